@@ -272,19 +272,18 @@ impl Cluster {
     }
 
     /// Starts the service `name` of a [choreography](greenroom_protocols::saga#choreography), which
-    /// runs the given `steps` of each saga of `definition`. Start each step on exactly one node.
-    ///
-    /// The service keeps its progress in a journal of this node, so its steps wait while the node
-    /// is down.
+    /// runs the given `steps` of each saga of `definition`. Nodes that have the same step share
+    /// its work. The sagas are stored like [orchestrated ones](Self::sagas), so this waits for a
+    /// majority of the voters too.
     ///
     /// # Errors
     ///
-    /// Returns [`ClusterError`] if `name` is invalid or in use, the journal is unusable, or
-    /// `definition` lacks one of `steps` or has a step that waits.
+    /// Returns [`ClusterError`] if `name` is invalid or in use, the store cannot be opened, or
+    /// `definition` lacks one of `steps` or has a step that waits or is on an entity.
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, the service may run without exchanging its progress with other nodes.
+    /// If cancelled, some of the steps may run on this node.
     pub async fn choreography<I, O>(
         &self,
         name: &str,
@@ -295,10 +294,11 @@ impl Cluster {
         I: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
         let start = async {
-            let journal = self.backend().journal(&format!("choreography/{name}"));
-            let steps = steps.to_vec();
-            let service = Choreography::open(self.system(), definition, steps, journal).await?;
-            service.share(self.node()).await?;
+            let runtime = self.entity_runtime().await?;
+            let service = Choreography::open(&runtime, name, definition, steps).await?;
+            for entity_type in service.entity_types() {
+                self.host_shards(self.services().await?.sharding, &entity_type);
+            }
             Ok(service)
         };
         self.start_component("choreography", name, start).await

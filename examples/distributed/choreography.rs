@@ -42,19 +42,21 @@ fn order(node: &'static str) -> Result<SagaDefinition<u64>, StepGraphError> {
 async fn scenario() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let voters = SERVICES.map(|(name, _)| (name, ports::reserve().to_string()));
-    let (mut systems, mut services) = (Vec::new(), Vec::new());
-    for (name, step) in SERVICES {
-        let system = System::new(name);
-        let cluster = Cluster::builder().node_name(name).voters(voters.clone());
-        let cluster = cluster.data_dir(directory.path().join(name));
-        let cluster = cluster.start(&system).await?;
-        services.push(
-            cluster
+    let systems = SERVICES.map(|(name, _)| System::new(name));
+    // At once, because a service waits for a majority of the voters.
+    let starts = systems
+        .iter()
+        .zip(SERVICES)
+        .map(async |(system, (name, step))| {
+            let cluster = Cluster::builder().node_name(name).voters(voters.clone());
+            let cluster = cluster.data_dir(directory.path().join(name));
+            let cluster = cluster.start(system).await?;
+            let service = cluster
                 .choreography("orders", order(name)?, &[step])
-                .await?,
-        );
-        systems.push(system);
-    }
+                .await?;
+            Ok::<_, Box<dyn Error>>(service)
+        });
+    let services = futures::future::try_join_all(starts).await?;
     // Any service can start a saga.
     for (service, id, cents, expected) in [
         (&services[0], "book", 1_500, SagaOutcome::Completed),

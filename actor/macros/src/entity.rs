@@ -176,15 +176,12 @@ fn generate(
     let handlers = actor.messages.iter();
     let all = handlers.clone().chain(tasks.iter().map(|it| &it.message));
     let variants = all.clone().map(variant);
-    let arms = handlers
-        .clone()
-        .map(|it| arm(actor, it, &command, &context));
+    let arms = handlers.map(|it| arm(actor, it, &command, &context));
     let arms = arms.chain(tasks.iter().map(|it| it.refusing_arm(&command)));
-    let methods = handlers.map(|it| call_method(actor, it, &command));
+    let calls_trait = calls_trait(actor, &command, visibility.as_ref());
     let names = all.map(|it| name_arm(it, &command));
     let (task_items, task_traits) = task::generate(actor, tasks, &command, visibility.as_ref());
     let command_doc = format!("The commands of `{type_name}`.");
-    let calls_doc = format!("Methods that send a [`{command}`] as a call, a message or a timer.");
     quote_spanned! {actor.span()=>
         #[doc = #command_doc]
         #[derive(::greenroom::remote::serde::Serialize, ::greenroom::remote::serde::Deserialize)]
@@ -215,6 +212,18 @@ fn generate(
             }
         }
 
+        #calls_trait
+        #task_traits
+    }
+}
+
+/// Generates the trait that has a method for each handler.
+fn calls_trait(actor: &Actor, command: &Ident, visibility: Option<&Visibility>) -> TokenStream {
+    let (self_type, calls) = (&actor.self_type, &actor.config.trait_name);
+    let handlers = actor.messages.iter();
+    let methods = handlers.map(|it| call_method(actor, it, command));
+    let calls_doc = format!("Methods that send a [`{command}`] as a call, a message or a timer.");
+    quote_spanned! {actor.span()=>
         #[doc = #calls_doc]
         #[allow(dead_code, reason = "a handler may be unused")]
         #[allow(clippy::wrong_self_convention, reason = "the names are those of the handlers")]
@@ -222,8 +231,6 @@ fn generate(
 
         #[automatically_derived]
         impl<T: ::greenroom::durable::CommandTarget<#self_type>> #calls for T {}
-
-        #task_traits
     }
 }
 

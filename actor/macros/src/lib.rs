@@ -41,6 +41,12 @@ pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// can be async. It returns its reply. If the return type is spelled `ActorResult` or
 /// `Result<T, Failure>`, an error fails the command instead of being the reply. The guide of the
 /// `durable` module has examples.
+///
+/// A `#[task]` method is an `async fn` that takes `&self`, owned arguments and optionally a `Task`,
+/// and returns `Result<T, StepError>`. It runs outside the mailbox and is retried. The trait
+/// `CartTasks` has a method that starts each task, and `CartOutcomes` has one for each handler with
+/// an argument of the type `Result<T, TaskError>`: `ctx.run("payment").charge(5).then().charged()`.
+/// The [guide](../durable/index.html#tasks) lists the arguments of `#[task]`.
 #[proc_macro_attribute]
 pub fn entity(arguments: TokenStream, item: TokenStream) -> TokenStream {
     entity::expand(arguments.into(), &item.into()).into()

@@ -50,7 +50,7 @@ impl Dump {
     }
 }
 
-/// Starts a cluster of one node, runs `saga` in the cluster and on a journal of the node, and stops
+/// Starts a cluster of one node, runs `saga` orchestrated and choreographed, and stops
 /// the cluster. Returns the two idempotency keys.
 async fn run_sagas(dir: &Path, url: &str, id: u8, saga: &str) -> [IdempotencyKey; 2] {
     let system = System::new("shop");
@@ -75,10 +75,10 @@ async fn run_sagas(dir: &Path, url: &str, id: u8, saga: &str) -> [IdempotencyKey
     shared.in_flight().await.expect("list the sagas");
     let outcome = shared.run(saga, 1).await;
     assert_eq!(outcome.expect("run the saga"), Ok(()));
-    let local = cluster
+    let service = cluster
         .choreography("refunds", definition("refund"), &["pay"])
         .await;
-    let outcome = local.expect("start the service").run(saga, 1).await;
+    let outcome = service.expect("start the service").run(saga, 1).await;
     assert_eq!(outcome.expect("run the saga"), SagaOutcome::Completed);
     system.shutdown().await.expect("stop the node");
     [(); 2].map(|()| keys.try_recv().expect("the step has run"))
@@ -102,12 +102,12 @@ async fn new_sagas_do_not_reuse_the_keys_of_those_that_a_restore_has_lost() {
         dump.restore().await;
         backup::force_new_cluster(dir.path(), id).await.unwrap();
         let new = run_sagas(dir.path(), &url, id, "lost").await;
-        let have_risen = [0, 1].map(|index| {
-            let (new, lost) = (&new[index], &lost[index]);
-            assert_eq!(new.executor, lost.executor);
-            new.saga > lost.saga && new.epoch > lost.epoch
-        });
-        assert_eq!(have_risen, [true; 2], "{new:?} after {lost:?}");
+        for (new, lost) in new.iter().zip(&lost) {
+            assert!(new.saga > lost.saga, "{new:?} after {lost:?}");
+        }
+        // Only an orchestrator has epochs, and names its partitions before their first saga.
+        assert_eq!(new[0].executor, lost[0].executor);
+        assert!(new[0].epoch > lost[0].epoch, "{new:?} after {lost:?}");
         lost = new;
     }
 }

@@ -1,39 +1,164 @@
 //! A choreography whose services are nodes of a cluster.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use greenroom::saga::{SagaDefinition, SagaOutcome, StepContext};
-use tokio::time::timeout;
+use futures::FutureExt;
+use futures::future::join_all;
+use greenroom::cluster::Cluster;
+use greenroom::saga::{
+    IdempotencyTable, SagaDefinition, SagaError, SagaOutcome, StepContext, StepError,
+};
+use greenroom::testkit::{ExternalService, Simulation};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
 
-use crate::orders::{Services, expected_outcome};
 use crate::shop::{Deployment, VOTERS, assert_contains, stop};
 
-#[tokio::test(start_paused = true)]
-async fn each_node_runs_its_steps_and_resumes_them_after_a_restart() {
-    let (mut deployment, services) = (Deployment::default(), Services::default());
-    let nodes = deployment.start_all(&VOTERS).await;
-    let serve = async |node: &greenroom::cluster::Cluster, step| {
-        let order = services.definition(node.node().name(), 1);
-        node.choreography("orders", order, &[step]).await.unwrap()
+/// The last name is not valid for an entity type.
+const STEPS: [&str; 3] = [
+    "hotel",
+    "flight",
+    "car / with a seat for a child, and snow chains",
+];
+
+#[derive(Debug, Default)]
+struct Agency {
+    table: IdempotencyTable<()>,
+    /// Bookings minus cancellations, by trip and step.
+    booked: BTreeMap<(usize, usize), i32>,
+}
+
+/// The first two steps run in parallel. The step with the index `trip % 5` is refused.
+/// If that is the first one, the second one takes effect but never gets its answer.
+fn trip(agency: &ExternalService<Agency>) -> SagaDefinition<usize> {
+    let handler = |step: usize, change: i32| {
+        let agency = agency.clone();
+        move |ctx: StepContext<usize>| {
+            let (agency, trip, key) = (agency.clone(), *ctx.input(), ctx.idempotency_key().clone());
+            let request = move |Agency { table, booked }: &mut Agency| {
+                let apply = async {
+                    if trip % 5 == step {
+                        return Err("sold out".to_owned());
+                    }
+                    *booked.entry((trip, step)).or_default() += change;
+                    Ok(())
+                };
+                let result = match change {
+                    1 => table.execute_once(&key, apply).now_or_never(),
+                    _ => table.compensate(&key, |_| apply).now_or_never(),
+                };
+                result.expect("the agency does not wait")
+            };
+            async move {
+                agency.call(request).await.map_err(StepError::unknown)??;
+                match (trip % 5, step, change) {
+                    (0, 1, 1) => Err(StepError::unknown("no answer")),
+                    _ => Ok(()),
+                }
+            }
+        }
     };
-    let orders = serve(&nodes[0], "reserve").await;
-    serve(&nodes[1], "pay").await;
-    serve(&nodes[2], "ship").await;
-    for order in 0..4 {
-        let outcome = orders.run(order.to_string(), order).await;
-        assert_eq!(outcome.unwrap(), expected_outcome(order));
-    }
+    SagaDefinition::builder("trip")
+        .compensatable(STEPS[0], [], handler(0, 1), handler(0, -1))
+        .compensatable(STEPS[1], [], handler(1, 1), handler(1, -1))
+        .compensatable(
+            STEPS[2],
+            [STEPS[0], STEPS[1]],
+            handler(2, 1),
+            handler(2, -1),
+        )
+        .build()
+        .expect("a valid saga")
+}
+
+#[test]
+fn trips_are_booked_atomically_under_random_faults() {
+    let agency = ExternalService::new("agency");
+    let client = agency.clone();
+    let setup = move |cluster: Cluster| {
+        let definition = trip(&client);
+        // Each step has two nodes.
+        let number = cluster.node().name().bytes().last().unwrap_or_default();
+        let steps = [0, 1].map(|it| STEPS[(usize::from(number) + it) % 3]);
+        async move { cluster.choreography("trips", definition, &steps).await }
+    };
+    let simulation = Simulation::new(3, setup).service(&agency);
+    simulation.run(0..1, async |sim| {
+        let trips = join_all((0..20).map(async |trip| {
+            sleep(Duration::from_millis(200) * trip as u32).await;
+            sim.retry(async |it| it.run(trip.to_string(), trip).await)
+                .await
+        }));
+        let faults = sim.inject_random_faults(Duration::from_secs(5));
+        let ((), outcomes) = tokio::join!(biased; faults, trips);
+        sim.settle().await;
+        for (trip, outcome) in outcomes.into_iter().enumerate() {
+            let completes = trip % 5 >= STEPS.len();
+            assert_eq!(outcome == SagaOutcome::Completed, completes, "trip {trip}");
+            let booked = |step| agency.inspect(|it| it.booked.get(&(trip, step)).copied());
+            let booked = [0, 1, 2].map(|step| booked(step).unwrap_or_default());
+            assert_eq!(booked, [i32::from(completes); 3], "trip {trip}");
+        }
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
+    let mut deployment = Deployment::default();
+    let nodes = deployment.start_all(&VOTERS).await;
+    let (sender, mut paths) = mpsc::channel(8);
+    // Each step appends the name of its node to the result of the one before.
+    let serve = async |cluster: &Cluster, own| {
+        let step = |previous| {
+            let (node, sender) = (cluster.node().name().to_owned(), sender.clone());
+            move |ctx: StepContext<String>| {
+                let path = ctx.output_of(previous).unwrap();
+                let path = format!("{} {node}", path.as_ref().unwrap_or_else(|| ctx.input()));
+                if previous == "pay" {
+                    sender.try_send(path.clone()).unwrap();
+                }
+                async { Ok(path) }
+            }
+        };
+        let config = greenroom::saga::SagaConfig {
+            retention: Duration::from_secs(60),
+            ..Default::default()
+        };
+        let order = SagaDefinition::builder("order")
+            .config(config)
+            .retriable("reserve", [], step(""))
+            .retriable("pay", ["reserve"], step("reserve"))
+            .retriable("ship", ["pay"], step("pay"));
+        let steps = [own];
+        cluster
+            .choreography("orders", order.build().unwrap(), &steps)
+            .await
+    };
+    let unknown = serve(&nodes[0], "wrap").await.unwrap_err();
+    assert_contains(&format!("{unknown:?}"), &["wrap"]);
+    let orders = serve(&nodes[0], "reserve").await.unwrap();
+    serve(&nodes[1], "pay").await.unwrap();
+    serve(&nodes[2], "ship").await.unwrap();
+    let run = |input: &str| orders.run("1", input.to_owned());
 
     stop(&nodes[2]).await;
-    let run = timeout(Duration::from_secs(5), orders.run("4", 4));
-    run.await.expect_err("the last service is down");
-    serve(&deployment.start("n3").await, "ship").await;
-    assert_eq!(orders.run("4", 4).await.unwrap(), SagaOutcome::Completed);
-    for attempt in services.attempts.lock().iter() {
-        let mut steps = ["reserve", "pay", "ship"].into_iter();
-        let node = steps.position(|step| step == attempt.key.step).unwrap();
-        assert_eq!(attempt.node, VOTERS[node]);
+    let waiting = timeout(Duration::from_secs(5), run("book")).await;
+    waiting.expect_err("the last service is down");
+    serve(&deployment.start("n3").await, "ship").await.unwrap();
+    for _repeat in 0..2 {
+        assert_eq!(run("book").await.unwrap(), SagaOutcome::Completed);
     }
+    assert!(matches!(
+        run(&"x".repeat(400_000)).await,
+        Err(SagaError::Input(_))
+    ));
+    sleep(Duration::from_secs(55)).await;
+    assert!(matches!(run("pen").await, Err(SagaError::DuplicateId)));
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(run("pen").await.unwrap(), SagaOutcome::Completed);
+    let paths: Vec<_> = std::iter::from_fn(|| paths.try_recv().ok()).collect();
+    assert_eq!(paths, ["book n1 n2 n3", "pen n1 n2 n3"]);
 
     let nap = SagaDefinition::builder("nap")
         .retriable("lie down", [], async |_: StepContext<()>| Ok(()))

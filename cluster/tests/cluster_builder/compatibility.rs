@@ -6,7 +6,7 @@ use futures::future::join;
 use greenroom::codec::{self, CodecError, Stored};
 use greenroom::durable::{CommandError, EntityRef, Schedule};
 use greenroom::prelude::*;
-use greenroom::saga::{SagaDefinition, SagaError, SagaSignal, Sagas, StepContext};
+use greenroom::saga::{SagaDefinition, SagaError, SagaName, SagaSignal, Sagas, StepContext};
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -178,7 +178,8 @@ macro_rules! release {
                 fn defer(&self, values: Vec<Value>, ctx: &mut EntityContext<Self>) {
                     $(let $extra = None;)?
                     for (row, value) in values.into_iter().enumerate() {
-                        ctx.start_saga::<_, ()>("sagas".into(), &format!("start {row}"), &value);
+                        let sagas = SagaName::<_>::new("sagas");
+                        ctx.start_saga(sagas, &format!("start {row}"), &value);
                         ctx.send::<Self>("messages").note($($extra,)? value.clone());
                         let timer = ctx.set_timer(&row.to_string(), Schedule::after(HOUR));
                         timer.note($($extra,)? value);

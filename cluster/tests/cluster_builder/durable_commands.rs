@@ -9,6 +9,7 @@ use greenroom::cluster::{ClusterBuilder, ClusterError};
 use greenroom::durable::{CommandError, DurableConfig, EntityRef, Schedule, Update};
 use greenroom::prelude::*;
 use greenroom::resilience::Deadline;
+use greenroom::saga::SagaName;
 use greenroom::testkit::ClusterFault::{Crash, Delay, SlowDisk, Stop};
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
 use serde::{Deserialize, Serialize};
@@ -144,7 +145,7 @@ impl Journal {
 
     #[message]
     fn publish(&self, ctx: &mut EntityContext<Self>) {
-        ctx.start_saga::<_, ()>("publications".into(), ctx.key(), ctx.state());
+        ctx.start_saga(SagaName::<_>::new("publications"), ctx.key(), ctx.state());
     }
 
     #[message]

@@ -10,7 +10,8 @@ use greenroom::durable::{
 };
 use greenroom::prelude::*;
 use greenroom::saga::{
-    Aborted, SagaDefinition, SagaDefinitionBuilder, SagaSignal, Sagas, StepContext, StepError,
+    Aborted, SagaDefinition, SagaDefinitionBuilder, SagaName, SagaSignal, Sagas, StepContext,
+    StepError,
 };
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
 use serde::{Deserialize, Serialize};
@@ -82,7 +83,7 @@ impl Account {
 
     #[message]
     fn order(&self, sagas: String, ctx: &mut EntityContext<Self>) {
-        ctx.start_saga::<_, ()>((&sagas).into(), "order", &1_i64);
+        ctx.start_saga(SagaName::<_>::from(&sagas), "order", &1_i64);
     }
 
     #[message]

@@ -1,15 +1,19 @@
 //! Tests of `Cluster::report_metrics`.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
+use greenroom::System;
+use greenroom::durable::{EntityContext, StepError, Task, entity};
 use greenroom_protocols::two_phase::{ParticipantKey, TransactionalTable};
 use greenroom_resilience::Pipeline;
 use metrics_exporter_prometheus::PrometheusBuilder;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::components::{Deposit, order};
-use crate::shop::{Deployment, add, assert_contains, counters, start, stop, wait_until_ready};
+use crate::shop::{
+    Deployment, add, assert_contains, counters, start, start_in, stop, wait_until_ready,
+};
 
 #[tokio::test(start_paused = true)]
 async fn metrics_cover_components_that_start_later() {
@@ -67,4 +71,63 @@ async fn metrics_cover_components_that_start_later() {
         .await
         .unwrap()
         .unwrap();
+}
+
+struct Hook;
+
+#[entity(name = "hooks", state = ())]
+impl Hook {
+    #[message]
+    fn fire(&self, statuses: Vec<Option<u16>>, ctx: &mut EntityContext<Self>) {
+        for (name, status) in statuses.into_iter().enumerate() {
+            ctx.run(name).post(status);
+        }
+    }
+
+    #[task(max_concurrent = 2)]
+    async fn post(&self, status: Option<u16>, task: Task) -> Result<(), StepError> {
+        match status {
+            None => std::future::pending().await,
+            Some(404) => Err(StepError::refused("not found")),
+            Some(503) if task.attempt < 3 => Err(StepError::unknown("unavailable")),
+            Some(_) => Ok(()),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn metrics_count_waiting_running_and_ended_tasks() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _guard = metrics::set_default_local_recorder(&recorder);
+    let builder = Deployment::default().builder("n1");
+    // Due times are those of the wall clock, which must follow virtual time.
+    let origin = Instant::now();
+    let clock = move || UNIX_EPOCH + Duration::from_secs(1 << 30) + origin.elapsed();
+    let system = System::builder("shop").wall_clock(clock).build();
+    let node = start_in(system, builder.voters([("n1", "n1:7000")])).await;
+    tokio::spawn(node.report_metrics(Duration::from_millis(250)));
+    let hook = node.durable(|_| Hook).await.unwrap().get("ann");
+    let ending = [200, 200, 200, 404, 404, 404, 503].map(Some);
+    for statuses in [ending.to_vec(), vec![None; 4]] {
+        hook.fire(statuses).await.unwrap();
+        sleep(Duration::from_millis(7_500)).await;
+    }
+    let lines = [
+        ("tasks_running", 2),
+        ("task_keys", 1),
+        ("task_delay_seconds", 7),
+        ("task_attempts_total", 9),
+        ("task_failures_total", 5),
+        ("tasks_completed_total", 4),
+        ("tasks_unsuccessful_total", 3),
+    ];
+    let text = recorder.handle().render();
+    let labels = r#"{system="shop",name="hooks",task="post"}"#;
+    for (name, value) in lines {
+        assert_contains(
+            &text,
+            &[&format!("greenroom_entity_{name}{labels} {value}\n")],
+        );
+    }
+    stop(&node).await;
 }

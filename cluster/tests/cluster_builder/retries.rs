@@ -9,7 +9,9 @@ use futures::TryFutureExt;
 use futures::future::try_join_all;
 use greenroom::durable::{DurableConfig, Schedule};
 use greenroom::prelude::*;
-use greenroom::saga::{Aborted, SagaConfig, SagaDefinition, Sagas, StepContext, StepError};
+use greenroom::saga::{
+    Aborted, SagaConfig, SagaDefinition, SagaName, Sagas, StepContext, StepError,
+};
 use greenroom::testkit::Simulation;
 use tokio::time::{Instant, sleep};
 
@@ -63,7 +65,7 @@ impl Customer {
 
     #[message]
     fn order(&self, ctx: &mut EntityContext<Self>) {
-        ctx.start_saga::<_, ()>("orders".into(), &ctx.key().to_string(), &());
+        ctx.start_saga(SagaName::<_>::new("orders"), &ctx.key().to_string(), &());
     }
 
     #[message]

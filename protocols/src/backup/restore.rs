@@ -30,7 +30,7 @@ pub enum Contents {
     All,
     /// Only replicated logs.
     Logs,
-    /// Only journals that are not replicated, such as those of choreographies, tables and
+    /// Only journals that are not replicated, such as those of tables and
     /// coordinators.
     LocalJournals,
 }

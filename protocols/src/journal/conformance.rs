@@ -165,12 +165,11 @@ fn single_records_are_read_and_deleted(storage: &mut impl Storage) {
     write(storage, &old);
     let (restored, lost) = (put(key_at(2), "new"), put(key_at(4), "lost"));
     write(storage, &[delete(1), delete(2), restored, lost, delete(4)]);
-    let records = storage.read_each(&[1, 2, 3, 4].map(key_at));
-    let mut records = records.expect("reading the storage must succeed");
-    records.sort_unstable();
+    let records = storage.read(key_at(1)..=key_at(4), 1 << 20);
+    let records = records.expect("reading the storage must succeed");
     assert_eq!(
         records,
         [(key_at(2), b"new".into()), (key_at(3), b"old".into())],
-        "`read_each` must return exactly the records with the given keys"
+        "puts and deletions of single records must apply in their order"
     );
 }

@@ -42,8 +42,6 @@ pub(super) enum WriterMsg {
     Write(Vec<WriteOp>, WriteWaiter),
     /// Reads the next page of a scan.
     Scan(Scan, Reply<Result<Page, StorageError>>),
-    /// Reads the records with these keys, without waiting for pending writes.
-    ReadEach(Vec<RecordKey>, Reply<Result<Records, StorageError>>),
     /// Commits all pending writes.
     Flush,
     /// Lets the storage reclaim space, unless a pending write will.
@@ -192,11 +190,6 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
                     Some(failure) => Err(failure),
                     None => scan.next_page(|keys, max_bytes| self.read(keys, max_bytes, ctx)),
                 });
-            }
-            WriterMsg::ReadEach(keys, reply) => {
-                let fail =
-                    |error: &StorageError| ctx.system().fail(JournalError::from(error.clone()));
-                reply.send(self.storage.read_each(&keys).inspect_err(fail));
             }
             WriterMsg::Flush => {
                 self.next_flush = DeferredFlush::None;

@@ -58,11 +58,6 @@ fn read_query(keys: &RangeInclusive<RecordKey>) -> String {
     )
 }
 
-/// The query for the records with the given indices in one keyspace.
-const SELECT_EACH: &str = "
-    SELECT journal, keyspace, index, record FROM greenroom_journal
-        WHERE journal = $1 AND keyspace = $2 AND index = ANY ($3)";
-
 /// The query that reads a journal's owner epoch and write sequence number. `FOR SHARE` makes it
 /// wait for a write in flight, such as the last one of a process that has just died.
 const SELECT_OWNER: &str = "SELECT epoch, sequence FROM greenroom_owners WHERE name = $1 FOR SHARE";
@@ -368,22 +363,6 @@ impl PostgresStorage {
         }
     }
 
-    async fn read_keys(
-        &self,
-        keys: &[RecordKey],
-    ) -> Result<Vec<(RecordKey, Vec<u8>)>, PostgresError> {
-        let Some((journal, keyspace, _)) = keys.first().map(columns) else {
-            return Ok(Vec::new());
-        };
-        let indices: Vec<_> = keys.iter().map(|key| to_signed(key.index)).collect();
-        let parameters: [(&(dyn ToSql + Sync), _); 3] = [
-            (&journal, Type::INT8),
-            (&keyspace, Type::INT2),
-            (&indices, Type::INT8_ARRAY),
-        ];
-        self.select(SELECT_EACH, &parameters).await
-    }
-
     async fn read_range(
         &self,
         keys: &RangeInclusive<RecordKey>,
@@ -507,11 +486,6 @@ impl Storage for PostgresStorage {
             return Ok(Vec::new());
         }
         Ok(block_on(self.read_tracked(&keys, max_bytes))??)
-    }
-
-    fn read_each(&mut self, keys: &[RecordKey]) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
-        let read = retry(self.reconnect_timeout, || self.read_keys(keys));
-        Ok(block_on(read)??)
     }
 
     fn cluster_id(&self) -> u8 {

@@ -133,20 +133,6 @@ pub trait Storage: Send + 'static {
         max_bytes: usize,
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError>;
 
-    /// Returns the records with the given `keys`, in any order. The keys are distinct, and are in
-    /// one keyspace of one journal. Override it if each [`read`](Self::read) takes a round trip.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`StorageError`] if the storage cannot be read.
-    fn read_each(&mut self, keys: &[RecordKey]) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
-        let mut records = Vec::new();
-        for key in keys {
-            records.extend(self.read(*key..=*key, 0)?);
-        }
-        Ok(records)
-    }
-
     /// Returns the lowest [cluster ID](crate::backup#cluster-ids-and-fencing-tokens) of all
     /// journals in the storage. Override it if the storage is restored by other means than a
     /// [`Restore`](crate::backup::Restore), which records the ID in each journal. Default: 0.

@@ -505,24 +505,6 @@ impl Journal {
             .collect()
     }
 
-    /// Reads the records at `indices` in `keyspace` in one round trip, in any order.
-    pub(crate) async fn read_each(
-        &self,
-        keyspace: u8,
-        mut indices: Vec<u64>,
-    ) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
-        indices.sort_unstable();
-        indices.dedup();
-        let keys = indices.into_iter().map(|index| self.key(keyspace, index));
-        let keys: Vec<_> = keys.collect();
-        let records = ask(&self.writer, |reply| WriterMsg::ReadEach(keys, reply)).await?;
-        let verify = |(key, record): (RecordKey, _)| {
-            let record = verify_and_strip_trailer(&self.name, key, record)?;
-            Ok((key.index, record))
-        };
-        records.into_iter().map(verify).collect()
-    }
-
     /// Reads all records in `keyspace`, in ascending index order.
     ///
     /// # Errors

@@ -67,9 +67,13 @@ impl AnyDefinition {
         }
     }
 
+    pub(super) fn step_index(&self, name: &str) -> Option<usize> {
+        self.graph.steps().position(|step| step == name)
+    }
+
     /// Returns the index of the step that waits for the signal `name`.
     pub(crate) fn signal_step(&self, name: &str) -> Option<usize> {
-        let step = self.graph.steps().position(|step| step == name)?;
+        let step = self.step_index(name)?;
         self.steps[step].signal.as_ref().and(Some(step))
     }
 
@@ -93,7 +97,7 @@ fn run_user_code<T>(code: impl FnOnce() -> Result<T, CodecError>) -> Result<T, C
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
     /// Returns this definition without its previous versions.
-    pub(super) fn into_current_version(self) -> AnyDefinition {
+    fn into_current_version(self) -> AnyDefinition {
         let (version, migrate) = (self.parts.version, self.parts.migrate);
         let (mut steps, mut fingerprint) = (Vec::new(), self.graph.fingerprint());
         for (index, handlers) in (0_u32..).zip(self.parts.steps) {

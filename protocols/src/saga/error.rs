@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
+use greenroom::SpawnError;
 use greenroom::codec::CodecError;
-use greenroom::{AskError, SpawnError, TopicError};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-
-use crate::journal::JournalError;
 
 /// The reason why a saga was compensated. None of its steps has a remaining effect.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
@@ -98,46 +96,17 @@ pub enum SagaError {
         /// The time to wait before repeating the call.
         retry_after: Duration,
     },
-    /// The journal of a choreography could not be claimed, read or written.
-    #[error(transparent)]
-    Journal(#[from] JournalError),
-    /// The journal of a choreography contains other records.
-    #[error("cannot decode the journal's records as sagas of this definition: {0}")]
-    JournalMismatch(#[from] postcard::Error),
-    /// An unfinished saga of a choreography was started with a different definition.
+    /// The definition of a choreography has a step with this name that it cannot run.
     #[error(
-        "cannot resume unfinished saga {id:?}: the steps of `{definition}` have changed since it \
-         started"
+        "step `{0}` waits or is on an entity, which a choreography does not support; run the \
+         definition as `Sagas`"
     )]
-    DefinitionChanged {
-        /// The ID of the saga.
-        id: String,
-        /// The name of the saga definition that has changed since the saga started.
-        definition: String,
-    },
-    /// The definition of a choreography has a step with this name that sleeps or waits.
-    #[error("step `{0}` waits, which a choreography cannot do; run the definition as `Sagas`")]
-    CannotWait(String),
-    /// The choreography's progress topic could not be created.
-    #[error(transparent)]
-    Topic(#[from] TopicError),
+    NeedsOrchestrator(String),
     /// An actor could not be spawned.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
-    /// This node or the choreography service has stopped. Repeat the request with the same ID on
-    /// another node, or after a restart.
-    #[error("the node or the choreography service has stopped; retry elsewhere or after a restart")]
+    /// This node has stopped. Repeat the request with the same ID on another node, or after a
+    /// restart.
+    #[error("the node has stopped; retry elsewhere or after a restart")]
     Stopped,
-}
-
-impl SagaError {
-    /// Converts the error of a request to a choreography service.
-    pub(super) fn unanswered(error: &AskError) -> Self {
-        match error {
-            AskError::Expired | AskError::Timeout | AskError::Full => Self::Unavailable(
-                "the request timed out, or the caller's deadline passed".to_owned(),
-            ),
-            _ => Self::Stopped,
-        }
-    }
 }

@@ -1,18 +1,10 @@
 //! [`Executor`]: numbers the runs of sagas, and issues their idempotency keys.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use greenroom::System;
 use greenroom_protocols_core::saga::IdempotencyKey;
 use parking_lot::Mutex;
-
-use super::error::SagaError;
-use crate::journal::{Journal, begin_epoch};
-
-/// The journal keyspace (section) that stores the name and epoch (restart count) of the
-/// [`Executor`].
-const EXECUTOR_KEYSPACE: u8 = 2;
 
 /// The most ranges of open runs in an idempotency key. Beyond that, the closest ones are joined,
 /// and receivers keep the outcomes of the runs between them for longer.
@@ -22,12 +14,8 @@ const MAX_OPEN_RANGES: usize = 32;
 /// per run is constant.
 const REFRESH_DIVISOR: usize = 16;
 
-/// The number of low bits of a saga number that count within one cluster. The cluster ID is above
-/// them, and a saga number has 40 bits in all.
-const SAGA_NUMBER_BITS: u32 = 32;
-
-/// The source of the idempotency keys of one partition or choreography service. It has a persistent
-/// name, an epoch that rises with each restart, and the numbers of the runs that have not ended.
+/// The source of the idempotency keys of one partition. It has a persistent name, an epoch that
+/// rises with each restart, and the numbers of the runs that have not ended.
 #[derive(Debug)]
 pub(crate) struct Executor {
     name: String,
@@ -55,20 +43,25 @@ impl Runs {
                 _ => self.ranges.push((run, run + 1)),
             }
         }
-        let Some(excess @ 1..) = self.ranges.len().checked_sub(MAX_OPEN_RANGES) else {
-            return;
-        };
-        let pairs = self.ranges.windows(2);
-        let mut gaps: Vec<_> = pairs.map(|it| (it[1].0 - it[0].1, it[1].0)).collect();
-        let largest_joined = *gaps.select_nth_unstable(excess - 1).1;
-        self.ranges.dedup_by(|next, previous| {
-            let is_joined = (next.0 - previous.1, next.0) <= largest_joined;
-            if is_joined {
-                previous.1 = next.1;
-            }
-            is_joined
-        });
+        join_closest_ranges(&mut self.ranges);
     }
+}
+
+/// Makes ascending `ranges` of open runs few enough for a key.
+pub(super) fn join_closest_ranges(ranges: &mut Vec<(u64, u64)>) {
+    let Some(excess @ 1..) = ranges.len().checked_sub(MAX_OPEN_RANGES) else {
+        return;
+    };
+    let pairs = ranges.windows(2);
+    let mut gaps: Vec<_> = pairs.map(|it| (it[1].0 - it[0].1, it[1].0)).collect();
+    let largest_joined = *gaps.select_nth_unstable(excess - 1).1;
+    ranges.dedup_by(|next, previous| {
+        let is_joined = (next.0 - previous.1, next.0) <= largest_joined;
+        if is_joined {
+            previous.1 = next.1;
+        }
+        is_joined
+    });
 }
 
 impl Executor {
@@ -87,22 +80,6 @@ impl Executor {
     /// Returns a name that no other executor has.
     pub(crate) fn new_name(system: &System, definition_name: &str) -> String {
         format!("{definition_name}-{:016x}", system.random())
-    }
-
-    /// Loads or creates the name that is stored in `journal`, and persists a new epoch.
-    pub(super) async fn open(
-        system: &System,
-        definition_name: &str,
-        journal: &Journal,
-        next: u64,
-        open: BTreeSet<u64>,
-    ) -> Result<Arc<Self>, SagaError> {
-        let new_name = || Self::new_name(system, definition_name);
-        let (name, epoch) =
-            begin_epoch::<_, SagaError>(journal, EXECUTOR_KEYSPACE, new_name).await?;
-        // A restored journal must not reuse the keys of sagas that started after its backup.
-        let next = next.max(u64::from(journal.cluster_id()) << SAGA_NUMBER_BITS);
-        Ok(Arc::new(Self::new(name, epoch, next, open)))
     }
 
     pub(crate) fn start_run(&self) -> u64 {

@@ -4,9 +4,7 @@
 
 mod admission;
 mod any_definition;
-mod archive;
 mod choreography;
-mod choreography_service;
 mod definition;
 mod entity_step;
 mod error;
@@ -15,13 +13,12 @@ mod hosted;
 mod idempotency_keys;
 pub(crate) mod info;
 mod input;
-mod retention;
 mod status;
 mod step_context;
 
 pub use admission::{AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig};
 pub(crate) use any_definition::AnyDefinition;
-pub use choreography::{Choreography, SagaStatus};
+pub use choreography::Choreography;
 pub use definition::{SagaDefinition, SagaDefinitionBuilder, SagaSignal, WaitTime};
 pub use error::{Aborted, SagaError};
 #[doc(inline)]

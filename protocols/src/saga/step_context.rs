@@ -161,8 +161,13 @@ impl<I> StepContext<I> {
     ///
     /// # Panics
     ///
-    /// Panics if `keyspace` is below 16 or is 255; those keyspaces are reserved.
+    /// Panics if `keyspace` is below 16 or is 255; those keyspaces are reserved. Also panics in a
+    /// [choreography](super#choreography), which has no such store.
     pub fn persist_with_step(&self, keyspace: u8, index: u64, record: Vec<u8>) {
+        assert!(
+            self.step.is_some(),
+            "a choreography cannot store records; run the definition as `Sagas`"
+        );
         assert!(
             (FIRST_USER_KEYSPACE..u8::MAX).contains(&keyspace),
             "keyspace {keyspace} is reserved; use one from 16 to 254"

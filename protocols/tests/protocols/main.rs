@@ -1,7 +1,6 @@
 //! Integration tests of the protocols as hosted by actors.
 
 mod backup;
-mod choreography;
 mod consistency;
 mod disk;
 mod disk_state;
@@ -13,7 +12,6 @@ mod membership;
 mod operations;
 mod replicated_log;
 mod saga;
-mod saga_retention;
 mod sharding;
 mod storage_wrapper;
 mod stored_values;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join_all;
 use greenroom::cluster::Cluster;
-use greenroom::journal::{JournalError, RecordKey};
-use greenroom::saga::{Choreography, Sagas};
+use greenroom::journal::{Journal, JournalError, RecordKey, WriteBatch};
+use greenroom::saga::Sagas;
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
@@ -38,7 +38,7 @@ enum Scenario {
 
 enum Component {
     Sagas(Sagas<u64>),
-    Choreography(Choreography<u64>),
+    Journal(Journal),
     Entity(Counters),
 }
 
@@ -58,11 +58,7 @@ impl Shop {
         let cluster = start(builder.postgres(server.connection_string())).await;
         let component = match scenario {
             Scenario::Partition => Component::Sagas(services.orders(&cluster, 1).await),
-            Scenario::NodeJournal => {
-                let (order, steps) = (services.definition("n1", 1), ["reserve", "pay", "ship"]);
-                let orders = cluster.choreography("orders", order, &steps).await;
-                Component::Choreography(orders.expect("the service starts"))
-            }
+            Scenario::NodeJournal => Component::Journal(cluster.journal("orders")),
             Scenario::ActiveEntity | Scenario::InactiveEntity => {
                 Component::Entity(counters(&cluster).await)
             }
@@ -83,7 +79,11 @@ impl Shop {
         let order = (0..).filter(is_first).nth(index).expect("a matching ID");
         match &self.component {
             Component::Sagas(orders) => orders.run(order.to_string(), order).await.is_ok(),
-            Component::Choreography(orders) => orders.run(order.to_string(), order).await.is_ok(),
+            Component::Journal(journal) => {
+                let mut batch = WriteBatch::default();
+                batch.put(0, order, Vec::new());
+                journal.write(batch).await.is_ok()
+            }
             Component::Entity(counters) => {
                 let is_active = self.scenario == Scenario::ActiveEntity;
                 let key = if is_active { 0 } else { index };

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use greenroom::Entities;
 use greenroom::durable::Schedule;
 use greenroom::prelude::*;
-use greenroom::saga::{SagaDefinition, SagaSignal, Sagas, StepError};
+use greenroom::saga::{SagaDefinition, SagaName, SagaSignal, Sagas, StepError};
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::trace::SdkTracerProvider;
@@ -52,7 +52,7 @@ impl Cart {
     #[message]
     fn checkout(&self, ctx: &mut EntityContext<Self>) {
         ctx.send::<Counter>("checkouts").add(1);
-        ctx.start_saga::<_, ()>("orders".into(), "ann", &());
+        ctx.start_saga(SagaName::<_>::new("orders"), "ann", &());
         let schedule = Schedule::after(2 * MINUTE).every(MINUTE);
         ctx.set_timer("reminder", schedule).remind();
         ctx.run("mail").confirm().then().confirmed();

@@ -11,7 +11,6 @@ use greenroom::journal::{Journal, JournalError, JournalStore, PostgresStorage, W
 use greenroom::postgres::{Databases, Postgres};
 use greenroom::remote::TestCa;
 use greenroom::replicated_log::external::{LogStore, Position, PostgresLogStore};
-use greenroom::saga::{Choreography, SagaDefinition, SagaOutcome};
 use greenroom::two_phase::{
     Coordinator, Decision, Participant, ParticipantKey, ParticipantRecord, PostgresResource,
     ResourceManager, SqlOperation, TransactionError, TransactionId, TwoPhaseConfig,
@@ -132,28 +131,19 @@ impl Shop {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn sagas_and_coordinators_resume_after_a_server_crash() -> ActorResult {
+async fn journals_and_coordinators_resume_after_a_server_crash() -> ActorResult {
     let (server, _) = start("").await?;
     let shop = Shop::open(&server.connection_string(), "bank").await?;
-    let definition = SagaDefinition::<u32>::builder("order")
-        .retriable("ship", [], async |_| Ok(()))
-        .build()?;
-    let service = Choreography::open(
-        &shop.system,
-        definition,
-        ["ship"],
-        shop.store.journal("orders"),
-    )
-    .await?;
+    let journal = shop.store.journal("orders");
     shop.insert(1, "").await?;
     server.kill();
     assert!(
-        timeout(Duration::from_millis(500), service.run("1", 1))
+        timeout(Duration::from_millis(500), put(&journal, 0, 1))
             .await
             .is_err()
     );
     server.start_process();
-    assert_eq!(service.run("1", 1).await?, SagaOutcome::Completed);
+    put(&journal, 0, 2).await?;
     shop.insert(2, "").await?;
     wait_for_count(&connect(&server).await?, COUNT_ITEMS, 4).await
 }

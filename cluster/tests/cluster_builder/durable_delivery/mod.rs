@@ -14,7 +14,7 @@ use greenroom::durable::{
     CommandError, DurableConfig, EntityRef, EntityRuntime, ParkedMessage, Schedule,
 };
 use greenroom::prelude::*;
-use greenroom::saga::SagaDefinition;
+use greenroom::saga::{SagaDefinition, SagaName};
 use greenroom::testkit::ClusterFault::{Crash, Stop};
 use greenroom::testkit::{SimulatedCluster, Simulation};
 use parking_lot::Mutex;
@@ -182,7 +182,7 @@ impl Peer {
 
     #[message]
     fn place_order(&self, id: String, ctx: &mut EntityContext<Self>) {
-        ctx.start_saga::<_, ()>("orders".into(), &id, ctx.key());
+        ctx.start_saga(SagaName::<_>::new("orders"), &id, ctx.key());
     }
 
     #[message]

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-use greenroom::durable::{DurableConfig, FeedItem, Projection};
+use greenroom::durable::{DurableConfig, FeedItem, Projection, StepError};
 use greenroom::journal::MemoryStorage;
 use greenroom::prelude::*;
 use greenroom_support::programs;
@@ -145,6 +145,12 @@ impl Account {
             ctx.persist((u64::MAX, MARKUP.to_owned()));
         }
         ctx.send::<Self>("closed").receive();
+        ctx.run("receipt").mail();
+    }
+
+    #[task]
+    async fn mail(&self) -> Result<(), StepError> {
+        Err(StepError::retry_after(Duration::from_secs(3_600), MARKUP))
     }
 
     #[message]
@@ -176,6 +182,7 @@ async fn check_failures(browser: &WebDriver) -> TestResult {
         "projections",
         "sagas",
         "sagas/a?id=1",
+        "tasks",
     ] {
         let path = format!("/dashboard/v1/{path}");
         assert_eq!(
@@ -190,7 +197,17 @@ async fn check_failures(browser: &WebDriver) -> TestResult {
     wait_for_text(browser, "#actors", MARKUP).await?;
     wait_for_text(browser, "#progress", "the archive is full").await?;
     wait_for_text(browser, "#parked", "the account is closed").await?;
+    wait_for_text(browser, "#tasks", &format!("accounts/{MARKUP}")).await?;
+    wait_for_text(browser, "#tasks", "receipt").await?;
+    wait_for_text(browser, "#tasks td:nth-child(4)", "1").await?;
+    wait_for_text(browser, "#tasks td:nth-child(5)", MARKUP).await?;
     click(browser, "#parked button").await?;
+    wait_for_text(
+        browser,
+        "#entity-tasks",
+        &format!("receipt pending 1 {MARKUP}"),
+    )
+    .await?;
     wait_for_text(browser, "#history", &format!("[{},{MARKUP:?}]", u64::MAX)).await?;
     wait_for_text(browser, "#entity-state", "events 11 to 60 of 60").await?;
     click(browser, "#entity-state button").await?;

@@ -71,15 +71,15 @@ pub struct SagaConfig {
     pub steps: StepConfig,
     /// The time, measured from the start of the saga, at which it is compensated unless it has
     /// passed its pivot or started a retriable step. It does not limit the compensation. A change
-    /// applies only to new sagas, except in a choreography. Default: `None`.
+    /// applies only to new sagas. Default: `None`.
     pub deadline: Option<Duration>,
     /// How long the ID, the input, the signals and the result of a finished saga are kept. Until
     /// then, repeating the ID returns the result; afterwards, it starts a new saga. It must exceed
     /// the time for which any client retries. Default: 24 hours, like the idempotency keys of
     /// payment APIs.
     pub retention: Duration,
-    /// How long the history of a finished saga is kept, and the input of a choreography. They are
-    /// never kept longer than the ID. Default: 1 hour.
+    /// How long the history of a finished saga is kept. It is never kept longer than the ID.
+    /// Default: 1 hour.
     pub history_retention: Duration,
     /// The most sagas in memory in the whole cluster, beyond which new ones are refused. Sagas that
     /// only wait do not count, and can wake up until there are twice as many. Default: 65,536.

@@ -279,17 +279,36 @@ impl Activation {
                 .prepare_tasks(host, ownership, key, commit)?,
             updates: None,
         };
+        let changes = self.instance.scope().changes.get_mut();
+        let events = take(&mut changes.events);
+        let is_dirty = changes.is_dirty;
+        let is_deleted = changes.is_deleted;
+        let has_work =
+            !changes.messages.is_empty() || prepared.moved_tasks.iter().any(|(_, it)| it.is_some());
+        let has_more_timers = self.prepare_queue(host, ownership, key, &mut prepared, commit)?;
+        if is_dirty {
+            self.prepare_state(host, key, events, &mut prepared, commit)?;
+        }
+        commit.needs_space =
+            !is_deleted && (prepared.revision > self.revision || has_work || has_more_timers);
+        Ok(prepared)
+    }
+
+    /// Adds the messages and timers to `commit`, and returns whether the number of timers rises.
+    fn prepare_queue(
+        &mut self,
+        host: &HostedType,
+        ownership: Ownership,
+        key: &Arc<str>,
+        prepared: &mut Prepared,
+        commit: &mut Commit,
+    ) -> Result<bool, Refusal> {
         let scope = self.instance.scope();
         let now = scope.now;
         let keys = EntityKeys(key);
         let changes = scope.changes.get_mut();
-        let events = take(&mut changes.events);
         let messages = take(&mut changes.messages);
         let timers = take(&mut changes.timers);
-        let is_dirty = changes.is_dirty;
-        let is_deleted = changes.is_deleted;
-        let has_work =
-            !messages.is_empty() || prepared.moved_tasks.iter().any(|(_, it)| it.is_some());
         let enqueue = |commit: &mut Commit, due, to, body| {
             let id = host.next_id(ownership);
             let sender = Arc::clone(key);
@@ -329,13 +348,7 @@ impl Activation {
                 "the entity would have {count} timers; cancel some, or raise `max_timers`"
             )));
         }
-        let has_more_timers = count > scope.timers.len();
-        if is_dirty {
-            self.prepare_state(host, key, events, &mut prepared, commit)?;
-        }
-        commit.needs_space =
-            !is_deleted && (prepared.revision > self.revision || has_work || has_more_timers);
-        Ok(prepared)
+        Ok(count > scope.timers.len())
     }
 
     fn prepare_state(

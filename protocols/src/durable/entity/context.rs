@@ -23,6 +23,7 @@ use crate::durable::schedule::{Schedule, Tick, system_time, unix_millis};
 use crate::durable::shard::state::{AwaitedWrite, Ownership};
 use crate::durable::store::records::{Address, Body, Destination, Position, Timer};
 use crate::durable::store::task_records::StoredOutcome;
+use crate::journal::cluster_id_of;
 
 /// The longest name of a timer or a task, which has room for a UUID and a prefix.
 pub(super) const MAX_NAME_LEN: usize = 128;
@@ -213,7 +214,22 @@ impl<E: DurableEntity> EntityContext<E> {
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
     ) -> Outgoing<'_, T> {
-        Outgoing::message(&self.scope.changes, &key.to_owned())
+        self.send_to_type(T::NAME, &key.to_owned())
+    }
+
+    /// Like [`send`](Self::send), for a type that was started under another name.
+    pub(crate) fn send_to_type<T: DurableEntity>(
+        &self,
+        name: &str,
+        key: &T::Key,
+    ) -> Outgoing<'_, T> {
+        Outgoing::message(&self.scope.changes, name, key)
+    }
+
+    /// Returns the ID that rises with each restore of the cluster.
+    pub(crate) fn cluster_id(&self) -> u8 {
+        let link = self.scope.link.as_ref();
+        link.map_or(0, |it| cluster_id_of(it.ownership.owner.epoch))
     }
 
     /// Sets the [timer](crate::durable#timers) `name`, which has 1 to 128 bytes, and replaces an
@@ -308,9 +324,13 @@ enum OutgoingTarget {
 
 impl<'a, E: DurableEntity> Outgoing<'a, E> {
     /// Creates a message to the entity `key`, which is added to `changes`.
-    pub(in crate::durable) fn message(changes: &'a Mutex<Changes>, key: &E::Key) -> Self {
+    pub(in crate::durable) fn message(
+        changes: &'a Mutex<Changes>,
+        name: &str,
+        key: &E::Key,
+    ) -> Self {
         let address = |key| Address {
-            destination: Destination::Entities(E::NAME.into()),
+            destination: Destination::Entities(name.into()),
             key: Arc::from(key),
         };
         let key = key_text(key).map_err(|it| it.in_record("the key of a recipient"));

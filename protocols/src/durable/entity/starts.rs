@@ -1,5 +1,6 @@
 //! How a handler starts a task, a saga or a message that has an outcome, and names its handler.
 
+use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -214,7 +215,8 @@ impl<E: DurableEntity> EntityContext<E> {
         was_pending
     }
 
-    /// Returns whether the task `name` waits or runs.
+    /// Returns whether the task `name` waits or runs. It does neither once it is cancelled, or
+    /// while the handler of its outcome is retried or parked.
     pub fn has_task(&self, name: &str) -> bool {
         self.scope.has_task(name)
     }
@@ -240,16 +242,17 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Adds the start of the saga `id` to the commit. It is delivered like a message, to the
     /// [sagas](crate::saga::Sagas) `name`. The command fails if this node has not started them, or
     /// if `id` or `input` exceeds the [limits](crate::saga#limitations).
-    #[expect(clippy::needless_pass_by_value, reason = "the name is a constant")]
     pub fn start_saga<I: Serialize + DeserializeOwned, O>(
         &self,
-        name: SagaName<I, O>,
+        // Generic, so that `"typo".into()` does not compile.
+        name: impl Borrow<SagaName<I, O>>,
         id: &str,
         input: &I,
     ) -> Started<'_, E, O> {
-        if let Some(version) = self.scope.saga_version(name.as_str()) {
+        let name = name.borrow().as_str();
+        if let Some(version) = self.scope.saga_version(name) {
             self.scope
-                .start_saga(name.as_str(), id, codec::encode(version, input));
+                .start_saga(name, id, codec::encode(version, input));
         }
         Started::new(&self.scope, self.scope.last_message())
     }

@@ -47,7 +47,7 @@ impl Outbox {
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
     ) -> Outgoing<'_, T> {
-        Outgoing::message(&self.0, &key.to_owned())
+        Outgoing::message(&self.0, T::NAME, &key.to_owned())
     }
 }
 

@@ -200,12 +200,27 @@ impl EntityRuntime {
         Ok(self.entities())
     }
 
-    fn start_erased(
+    /// Hosts `E` with a name and kinds of tasks that are only known at run time.
+    pub(crate) async fn start_as<E: DurableEntity>(
         &self,
-        name: &'static str,
+        name: &str,
+        task_kinds: Vec<TaskKind>,
+        factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
+    ) -> Result<(), SpawnError> {
+        let entity_type = EntityType {
+            task_kinds,
+            ..erase(factory)
+        };
+        self.start_erased(name, DurableConfig::default(), entity_type)
+            .await
+    }
+
+    fn start_erased<'a>(
+        &'a self,
+        name: &'a str,
         config: DurableConfig,
         entity_type: EntityType,
-    ) -> BoxFuture<'_, Result<(), SpawnError>> {
+    ) -> BoxFuture<'a, Result<(), SpawnError>> {
         Box::pin(async move {
             let zero = config
                 .zero_setting()

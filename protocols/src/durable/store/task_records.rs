@@ -8,6 +8,7 @@
 //! | `ENTITIES`, entity, `ENDED`, [`Position`] of the end, inverted | [`TaskSummary`] |
 //!
 //! A task keeps the ID of its position, whose due time is that of the next attempt.
+//! `postgres/views.sql` decodes a [`StoredTask`] up to its payload.
 
 use std::ops::Range;
 use std::sync::Arc;

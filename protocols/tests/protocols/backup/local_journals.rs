@@ -1,4 +1,4 @@
-//! Sagas, coordinators and other local journals in a backup.
+//! Coordinators and other local journals in a backup.
 
 use std::sync::Arc;
 
@@ -6,14 +6,10 @@ use greenroom::{System, testkit};
 use greenroom_protocols::backup::{self, BackupError, Contents, Restore};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
-use greenroom_protocols::saga::{
-    Choreography, IdempotencyKey, SagaDefinition, SagaOutcome, StepError,
-};
 use greenroom_protocols::two_phase::{
     Coordinator, DecisionLog, ParticipantKey, TableOperation, TableTransaction, TransactionalTable,
     TwoPhaseConfig,
 };
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::online::{name, open, put};
@@ -37,50 +33,6 @@ async fn start_log<A: StateMachine>(system: &System, journals: &JournalStore) ->
     let log = log.initial_member(name("ann"), MemberKind::Voter, "");
     let log = log.start(system, journals.journal("log")).await;
     log.expect("the log starts")
-}
-
-#[test]
-fn restored_choreography_does_not_reuse_idempotency_keys() {
-    let keys = Arc::new(Mutex::new(Vec::<IdempotencyKey>::new()));
-    // Runs one process that completes the saga `id` and then takes a backup.
-    let run = |disk: &MemoryDisk, id: &str| {
-        testkit::run(1, async |system| {
-            let keys = Arc::clone(&keys);
-            let order = SagaDefinition::<u32>::builder("order").compensatable(
-                "pay",
-                [],
-                move |step| {
-                    keys.lock().push(step.idempotency_key().clone());
-                    async { Ok::<_, StepError>(()) }
-                },
-                async |_| Ok(()),
-            );
-            let journals = open(&system, disk).await;
-            let orders = Choreography::open(
-                &system,
-                order.build().unwrap(),
-                ["pay"],
-                journals.journal("o"),
-            );
-            let outcome = orders.await.unwrap().run(id, 1).await;
-            assert_eq!(outcome.unwrap(), SagaOutcome::Completed);
-            // The backup finds the saga in the archive.
-            tokio::time::sleep(std::time::Duration::from_secs(5)).await;
-            take_backup(&journals).await
-        })
-    };
-    let disk = MemoryDisk::default();
-    let bytes = run(&disk, "first");
-    run(&disk, "lost");
-    let disk = restore(&Restore::new(u8::MAX, name("ann")), &bytes).unwrap();
-    run(&disk, "first");
-    run(&disk, "new");
-    let bytes = run(&disk, "newer");
-    let keys = keys.lock();
-    assert_eq!(keys.len(), 4, "the finished saga should not run again");
-    assert!(keys.is_sorted_by(|a, b| a.saga < b.saga && a.epoch < b.epoch));
-    let error = restore(&Restore::new(1, name("ann")), &bytes);
-    assert!(matches!(error, Err(BackupError::StaleClusterId { .. })));
 }
 
 #[derive(Serialize, Deserialize)]
@@ -127,7 +79,9 @@ fn restored_coordinator_is_accepted_by_a_participant_that_has_seen_later_epochs(
         let bytes = run(&disk, 1);
         run(&disk, 2);
         run(&disk, 3);
-        run(&restore(&Restore::new(1, name("ann")), &bytes).unwrap(), 4);
+        let bytes = run(&restore(&Restore::new(1, name("ann")), &bytes).unwrap(), 4);
+        let error = restore(&Restore::new(1, name("ann")), &bytes);
+        assert!(matches!(error, Err(BackupError::StaleClusterId { .. })));
     }
 }
 

@@ -110,7 +110,7 @@ fn older_versions_pass_through_the_migration_hook() {
 
 #[test]
 fn journal_refuses_other_components_after_a_restart() {
-    let stores = [Store::Command, Store::ChoreographyInput, Store::Row];
+    let stores = [Store::Command, Store::Row];
     for owner in stores {
         let disk = MemoryDisk::default();
         owner.run(&disk, Some(Old::Retired)).unwrap();
@@ -224,13 +224,7 @@ fn equal_hash_maps_are_the_same_saga_input() {
         on_disk(&disk, async |system, journal_store| {
             let runtime = open_runtime(system, &journal_store).await?;
             let sagas = Sagas::open(&runtime, "orders", definition()?).await?;
-            let service = Choreography::open(
-                system,
-                definition()?,
-                ["ship"],
-                journal_store.journal("service"),
-            )
-            .await?;
+            let service = Choreography::open(&runtime, "service", definition()?, &["ship"]).await?;
             for _ in 0..5 {
                 assert_eq!(sagas.run("1", cart(9)).await?, Ok(()));
                 assert_eq!(service.run("1", cart(9)).await?, SagaOutcome::Completed);
@@ -260,13 +254,7 @@ fn an_ended_saga_does_not_run_again_after_an_incompatible_change() {
         on_disk(disk, async |system, journal_store| {
             let runtime = open_runtime(system, &journal_store).await?;
             let sagas = Sagas::open(&runtime, "orders", definition()?).await?;
-            let service = Choreography::open(
-                system,
-                definition()?,
-                ["ship"],
-                journal_store.journal("service"),
-            )
-            .await?;
+            let service = Choreography::open(&runtime, "service", definition()?, &["ship"]).await?;
             Ok([
                 sagas
                     .run("1", input.clone())

@@ -13,9 +13,7 @@ use greenroom::durable::{
 use greenroom::{ActorResult, Failure, System};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, Sessions, StateMachine};
-use greenroom_protocols::saga::{
-    Choreography, SagaDefinition, SagaState, Sagas, StepContext, StepError,
-};
+use greenroom_protocols::saga::{SagaDefinition, SagaState, Sagas, StepContext, StepError};
 use greenroom_protocols::two_phase::{
     Coordinator, ParticipantKey, TableOperation, TableTransaction, TransactionalTable,
     TwoPhaseConfig,
@@ -163,13 +161,12 @@ pub(super) enum Store {
     LogSnapshot,
     SagaInput,
     SagaResult,
-    ChoreographyInput,
     /// A table row, written by a two-phase commit operation that contains the value.
     Row,
 }
 
 /// Each store, with the text that identifies the record in its errors.
-pub(super) const STORES: [(Store, &str); 9] = [
+pub(super) const STORES: [(Store, &str); 8] = [
     (Store::Event, "entity shops/ann: event 1"),
     (Store::EntitySnapshot, "entity shops/ann: the snapshot"),
     (Store::Message, "from shops/ann to shops/bob"),
@@ -177,7 +174,6 @@ pub(super) const STORES: [(Store, &str); 9] = [
     (Store::LogSnapshot, "snapshot at entry "),
     (Store::SagaInput, r#"input of saga "ann""#),
     (Store::SagaResult, r#"result of step "charge""#),
-    (Store::ChoreographyInput, r#"input of saga "ann""#),
     (Store::Row, r#"row "ann""#),
 ];
 
@@ -315,28 +311,17 @@ impl Store {
             .retriable("charge", [], move |_| ready(Ok(result.clone())))
             .retriable("ship", ["charge"], ship)
             .build()?;
-        let (journal, step_timeout) = (journal_store.journal("shop"), Duration::from_secs(1));
+        let step_timeout = Duration::from_secs(1);
         let input = value.map(|value| (self != Self::SagaResult).then_some(value));
-        if self == Self::ChoreographyInput {
-            let runner =
-                Choreography::open(system, definition, ["charge", "ship"], journal).await?;
-            if let Some(input) = input {
-                timeout(step_timeout, runner.run("ann", input))
-                    .await
-                    .ok()
-                    .transpose()?;
-            }
-        } else {
-            let runtime = open_runtime(system, journal_store).await?;
-            let sagas = Sagas::open(&runtime, "orders", definition).await?;
-            if let Some(input) = input {
-                sagas.start("ann", input).await?;
-            }
-            if let Some(SagaState::Active(saga)) = sagas.status("ann").await?
-                && let Some(reason) = saga.suspended
-            {
-                return Err(Failure::message(reason));
-            }
+        let runtime = open_runtime(system, journal_store).await?;
+        let sagas = Sagas::open(&runtime, "orders", definition).await?;
+        if let Some(input) = input {
+            sagas.start("ann", input).await?;
+        }
+        if let Some(SagaState::Active(saga)) = sagas.status("ann").await?
+            && let Some(reason) = saga.suspended
+        {
+            return Err(Failure::message(reason));
         }
         Ok(timeout(step_timeout, reports.recv())
             .await

@@ -1,0 +1,272 @@
+//! [`Choreography`]: sagas without a central orchestrator.
+//!
+//! # Design
+//!
+//! A choreography consists of durable entities, and has no storage or retries of its own.
+//!
+//! 1. The [`Entry`] of an ID keeps the input, so that the saga starts once.
+//! 2. One of the [`Runs`] numbers it, for its idempotency keys.
+//! 3. Each step has a [`Participant`], which runs it as a task and tells the others the outcome.
+//!    Each step is an entity type of its own, so that it runs only on the nodes of its service.
+//! 4. The participant of the first step reports the outcome to the entry.
+//!
+//! The entities implement their trait by hand, because `#[entity]` refers to the facade crate.
+
+mod entry;
+mod participant;
+mod runs;
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use greenroom::codec;
+use greenroom_protocols_core::saga::SagaOutcome;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::entry::{Entry, EntryCommand, EntryState, Start};
+use self::participant::Participant;
+use self::runs::Runs;
+use super::any_definition::AnyDefinition;
+use super::definition::SagaDefinition;
+use super::error::SagaError;
+use crate::durable::sagas::check_size;
+use crate::durable::{
+    CommandError, CommandTarget, DurableConfig, DurableEntity, EntityRuntime, Update,
+};
+
+/// Leaves room for the name of the choreography in the key of an entity.
+const MAX_ID_LEN: usize = 512;
+
+/// A handle to one service in a [choreographed](super#choreography) saga, which has no central
+/// orchestrator. Cheap to clone.
+///
+/// Each service has the whole definition but runs only its own steps. It executes a step once it
+/// learns that all of the step's dependencies have completed, and compensates the step once it
+/// learns that another step was refused.
+///
+/// A step is retried indefinitely, until it completes or any step is refused. So of the settings,
+/// only `attempt_timeout`, `retention` and the backoff apply, which jitter shortens by up to half.
+///
+/// ```no_run
+/// # use greenroom::prelude::*;
+/// # use greenroom::saga::SagaDefinition;
+/// # async fn demo(cluster: Cluster, trip: SagaDefinition<u32>) -> ActorResult {
+/// let trips = cluster.choreography("trips", trip, &["hotel"]).await?;
+/// let outcome = trips.run("trip-1", 3).await?;
+/// # Ok(()) }
+/// ```
+pub struct Choreography<I> {
+    runtime: EntityRuntime,
+    service: Arc<Service>,
+    input: PhantomData<fn(I)>,
+}
+
+/// What the handle and the participants of one node share.
+struct Service {
+    name: String,
+    /// The current version first.
+    definitions: Vec<Arc<AnyDefinition>>,
+    steps: Vec<String>,
+    max_write_size: usize,
+}
+
+impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
+    /// Runs the named `steps` of the sagas `name` on this node. Nodes that have the same step share
+    /// its work, and take over from each other.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SagaError`] if `name` is invalid, this node already runs one of `steps`, or
+    /// `definition` lacks one of them or has a step that waits or is on an entity.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, some of the steps may run on this node.
+    pub async fn open<O>(
+        runtime: &EntityRuntime,
+        name: &str,
+        definition: SagaDefinition<I, O>,
+        steps: &[&str],
+    ) -> Result<Self, SagaError> {
+        let service = Arc::new(Service {
+            name: name.to_owned(),
+            definitions: definition.inner.into_all_versions(),
+            steps: steps.iter().map(ToString::to_string).collect(),
+            max_write_size: runtime.store().max_write_size(),
+        });
+        Arc::clone(&service).host(runtime).await?;
+        Ok(Self {
+            runtime: runtime.clone(),
+            service,
+            input: PhantomData,
+        })
+    }
+
+    /// Starts the saga `id` with `input` and waits for its outcome. The ID has 1 to 512 bytes.
+    ///
+    /// Calls with the same ID and input refer to the same saga, on whichever service they are made.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::DuplicateId`] if `id` was used with a different input, and
+    /// [`SagaError::Input`] if either is too large or cannot be encoded. Repeat the call after
+    /// [`SagaError::Unavailable`] or [`SagaError::Overloaded`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the saga keeps running.
+    pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
+        let id = id.into();
+        let input = codec::encode(self.service.definitions[0].version, &input)
+            .map_err(|it| it.in_record(format_args!("input of saga {id:?}")))?;
+        self.service.run(&self.runtime, id, input.into()).await
+    }
+
+    /// Returns the entity types that this service hosts.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn entity_types(&self) -> Vec<String> {
+        let steps = self.service.steps.iter();
+        let steps = steps.map(|step| self.service.entity_type(step));
+        steps.chain([Entry::NAME.to_owned()]).collect()
+    }
+}
+
+impl Service {
+    fn host(self: Arc<Self>, runtime: &EntityRuntime) -> BoxFuture<'_, Result<(), SagaError>> {
+        Box::pin(async move {
+            self.check_steps()?;
+            for step in &self.steps {
+                Participant::host(runtime, &self, step).await?;
+            }
+            let system = runtime.system().clone();
+            host_shared(runtime, |_| Entry).await?;
+            host_shared(runtime, move |_| Runs::new(&system)).await
+        })
+    }
+
+    fn check_steps(&self) -> Result<(), SagaError> {
+        for definition in &self.definitions {
+            for ((step, kind, _), handlers) in definition.graph.describe().zip(&definition.steps) {
+                if kind.is_wait() || handlers.migrate_reply.is_some() {
+                    return Err(SagaError::NeedsOrchestrator(step.to_owned()));
+                }
+            }
+        }
+        self.steps
+            .iter()
+            .try_for_each(|step| self.find_step(step).map(drop))
+    }
+
+    /// Returns the newest definition that has `step`, and the index of the step in it.
+    fn find_step(&self, step: &str) -> Result<(&AnyDefinition, usize), SagaError> {
+        let mut definitions = self.definitions.iter();
+        let found = definitions.find_map(|it| Some((&**it, it.step_index(step)?)));
+        found.ok_or_else(|| SagaError::UnknownStep {
+            step: step.to_owned(),
+            definition: self.definitions[0].graph.name().to_owned(),
+        })
+    }
+
+    /// Returns the entity type of the participants of `step`.
+    fn entity_type(&self, step: &str) -> String {
+        // The name of a step can be any text, unlike that of an entity type.
+        let label = step.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+        let checksum = crc32c::crc32c(format!("{}/{step}", self.name).as_bytes());
+        format!(
+            "greenroom.steps.{:.16}.{label:.16}.{checksum:08x}",
+            self.name
+        )
+    }
+
+    fn entity_types(&self, definition: &AnyDefinition) -> impl Iterator<Item = String> {
+        definition.graph.steps().map(|step| self.entity_type(step))
+    }
+
+    /// Returns the limit on the input and on each result. A commit can have all of them in the
+    /// state and in a task, and one of them in a message to each step.
+    fn max_value_size(&self, definition: &AnyDefinition) -> usize {
+        self.max_write_size / 4 / (definition.steps.len() + 1)
+    }
+
+    fn run<'a>(
+        &'a self,
+        runtime: &'a EntityRuntime,
+        id: String,
+        input: Bytes,
+    ) -> BoxFuture<'a, Result<SagaOutcome, SagaError>> {
+        Box::pin(async move {
+            let definition = &self.definitions[0];
+            check_size("the ID of a saga", id.len(), MAX_ID_LEN)?;
+            let limit = self.max_value_size(definition);
+            check_size("the input of a saga", input.len(), limit)?;
+            let start = EntryCommand::Start(Start {
+                choreography: self.name.clone(),
+                id: id.clone(),
+                input: input.clone(),
+                fingerprint: definition.fingerprint,
+                participants: self.entity_types(definition).collect(),
+                retention: definition.config.retention,
+            });
+            let entry = runtime.entities::<Entry>();
+            let entry = entry.get(&Entry::key(&self.name, &id));
+            let earlier: Option<Bytes> = entry.call_command(start).await.map_err(unanswered)?;
+            if earlier.is_some_and(|it| definition.is_same_input(&it, &input) != Ok(true)) {
+                return Err(SagaError::DuplicateId);
+            }
+            let mut updates = entry.subscribe();
+            loop {
+                let Update::State(state) = updates.next().await.map_err(unanswered)?;
+                match state {
+                    EntryState::Absent => return Err(SagaError::NotFound(id)),
+                    EntryState::Running(_) => {}
+                    EntryState::Finished { outcome, .. } => return Ok(outcome),
+                }
+            }
+        })
+    }
+}
+
+/// Hosts a type that all choreographies share, unless another one has done so.
+async fn host_shared<E: DurableEntity>(
+    runtime: &EntityRuntime,
+    factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
+) -> Result<(), SagaError> {
+    match runtime.start(DurableConfig::default(), factory).await {
+        Err(error) if runtime.host(E::NAME).is_none() => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+fn unanswered(error: CommandError) -> SagaError {
+    match error {
+        CommandError::Invalid(error) => SagaError::Input(error),
+        CommandError::Overloaded(_) => SagaError::Overloaded {
+            retry_after: Duration::from_secs(1),
+        },
+        error => SagaError::Unavailable(error.to_string()),
+    }
+}
+
+impl<I> Clone for Choreography<I> {
+    fn clone(&self) -> Self {
+        Self {
+            runtime: self.runtime.clone(),
+            service: Arc::clone(&self.service),
+            input: PhantomData,
+        }
+    }
+}
+
+impl<I> fmt::Debug for Choreography<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Choreography")
+            .field(&self.service.name)
+            .finish()
+    }
+}
