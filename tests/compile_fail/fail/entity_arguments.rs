@@ -2,7 +2,7 @@
 
 #![allow(unused)]
 
-use greenroom_macros::entity;
+use greenroom::durable::entity;
 
 struct Cart;
 

@@ -1,0 +1,40 @@
+//! A task is async, returns a `Result`, has no context, and takes only the known arguments.
+
+#![allow(unused)]
+
+use greenroom::durable::{EntityContext, StepError, entity};
+
+struct Invoice;
+
+#[entity(name = "invoices", state = u64)]
+impl Invoice {
+    #[task(retries = 3)]
+    async fn unknown_argument(&self) -> Result<u64, StepError> {
+        Ok(0)
+    }
+
+    #[task(attempts = 3, attempts = 4)]
+    async fn repeated_argument(&self) -> Result<u64, StepError> {
+        Ok(0)
+    }
+
+    #[task(max_per_key = 2)]
+    async fn limit_without_key(&self) -> Result<u64, StepError> {
+        Ok(0)
+    }
+
+    #[task]
+    fn not_async(&self) -> Result<u64, StepError> {
+        Ok(0)
+    }
+
+    #[task]
+    async fn no_result(&self) {}
+
+    #[task]
+    async fn with_context(&self, ctx: &mut EntityContext<Self>) -> Result<u64, StepError> {
+        Ok(0)
+    }
+}
+
+fn main() {}

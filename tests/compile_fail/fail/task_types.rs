@@ -1,0 +1,30 @@
+//! The timeout and the arguments of a task, and the handler of its outcome, are typed.
+
+#![allow(unused)]
+
+use greenroom::durable::{EntityContext, StepError, TaskError, entity};
+
+struct Invoice;
+
+#[entity(name = "invoices", state = u64)]
+impl Invoice {
+    #[task(timeout = 5)]
+    async fn charge(&self, cents: u64) -> Result<String, StepError> {
+        Ok(String::new())
+    }
+
+    #[message]
+    fn counted(&self, count: Result<u64, TaskError>) {}
+
+    #[message]
+    fn wrong_argument(&self, ctx: &mut EntityContext<Self>) {
+        ctx.run("payment").charge("five");
+    }
+
+    #[message]
+    fn wrong_handler(&self, ctx: &mut EntityContext<Self>) {
+        ctx.run("payment").charge(5).then().counted();
+    }
+}
+
+fn main() {}
