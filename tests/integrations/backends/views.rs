@@ -4,13 +4,16 @@ use std::future::pending;
 use std::time::Duration;
 
 use greenroom::codec;
-use greenroom::durable::{DurableConfig, Schedule};
+use greenroom::durable::{DurableConfig, Schedule, Task, TaskError};
 use greenroom::prelude::*;
+use greenroom::resilience::{Backoff, Jitter};
 use greenroom::saga::{SagaDefinition, StepError};
 use greenroom_support::postgres::Server;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
-use crate::shop::{eventually, start};
+use crate::shop::{eventually, start, stop};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -40,6 +43,11 @@ impl Account {
     fn refuse(&self) -> Result<(), String> {
         Err("closed".to_owned())
     }
+}
+
+fn hex(command: &(impl Serialize + DeserializeOwned)) -> String {
+    let record = codec::encode(1, command).expect("it is serializable");
+    record.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 async fn open_account(cluster: &Cluster) -> ActorResult {
@@ -90,16 +98,9 @@ async fn views_show_events_timers_parked_messages_and_sagas() -> ActorResult {
     open_account(&cluster).await?;
     start_sagas(&cluster).await?;
 
-    let hex = |command| {
-        let record = codec::encode(1, &command).expect("it is serializable");
-        record
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect::<String>()
-    };
     let (deposit, refuse) = (
-        hex(AccountCommand::Deposit { cents: 1 }),
-        hex(AccountCommand::Refuse {}),
+        hex(&AccountCommand::Deposit { cents: 1 }),
+        hex(&AccountCommand::Refuse {}),
     );
     let error = "the handler returned an error: closed";
     for (view, columns, time, rows) in [
@@ -150,5 +151,115 @@ async fn views_show_events_timers_parked_messages_and_sagas() -> ActorResult {
         let expected = format!("{view} has {rows:?}, and not {:?}", server.query(&query));
         eventually(&expected, async || server.query(&query) == rows.join("\n")).await;
     }
+    Ok(())
+}
+
+struct Invoice {
+    is_restarted: bool,
+}
+
+#[entity(name = "invoices", state = Vec<u32>)]
+impl Invoice {
+    #[message]
+    fn collect(&self, ctx: &mut EntityContext<Self>) {
+        ctx.run("payment")
+            .charge("acme".to_owned())
+            .then()
+            .charged();
+        ctx.run("reminder").remind();
+    }
+
+    /// Fails once, and then hangs until the restart. Returns the number of its attempt.
+    #[task(key = bank, max_per_key = 1)]
+    async fn charge(&self, bank: String, task: Task) -> Result<u32, StepError> {
+        match task.attempt {
+            attempt if self.is_restarted => Ok(attempt),
+            1 => Err(StepError::unknown(format!("{bank} is down"))),
+            _ => pending().await,
+        }
+    }
+
+    #[task(backoff = Backoff::constant(HOUR).jitter(Jitter::None))]
+    async fn remind(&self) -> Result<u32, StepError> {
+        Err(StepError::unknown("busy"))
+    }
+
+    #[task]
+    async fn wait(&self) -> Result<u32, StepError> {
+        pending().await
+    }
+
+    #[message]
+    fn hold(&self, ctx: &mut EntityContext<Self>) {
+        ctx.run("hold").wait().then().charged();
+    }
+
+    #[message]
+    fn charged(
+        &self,
+        attempt: Result<u32, TaskError>,
+        ctx: &mut EntityContext<Self>,
+    ) -> ActorResult {
+        ctx.state_mut().push(attempt?);
+        Ok(())
+    }
+
+    #[message]
+    fn attempts(&self, ctx: &mut EntityContext<Self>) -> Vec<u32> {
+        ctx.state().clone()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn views_follow_a_task_that_is_retried_across_a_restart() -> ActorResult {
+    let server = Server::start().expect("PostgreSQL is installed");
+    let dir = TempDir::new()?;
+    let start_node = async |is_restarted| {
+        let builder = Cluster::builder().data_dir(dir.path()).cluster_name("shop");
+        let cluster = start(builder.postgres(server.connection_string())).await;
+        let config = DurableConfig {
+            max_attempts: 1,
+            ..DurableConfig::default()
+        };
+        let invoices = cluster
+            .durable_with(config, move |_| Invoice { is_restarted })
+            .await;
+        invoices.map(|it| (cluster, it.get("ann")))
+    };
+    let expect = async |columns: &str, view: &str, rows: &[&str]| {
+        let query = format!("SELECT {columns} FROM greenroom_shop.greenroom_{view} ORDER BY 1");
+        let expected = format!("{view} has {rows:?}, and not {:?}", server.query(&query));
+        eventually(&expected, async || server.query(&query) == rows.join("\n")).await;
+    };
+    let columns = "name, entity_type, key, kind, task_key, attempts, error,
+        round(extract(epoch FROM started_at - now()) / 3600)::int,
+        round(extract(epoch FROM due - now()) / 3600)::int, encode(payload, 'hex')";
+    let bank = "acme".to_owned();
+    let [hold, payment, reminder] = [
+        ("hold", "wait||0||0|0", InvoiceCommand::Wait {}),
+        (
+            "payment",
+            "charge|acme|1|acme is down|0|0",
+            InvoiceCommand::Charge { bank },
+        ),
+        ("reminder", "remind||1|busy|0|1", InvoiceCommand::Remind {}),
+    ]
+    .map(|(name, row, command)| format!("{name}|invoices|ann|{row}|{}", hex(&command)));
+
+    let (cluster, ann) = start_node(false).await?;
+    ann.collect().await?;
+    // The second task cancels the first. The handler fails, so that outcome stays in the queue.
+    ann.hold().await?;
+    ann.hold().await?;
+    expect(columns, "tasks", &[&hold, &payment, &reminder]).await;
+    expect("key, recipient", "parked", &["ann|ann"]).await;
+    expect("count(*)", "timers", &["0"]).await;
+    stop(&cluster).await;
+    drop((cluster, ann));
+
+    let (_cluster, ann) = start_node(true).await?;
+    expect(columns, "tasks", &[&hold, &reminder]).await;
+    assert_eq!(ann.attempts().await?, [2]);
     Ok(())
 }

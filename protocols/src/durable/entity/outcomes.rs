@@ -24,7 +24,11 @@ impl EntityActor {
         }
         let (name, position) = (&*end.task.summary.name, end.task.summary.position);
         if matches!(end.sequel, Sequel::End(_)) && end.task.callback.is_some() {
-            self.activation = self.take_activation().await.ok();
+            self.activation = match self.take_activation().await {
+                // If the outcome were postponed, commands would see neither it nor the task.
+                Err(refusal @ Refusal::Unavailable(_)) => return Err(refusal),
+                loaded => loaded.ok(),
+            };
         }
         let is_pending = match &mut self.activation {
             Some(activation) => activation.instance.scope().take_task(name, position),

@@ -14,3 +14,6 @@ pub(super) mod limiter;
 pub(super) mod permits;
 mod runner;
 pub(super) mod table;
+
+#[cfg(test)]
+mod tests;

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::durable::store::records::{Destination, Position, Queued, ShardKey, decode};
+use crate::durable::store::task_records::TaskKey;
 use crate::durable::store::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
 use crate::journal::StorageError;
 
@@ -219,6 +220,14 @@ impl FaultyStore {
     pub(super) fn undelivered(&self) -> usize {
         let contents = self.contents.lock();
         contents.shards.values().map(StoredShard::undelivered).sum()
+    }
+
+    /// Returns the number of stored tasks and records of failing ones.
+    pub(super) fn task_records(&self) -> usize {
+        let (contents, ranges) = (self.contents.lock(), [TaskKey::all(), TaskKey::failing()]);
+        let keys = contents.shards.values().flat_map(|it| it.records.keys());
+        keys.filter(|key| ranges.iter().any(|it| it.contains(*key)))
+            .count()
     }
 
     /// Returns how often each fault has happened.

@@ -27,7 +27,7 @@ use crate::sharding::{MemberId, ShardMap, Sharding, ShardingConfig};
 pub(super) const KEYS: u32 = 6;
 
 /// Far longer than any series of faults, so that each call gets its reply.
-const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -88,7 +88,7 @@ pub(super) struct TestNode {
     coverage: RefCell<Coverage>,
 }
 
-async fn start_sharding(system: &System) -> Sharding {
+pub(super) async fn start_sharding(system: &System) -> Sharding {
     let network = MemoryNetwork::default();
     let node = Node::builder("shards", "shards").with_network(&network);
     let node = node.start(system).await.expect("the node starts");

@@ -1,4 +1,5 @@
--- The views for people. They decode the formats of `records.rs` and of `saga/hosted/stored.rs`.
+-- The views for people. They decode the formats of `records.rs`, `task_records.rs` and
+-- `saga/hosted/stored.rs`.
 -- Each `OFFSET 0` keeps a query's conditions from being evaluated on other kinds of records.
 
 -- `text` cannot hold a zero byte, so a name with one is escaped.
@@ -67,7 +68,22 @@ CREATE OR REPLACE VIEW greenroom_timers AS
             AND key >= '\x030000000000000001' AND key < '\x04'
             AND substr(value, 1, 1) = '\x00' OFFSET 0
     ) queue
-    WHERE greenroom_number(fields[3]) = 0;
+    -- An outcome also has a due time, but no name.
+    WHERE greenroom_number(fields[3]) = 0 AND fields[9] IS NOT NULL;
+
+CREATE OR REPLACE VIEW greenroom_tasks AS
+    SELECT greenroom_text(entity_type) AS entity_type, shard, greenroom_text(fields[1]) AS key,
+        greenroom_text(fields[2]) AS name, greenroom_text(fields[3]) AS kind,
+        nullif(greenroom_text(fields[4]), '') AS task_key,
+        to_timestamp(greenroom_number(fields[5]) / 1000.0) AS started_at,
+        to_timestamp(greenroom_number(fields[10]) / 1000.0) AS due,
+        greenroom_number(fields[6]) AS attempts, greenroom_text(fields[8]) AS error,
+        fields[13] AS payload
+    FROM greenroom_shards it, LATERAL (
+        SELECT greenroom_fields(value, 'bbbbnnobnnnnb') AS fields FROM greenroom_records
+        WHERE entity_type = it.entity_type AND shard = it.shard
+            AND key >= '\x08' AND key < '\x09' OFFSET 0
+    ) tasks;
 
 CREATE OR REPLACE VIEW greenroom_parked AS
     SELECT greenroom_text(entity_type) AS entity_type, shard, greenroom_text(fields[1]) AS key,
