@@ -1,19 +1,20 @@
 //! A choreography whose services are nodes of a cluster.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::FutureExt;
 use futures::future::join_all;
+use greenroom::System;
 use greenroom::cluster::Cluster;
 use greenroom::saga::{
     IdempotencyTable, SagaDefinition, SagaError, SagaOutcome, StepContext, StepError,
 };
 use greenroom::testkit::{ExternalService, Simulation};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::shop::{Deployment, VOTERS, assert_contains, stop};
+use crate::shop::{Deployment, VOTERS, assert_contains, start_in, stop};
 
 /// The last name is not valid for an entity type.
 const STEPS: [&str; 3] = [
@@ -106,7 +107,14 @@ fn trips_are_booked_atomically_under_random_faults() {
 #[tokio::test(start_paused = true)]
 async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
     let mut deployment = Deployment::default();
-    let nodes = deployment.start_all(&VOTERS).await;
+    // The retention is in the time of the wall clock, which must follow virtual time.
+    let origin = Instant::now();
+    let clock = move || UNIX_EPOCH + Duration::from_secs(1 << 30) + origin.elapsed();
+    let mut start = |name| {
+        let system = System::builder("shop").wall_clock(clock).build();
+        start_in(system, deployment.builder(name))
+    };
+    let nodes = join_all(VOTERS.map(&mut start)).await;
     let (sender, mut paths) = mpsc::channel(8);
     // Each step appends the name of its node to the result of the one before.
     let serve = async |cluster: &Cluster, own| {
@@ -145,7 +153,7 @@ async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
     stop(&nodes[2]).await;
     let waiting = timeout(Duration::from_secs(5), run("book")).await;
     waiting.expect_err("the last service is down");
-    serve(&deployment.start("n3").await, "ship").await.unwrap();
+    serve(&start("n3").await, "ship").await.unwrap();
     for _repeat in 0..2 {
         assert_eq!(run("book").await.unwrap(), SagaOutcome::Completed);
     }
