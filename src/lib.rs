@@ -49,6 +49,7 @@ pub use greenroom_sim as sim;
 /// | Actors in one system | [`run`](testkit::run); see the [guide](guide::testing) |
 /// | Nodes that use only remote actors (feature `remote`) | `run_cluster` |
 /// | An application on a `Cluster` (feature `cluster`) | `Simulation` |
+/// | That stored types and messages stay compatible (feature `cluster`) | `Schema` |
 #[cfg(feature = "testkit")]
 pub mod testkit {
     #[doc(inline)]
@@ -103,6 +104,11 @@ struct ReadmeDoctests;
 #[cfg(all(doctest, feature = "cluster", feature = "metrics"))]
 #[doc = include_str!("../docs/operations.md")]
 struct OperationsDoctests;
+
+/// Compiles the examples of the guide to releases.
+#[cfg(all(doctest, feature = "cluster", feature = "testkit"))]
+#[doc = include_str!("../docs/releases.md")]
+struct ReleasesDoctests;
 
 /// Compiles the example of the security guide.
 #[cfg(all(doctest, feature = "remote"))]

@@ -172,8 +172,8 @@ async function refreshEntity() {
     first > 1 ? page('earlier', Math.max(0, first - 1 - HISTORY_PAGE)) : '', ' ', end < last ? page('later', end) : '',
   ]);
   table('history', ['Time', 'Number', 'Event'], events.map(it => [clock(it.time_ms), it.number, JSON.stringify(it.event.value)]));
-  table('entity-tasks', ['Started', 'Task', 'State', 'Attempts', 'Last error'], tasks.map(it => [
-    clock(it.started_at_ms), it.name, it.state, it.attempts, it.error ?? '',
+  table('entity-tasks', ['Started', 'Task', 'State', 'Ended attempts', 'Last error'], tasks.map(it => [
+    clock(it.started_at_ms), it.name, it.state === 'pending' ? 'waiting or running' : it.state, it.attempts, it.error ?? '',
   ]));
 }
 

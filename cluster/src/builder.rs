@@ -42,8 +42,8 @@ use crate::node::{LocalNode, Topology};
 pub struct ClusterBuilder {
     pub(crate) config: Config,
     /// The first error from a file or an environment variable.
-    error: Option<ClusterError>,
-    storage: Option<OpenStores>,
+    pub(crate) error: Option<ClusterError>,
+    pub(crate) storage: Option<OpenStores>,
     gossip: GossipConfig,
     metadata: Metadata,
     configure_node: Box<dyn FnOnce(NodeBuilder) -> NodeBuilder + Send>,
@@ -327,6 +327,7 @@ impl ClusterBuilder {
             let backend = Backend::start(providers, &config, &membership).await?;
             let cluster = Cluster::new(config, local, backend, membership);
             crate::observe::start_health_checks(&cluster);
+            cluster.start_release_check();
             #[cfg(feature = "axum")]
             crate::admin::start(&cluster, admin, token).await?;
             Ok(cluster)

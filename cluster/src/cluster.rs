@@ -10,6 +10,7 @@ use greenroom_protocols::Membership;
 use greenroom_protocols::durable::EntityRuntime;
 use greenroom_protocols::inspect::{ClusterInfo, Inspector};
 use greenroom_protocols::journal::Journal;
+use greenroom_protocols::release::ReleaseCheck;
 use greenroom_protocols::saga::AnySagas;
 use greenroom_protocols::two_phase::Coordinator;
 use greenroom_resilience::Pipeline;
@@ -20,6 +21,8 @@ use crate::backend::{Backend, Services};
 use crate::config::Config;
 use crate::error::ClusterError;
 use crate::node::{LocalNode, Registry, Tasks};
+#[cfg(feature = "testkit")]
+use crate::stored_types::Registered;
 
 /// A handle to this node of a cluster, which starts components by name. Cheap to clone. The node
 /// runs until its system shuts down.
@@ -37,6 +40,7 @@ pub(crate) struct Inner {
     membership: Membership,
     pub(crate) sagas: Mutex<BTreeMap<String, AnySagas>>,
     pub(crate) entity_runtime: OnceCell<EntityRuntime>,
+    pub(crate) release_check: ReleaseCheck,
     pub(crate) coordinator: OnceCell<Coordinator>,
 }
 
@@ -54,6 +58,7 @@ impl Cluster {
             membership,
             sagas: Mutex::default(),
             entity_runtime: OnceCell::new(),
+            release_check: ReleaseCheck::default(),
             coordinator: OnceCell::new(),
         }))
     }
@@ -132,6 +137,14 @@ impl Cluster {
 
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.0.local.is_shutting_down()
+    }
+
+    /// Tells the schema test about the component `name`, if this node is simulated.
+    #[cfg(feature = "testkit")]
+    pub(crate) fn register_types(&self, name: &str, types: Registered) {
+        if let Some(monitor) = &self.0.config.monitor {
+            monitor.registered().lock().push((name.to_owned(), types));
+        }
     }
 }
 

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+#[cfg(feature = "testkit")]
+use greenroom::codec::reflection::MessageType;
 use greenroom::remote::RemoteMessage;
 use greenroom::{Actor, Entities, Failure, SpawnEntities, SpawnError};
 #[cfg(feature = "cache")]
@@ -16,9 +18,7 @@ use greenroom_protocols::cache::{CacheConfig, DistributedCache};
 use greenroom_protocols::consistency::{ConsistencyError, ConsistentLog};
 #[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig};
-use greenroom_protocols::durable::{
-    DurableConfig, DurableEntities, DurableEntity, EntityRuntime, Projection, ProjectionRef,
-};
+use greenroom_protocols::durable::EntityRuntime;
 #[cfg(feature = "paxos")]
 use greenroom_protocols::paxos::PaxosRegister;
 #[cfg(feature = "pbft")]
@@ -39,6 +39,8 @@ use crate::error::ClusterError;
 #[cfg(feature = "testkit")]
 use crate::monitor;
 use crate::node::Check;
+#[cfg(feature = "testkit")]
+use crate::stored_types::{KeyType, Registered};
 
 impl Cluster {
     /// Starts this node's replica of the [replicated log](greenroom_protocols::replicated_log)
@@ -58,6 +60,8 @@ impl Cluster {
     ///
     /// If cancelled while it waits for the voters, it can be called again.
     pub async fn log<A: StateMachine>(&self, name: &str) -> Result<ReplicatedLog<A>, ClusterError> {
+        #[cfg(feature = "testkit")]
+        self.register_types(name, Registered::log::<A>());
         let start = self.backend().start_log(name);
         self.start_component("log", name, start).await
     }
@@ -177,6 +181,10 @@ impl Cluster {
             let sharding = self.services().await?.sharding;
             #[cfg(feature = "testkit")]
             let factory = monitor::entities(self.0.config.monitor.clone(), name, factory);
+            #[cfg(feature = "testkit")]
+            self.register_types(name, Registered::Sharded(KeyType::of::<K>()));
+            #[cfg(feature = "testkit")]
+            self.node().note_message_type(MessageType::of::<A::Msg>());
             let entities = sharding.entities_with(name, factory, configure).await?;
             self.host_shards(sharding, name);
             Ok(entities)
@@ -199,12 +207,14 @@ impl Cluster {
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         M: RemoteMessage,
     {
+        #[cfg(feature = "testkit")]
+        self.node().note_message_type(MessageType::of::<M>());
         let start = async { Ok(self.services().await?.sharding.entity_client(name).await?) };
         self.start_component("entities", name, start).await
     }
 
     /// Lets this node receive shards, and keeps it unready until `entity_type` is served.
-    fn host_shards(&self, sharding: Sharding, entity_type: &str) {
+    pub(crate) fn host_shards(&self, sharding: Sharding, entity_type: &str) {
         let health = &self.registry().health;
         health.update(|status| status.hosts_entities = true);
         let check = first_shard_check(sharding, entity_type, self.0.config.weight > 0);
@@ -239,6 +249,8 @@ impl Cluster {
         let name = name.as_str();
         let start = async {
             let runtime = self.entity_runtime().await?;
+            #[cfg(feature = "testkit")]
+            self.register_types(name, Registered::Sagas(definition.stored_definitions()));
             let sagas = Sagas::open(&runtime, name, definition).await?;
             self.host_shards(self.services().await?.sharding, sagas.entity_type());
             self.registry()
@@ -295,6 +307,11 @@ impl Cluster {
     {
         let start = async {
             let runtime = self.entity_runtime().await?;
+            #[cfg(feature = "testkit")]
+            self.register_types(
+                name,
+                Registered::Choreography(definition.stored_definitions()),
+            );
             let service = Choreography::open(&runtime, name, definition, steps).await?;
             for entity_type in service.entity_types() {
                 self.host_shards(self.services().await?.sharding, &entity_type);
@@ -419,7 +436,7 @@ impl Cluster {
     }
 
     /// Reserves `name` and runs `start`, unless the node has only an election.
-    fn start_component<T>(
+    pub(crate) fn start_component<T>(
         &self,
         kind: &str,
         name: &str,
@@ -435,92 +452,6 @@ impl Cluster {
 }
 
 impl Cluster {
-    /// Hosts the [durable entities](greenroom_protocols::durable) of type `E`, which are stored in
-    /// the cluster or in [PostgreSQL](crate#postgresql). `factory` creates the part of an entity
-    /// that is not stored. A cluster on [etcd](crate#etcd) needs `postgres.url` for this method.
-    ///
-    /// The entities run only on the nodes that have started their type. The others use
-    /// [`durable_client`](Self::durable_client). Waits until a majority of the voters is running,
-    /// or on etcd, until etcd responds.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ClusterError`] if the type's name is in use, the database cannot be reached, or
-    /// the node has stopped.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, some of the supporting actors may keep running.
-    pub async fn durable<E: DurableEntity>(
-        &self,
-        factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
-    ) -> Result<DurableEntities<E>, ClusterError> {
-        self.durable_with(DurableConfig::default(), factory).await
-    }
-
-    /// Like [`durable`](Self::durable), with the settings of the type on this node.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`durable`](Self::durable), and if a limit in `config` is zero.
-    ///
-    /// # Cancel safety
-    ///
-    /// Same as [`durable`](Self::durable).
-    pub async fn durable_with<E: DurableEntity>(
-        &self,
-        config: DurableConfig,
-        factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
-    ) -> Result<DurableEntities<E>, ClusterError> {
-        let start = async {
-            let entities = self.entity_runtime().await?.start(config, factory).await?;
-            self.host_shards(self.services().await?.sharding, E::NAME);
-            self.registry()
-                .inspect(|inspector| inspector.statistics(E::NAME, &entities));
-            Ok(entities)
-        };
-        self.start_component("entities", E::NAME, start).await
-    }
-
-    /// Returns a handle to the durable entities of type `E`, without hosting any. It stays valid if
-    /// this node hosts them later.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`entity_runtime`](Self::entity_runtime).
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: it can be called again.
-    pub async fn durable_client<E: DurableEntity>(
-        &self,
-    ) -> Result<DurableEntities<E>, ClusterError> {
-        Ok(self.entity_runtime().await?.entities())
-    }
-
-    /// Runs a [projection](greenroom_protocols::durable#projections) for the shards that this node
-    /// owns. Call it on each node that hosts the entities, after [`durable`](Self::durable).
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ClusterError`] if this node does not host `E` or already runs the projection, `E`
-    /// has no events, or a setting is invalid.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the projection is not started.
-    pub async fn project<E: DurableEntity>(
-        &self,
-        projection: Projection<E>,
-    ) -> Result<ProjectionRef<E>, ClusterError> {
-        let name = format!("{}/{}", E::NAME, projection.name());
-        let started = self.entity_runtime().await?.project(projection);
-        let started = started.map_err(|error| ClusterError::start("a projection", error))?;
-        self.registry()
-            .inspect(|inspector| inspector.statistics(&name, &started));
-        Ok(started)
-    }
-
     /// Returns the runtime of all durable entities, which handles parked messages and controls
     /// projections. The first call opens the store.
     ///
@@ -554,6 +485,7 @@ impl Cluster {
         let store = self.backend().check_health_of(store);
         let runtime = EntityRuntime::new(self.system(), &self.services().await?.sharding, store);
         self.registry().health.writes.watch(&runtime);
+        self.0.release_check.attach(&runtime);
         #[cfg(feature = "testkit")]
         monitor::durable_entities(self.0.config.monitor.clone(), &runtime);
         Ok(runtime)
@@ -596,6 +528,8 @@ impl Cluster {
     ) -> Result<ConsistentLog<A>, ClusterError> {
         let registry = self.registry();
         let start = async {
+            #[cfg(feature = "testkit")]
+            self.register_types(name, Registered::log::<A>());
             // A log cannot be stopped once it has started, so the limit is checked first.
             let permit = registry.consistent_log_permits.try_acquire();
             let permit = permit.map_err(|_| ConsistencyError::TooManyLogs)?;
@@ -655,6 +589,8 @@ impl Cluster {
         config: PbftConfig,
     ) -> Result<Pbft<A>, ClusterError> {
         let start = async {
+            #[cfg(feature = "testkit")]
+            self.register_types(name, Registered::log::<A>());
             let journal = self.journal(&format!("greenroom/pbft/{name}"));
             let cluster = &self.0.config.cluster_name;
             Ok(Pbft::start(self.membership(), cluster, name, &journal, config).await?)

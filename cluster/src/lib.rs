@@ -20,6 +20,7 @@ mod cluster;
 mod components;
 mod config;
 mod discovery;
+mod durable;
 mod election;
 mod error;
 #[cfg(feature = "kubernetes")]
@@ -29,12 +30,18 @@ mod lock;
 mod monitor;
 mod node;
 mod observe;
+mod release;
+#[cfg(feature = "testkit")]
+mod stored_types;
 #[cfg(feature = "testkit")]
 pub mod testkit;
+mod transfer;
 
 pub use builder::ClusterBuilder;
 pub use cluster::Cluster;
 pub use election::Election;
 pub use error::ClusterError;
+#[doc(inline)]
+pub use greenroom_protocols::release::Retired;
 pub use lock::Lock;
 pub use observe::NotReady;

@@ -23,6 +23,8 @@ use parking_lot::Mutex;
 use tokio::sync::SetOnce;
 use tokio::time::sleep;
 
+use crate::stored_types::Registered;
+
 /// How long a call to an unreachable store takes to fail. Lost packets cause no error at once.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -72,6 +74,8 @@ struct Process {
     node: String,
     is_running: AtomicBool,
     is_store_unreachable: AtomicBool,
+    /// The components that it has started or retired, with their names.
+    registered: Mutex<Vec<(String, Registered)>>,
     /// Returns whether it holds back an attempt to a durable entity.
     interceptor: OnceLock<Box<dyn Fn(InterceptedAttempt) -> bool + Send + Sync>>,
 }
@@ -92,6 +96,7 @@ impl Monitor {
                 is_running: AtomicBool::new(true),
                 is_store_unreachable: AtomicBool::new(false),
                 interceptor: OnceLock::new(),
+                registered: Mutex::default(),
             }),
         }
     }
@@ -153,6 +158,10 @@ impl Monitor {
 }
 
 impl NodeMonitor {
+    pub(crate) fn registered(&self) -> &Mutex<Vec<(String, Registered)>> {
+        &self.process.registered
+    }
+
     pub(crate) fn on_exit(&self) {
         self.process.is_running.store(false, Ordering::Relaxed);
     }

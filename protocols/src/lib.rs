@@ -67,6 +67,8 @@ pub mod postgres;
 mod postgres_client;
 #[cfg(feature = "rate-limit")]
 pub mod rate_limit;
+#[doc(hidden)]
+pub mod release;
 pub mod replicated_log;
 pub mod saga;
 pub mod sharding;

@@ -77,6 +77,7 @@ const PROTOCOLS_LAYERS: &[&str] = &[
     "two_phase",
     "durable",
     "saga",
+    "release",
     "cache",
     "consistency",
     "crdt",
@@ -99,7 +100,9 @@ const DURABLE_LAYERS: &[&str] = &[
     "error",
     "sagas",
     "partitions",
+    "capability",
     "shard",
+    "reshard",
     "delivery",
     "task",
     "entity",
@@ -151,6 +154,7 @@ const DURABLE_UPWARD_CALL: (&str, &str) = ("entity", "control");
 /// The layers of `cluster/src`, lowest first.
 const CLUSTER_LAYERS: &[&str] = &[
     "error",
+    "stored_types",
     "monitor",
     "config",
     "node",
@@ -162,10 +166,13 @@ const CLUSTER_LAYERS: &[&str] = &[
     "election",
     "lock",
     "components",
+    "durable",
+    "release",
     "backup",
     "observe",
     "admin",
     "builder",
+    "transfer",
     "testkit",
 ];
 

@@ -1,7 +1,7 @@
 //! Parses and expands `#[entity]`. Its handlers are parsed like those of an actor.
 
 use proc_macro2::{Ident, Span, TokenStream};
-use quote::{format_ident, quote, quote_spanned};
+use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::parse::Parser;
 use syn::spanned::Spanned;
@@ -10,6 +10,7 @@ use syn::{GenericArgument, ImplItem, ItemImpl, LitStr, Path, PathArguments, Type
 use crate::error::Errors;
 use crate::model::{Actor, Input, Message, Output};
 use crate::parse::{self, Arguments, types};
+use crate::stored_as;
 use crate::task::{self, Task};
 
 /// The items of the block that belong to `DurableEntity`.
@@ -81,10 +82,12 @@ pub(crate) fn expand(arguments: TokenStream, item: &TokenStream) -> TokenStream 
     };
     let mut errors = Errors::default();
     let arguments = errors.ok_or_record(parse_arguments.parse2(arguments));
+    let renames = stored_as::take_arguments(&mut block, &mut errors);
     let marked = task::take_attributes(&mut block, &mut errors);
     let actor = parse::actor(Arguments::default(), &mut block, &mut errors);
     let generated = arguments.zip(actor).map(|(arguments, mut actor)| {
         check(&mut actor, &mut errors);
+        stored_as::apply(renames, &mut actor, &mut errors);
         let trait_items = take_trait_items(&mut block, &actor);
         let tasks = task::extract(marked, &mut actor, &mut errors);
         generate(&arguments, &actor, &tasks, &trait_items)
@@ -172,6 +175,7 @@ fn generate(
         .as_ref()
         .map_or_else(|| quote!(::std::string::String), |it| quote!(#it));
     let event = event_items(arguments);
+    let handler_list = stored_as::handler_list(actor);
     let context = Ident::new("_context", actor.span());
     let handlers = actor.messages.iter();
     let all = handlers.clone().chain(tasks.iter().map(|it| &it.message));
@@ -181,6 +185,7 @@ fn generate(
     let calls_trait = calls_trait(actor, &command, visibility.as_ref());
     let names = all.map(|it| name_arm(it, &command));
     let (task_items, task_traits) = task::generate(actor, tasks, &command, visibility.as_ref());
+    let reply_types = reply_types(actor, tasks);
     let command_doc = format!("The commands of `{type_name}`.");
     quote_spanned! {actor.span()=>
         #[doc = #command_doc]
@@ -200,6 +205,8 @@ fn generate(
             #event
             #(#trait_items)*
             #task_items
+            #reply_types
+            #handler_list
 
             fn describe(command: &#command) -> &'static str { match *command { #(#names)* } }
 
@@ -214,6 +221,28 @@ fn generate(
 
         #calls_trait
         #task_traits
+    }
+}
+
+/// Generates `reply_types`. It is inline, so that it is only compiled if the test kit calls it.
+fn reply_types(actor: &Actor, tasks: &[Task]) -> TokenStream {
+    let add = |message: &Message, ty: &dyn ToTokens, function: TokenStream| {
+        let (cfgs, name) = (&message.cfgs, message.variant.unraw().to_string());
+        quote!(#(#cfgs)* ::greenroom::durable::ReplyType::<#ty>::#function(#name, types);)
+    };
+    let handlers = actor.messages.iter();
+    let handlers = handlers.map(|it| add(it, &reply_type(it).0, quote!(add_handler)));
+    let tasks = tasks
+        .iter()
+        .map(|it| add(&it.message, &it.output, quote!(add_task)));
+    quote! {
+        #[inline]
+        #[allow(unused, reason = "the trait is a fallback, and there may be no handlers")]
+        fn reply_types(types: &mut ::greenroom::durable::ReplyTypes) {
+            use ::greenroom::durable::SkipReplyType as _;
+            #(#handlers)*
+            #(#tasks)*
+        }
     }
 }
 

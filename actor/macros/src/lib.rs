@@ -15,6 +15,7 @@ mod expand;
 mod model;
 mod names;
 mod parse;
+mod stored_as;
 mod task;
 
 // The links are relative to the page of `greenroom`, because this crate cannot name its items.
@@ -47,6 +48,12 @@ pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// `CartTasks` has a method that starts each task, and `CartOutcomes` has one for each handler with
 /// an argument of the type `Result<T, TaskError>`: `ctx.run("payment").charge(5).then().charged()`.
 /// The [guide](../durable/index.html#tasks) lists the arguments of `#[task]`.
+///
+/// # Renames
+///
+/// `name` is the stored name, so keep it when you rename the type. When you rename a method, mark
+/// it with `#[message(stored_as = "old")]` or `#[task(stored_as = "old")]`. Its variant of the
+/// commands, and its name in the store, in logs and in metrics, then stay the same.
 #[proc_macro_attribute]
 pub fn entity(arguments: TokenStream, item: TokenStream) -> TokenStream {
     entity::expand(arguments.into(), &item.into()).into()

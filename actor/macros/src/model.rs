@@ -1,6 +1,7 @@
 //! The model of an actor, parsed from its `impl` block.
 
 use proc_macro2::{Ident, Span};
+use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{Attribute, Generics, LitStr, Path, Type, Visibility};
 
@@ -53,6 +54,8 @@ pub(crate) struct Message {
     pub(crate) deprecated: Option<Attribute>,
     pub(crate) method: Ident,
     pub(crate) variant: Ident,
+    /// The former name of a method of an entity, from which `variant` is then derived.
+    pub(crate) stored_as: Option<Ident>,
     pub(crate) is_async: bool,
     /// Whether the arguments may be cloned for a retry.
     pub(crate) idempotent: bool,
@@ -62,6 +65,15 @@ pub(crate) struct Message {
 }
 
 impl Message {
+    /// Returns the name under which an entity stores the method.
+    pub(crate) fn stored_name(&self) -> String {
+        self.stored_as
+            .as_ref()
+            .unwrap_or(&self.method)
+            .unraw()
+            .to_string()
+    }
+
     /// Returns the arguments that become fields of the variant.
     pub(crate) fn arguments(&self) -> impl Iterator<Item = &Argument> {
         self.inputs.iter().filter_map(|input| match input {

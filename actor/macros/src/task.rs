@@ -2,7 +2,6 @@
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
-use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{
     Expr, GenericArgument, ImplItem, ItemImpl, Meta, PathArguments, Type, Visibility, parse_quote,
@@ -28,7 +27,7 @@ pub(crate) struct Task {
     /// Its context is the argument of type `Task`.
     pub(crate) message: Message,
     arguments: TaskArguments,
-    output: Box<Type>,
+    pub(crate) output: Box<Type>,
 }
 
 /// Replaces each `#[task]` by `#[message]`, so that the method is parsed like a handler. Returns
@@ -148,7 +147,7 @@ impl Task {
     }
 
     fn kind(&self) -> TokenStream {
-        let (cfgs, name) = (&self.message.cfgs, self.message.method.unraw().to_string());
+        let (cfgs, name) = (&self.message.cfgs, self.message.stored_name());
         let fields = self
             .arguments
             .iter()
@@ -194,7 +193,7 @@ impl Task {
             method,
             ..
         } = &self.message;
-        let (entity, output, kind) = (&actor.self_type, &self.output, method.unraw().to_string());
+        let (entity, output, kind) = (&actor.self_type, &self.output, self.message.stored_name());
         let (names, types): (Vec<_>, Vec<_>) = self
             .message
             .arguments()

@@ -1,10 +1,15 @@
 //! Maps minicbor's decoder to the serde data model, without lossy or positional conversions.
 
+#[cfg(feature = "testkit")]
+use std::any::type_name;
+
 use minicbor::Decoder;
 use minicbor::data::{IanaTag, Type};
 use serde::de::value::{BorrowedBytesDeserializer, BorrowedStrDeserializer};
 use serde::de::{self, DeserializeSeed, Deserializer as _, Visitor};
 
+#[cfg(feature = "testkit")]
+use super::expectation::{Expectation, Wanted};
 use super::lost_fields::{Mark, Marks, check_unset};
 use super::raw_value::RAW;
 use super::{Error, MAX_DEPTH, SOME, U8_ARRAY};
@@ -22,6 +27,16 @@ const UNPACKED: &[[u8; 2]; 256] = &{
     table
 };
 
+/// Records what is asked for at the end of the input, from which the schema test learns a type.
+macro_rules! note {
+    ($deserializer:expr, $($field:ident = $value:expr),+) => {
+        #[cfg(feature = "testkit")]
+        if $deserializer.is_at_end() {
+            $($deserializer.expectation.$field.get_or_insert($value);)+
+        }
+    };
+}
+
 pub(super) struct Deserializer<'de> {
     cbor: Decoder<'de>,
     depth: usize,
@@ -29,6 +44,8 @@ pub(super) struct Deserializer<'de> {
     /// The number of `deserialize_any` calls so far. An increase while a map is read means that
     /// serde may have buffered the map's entries, where unknown fields are dropped unnoticed.
     untyped_reads: usize,
+    #[cfg(feature = "testkit")]
+    pub(super) expectation: Expectation,
 }
 
 impl<'de> Deserializer<'de> {
@@ -39,6 +56,8 @@ impl<'de> Deserializer<'de> {
             depth: 0,
             marks: Marks::new(),
             untyped_reads: 0,
+            #[cfg(feature = "testkit")]
+            expectation: Expectation::default(),
         }
     }
 
@@ -53,6 +72,12 @@ impl<'de> Deserializer<'de> {
         self.cbor.input().len().saturating_sub(self.cbor.position())
     }
 
+    #[cfg(feature = "testkit")]
+    #[inline]
+    fn is_at_end(&self) -> bool {
+        self.cbor.position() == self.cbor.input().len()
+    }
+
     fn enter(&mut self) -> Result {
         self.depth += 1;
         match self.depth > MAX_DEPTH {
@@ -62,6 +87,7 @@ impl<'de> Deserializer<'de> {
     }
 
     fn nested<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value> {
+        note!(self, declared = type_name::<T::Value>());
         self.enter()?;
         let value = seed.deserialize(&mut *self);
         self.depth -= 1;
@@ -96,6 +122,7 @@ impl<'de> Deserializer<'de> {
     }
 
     fn sequence(&mut self) -> Result<Items<'_, 'de>> {
+        note!(self, wanted = Wanted::Seq);
         let packed = self.bytes()?;
         let len = match packed {
             Some(bytes) => Some(bytes.len() as u64),
@@ -111,6 +138,7 @@ impl<'de> Deserializer<'de> {
     }
 
     fn map(&mut self) -> Result<Items<'_, 'de>> {
+        note!(self, wanted = Wanted::Map);
         Ok(Items {
             len: self.cbor.map()?,
             deserializer: self,
@@ -157,6 +185,7 @@ impl<'de> Deserializer<'de> {
 macro_rules! scalars {
     ($($method:ident: $decode:ident => $visit:ident,)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+            note!(self, wanted = Wanted::Scalar(stringify!($method)));
             visitor.$visit(self.cbor.$decode()?)
         }
     )*};
@@ -186,6 +215,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        note!(self, wanted = Wanted::Any(type_name::<V::Value>()));
         self.untyped_reads += 1;
         match self.cbor.datatype()? {
             Type::Bool => self.deserialize_bool(visitor),
@@ -210,6 +240,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        note!(self, wanted = Wanted::Scalar("deserialize_bytes"));
         match self.bytes()? {
             Some(bytes) => visitor.visit_borrowed_bytes(bytes),
             None => self.deserialize_seq(visitor),
@@ -221,6 +252,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        note!(self, wanted = Wanted::Option(type_name::<V::Value>()));
         if !self.option()? {
             return visitor.visit_none();
         }
@@ -231,6 +263,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        note!(self, wanted = Wanted::Scalar("deserialize_unit"));
         self.cbor.null()?;
         visitor.visit_unit()
     }
@@ -248,6 +281,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value> {
+        note!(self, container = type_name::<V::Value>());
         if name == RAW {
             return visitor.visit_newtype_struct(BorrowedBytesDeserializer::new(self.skip()?));
         }
@@ -264,16 +298,22 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
         Ok(value)
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
+    fn deserialize_tuple<V: Visitor<'de>>(self, _len: usize, visitor: V) -> Result<V::Value> {
+        note!(self, wanted = Wanted::Tuple(_len));
         self.deserialize_seq(visitor)
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: usize,
+        _len: usize,
         visitor: V,
     ) -> Result<V::Value> {
+        note!(
+            self,
+            container = type_name::<V::Value>(),
+            wanted = Wanted::Tuple(_len)
+        );
         self.deserialize_seq(visitor)
     }
 
@@ -287,15 +327,25 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
+        note!(
+            self,
+            container = type_name::<V::Value>(),
+            wanted = Wanted::Struct(fields)
+        );
         self.entries(Some(fields.len()), visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        _variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
+        note!(
+            self,
+            container = type_name::<V::Value>(),
+            wanted = Wanted::Enum(_variants)
+        );
         visitor.visit_enum(self.variant()?)
     }
 
@@ -430,6 +480,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
         if !self.has_data {
             return Ok(());
         }
+        note!(self.deserializer, wanted = Wanted::UnitVariant);
         // A newer release may have added fields to this variant.
         check_unset(self.deserializer.skip()?).map_err(|error| error.in_field(self.name))
     }
@@ -441,7 +492,8 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
             .map_err(|error| error.in_field(self.name))
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
+    fn tuple_variant<V: Visitor<'de>>(self, _len: usize, visitor: V) -> Result<V::Value> {
+        note!(self.deserializer, wanted = Wanted::Tuple(_len));
         self.expect_data()?;
         self.deserializer
             .deserialize_seq(visitor)
@@ -453,6 +505,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
+        note!(self.deserializer, wanted = Wanted::Struct(fields));
         // A unit variant may have gained defaulted fields, so it reads as an empty map.
         let fields = Some(fields.len());
         let value = match self.has_data {

@@ -5,8 +5,13 @@
 mod de;
 mod entity_key;
 mod error;
+#[cfg(feature = "testkit")]
+mod expectation;
 mod lost_fields;
 mod raw_value;
+#[cfg(feature = "testkit")]
+#[doc(hidden)]
+pub mod reflection;
 mod repeat;
 mod ser;
 
@@ -162,12 +167,23 @@ impl<'a> Stored<'a> {
     ///
     /// Always fails.
     pub fn unsupported<T>(self) -> Result<T, CodecError> {
-        Err(CodecError::new(format!(
-            "cannot decode `{}`: no migration from version {}; add one, or run the release that \
-             wrote the record",
-            type_name::<T>(),
+        let (name, reason) = (type_name::<T>(), self.no_migration());
+        Err(CodecError::new(format!("cannot decode `{name}`: {reason}")))
+    }
+
+    /// Returns whether `error` comes from [`unsupported`](Self::unsupported), for any type. The
+    /// text decides, because an error is stored and sent as nothing else.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unsupported(self, error: &CodecError) -> bool {
+        error.to_string().ends_with(&self.no_migration())
+    }
+
+    fn no_migration(self) -> String {
+        format!(
+            "no migration from version {}; add one, or run the release that wrote the record",
             self.version
-        )))
+        )
     }
 }
 

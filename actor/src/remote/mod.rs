@@ -44,7 +44,7 @@ pub(crate) use transport::memory::LinkModel;
 pub use warning_limiter::WarningLimiter;
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
-pub use {messages::golden::Golden, transport::memory::MemoryNetwork};
+pub use {messages::reflection::DetachedPeer, transport::memory::MemoryNetwork};
 
 #[cfg(all(test, not(greenroom_loom)))]
 mod tests;

@@ -30,7 +30,7 @@ mod probe;
 mod run;
 
 #[cfg(feature = "remote")]
-pub use crate::remote::{Golden, MemoryNetwork};
+pub use crate::remote::MemoryNetwork;
 #[cfg(feature = "remote")]
 pub use cluster::{TestCluster, run_cluster};
 pub use dead_letter_probe::DeadLetterProbe;

@@ -1,10 +1,11 @@
-//! Reads the history of a durable entity, and the failing tasks. Every node can read the store, so
-//! the endpoint need not host the entity or know its type.
+//! Inspects and repairs a durable entity, and lists the failing tasks. Every node can read the
+//! store and reach the shards, so the endpoint need not host the entity or know its type.
 
 use axum::Json;
 use axum::extract::{Query, State};
-use greenroom_protocols::durable::{CommandError, TaskInfo};
+use greenroom_protocols::durable::{CommandError, EntityInfo, TaskInfo};
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::cbor::record_to_json;
 use super::error::{ApiError, ApiResult};
@@ -23,6 +24,54 @@ pub(super) struct Options {
     after: Option<u64>,
 }
 
+/// It is in the query, so that the audit log has all of it.
+#[derive(Deserialize)]
+pub(super) struct Target {
+    #[serde(rename = "type")]
+    entity_type: String,
+    key: String,
+    #[serde(default)]
+    force: bool,
+}
+
+fn failed(error: CommandError) -> ApiError {
+    match error {
+        CommandError::Invalid(error) => ApiError::not_found(error),
+        CommandError::Failed(cause) => ApiError::refused(cause),
+        CommandError::Unknown(cause) => ApiError::unavailable(format!(
+            "{cause}; the change may still take effect, so check with `greenroom entity show`"
+        )),
+        error => ApiError::unavailable(error),
+    }
+}
+
+pub(super) async fn show(
+    State(cluster): State<Cluster>,
+    Query(target): Query<Target>,
+) -> ApiResult<EntityInfo<Value>> {
+    let runtime = runtime(&cluster).await?;
+    let info = runtime.inspect_entity(&target.entity_type, &target.key, record_to_json);
+    info.await.map(Json).map_err(failed)
+}
+
+pub(super) async fn rebuild(
+    State(cluster): State<Cluster>,
+    Query(target): Query<Target>,
+) -> ApiResult<()> {
+    let runtime = runtime(&cluster).await?;
+    let rebuilt = runtime.rebuild_entity(&target.entity_type, &target.key);
+    rebuilt.await.map(Json).map_err(failed)
+}
+
+pub(super) async fn delete(
+    State(cluster): State<Cluster>,
+    Query(target): Query<Target>,
+) -> ApiResult<()> {
+    let runtime = runtime(&cluster).await?;
+    let deleted = runtime.delete_entity(&target.entity_type, &target.key, target.force);
+    deleted.await.map(Json).map_err(failed)
+}
+
 pub(super) async fn history(
     State(cluster): State<Cluster>,
     Query(Options {
@@ -32,10 +81,6 @@ pub(super) async fn history(
     }): Query<Options>,
 ) -> ApiResult<EntityHistory> {
     let runtime = runtime(&cluster).await?;
-    let failed = |error| match error {
-        CommandError::Invalid(error) => ApiError::not_found(error),
-        error => ApiError::unavailable(error),
-    };
     let last = runtime
         .last_event(&entity_type, &key)
         .await

@@ -36,6 +36,8 @@ pub(super) fn for_clients(cluster: &Cluster) -> Router {
         )
         .route("/v1/leader/{node}", put(reconfigure::transfer_leader))
         .nest("/v1", queries())
+        .route("/v1/entity", get(entities::show).delete(entities::delete))
+        .route("/v1/entity/rebuild", post(entities::rebuild))
         .route("/v1/parked", post(parked::control))
         .route("/v1/projections", post(projections::control))
         .route("/v1/sagas/{name}", post(sagas::control))

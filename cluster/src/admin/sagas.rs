@@ -9,6 +9,7 @@ use axum::http::Method;
 use futures::future::join_all;
 use greenroom_protocols::saga::{
     ActiveSaga, AnySagas, HistoryEvent, HistoryEventKind, SagaError, SagaOutcome, SagaState,
+    WaitingStep,
 };
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +53,12 @@ async fn hosts(peers: &Peers<'_>) -> (BTreeMap<String, String>, Vec<String>) {
 }
 
 async fn host_of(peers: &Peers<'_>, name: &str) -> Result<String, ApiError> {
-    let message = || format!("no running node has started sagas named {name:?}");
+    let message = || {
+        format!(
+            "no running node has started sagas named {name:?}; the steps of a choreography are \
+             tasks, so see `greenroom tasks` for those"
+        )
+    };
     let node = hosts(peers).await.0.remove(name);
     node.ok_or_else(|| ApiError::not_found(message()))
 }
@@ -122,6 +128,12 @@ fn seconds_between(from: SystemTime, until: SystemTime) -> u128 {
     (duration.as_millis() + 500) / 1_000
 }
 
+/// Quotes the step, whose name often reads as if the wait were over, such as "paid".
+fn describe_wait(WaitingStep { step, until, .. }: &WaitingStep, from: SystemTime) -> String {
+    let seconds = seconds_between(from, *until);
+    format!("step {step:?} waits for up to {seconds} s")
+}
+
 fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) {
     if let Some(reason) = &saga.suspended {
         return ("suspended", reason.clone());
@@ -130,8 +142,7 @@ fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) 
     let failing =
         failing.map(|it| format!("{} failed {} times: {}", it.step, it.attempts, it.error));
     let waiting = saga.waiting.iter();
-    let waiting =
-        waiting.map(|it| format!("{} for up to {} s", it.step, seconds_between(now, it.until)));
+    let waiting = waiting.map(|it| describe_wait(it, now));
     let mut details: Vec<_> = failing.chain(waiting).collect();
     let state = if !saga.failed_compensations.is_empty() {
         details.insert(
@@ -164,13 +175,7 @@ fn describe_event(HistoryEvent { timestamp, kind }: HistoryEvent) -> TimelineEve
         Kind::StepStarted(step) => format!("{step} started"),
         Kind::StepCompleted(step) => format!("{step} completed"),
         Kind::StepCompensated(step) => format!("{step} was refused or compensated"),
-        Kind::WaitStarted(it) => {
-            format!(
-                "{} waits for up to {} s",
-                it.step,
-                seconds_between(timestamp, it.until)
-            )
-        }
+        Kind::WaitStarted(it) => describe_wait(&it, timestamp),
         Kind::Signaled(step) => format!("{step} received its signal"),
         Kind::WaitElapsed(step) => format!("{step} ran out of time"),
         Kind::AbortRequested(reason) => format!("aborted: {reason}"),

@@ -34,17 +34,17 @@ use crate::node::LogId;
 const URL_KEY: &str = "postgres.url";
 
 /// The reserved entity type whose only record is the location.
-const RECORD: &str = "greenroom.location";
+pub(super) const RECORD: &str = "greenroom.location";
 
 /// The journal next to the replicas whose owner is the location.
-const JOURNAL: &str = "greenroom/data-location";
+pub(super) const JOURNAL: &str = "greenroom/data-location";
 
 /// The location of a cluster without a database.
-const EMBEDDED: &str = "the replicated logs";
+pub(super) const EMBEDDED: &str = "the replicated logs";
 
 /// The start of a location in PostgreSQL, which the ID of the databases follows.
 #[cfg(feature = "postgres")]
-const POSTGRES: &str = "the PostgreSQL schema with ID ";
+pub(super) const POSTGRES: &str = "the PostgreSQL schema with ID ";
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -164,9 +164,9 @@ async fn read_location(store: &ReplicatedEntityStore) -> Result<Option<String>, 
 
 fn location_mismatch(key: &str, recorded: &str, configured: &str) -> ClusterError {
     let reason = format!(
-        "the data is in {recorded}, but this node is configured for {configured}, and data is not \
-         migrated; set the key as on the cluster's first start, or start a new cluster with \
-         another `cluster.name` and empty data directories"
+        "the data is in {recorded}, but this node is configured for {configured}; set the key as \
+         on the cluster's first start, move the data with `greenroom export` and `greenroom \
+         import`, or start a new cluster with another `cluster.name` and empty data directories"
     );
     ClusterError::config(key, reason)
 }

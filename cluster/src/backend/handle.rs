@@ -152,6 +152,15 @@ impl Backend {
         Ok(Arc::new(self.services().await?.events))
     }
 
+    /// Returns whether the configuration has a place for events and sagas.
+    pub(crate) fn has_entity_store(&self) -> bool {
+        #[cfg(feature = "etcd")]
+        if matches!(self.providers.data, Data::None) {
+            return false;
+        }
+        self.has_logs()
+    }
+
     /// Checks that this node has a place for events and sagas, and that it is the cluster's.
     async fn check_data(&self) -> Result<(), ClusterError> {
         #[cfg(feature = "etcd")]

@@ -30,6 +30,7 @@ mod raft;
 mod services;
 mod shared_settings;
 pub(crate) mod storage;
+pub(crate) mod transfer;
 mod voters;
 
 pub(crate) use data_location::stored_data_logs;

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use greenroom::System;
 use greenroom_protocols::inspect::{Sample, Statistics};
 use greenroom_protocols::journal::{JournalStore, PostgresStorage};
-use greenroom_protocols::postgres::{Databases, PostgresError};
+use greenroom_protocols::postgres::{Databases, Postgres, PostgresError, ShardRange};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -35,6 +35,25 @@ pub(crate) struct Database {
     pub(crate) key: &'static str,
 }
 
+fn schema(config: &Config) -> String {
+    format!("{SCHEMA_PREFIX}{}", config.cluster_name)
+}
+
+/// Returns each configured database with the cluster's schema, and its shards.
+pub(super) fn list(config: &Config) -> Result<Vec<(Postgres, ShardRange)>, ClusterError> {
+    if config.uses_postgres() && config.cluster_name.len() > MAX_CLUSTER_NAME_LEN {
+        let key = config.postgres.key();
+        let reason = format!("with `{key}`, use at most {MAX_CLUSTER_NAME_LEN} bytes");
+        return Err(ClusterError::config("cluster.name", reason));
+    }
+    let select = |it: Postgres| it.schema(&schema(config)).cluster_id(config.cluster_id);
+    let list = config
+        .postgres
+        .list(config.sharding.shard_count)
+        .into_iter();
+    Ok(list.map(|(it, shards)| (select(it), shards)).collect())
+}
+
 impl Database {
     /// Checks the databases or creates the schema, if any are configured. `expected_id` is the ID
     /// that this node has found in them before.
@@ -47,15 +66,7 @@ impl Database {
             return Ok(None);
         }
         let (key, shard_count) = (config.postgres.key(), config.sharding.shard_count);
-        if config.cluster_name.len() > MAX_CLUSTER_NAME_LEN {
-            let reason = format!("with `{key}`, use at most {MAX_CLUSTER_NAME_LEN} bytes");
-            return Err(ClusterError::config("cluster.name", reason));
-        }
-        let schema = format!("{SCHEMA_PREFIX}{}", config.cluster_name);
-        let list = config.postgres.list(shard_count).into_iter();
-        let list: Vec<_> = list
-            .map(|(it, shards)| (it.schema(&schema).cluster_id(config.cluster_id), shards))
-            .collect();
+        let (list, schema) = (list(config)?, schema(config));
         let open = async {
             let databases = Databases::open(&list, shard_count, expected_id).await?;
             let storage = PostgresStorage::open(&databases.unsharded()).await?;

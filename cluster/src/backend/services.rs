@@ -154,7 +154,7 @@ impl Providers {
         )
         .await?;
         let (local, registry) = (&self.local, &self.local.registry);
-        split_detector::start(local, membership, &locks).await?;
+        split_detector::start(local, membership, &shards).await?;
         let check = check_shard_count(local.clone(), shards.clone(), sharding.shard_count);
         local.tasks.spawn("shard count check", check);
         // The node must not receive shards until it has entities to host in them.

@@ -30,11 +30,14 @@ pub(crate) const REPLICATED_DIR: &str = "replicated";
 pub(crate) const LOCAL_DIR: &str = "local";
 
 /// The journal whose owner is the `cluster.id` of the replicas.
-const CLUSTER_ID: &str = "greenroom/cluster-id";
+pub(super) const CLUSTER_ID: &str = "greenroom/cluster-id";
 
 /// The journals whose owners are the node and the cluster to which a store belongs.
-const NODE_NAME: &str = "greenroom/node-name";
-const CLUSTER_NAME: &str = "greenroom/cluster-name";
+pub(super) const NODE_NAME: &str = "greenroom/node-name";
+pub(super) const CLUSTER_NAME: &str = "greenroom/cluster-name";
+
+/// The journal whose owner is `sharding.shard_count`.
+pub(super) const SHARD_COUNT: &str = "greenroom/shard-count";
 
 /// The keyspace in which a journal records its owner.
 const OWNER_KEYSPACE: u8 = u8::MAX;
@@ -222,7 +225,9 @@ impl Stores {
             if other_node.is_some() || other_cluster.is_some() {
                 let reason = format!(
                     "the data belongs to node {} of cluster {:?}, not to node {node} of cluster \
-                     {cluster:?}; correct `node.name` and `cluster.name`, or use another directory",
+                     {cluster:?}; correct `node.name` and `cluster.name`, or use another \
+                     directory; to grow a cluster, list the node with the data in \
+                     `cluster.voters` under its old name, and start the new ones empty",
                     other_node.as_deref().unwrap_or(node),
                     other_cluster.as_deref().unwrap_or(cluster),
                 );
@@ -239,11 +244,14 @@ impl Stores {
             return Err(ClusterError::config("cluster.id", reason));
         }
         let count = config.sharding.shard_count.to_string();
-        match claim(&self.replicated, "greenroom/shard-count", &count).await? {
+        match claim(&self.replicated, SHARD_COUNT, &count).await? {
             None => Ok(()),
             Some(recorded) => Err(ClusterError::config(
                 "sharding.shard_count",
-                format!("cannot change after the first start; set it back to {recorded}"),
+                format!(
+                    "cannot change after the first start; set it back to {recorded}, or move the \
+                     data with `greenroom export` and `greenroom import`"
+                ),
             )),
         }
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use greenroom::Failure;
 use greenroom_protocols::backup::BackupError;
 
-/// An error from taking or restoring a backup, or from forcing a new cluster.
+/// An error from a backup, a restore, an export or an import, or from forcing a new cluster.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -25,6 +25,17 @@ pub enum Error {
     /// The backup could not be taken or recovered.
     #[error(transparent)]
     Backup(#[from] BackupError),
+    /// An export or an import has failed, and can be repeated. Its source is unchanged.
+    #[error("cannot {action} {}: {failure}", path.display())]
+    Transfer {
+        /// Either `export to` or `import`.
+        action: &'static str,
+        /// The file of the export.
+        path: PathBuf,
+        /// The cause, with the remedy.
+        #[source]
+        failure: Failure,
+    },
 }
 
 impl Error {

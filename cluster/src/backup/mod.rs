@@ -7,6 +7,8 @@ mod offline;
 mod online;
 
 pub use error::Error;
+#[doc(inline)]
+pub use greenroom_protocols::backup::transfer::{Transfer, TransferProgress, TransferredType};
 #[doc(no_inline)]
 pub use greenroom_protocols::backup::{BackupInfo, RecoveredLog, verify};
 pub use offline::{Recovery, force_new_cluster, restore};

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::agreement::{self, Acceptor, Proposal, Voters};
 use super::survey::{PUBLISHED_NAME, REQUEST_TIMEOUT, Request, Status, Survey};
-use crate::config::ExpectedVoters;
+use crate::config::{Config, ExpectedVoters};
 use crate::discovery::Discovery;
 use crate::error::ClusterError;
 use crate::node::{AnyLog, LocalNode, LogId, Tasks};
@@ -79,6 +79,7 @@ pub(crate) struct VoterTracker {
     expected: ExpectedVoters,
     /// Whether `cluster.id` says that the cluster continues from a recovery.
     is_recovered: bool,
+    must_exist: bool,
     journal: Journal,
     /// Locked until a change is durable.
     record: tokio::sync::Mutex<Record>,
@@ -137,7 +138,7 @@ impl VoterTracker {
     pub(crate) async fn start(
         local: &LocalNode,
         store: &JournalStore,
-        is_recovered: bool,
+        config: &Config,
         membership: &Membership,
         discovery: &Arc<Discovery>,
         expected: &ExpectedVoters,
@@ -172,7 +173,8 @@ impl VoterTracker {
             membership: membership.clone(),
             discovery: Arc::clone(discovery),
             expected: expected.clone(),
-            is_recovered,
+            is_recovered: config.cluster_id > 0,
+            must_exist: config.must_exist,
             journal,
             record: record.into(),
             voters: Arc::new(Mutex::new(voters)),
@@ -427,6 +429,9 @@ impl VoterTracker {
         // Starting over without the recovered data would issue fencing tokens a second time.
         if self.is_recovered {
             return Err("`cluster.id` is set, but no node has the recovered data".to_owned());
+        }
+        if self.must_exist {
+            return Err("`cluster.must_exist` is set, but no node has its data".to_owned());
         }
         let round = survey.next_round(&self.expected)?;
         let names = survey.nodes.keys().cloned().collect();

@@ -57,6 +57,7 @@ document! {
         id: u32 => cluster_id = cluster_id,
         voters: BTreeMap<String, toml::Value> => voters = voters,
         expected_voters: CountOrNames => expected_voters = CountOrNames::check,
+        must_exist: bool => must_exist = Ok,
     }
     discovery: DiscoverySection {
         addresses: Vec<String> => discovery.addresses = list,
@@ -118,6 +119,7 @@ document! {
         recovery_duration: HumanDuration => health.recovery_duration = duration,
         max_disk_latency: HumanDuration => health.max_disk_latency = duration,
         max_write_age: HumanDuration => health.max_write_age = duration,
+        allow_stranded: bool => health.allow_stranded = Ok,
     }
     raft: RaftSection {
         heartbeat_interval: HumanDuration => raft.heartbeat_interval = duration,

@@ -44,9 +44,6 @@ pub(super) enum Endpoints {
 
 impl Endpoints {
     pub(super) fn check(self) -> Result<Vec<String>, String> {
-        if !cfg!(feature = "etcd") {
-            return Err("enable the `etcd` feature of greenroom".to_owned());
-        }
         let text = match self {
             Self::Joined(text) => text,
             Self::List(urls) if urls.is_empty() => {
@@ -103,6 +100,10 @@ impl EtcdConfig {
 
     /// Refuses keys that contradict each other or the rest of `config`.
     pub(crate) fn validate(&self, config: &Config) -> Result<(), ClusterError> {
+        if self.is_enabled() && !cfg!(feature = "etcd") {
+            let reason = "enable the `etcd` feature of greenroom";
+            return Err(ClusterError::config("etcd.endpoints", reason));
+        }
         let refuse = |key, reason: &str| Err(ClusterError::config(key, reason));
         if !self.is_enabled() {
             return match *self == Self::default() {

@@ -13,6 +13,7 @@ pub(crate) struct HealthConfig {
     pub(crate) recovery_duration: Duration,
     pub(crate) max_disk_latency: Duration,
     pub(crate) max_write_age: Duration,
+    pub(crate) allow_stranded: bool,
 }
 
 impl Default for HealthConfig {
@@ -25,6 +26,7 @@ impl Default for HealthConfig {
             recovery_duration: Duration::from_secs(5),
             max_disk_latency: Duration::from_millis(200),
             max_write_age: Duration::from_secs(3),
+            allow_stranded: false,
         }
     }
 }

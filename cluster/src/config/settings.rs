@@ -36,6 +36,7 @@ pub(crate) struct Config {
     pub(crate) cluster_id: u8,
     pub(crate) voters: Vec<(String, String)>,
     pub(crate) expected_voters: Option<ExpectedVoters>,
+    pub(crate) must_exist: bool,
     pub(crate) discovery: DiscoveryConfig,
     pub(crate) node_name: Option<String>,
     pub(crate) listen: Option<String>,
@@ -76,6 +77,7 @@ impl Default for Config {
             cluster_id: 0,
             voters: Vec::new(),
             expected_voters: None,
+            must_exist: false,
             discovery: DiscoveryConfig::default(),
             node_name: None,
             listen: None,
@@ -118,6 +120,10 @@ impl Config {
             return refuse("cluster.name", "use a name of 1 to 63 bytes".to_owned());
         }
         self.etcd.validate(self)?;
+        if self.must_exist && (self.etcd.is_enabled() || self.is_election_only()) {
+            let reason = "applies only to the embedded Raft; remove this key";
+            return refuse("cluster.must_exist", reason.to_owned());
+        }
         self.discovery.validate()?;
         self.kubernetes
             .validate(self.discovery.pod_selector.is_some())?;
@@ -128,12 +134,6 @@ impl Config {
         }
         if let Err(error) = self.raft.validate() {
             return refuse("raft", error.to_string());
-        }
-        if !(1..=MAX_SHARDS).contains(&self.sharding.shard_count) {
-            return refuse(
-                "sharding.shard_count",
-                format!("use a number from 1 to {MAX_SHARDS}"),
-            );
         }
         let sharding = &self.sharding;
         for (key, duration) in [
@@ -153,6 +153,15 @@ impl Config {
             return refuse("sharding.buffer_size", "use a number above 0".to_owned());
         }
         self.health.validate()?;
+        self.validate_shards()
+    }
+
+    /// Checks the number of shards, and their division among the databases.
+    pub(crate) fn validate_shards(&self) -> Result<(), ClusterError> {
+        if !(1..=MAX_SHARDS).contains(&self.sharding.shard_count) {
+            let reason = format!("use a number from 1 to {MAX_SHARDS}");
+            return Err(ClusterError::config("sharding.shard_count", reason));
+        }
         self.postgres.validate(self.sharding.shard_count)
     }
 }

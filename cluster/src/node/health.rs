@@ -66,6 +66,9 @@ pub(crate) struct HealthStatus {
     pub(crate) impairments: u64,
     pub(crate) is_drained: bool,
     pub(crate) hosts_entities: bool,
+    /// Whether the release lacks the code for stored work. The node then takes only the shards that
+    /// no healthy node can, so that an operator can still reach that work.
+    pub(crate) strands_work: bool,
 }
 
 impl HealthStatus {
@@ -80,6 +83,7 @@ impl HealthStatus {
     /// add a second outage to each change of the coordinator that takes long.
     pub(crate) fn for_shards(&self) -> Health {
         match self.for_leadership() {
+            health if self.strands_work => health.min(Health::Impaired),
             Health::Impaired if self.lacks_only_lease => Health::Suspect,
             health => health,
         }

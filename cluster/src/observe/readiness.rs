@@ -31,6 +31,8 @@ impl Cluster {
     /// No write of theirs may have waited longer than `health.max_write_age`, 3 s by default. With
     /// PostgreSQL, at least one of the databases must meet that limit, respond and be writable. A
     /// node that is [impaired](crate#health-and-inspection) is not ready while another is healthy.
+    /// Nor is one that starts without the code for stored data or pending work, unless that is
+    /// [retired](Self::retire).
     ///
     /// # Errors
     ///
@@ -66,6 +68,9 @@ impl Cluster {
                 if !reasons.contains(&problem) {
                     reasons.push(problem);
                 }
+            }
+            if has_services {
+                reasons.extend(self.release_problems());
             }
             match reasons.is_empty() {
                 true => Ok(()),

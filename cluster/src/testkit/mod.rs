@@ -8,12 +8,14 @@ mod late;
 mod late_attempts;
 mod nodes;
 mod progress;
+mod schema;
 mod service;
 mod simulated_cluster;
 mod simulation;
 mod trace;
 
 pub use fault::ClusterFault;
+pub use schema::Schema;
 pub use service::{ExternalService, ServiceError};
 pub use simulated_cluster::SimulatedCluster;
 pub use simulation::Simulation;

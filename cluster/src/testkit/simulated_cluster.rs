@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use greenroom_protocols::journal::MemoryDisk;
 use greenroom_sim::{FaultMix, ScheduledFault};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::fault::ClusterFault;
 use super::nodes::{Nodes, Setup};
@@ -240,6 +240,11 @@ impl<T: 'static> SimulatedCluster<T> {
     /// Deploys a release whose setup function is `setup`. It stops one node after the other
     /// gracefully, restarts it with `setup`, and waits until it is [ready](Cluster::readiness).
     ///
+    /// # Panics
+    ///
+    /// Panics with the reason if the release still strands stored data after the
+    /// [timeout](super::Simulation::settle_timeout).
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future leaves the remaining nodes on their release.
@@ -349,7 +354,17 @@ impl Run {
             host.setup.replace(Rc::clone(&setup));
             self.inject(ClusterFault::Stop(node));
             self.nodes.heal(&ClusterFault::Stop(node));
-            while self.application(node).await.0.readiness().await.is_err() {
+            let started_at = Instant::now();
+            loop {
+                let (cluster, _) = self.application(node).await;
+                if cluster.readiness().await.is_ok() {
+                    break;
+                }
+                let stranded = cluster.0.release_check.findings().join("\n  ");
+                assert!(
+                    stranded.is_empty() || started_at.elapsed() < self.settle_timeout,
+                    "the deployment stops at n{node}, which is not ready:\n  {stranded}"
+                );
                 sleep(PROBE_INTERVAL).await;
             }
         }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, select};
+use greenroom::codec::reflection::MessageType;
 use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
 use greenroom_sim::{ScheduledFault, observe_panics, shrink, without_panic_output};
 
@@ -24,6 +25,7 @@ use super::trace::{Event, Trace, first_difference, last_events};
 use crate::builder::ClusterBuilder;
 use crate::cluster::Cluster;
 use crate::monitor::Monitor;
+use crate::stored_types::Registered;
 
 const USUAL_CAUSES: &str = "\
 The usual causes, and what to use instead:
@@ -53,18 +55,25 @@ type Test<'a> = dyn Fn(Rc<Run>) -> LocalBoxFuture<'a, ()> + 'a;
 /// ```
 #[must_use = "nothing runs until `run` is called"]
 pub struct Simulation<T> {
-    runner: Runner,
+    pub(super) runner: Runner,
     handles: PhantomData<T>,
 }
 
 /// The part of a simulation that does not depend on the application.
-struct Runner {
+pub(super) struct Runner {
     deployment: Deployment,
     settle_timeout: Duration,
     attempt_timeout: Duration,
     time_limit: Duration,
     repeat_every: u64,
     allows_panics: bool,
+}
+
+/// The types that a setup function has registered.
+#[derive(Default)]
+pub(super) struct Application {
+    pub(super) components: Vec<(String, Registered)>,
+    pub(super) messages: Vec<MessageType>,
 }
 
 /// The result of one run.
@@ -200,6 +209,23 @@ impl<T: 'static> Simulation<T> {
 }
 
 impl Runner {
+    /// Starts the nodes once, and returns the types of the first.
+    pub(super) fn application(&self) -> Result<Application, String> {
+        let application = &Cell::default();
+        let outcome = self.run_once(0, None, &|run| {
+            Box::pin(async move {
+                let (cluster, _) = run.nodes.wait_for(|| run.nodes.host(0).application()).await;
+                let monitor = cluster.0.config.monitor.as_ref();
+                let components = monitor.map(|it| std::mem::take(&mut *it.registered().lock()));
+                application.set(Application {
+                    components: components.unwrap_or_default(),
+                    messages: cluster.node().message_types(),
+                });
+            })
+        });
+        outcome.failure.map_or_else(|| Ok(application.take()), Err)
+    }
+
     fn run(&self, seeds: Range<u64>, test: &Test<'_>) {
         let mut count = 0_u64;
         for_seeds(seeds, |seed| {

@@ -260,6 +260,11 @@ fn readiness_reports_missing_nodes_and_differing_settings() {
         hosts
             .assert_waiting(3, "no node has the recovered data")
             .await;
+        hosts
+            .start(4, expecting("1", &[4]) + "\ncluster.must_exist = true")
+            .await;
+        sleep(Duration::from_secs(5)).await;
+        hosts.assert_waiting(4, "no node has its data").await;
     });
 }
 
@@ -286,8 +291,9 @@ fn nodes_without_data_join_the_cluster_and_never_replace_it() {
         hosts.wait_for_one_cluster(&all).await;
 
         hosts.restart_empty(3).await;
+        let restarted = counters(&hosts.get(3)).await;
         assert_eq!(hosts.voters_of("new", &all).await, ["n3", "n4", "n5"]);
-        assert_eq!(add(&counters(&hosts.get(3)).await, "tea", 1).await, 8);
+        assert_eq!(add(&restarted, "tea", 1).await, 8);
         for id in all {
             assert_eq!(has_data_logs(&hosts.get(id)).await, id >= 3, "n{id}");
         }
@@ -360,8 +366,9 @@ fn voters_are_found_after_all_addresses_change() {
             };
             hosts.restart(id, change).await;
         }
+        let restarted = counters(&hosts.get(0)).await;
         hosts.wait_for_one_cluster(&all).await;
-        assert_eq!(add(&counters(&hosts.get(2)).await, "tea", 1).await, 8);
+        assert_eq!(add(&restarted, "tea", 1).await, 8);
 
         // The addresses on disk suffice if discovery is of no use.
         hosts.kill(&all);
@@ -370,6 +377,7 @@ fn voters_are_found_after_all_addresses_change() {
                 .restart(id, |host| host.toml = expecting("3", &[99]))
                 .await;
         }
+        counters(&hosts.get(0)).await;
         hosts.wait_for_one_cluster(&all).await;
     });
 }

@@ -94,7 +94,9 @@ async fn one_voter_grows_to_three() {
     .await;
     stop(&alone).await;
     assert_eq!(add(&counters[1], "tea", 1).await, 4);
-    wait_until_ready(&[deployment.start("n2").await]).await;
+    let restarted = deployment.start("n2").await;
+    crate::shop::counters(&restarted).await;
+    wait_until_ready(&[restarted]).await;
 }
 
 #[tokio::test(start_paused = true)]

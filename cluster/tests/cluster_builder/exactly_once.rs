@@ -418,10 +418,11 @@ fn saga_is_suspended_if_its_step_on_an_entity_becomes_a_plain_call() {
         app.add("ann", 10).await;
         app.sagas.start("1", 10).await.unwrap();
         sim.settle().await;
-        sim.rolling_restart(|it| setup(it, plain_debit)).await;
-        assert_error(sim.node(0).await.sagas.cancel("1").await, "is suspended");
-        sim.rolling_restart(|it| setup(it, approved_transfer)).await;
+        let rollout = sim.rolling_restart(|it| setup(it, plain_debit));
+        tokio::time::timeout(5 * SECOND, rollout).await.unwrap_err();
         assert!(sim.node(0).await.sagas.cancel("1").await.unwrap());
+        assert_error(sim.node(0).await.sagas.outcome("1").await, "is suspended");
+        sim.rolling_restart(|it| setup(it, approved_transfer)).await;
         sim.settle().await;
         assert_eq!(sim.node(0).await.balances().await, [10, 0]);
     });

@@ -325,8 +325,7 @@ fn saga_that_wakes_without_its_definition_is_suspended_until_that_returns() {
             *is_rolled_back.lock() = is_old;
             sim.inject_for(Crash(0), SECOND).await;
             if is_old {
-                let paid = sim.node(0).await.signal("b", PAID, 1).await;
-                assert!(matches!(paid, Err(SagaError::Suspended { .. })));
+                sim.node(0).await.signal("b", PAID, 1).await.unwrap();
                 let info = sim.cluster(0).await.inspect().await;
                 assert_eq!(info.sagas["orders"].stuck, ["b"]);
             }

@@ -270,7 +270,7 @@ async fn older_release_suspends_the_sagas_that_it_cannot_resume() {
     let error = orders.run("0", 0).await.unwrap_err().to_string();
     assert_contains(&error, &["\"0\" is suspended", "with_previous_version"]);
     assert!(matches!(
-        orders.cancel("0").await,
+        orders.resume("0").await,
         Err(SagaError::Suspended { .. })
     ));
     assert_eq!(node.inspect().await.sagas["orders"].stuck, ["0"]);

@@ -1,27 +1,18 @@
 //! The format of a backup, and [`verify`].
 //!
-//! A backup is [`MAGIC`], the format version and a sequence of frames. A frame is the length of its
-//! body, a CRC-32C of the length, the body (a postcard-encoded [`Frame`]), and a CRC-32C of all
-//! bodies so far, which also detects lost and reordered frames. Integers outside the bodies are
-//! little-endian `u32`s.
+//! A backup is a file of [frames](super::frames), each of which is a postcard-encoded [`Frame`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufReader, Read};
+use std::io::Read;
 
-use crc32c::{crc32c, crc32c_append};
 use serde::{Deserialize, Serialize};
 
 use super::error::BackupError;
+use super::frames::{FrameReader, MAX_RECORD_BYTES, encode_frame};
 use crate::journal::{OWNER_KEYSPACE, RecordKey, WriteOp};
 
 const MAGIC: &[u8; 8] = b"GRBACKUP";
 pub(super) const VERSION: u32 = 2;
-
-/// The maximum size of a record. It is far above the size of a Raft write or a snapshot chunk.
-const MAX_RECORD_BYTES: usize = 1 << 30;
-
-/// The maximum size of a frame's body: a record with its key.
-const MAX_FRAME_BYTES: usize = MAX_RECORD_BYTES + 64;
 
 #[derive(Serialize, Deserialize)]
 enum Frame<'a> {
@@ -106,14 +97,7 @@ impl Encoder {
     }
 
     fn push_frame(&mut self, frame: &Frame<'_>) {
-        let body = postcard::to_allocvec(frame).expect("frames are serializable");
-        let length = (body.len() as u32).to_le_bytes();
-        let checksum = crc32c_append(self.summary.info.checksum, &body);
-        self.buffer.extend_from_slice(&length);
-        self.buffer.extend(crc32c(&length).to_le_bytes());
-        self.buffer.extend_from_slice(&body);
-        self.buffer.extend(checksum.to_le_bytes());
-        self.summary.info.checksum = checksum;
+        encode_frame(frame, &mut self.summary.info.checksum, &mut self.buffer);
         self.summary.observe(frame);
     }
 
@@ -130,59 +114,26 @@ impl Encoder {
 
 /// Decodes and verifies a backup, one frame at a time.
 pub(super) struct Decoder<'a> {
-    reader: BufReader<&'a mut dyn Read>,
+    frames: FrameReader<'a>,
     summary: Summary,
 }
 
 impl<'a> Decoder<'a> {
     /// Reads the start of a backup, and checks its format.
     pub(super) fn new(reader: &'a mut dyn Read) -> Result<Self, BackupError> {
-        let mut this = Self {
-            reader: BufReader::new(reader),
+        Ok(Self {
+            frames: FrameReader::new(reader, MAGIC, VERSION)?,
             summary: Summary::default(),
-        };
-        if this.read(MAGIC.len())? != MAGIC {
-            return Err(BackupError::NotABackup);
-        }
-        match this.read_u32()? {
-            VERSION => Ok(this),
-            version => Err(BackupError::UnsupportedVersion(version)),
-        }
-    }
-
-    /// Reads `length` bytes. The buffer grows only as they arrive, whatever `length` claims.
-    fn read(&mut self, length: usize) -> Result<Vec<u8>, BackupError> {
-        let mut bytes = Vec::new();
-        let mut reader = self.reader.by_ref().take(length as u64);
-        self.summary.info.bytes += reader.read_to_end(&mut bytes)? as u64;
-        let offset = self.summary.info.bytes;
-        match bytes.len() == length {
-            true => Ok(bytes),
-            false => Err(BackupError::Truncated { offset }),
-        }
-    }
-
-    fn read_u32(&mut self) -> Result<u32, BackupError> {
-        let bytes = self.read(4)?.try_into();
-        Ok(u32::from_le_bytes(bytes.expect("four bytes were read")))
+        })
     }
 
     /// Returns the next change, or `None` at the end of the backup.
     pub(super) fn next_op(&mut self) -> Result<Option<WriteOp>, BackupError> {
-        let offset = self.summary.info.bytes;
+        let offset = self.frames.offset;
         let corrupt = |reason| BackupError::Corrupt { offset, reason };
-        let length = self.read_u32()?;
-        if self.read_u32()? != crc32c(&length.to_le_bytes()) {
-            return Err(corrupt("the checksum of its length does not match"));
-        }
-        if length as usize > MAX_FRAME_BYTES {
-            return Err(corrupt("it is longer than the limit of 1 GiB"));
-        }
-        let body = self.read(length as usize)?;
-        self.summary.info.checksum = crc32c_append(self.summary.info.checksum, &body);
-        if self.read_u32()? != self.summary.info.checksum {
-            return Err(corrupt("its checksum does not match"));
-        }
+        let body = self.frames.next_body()?;
+        self.summary.info.bytes = self.frames.offset;
+        self.summary.info.checksum = self.frames.checksum;
         let frame: Frame<'_> =
             postcard::from_bytes(&body).map_err(|_| corrupt("it does not decode"))?;
         self.summary.observe(&frame);
@@ -202,11 +153,7 @@ impl<'a> Decoder<'a> {
                 let keys = key(journal, keyspace, first)..=key(journal, keyspace, last);
                 Ok(Some(WriteOp::DeleteRange(keys)))
             }
-            Frame::End(_) => match self.read(1) {
-                Err(BackupError::Truncated { .. }) => Ok(None),
-                Err(error) => Err(error),
-                Ok(_) => Err(corrupt("it is the last one, but more bytes follow it")),
-            },
+            Frame::End(_) => self.frames.check_end(offset).map(|()| None),
         }
     }
 }

@@ -4,8 +4,11 @@
 
 mod error;
 mod format;
+mod frames;
 mod online;
 mod restore;
+#[doc(hidden)]
+pub mod transfer;
 
 pub use error::BackupError;
 pub use format::{BackupInfo, verify};

@@ -149,7 +149,7 @@ impl Restore {
     }
 
     /// Moves the selected journals in `store` to the new cluster, and deletes the others.
-    fn convert(
+    pub(super) fn convert(
         &self,
         store: &mut OfflineStore<'_>,
         members: &BTreeMap<NodeName, MemberKind>,

@@ -29,7 +29,8 @@ pub struct DurableConfig {
     /// The number of events between two snapshots. Default: 100.
     pub snapshot_interval: u64,
     /// For how long events are [kept](super#history) after a snapshot has included them. They are
-    /// also kept until all projections have handled them. Default: `None`, or forever.
+    /// also kept until all projections have handled them. With a retention, a state cannot be
+    /// [rebuilt](super#rebuilding-a-state). Default: `None`, or forever.
     pub event_retention: Option<Duration>,
     /// For how long the reply to a caller's own [request ID](super::Call::request_id) is kept, by
     /// the wall clock. The record of a message or a saga step is kept for at least as long, and

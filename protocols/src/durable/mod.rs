@@ -3,6 +3,7 @@
 #![doc = include_str!("../../docs/durable.md")]
 
 mod attempt;
+mod capability;
 mod client;
 mod config;
 mod delivery;
@@ -10,6 +11,7 @@ mod entity;
 mod error;
 mod partitions;
 mod projection;
+mod reshard;
 mod runtime;
 pub(crate) mod sagas;
 mod schedule;
@@ -26,6 +28,7 @@ pub use client::history::RecordedEvent;
 #[doc(hidden)]
 pub use client::interception::InterceptedAttempt;
 pub use client::parked::ParkedMessage;
+pub use client::repair::{EntityInfo, TimerInfo};
 pub use client::subscription::{Subscription, Update};
 pub use client::tasks::TaskInfo;
 pub use config::DurableConfig;
@@ -35,6 +38,8 @@ pub use entity::definition::{
     AttemptFuture, DetectRejection, EncodedOutcome, Output, Probe, TaskResult,
 };
 pub use entity::definition::{CommandTarget, DurableEntity, NoEvents};
+#[doc(hidden)]
+pub use entity::reply_types::{ReplyType, ReplyTypes, SkipReplyType};
 pub use entity::starts::{NewTask, Question, Started, Then};
 #[doc(hidden)]
 pub use entity::starts::{ReplyOf, Yields};
@@ -50,8 +55,15 @@ pub use runtime::EntityRuntime;
 pub use sagas::SagaName;
 pub use schedule::{InvalidSchedule, Schedule, Tick};
 
-// What sagas build on.
+// What exports and imports build on.
+pub(crate) use reshard::Resharder;
+pub(crate) use store::SHARD_BITS;
+pub(crate) use store::records::FORMAT;
+
+// What sagas and the check of a release build on.
+pub(crate) use capability::{Capability, is_variant_of};
 pub(crate) use client::calls::StepCall;
+pub(crate) use client::stored_work::{StoredWork, Visitor};
 pub(crate) use entity::instance::{MigrateReply, migrate_reply};
 pub(crate) use runtime::hosted_type::HostedType;
 pub(crate) use schedule::{MAX_MILLIS, millis, system_time};

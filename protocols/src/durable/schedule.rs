@@ -87,17 +87,30 @@ impl Schedule {
     /// Fires at the times that a cron `expression` matches in the IANA time `zone`. Requires the
     /// `cron` feature, also on each node that hosts the entity.
     ///
-    /// The fields are those of crontab, with optional seconds in front, as
-    /// [croner](https://docs.rs/croner) parses them. The zones are built into the program, so the
-    /// nodes of one release agree.
+    /// The fields are those of crontab, with optional seconds in front and without a year, as
+    /// [croner](https://docs.rs/croner/5.1) parses them. The zones are built into the program, so
+    /// the nodes of one release agree. A timer stores the text, so later releases keep these
+    /// meanings:
     ///
-    /// | Case | Result |
+    /// | Expression | Fires |
     /// | --- | --- |
-    /// | A fixed time that the clocks skip in spring | fires at the end of the gap |
-    /// | A fixed time that the clocks repeat in autumn | fires once |
-    /// | `*` or a step in a time field | fires in both repeated hours, and not in the gap |
-    /// | Day of week 1 | Monday |
-    /// | Both a day of month and a day of week | fires on either |
+    /// | `0 1 * * 1` | On Mondays at 01:00. Both 0 and 7 are Sunday. |
+    /// | `0 1 4 * 1` | On the 4th, and on Mondays |
+    /// | `0 1 */2 * 1` | On odd days, and on Mondays. Vixie cron requires both. |
+    /// | `0 1 */1 * MON` | Daily, for the same reason |
+    /// | `0 1 */2 * +MON` | On Mondays that are odd days |
+    /// | `0 1 L * *`, `0 1 15W * *` | On the last day; on the weekday nearest to the 15th |
+    /// | `0 1 * * 5#2`, `0 1 * * 5L` | On the second Friday; on the last Friday |
+    /// | `0 9 1 1 * *` | Monthly at 01:09, because the first of six fields is the second |
+    /// | `@daily` | At midnight |
+    ///
+    /// Where the clocks skip the hour from 02:00 in spring, and repeat it in autumn:
+    ///
+    /// | Expression | In the skipped hour | In the repeated hour |
+    /// | --- | --- | --- |
+    /// | `30 2 * * *`, `30 2,14 * * *`, `30 2-3/1 * * *` | Fires at 03:00 | Fires once |
+    /// | `30 0-23 * * *` | Fires at 03:00 | Fires once, and then pauses for two hours |
+    /// | `30 * * * *`, `30 2-4/2 * * *` | Does not fire | Fires twice |
     ///
     /// ```
     /// # use greenroom::durable::Schedule;
@@ -185,6 +198,13 @@ mod cron {
         if expression.len() > MAX_EXPRESSION_LEN {
             let text = format!("the cron expression has over {MAX_EXPRESSION_LEN} bytes");
             return Err(InvalidSchedule(text));
+        }
+        // The meaning of a step in the year has changed between releases of croner.
+        if expression.split_whitespace().count() > 6 {
+            return Err(InvalidSchedule(format!(
+                "the cron expression {expression:?} has over six fields; instead of a year, use \
+                 `Schedule::at` or cancel the timer"
+            )));
         }
         // By default, `30 2,14 * * *` would be skipped in spring, unlike in crontab.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);

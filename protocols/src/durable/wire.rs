@@ -40,6 +40,7 @@ pub(super) enum Request {
     Report(Box<Report>, Response<Grant>),
     /// Is answered once the node with this session should report again.
     AwaitPermits(u64, Response<()>),
+    Repair(Box<Repair>, Response<()>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -321,6 +322,18 @@ pub(super) struct ParkedRequest {
 pub(super) enum Resolution {
     Retry,
     Discard,
+}
+
+/// What an operator does with an entity.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Repair {
+    Rebuild,
+    Delete {
+        /// The revision of the last deletion that the caller knows. After a later one, the request
+        /// has no effect, so that a repeat spares an entity that was created again.
+        last_deletion: u64,
+        is_forced: bool,
+    },
 }
 
 /// The reason why a request has no reply.

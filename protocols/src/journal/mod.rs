@@ -25,7 +25,7 @@ pub(crate) use epoch::{begin_epoch, cluster_id_of, token_floor};
 pub use file::{Directory, FileStorage};
 pub(crate) use group_commit::WriteCompleted;
 pub use memory::{MemoryDisk, MemoryStorage};
-pub(crate) use offline::OfflineStore;
+pub(crate) use offline::{OfflineStore, RESTORE_MARKER};
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresStorage;
 pub(crate) use record_format::record_buffer;

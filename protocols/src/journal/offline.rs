@@ -4,6 +4,8 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use greenroom::Failure;
+
 use super::record_format::{append_trailer, verify_and_strip_trailer};
 use super::scan::verify_unnamed;
 use super::state_directory::StateDirectory;
@@ -12,7 +14,7 @@ use super::store::{JournalError, OWNER_KEYSPACE, READ_PAGE_BYTES, REPLICA_INDEX,
 
 /// The key of a record that exists only during a restore. It is the lowest key, so it is the record
 /// that is read when a storage is opened.
-const RESTORE_MARKER: RecordKey = *RecordKey::ALL.start();
+pub(crate) const RESTORE_MARKER: RecordKey = *RecordKey::ALL.start();
 
 type Records = Vec<(RecordKey, Vec<u8>)>;
 
@@ -20,7 +22,8 @@ type Records = Vec<(RecordKey, Vec<u8>)>;
 pub(super) fn check_restore_finished(first: &Records) -> Result<(), StorageError> {
     match first.first() {
         Some((RESTORE_MARKER, _)) => Err(StorageError::new(
-            "the storage holds an unfinished restore; delete it and restore the backup again",
+            "the storage holds an unfinished restore or import; delete it and restore the backup \
+             again, or repeat `greenroom import`",
         )),
         _ => Ok(()),
     }
@@ -143,6 +146,23 @@ impl<'a> OfflineStore<'a> {
         while let Some(first) = next.take().filter(|next| *next <= last) {
             for (key, record) in self.storage.read_page(first..=last, READ_PAGE_BYTES)? {
                 visit(key.index, verify_and_strip_trailer(name, key, record)?);
+                next = key.next();
+            }
+        }
+        Ok(())
+    }
+
+    /// Calls `visit` with each record of the journal with ID `journal`, until it fails.
+    pub(crate) fn try_for_each(
+        &mut self,
+        journal: u64,
+        mut visit: impl FnMut(RecordKey, Vec<u8>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let last = *keyspace_range(journal, u8::MAX).end();
+        let mut next = Some(*keyspace_range(journal, 0).start());
+        while let Some(first) = next.take().filter(|next| *next <= last) {
+            for (key, record) in self.storage.read_page(first..=last, READ_PAGE_BYTES)? {
+                visit(key, verify_unnamed(key, record)?)?;
                 next = key.next();
             }
         }

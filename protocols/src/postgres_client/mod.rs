@@ -236,6 +236,10 @@ impl Postgres {
     /// PostgreSQL uses the first 63 bytes of the name. Default: the role's `search_path`.
     #[must_use]
     pub fn schema(mut self, name: &str) -> Self {
+        // An export recognizes the connections of running nodes by this name.
+        if self.config.get_application_name().is_none() {
+            self.config.application_name(name);
+        }
         self.schema = Some(format!("\"{}\"", name.replace('"', "\"\"")));
         self
     }
@@ -247,6 +251,19 @@ impl Postgres {
     pub const fn cluster_id(mut self, id: u8) -> Self {
         self.cluster_id = id;
         self
+    }
+
+    pub(crate) fn application_name(&self) -> &str {
+        self.config.get_application_name().unwrap_or_default()
+    }
+
+    /// Returns these settings for connections that must not look like those of a node.
+    pub(crate) fn for_tool(&self) -> Self {
+        let mut postgres = self.clone();
+        postgres
+            .config
+            .application_name("greenroom export or import");
+        postgres
     }
 
     /// Adds a setting to the startup parameters of each connection.

@@ -30,6 +30,9 @@ const SELECT_RECORD: &str = "
 pub(crate) const CREATED: &str = "created";
 /// The state of the target of a move that is not complete.
 pub(crate) const RECEIVING: &str = "receiving";
+/// The state of the destination of an import that is not complete.
+pub(crate) const IMPORTING: &str = "importing";
+
 /// The only state in which nodes use a database.
 pub(crate) const ACTIVE: &str = "active";
 
@@ -167,9 +170,14 @@ impl Placement {
     /// Fails unless `record` is that of this database, although its first start may be incomplete.
     pub(crate) fn compare(&self, record: &Record) -> Result<(), PostgresError> {
         self.compare_store(&record.store_id)?;
-        let reason = if record.shard_count != self.shard_count {
+        let reason = if record.state == IMPORTING {
+            "it holds an unfinished import; repeat `greenroom import`".to_owned()
+        } else if record.shard_count != self.shard_count {
             let count = record.shard_count;
-            format!("its cluster has {count} shards; set `sharding.shard_count` to that number")
+            format!(
+                "its cluster has {count} shards; set `sharding.shard_count` to that number, or \
+                 change it with `greenroom export` and `greenroom import`"
+            )
         } else if record.shards != self.shards.shards() {
             format!(
                 "it holds {}; list each database once, with the shards that it holds, and change \

@@ -31,6 +31,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// started together find each other within this time.
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(5);
 
+/// What the voting member with the lowest name does if all initial members have an empty journal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfMissing {
+    Create,
+    Wait,
+    Fail,
+}
+
 /// An actor that answers peers' `Identify` requests with the local replica's ID during bootstrap,
 /// before the replica itself is running.
 pub(super) struct BootstrapResponder(pub(super) ReplicaId);
@@ -65,7 +73,7 @@ pub(super) async fn bootstrap(
     log: &str,
     local: ReplicaId,
     members: &BTreeMap<NodeName, MemberKind>,
-    may_create: bool,
+    if_missing: IfMissing,
     resolver: &Resolver,
 ) -> Result<PersistentState<Bytes>, StartError> {
     let others: Vec<_> = members
@@ -98,7 +106,11 @@ pub(super) async fn bootstrap(
                 }
             }
         }
-        if may_create && creator == Some(&local.node) && uninitialized.len() == members.len() {
+        let decides = creator == Some(&local.node) && uninitialized.len() == members.len();
+        if decides && if_missing == IfMissing::Fail {
+            return Err(StartError::NotFound);
+        }
+        if decides && if_missing == IfMissing::Create {
             let voters = members.values().filter(|kind| kind.is_voting()).count();
             if voters.is_multiple_of(2) {
                 return Err(StartError::EvenVoterCount(voters));
@@ -112,7 +124,7 @@ pub(super) async fn bootstrap(
             ));
         }
         if started_at.elapsed() >= FIRST_WARNING_DELAY && warnings.admit().is_some() {
-            if !may_create {
+            if if_missing == IfMissing::Wait {
                 missing.push("a member that has the log, such as a restored node".to_owned());
             } else if missing.is_empty() {
                 missing.extend(

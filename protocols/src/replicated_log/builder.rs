@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use super::any_backend::AnyBackend;
 use super::any_state::StateType;
-use super::bootstrap::{BootstrapResponder, bootstrap};
+use super::bootstrap::{BootstrapResponder, IfMissing, bootstrap};
 use super::damage::Damage;
 use super::entry_loader::EntryLoader;
 use super::error::StartError;
@@ -83,7 +83,7 @@ struct ReplicaOptions {
     verification: VerificationConfig,
     disk_reserve: u64,
     learner_timeout: Option<Duration>,
-    may_create: bool,
+    if_missing: IfMissing,
     #[cfg(feature = "testkit")]
     on_apply: Option<ApplyObserver>,
 }
@@ -116,7 +116,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             verification: VerificationConfig::default(),
             disk_reserve: 0,
             learner_timeout: None,
-            may_create: true,
+            if_missing: IfMissing::Create,
             #[cfg(feature = "testkit")]
             on_apply: None,
         };
@@ -226,7 +226,14 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// Keeps this replica from creating the log: with an empty journal, it waits for an initial
     /// member that has the log, like etcd with `--initial-cluster-state existing`.
     pub fn join_only(mut self) -> Self {
-        self.options.may_create = false;
+        self.options.if_missing = IfMissing::Wait;
+        self
+    }
+
+    /// Like [`join_only`](Self::join_only), but if all initial members turn out to have an empty
+    /// journal, the voter with the lowest name fails with [`StartError::NotFound`].
+    pub fn must_exist(mut self) -> Self {
+        self.options.if_missing = IfMissing::Fail;
         self
     }
 
@@ -410,7 +417,7 @@ impl ReplicaOptions {
             &self.name,
             local,
             &members,
-            self.may_create,
+            self.if_missing,
             resolver
         ));
         let state = match select(pin!(system.failed()), bootstrap_result).await {

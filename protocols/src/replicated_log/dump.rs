@@ -135,7 +135,7 @@ fn dump_replica(
     name: &str,
     visit: &mut dyn FnMut(JournalItem<'_>),
 ) -> Result<(), DumpError> {
-    let Some(replica) = StoredReplica::read(store, name)? else {
+    let Some(replica) = StoredReplica::read(store, name, true)? else {
         return Ok(());
     };
     if let Some(snapshot) = &replica.state.snapshot {

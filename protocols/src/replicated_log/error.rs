@@ -137,6 +137,10 @@ pub enum StartError {
     /// waiting for it. Later membership changes may result in an even number.
     #[error("the initial voter count must be odd, got {0}: add a voter or make one a learner")]
     EvenVoterCount(usize),
+    /// The log [must exist](super::ReplicatedLogBuilder::must_exist), but the journals of all
+    /// initial members are empty. No log was created.
+    #[error("no initial member has the log: start one of them with the journal that has it")]
+    NotFound,
     /// The replica's actor did not start, most likely because this node already runs a replica of
     /// the log.
     #[error(transparent)]

@@ -192,6 +192,17 @@ pub(super) struct StoredReplica {
 }
 
 impl StoredReplica {
+    /// Returns a replica that has no records until it is [moved](Self::move_to_group).
+    pub(super) fn unwritten(log: &str, state: PersistentState<Bytes>) -> Self {
+        Self {
+            log: log.to_owned(),
+            initial_members: state.configuration.clone(),
+            state,
+            header_checksum: 0,
+            end: (0, 0),
+        }
+    }
+
     /// Decodes the `metadata` records of the log `name`. Returns `None` if the replica has not been
     /// bootstrapped.
     fn decode(metadata: &[(u64, Vec<u8>)], name: &str) -> Result<Option<Self>, StartError> {
@@ -250,16 +261,26 @@ impl StoredReplica {
 
     /// Reads the journal `name` of a stopped replica, and verifies its entries and its snapshot.
     /// Returns `None` if the replica has not been bootstrapped.
+    /// Unless `keeps_all`, it evicts the commands that the snapshot includes.
     pub(super) fn read(
         store: &mut OfflineStore<'_>,
         name: &str,
+        keeps_all: bool,
     ) -> Result<Option<Self>, StartError> {
         let Some(mut this) = Self::decode(&store.read_all(name, META_KEYSPACE)?, name)? else {
             return Ok(None);
         };
-        for (_, record) in store.read_all(name, ENTRIES_KEYSPACE)? {
-            this.add_entries(&record)?;
-        }
+        let snapshot = this.state.snapshot.as_ref().filter(|_| !keeps_all);
+        let included = snapshot.map_or(0, |it| it.last_included.index);
+        let (mut added, mut evicted) = (Ok(()), 0);
+        store.for_each(name, ENTRIES_KEYSPACE, 0..=u64::MAX, |_, record| {
+            if added.is_ok() {
+                added = this.add_entries(&record);
+                let last = this.last_entry().index;
+                evict(&mut this.state, &mut evicted, included.min(last));
+            }
+        })?;
+        added?;
         this.check_end()?;
         let (state, last) = (&this.state, this.last_entry().index);
         let snapshot = state.snapshot.as_ref();
@@ -286,7 +307,7 @@ impl StoredReplica {
         Ok(Some(this))
     }
 
-    fn snapshot_directory(
+    pub(super) fn snapshot_directory(
         &self,
         store: &OfflineStore<'_>,
         name: &str,
@@ -297,7 +318,7 @@ impl StoredReplica {
         SnapshotDirectory::open(store.directory(name).as_deref(), id).map_err(file_error)
     }
 
-    fn read_chunks(
+    pub(super) fn read_chunks(
         &self,
         store: &mut OfflineStore<'_>,
         name: &str,

@@ -21,6 +21,7 @@ mod kv;
 mod leader_lease;
 mod leader_tasks;
 mod learner_expiry;
+mod offline_state;
 mod pending_requests;
 mod proxy;
 mod proxy_client;

@@ -69,7 +69,7 @@ pub(super) fn with_original_scope(event: Event) -> Event {
 }
 
 /// The verified journal of a replica that is not running.
-pub(crate) struct StoppedReplica(StoredReplica);
+pub(crate) struct StoppedReplica(pub(super) StoredReplica);
 
 impl StoppedReplica {
     /// Reads the journal `name`. Returns `None` if its first start was still waiting for peers.
@@ -77,7 +77,7 @@ impl StoppedReplica {
         store: &mut OfflineStore<'_>,
         name: &str,
     ) -> Result<Option<Self>, StartError> {
-        Ok(StoredReplica::read(store, name)?.map(Self))
+        Ok(StoredReplica::read(store, name, false)?.map(Self))
     }
 
     pub(crate) fn log(&self) -> &str {

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use super::definition::{Definition, StepFn, StepHandlers, WaitFn};
 use super::input::{AnyInput, SagaInput};
 use super::step_context::StepOutput;
+use crate::durable::Capability;
 
 type DecodeFn = dyn Fn(&str, &[u8]) -> Result<SagaInput, CodecError> + Send + Sync;
 
@@ -22,6 +23,8 @@ type CompareFn = dyn Fn(&[u8], &[u8]) -> Result<bool, CodecError> + Send + Sync;
 /// One version of a saga definition.
 pub(crate) struct AnyDefinition {
     pub(crate) graph: Arc<StepGraph>,
+    /// The name by which the code knows each step. `graph` has the stored ones.
+    pub(crate) names: Vec<String>,
     /// That of `graph`, which is slow to compute, and of which steps are on entities. An entity
     /// would not compensate a step that has reached it as a plain call.
     pub(crate) fingerprint: u32,
@@ -29,11 +32,19 @@ pub(crate) struct AnyDefinition {
     pub(crate) config: SagaConfig,
     pub(crate) version: u32,
     pub(crate) steps: Vec<StepHandlers<AnyInput>>,
-    decode: Box<DecodeFn>,
-    is_repeat: Box<CompareFn>,
+    pub(super) decode: Box<DecodeFn>,
+    pub(super) is_repeat: Box<CompareFn>,
 }
 
 impl AnyDefinition {
+    pub(super) fn capability(&self) -> Capability {
+        let steps = Vec::from_iter(self.graph.steps()).join(", ");
+        Capability::Definition {
+            fingerprint: self.fingerprint,
+            label: format!("{}({steps})", self.graph.name()),
+        }
+    }
+
     pub(crate) fn decode_input(&self, saga: &str, record: &[u8]) -> Result<SagaInput, CodecError> {
         run_user_code(|| (self.decode)(saga, record))
     }
@@ -111,11 +122,14 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
                 signal: handlers.signal,
                 wait: handlers.wait.map(erase_wait),
                 migrate_reply: handlers.migrate_reply,
+                #[cfg(feature = "testkit")]
+                value_type: handlers.value_type,
             });
         }
         AnyDefinition {
             fingerprint,
             graph: self.graph,
+            names: self.declared.steps().map(str::to_owned).collect(),
             plan: Arc::new(self.plan),
             config: self.parts.config,
             version,

@@ -15,6 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+#[cfg(feature = "testkit")]
+use greenroom::codec::reflection::StoredType;
 use greenroom::codec::{self, CodecError, Stored};
 use greenroom_protocols_core::saga::{
     IdempotencyKey, SagaConfig, SagaPlan, StepConfig, StepGraph, StepGraphBuilder, StepGraphError,
@@ -66,6 +68,9 @@ pub(crate) struct StepHandlers<I: ?Sized> {
     pub(super) wait: Option<WaitFn<I>>,
     /// Set if the step is on an entity. Its result is then an encoded `StepReply`.
     pub(super) migrate_reply: Option<MigrateReply>,
+    /// The type of its signal or its result, unless that is the reply of an entity.
+    #[cfg(feature = "testkit")]
+    pub(super) value_type: Option<StoredType>,
 }
 
 /// The name of a signal, and the type `T` of its value. Declare it as a constant, for the step that
@@ -73,6 +78,7 @@ pub(crate) struct StepHandlers<I: ?Sized> {
 /// it. It is modeled on the signals of Temporal and the durable promises of Restate.
 pub struct SagaSignal<T> {
     name: &'static str,
+    pub(super) stored_name: &'static str,
     decode: Option<MigrateFn<T>>,
 }
 
@@ -81,7 +87,19 @@ impl<T> SagaSignal<T> {
     /// subsaga, the sender must use the name `subsaga/step`.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
-        Self { name, decode: None }
+        Self {
+            name,
+            stored_name: name,
+            decode: None,
+        }
+    }
+
+    /// Keeps the former `name` of a renamed signal, under which it is sent and stored. See
+    /// [`SagaDefinitionBuilder::stored_as`].
+    #[must_use]
+    pub const fn stored_as(mut self, name: &'static str) -> Self {
+        self.stored_name = name;
+        self
     }
 
     /// Sets the migration hook. `decode` receives each value with the
@@ -126,7 +144,10 @@ pub struct SagaDefinition<I, O = ()> {
 
 /// A [`SagaDefinition`] without the type of its result.
 pub(super) struct Definition<I> {
+    /// The steps under their stored names.
     pub(super) graph: Arc<StepGraph>,
+    /// The same steps under the names that the code uses.
+    pub(super) declared: StepGraph,
     pub(super) plan: SagaPlan,
     pub(super) parts: Parts<I>,
     /// Earlier definitions that unfinished sagas may still use.
@@ -139,6 +160,10 @@ pub(super) struct Parts<I> {
     pub(super) migrate: MigrateFn<I>,
     pub(super) steps: Vec<StepHandlers<I>>,
     step_configs: BTreeMap<String, StepConfig>,
+    /// By step.
+    stored_names: Vec<String>,
+    /// The first step of the last call, and the length of the name that was given to that call.
+    last_added: Option<(usize, usize)>,
 }
 
 /// A builder for a [`SagaDefinition`], created by [`SagaDefinition::builder`].
@@ -151,16 +176,8 @@ pub struct SagaDefinitionBuilder<I, O = ()> {
     result: PhantomData<fn() -> O>,
 }
 
-impl<I> StepHandlers<I> {
-    fn waiting(wait: impl WaitTime<I>, signal: Option<SignalFn>) -> Self {
-        Self {
-            signal,
-            wait: Some(Box::new(move |input| wait.for_input(input))),
-            ..Self::unsupported()
-        }
-    }
-
-    fn unsupported() -> Self {
+impl<I: ?Sized> StepHandlers<I> {
+    pub(super) fn unsupported() -> Self {
         Self {
             execute: unsupported_step_fn(),
             resolve: unsupported_step_fn(),
@@ -168,6 +185,32 @@ impl<I> StepHandlers<I> {
             signal: None,
             wait: None,
             migrate_reply: None,
+            #[cfg(feature = "testkit")]
+            value_type: None,
+        }
+    }
+}
+
+impl<I> StepHandlers<I> {
+    fn waiting(wait: impl WaitTime<I>) -> Self {
+        Self {
+            wait: Some(Box::new(move |input| wait.for_input(input))),
+            ..Self::unsupported()
+        }
+    }
+
+    fn waiting_for<T: Serialize + DeserializeOwned + 'static>(
+        signal: SagaSignal<T>,
+        timeout: impl WaitTime<I>,
+    ) -> Self {
+        Self {
+            signal: Some(signal_fn(signal)),
+            #[cfg(feature = "testkit")]
+            value_type: Some(StoredType {
+                read: Arc::new(move |record| signal.decode(Stored::parse(record)?).map(drop)),
+                ..StoredType::of::<T>()
+            }),
+            ..Self::waiting(timeout)
         }
     }
 
@@ -188,6 +231,8 @@ impl<I: Send + Sync + 'static> StepHandlers<I> {
     {
         Self {
             execute: step_fn(execute, encode_output),
+            #[cfg(feature = "testkit")]
+            value_type: Some(StoredType::of::<R>()),
             ..Self::unsupported()
         }
     }
@@ -249,6 +294,8 @@ impl<I: Send + Sync + 'static> SagaDefinition<I> {
                 migrate: |stored| stored.unsupported(),
                 steps: Vec::new(),
                 step_configs: BTreeMap::new(),
+                stored_names: Vec::new(),
+                last_added: None,
             },
             subsagas: BTreeMap::new(),
             result: PhantomData,
@@ -292,6 +339,33 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// [`SagaConfig::steps`]. They can change while sagas are running.
     pub fn step_config(mut self, name: &str, config: StepConfig) -> Self {
         self.parts.step_configs.insert(name.to_owned(), config);
+        self
+    }
+
+    /// Keeps the former `name` of the step or subsaga that was added last. The definition and its
+    /// idempotency keys then stay the same, so the rename can be deployed and rolled back at any
+    /// time. The code uses the new name, while histories and errors show the stored one.
+    ///
+    /// ```
+    /// use greenroom::saga::SagaDefinition;
+    ///
+    /// let order = SagaDefinition::<u32>::builder("order")
+    ///     .retriable("dispatch", [], async |_| Ok(()))
+    ///     .stored_as("ship")
+    ///     .retriable("email", ["dispatch"], async |_| Ok(()));
+    /// # order.build().unwrap();
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// Panics unless it follows a step or a subsaga. For a signal, use [`SagaSignal::stored_as`],
+    /// because its sender needs the name too.
+    pub fn stored_as(mut self, name: &str) -> Self {
+        let usage = "`stored_as` must follow a step; for a signal, use `SagaSignal::stored_as`";
+        let (first, len) = self.parts.last_added.take().expect(usage);
+        for stored in &mut self.parts.stored_names[first..] {
+            stored.replace_range(..len, name);
+        }
         self
     }
 
@@ -368,7 +442,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         dependencies: impl IntoIterator<Item = &'a str>,
         duration: impl WaitTime<I>,
     ) -> SagaDefinitionBuilder<I> {
-        let handlers = StepHandlers::waiting(duration, None);
+        let handlers = StepHandlers::waiting(duration);
         self.add_step(name, StepKind::Sleep, dependencies, handlers)
     }
 
@@ -381,8 +455,9 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         dependencies: impl IntoIterator<Item = &'a str>,
         timeout: impl WaitTime<I>,
     ) -> SagaDefinitionBuilder<I, T> {
-        let handlers = StepHandlers::waiting(timeout, Some(signal_fn(signal)));
+        let handlers = StepHandlers::waiting_for(signal, timeout);
         self.add_step(signal.name, StepKind::Signal, dependencies, handlers)
+            .stored_as(signal.stored_name)
     }
 
     /// Like [`wait_for`](Self::wait_for), but the saga continues after `timeout`, so the step can
@@ -393,13 +468,14 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         dependencies: impl IntoIterator<Item = &'a str>,
         timeout: impl WaitTime<I>,
     ) -> SagaDefinitionBuilder<I> {
-        let handlers = StepHandlers::waiting(timeout, Some(signal_fn(signal)));
+        let handlers = StepHandlers::waiting_for(signal, timeout);
         self.add_step(
             signal.name,
             StepKind::OptionalSignal,
             dependencies,
             handlers,
         )
+        .stored_as(signal.stored_name)
     }
 
     /// Adds all steps of `definition` as a subsaga, which runs once all `dependencies` have
@@ -436,7 +512,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     ) -> SagaDefinitionBuilder<I, R> {
         let definition = definition.inner;
         let (subsaga_dependencies, input) = (self.expand_names(dependencies), Arc::new(input));
-        let steps: Vec<_> = definition.graph.describe().collect();
+        let steps: Vec<_> = definition.declared.describe().collect();
         let qualify = |step: &str| format!("{name}/{step}");
         for (step, kind, dependencies) in &steps {
             // Every step also inherits the dependencies of the subsaga.
@@ -448,6 +524,10 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
             let dependencies = dependencies.iter().map(String::as_str);
             self.graph = self.graph.step(qualify(step), *kind, dependencies);
         }
+        self.parts.last_added = Some((self.parts.steps.len(), name.len()));
+        self.parts
+            .stored_names
+            .extend(definition.graph.steps().map(qualify));
         let step_names = steps.iter().map(|(step, ..)| qualify(step)).collect();
         self.subsagas.insert(name.to_owned(), step_names);
         let subsaga: Arc<str> = name.into();
@@ -466,6 +546,8 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
                 Box::new(move |outer| wait(&input(outer)))
             }),
             migrate_reply: handlers.migrate_reply,
+            #[cfg(feature = "testkit")]
+            value_type: handlers.value_type,
         }));
         self.with_result()
     }
@@ -498,6 +580,8 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         let dependencies = self.expand_names(dependencies);
         let dependencies = dependencies.iter().map(String::as_str);
         self.graph = self.graph.step(name, kind, dependencies);
+        self.parts.last_added = Some((self.parts.steps.len(), name.len()));
+        self.parts.stored_names.push(name.to_owned());
         self.parts.steps.push(handlers);
         self.with_result()
     }
@@ -508,16 +592,18 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     ///
     /// Returns a [`StepGraphError`] that names the offending steps.
     pub fn build(self) -> Result<SagaDefinition<I, O>, StepGraphError> {
-        let (graph, parts) = (Arc::new(self.graph.build()?), self.parts);
+        let (declared, parts) = (self.graph.build()?, self.parts);
+        let graph = Arc::new(rename_steps(&declared, &parts.stored_names)?);
         let mut plan = SagaPlan::new(Arc::clone(&graph), &parts.config);
         for (name, config) in &parts.step_configs {
-            let mut steps = graph.describe();
+            let mut steps = declared.describe();
             let step = steps.position(|(other, kind, _)| other == name && !kind.is_wait());
             let step = step.ok_or_else(|| StepGraphError::UnusedConfig(name.clone()))?;
             plan.set_config(step, config.clone());
         }
         let inner = Definition {
             graph,
+            declared,
             plan,
             parts,
             previous_versions: Vec::new(),
@@ -525,6 +611,20 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         let result = PhantomData;
         Ok(SagaDefinition { inner, result })
     }
+}
+
+/// Returns `graph` with `names` for its steps.
+fn rename_steps(graph: &StepGraph, names: &[String]) -> Result<StepGraph, StepGraphError> {
+    let names: BTreeMap<_, _> = graph.steps().zip(names).collect();
+    let mut renamed = StepGraph::builder(graph.name());
+    for (step, kind, dependencies) in graph.describe() {
+        renamed = renamed.step(
+            names[step],
+            kind,
+            dependencies.iter().map(|it| &**names[it]),
+        );
+    }
+    renamed.build()
 }
 
 /// Wraps the handler of a subsaga step so that it receives the subsaga's input.
@@ -549,7 +649,7 @@ fn subsaga_step_fn<I: Send + Sync + 'static, J: Send + Sync + 'static, R: 'stati
 }
 
 /// Returns a placeholder for a handler that is never called for this kind of step.
-fn unsupported_step_fn<I, R: Send + 'static>() -> StepFn<I, R> {
+fn unsupported_step_fn<I: ?Sized, R: Send + 'static>() -> StepFn<I, R> {
     let error = StepError::Unknown(String::new());
     Box::new(move |_| ready(Err(error.clone())).boxed())
 }

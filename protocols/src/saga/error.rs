@@ -74,7 +74,8 @@ pub enum SagaError {
     #[error("the saga has completed, but its result is unusable: {0}")]
     Result(#[source] CodecError),
     /// The node that hosts this saga cannot resume it. Nothing is lost: it continues once that node
-    /// runs a release that can, or another node takes it over.
+    /// runs a release that can, or another node takes it over. Until then it keeps its signals,
+    /// and can be cancelled or force-finished.
     #[error(
         "saga {id:?} is suspended: {reason}; run a release that has its definition on all nodes, \
          see `SagaDefinition::with_previous_version`"

@@ -246,7 +246,7 @@ impl<I, O> Sagas<I, O> {
         value: T,
     ) -> Result<(), SagaError> {
         let value = self.encode("a signal", &value)?;
-        let signal = Action::Signal(signal.name().to_owned(), value);
+        let signal = Action::Signal(signal.stored_name.to_owned(), value);
         self.shared.signal(&id.into(), signal).await
     }
 
@@ -286,8 +286,8 @@ impl<I, O> Sagas<I, O> {
         })
     }
 
-    /// Returns the history of the saga `id`, or `None` if there is no such saga, its node lacks
-    /// its definition, or the history is no longer [retained](super#retention).
+    /// Returns the history of the saga `id`, or `None` if there is no such saga, or the history
+    /// is no longer [retained](super#retention).
     ///
     /// # Errors
     ///
@@ -338,10 +338,14 @@ impl<I, O> Sagas<I, O> {
     /// `false` if the saga does not exist, has finished, has passed its pivot or has started a
     /// retriable step. A pivot that is in flight can still complete.
     ///
+    /// A [suspended](SagaError::Suspended) saga uses the compensations that this release has for
+    /// steps of the same names. If it needs another one, it stays suspended with the request.
+    ///
     /// # Errors
     ///
-    /// Same as [`status`](Self::status). Also returns [`SagaError::Suspended`] if the saga's node
-    /// cannot resume it, and [`SagaError::Overloaded`] if it has no room to wake it up.
+    /// Same as [`status`](Self::status). Also returns [`SagaError::Suspended`] if the request needs
+    /// code that the saga's node lacks, and [`SagaError::Overloaded`] if that node
+    /// has no room to wake it up.
     ///
     /// # Cancel safety
     ///

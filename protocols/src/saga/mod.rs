@@ -13,12 +13,19 @@ mod hosted;
 mod idempotency_keys;
 pub(crate) mod info;
 mod input;
+#[cfg(feature = "testkit")]
+#[doc(hidden)]
+pub mod reflection;
+mod stand_in;
 mod status;
 mod step_context;
 
 pub use admission::{AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig};
 pub(crate) use any_definition::AnyDefinition;
 pub use choreography::Choreography;
+pub(crate) use choreography::{
+    STEP_TYPE_PREFIX, is_shared_by_choreographies, visit_choreographies,
+};
 pub use definition::{SagaDefinition, SagaDefinitionBuilder, SagaSignal, WaitTime};
 pub use error::{Aborted, SagaError};
 #[doc(inline)]
@@ -27,6 +34,7 @@ pub use greenroom_protocols_core::saga::{
     SemanticLocks, StepConfig, StepGraphError,
 };
 pub use handle::{AnySagas, Sagas};
+pub(crate) use hosted::visit_sagas;
 pub(crate) use idempotency_keys::Executor;
 pub(crate) use info::SagasInfo;
 pub(crate) use input::SagaInput;

@@ -34,6 +34,7 @@ pub(super) fn parse(
         deprecated: attributes::filter_by_name(&method.attrs, "deprecated").pop(),
         method: method.sig.ident.clone(),
         variant: variant?,
+        stored_as: None,
         is_async: method.sig.asyncness.is_some(),
         idempotent: options.idempotent,
         inputs,

@@ -110,6 +110,9 @@ pub(in crate::remote) struct CodecScope {
     /// Whether the message is being decoded. Decoding may serialize the value again to inspect it,
     /// which must not have side effects such as exporting an actor.
     is_reading: bool,
+    /// The reference or reply at which decoding has failed, for the schema test.
+    #[cfg(feature = "testkit")]
+    pub(in crate::remote) embedded: Option<codec::reflection::Embedded>,
 }
 
 /// The error for serializing an actor reference or reply outside a message to another node, such as
@@ -134,6 +137,8 @@ impl CodecScope {
             trace: None,
             attachment: None,
             is_reading: false,
+            #[cfg(feature = "testkit")]
+            embedded: None,
         })
     }
 
@@ -246,6 +251,13 @@ impl CodecScope {
             self.skipped.push(next);
         }
         false
+    }
+
+    /// Runs `decode` on a message that no peer has sent.
+    #[cfg(feature = "testkit")]
+    pub(in crate::remote) fn inspect(mut self: Box<Self>, decode: &mut dyn FnMut()) -> Box<Self> {
+        self.is_reading = true;
+        self.enter(decode).1
     }
 
     /// Runs `f` with `self` as the thread's `CodecScope`, where serde implementations can reach it.

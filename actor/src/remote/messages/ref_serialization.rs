@@ -8,7 +8,11 @@ use std::sync::{Arc, Weak};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+#[cfg(feature = "testkit")]
+use super::reflection::note_embedded;
 use super::remote_message::{RemoteMessage, fingerprint};
+#[cfg(feature = "testkit")]
+use crate::codec::reflection::{Embedded, MessageType, StoredType};
 use crate::dead_letters::Recipient;
 use crate::id::ActorPath;
 use crate::refs::{ActorRef, Reply, Watcher, WatcherId};
@@ -59,7 +63,12 @@ impl<M: RemoteMessage> Serialize for ActorRef<M> {
 
 impl<'de, M: RemoteMessage> Deserialize<'de> for ActorRef<M> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let wire_ref = Deserialize::deserialize(deserializer)?;
+        let wire_ref = WireRef::deserialize(deserializer);
+        #[cfg(feature = "testkit")]
+        if wire_ref.is_err() {
+            note_embedded(Embedded::Actor(MessageType::of::<M>));
+        }
+        let wire_ref = wire_ref?;
         let actor = codec_scope::try_with_current(|scope| {
             let descriptor = Descriptor::from(&wire_ref);
             if !scope.claim_descriptor(descriptor) {
@@ -85,7 +94,12 @@ impl<R: Message> Serialize for Reply<R> {
 
 impl<'de, R: Message> Deserialize<'de> for Reply<R> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let Some(reply_id) = Option::<u64>::deserialize(deserializer)? else {
+        let reply_id = Option::<u64>::deserialize(deserializer);
+        #[cfg(feature = "testkit")]
+        if reply_id.is_err() {
+            note_embedded(Embedded::Reply(StoredType::of::<R>));
+        }
+        let Some(reply_id) = reply_id? else {
             return Ok(Self::detached());
         };
         let reply = codec_scope::try_with_current(|scope| {

@@ -9,6 +9,8 @@ use super::directory_protocol::PublishedActor;
 use super::lookup::{LookupTarget, RemoteLookupError, lookup};
 use super::remote_message::{RemoteMessage, TypeName};
 use super::routed::Routed;
+#[cfg(feature = "testkit")]
+use crate::codec::reflection::MessageType;
 use crate::failure::Failure;
 use crate::refs::{ActorRef, Adapter};
 use crate::remote::connection::Channel;
@@ -81,6 +83,10 @@ pub struct Versions<M> {
     /// The same conversions, for the shards of entities that handle `M`.
     pub(super) routed_accepted: Vec<AcceptFn<Routed<M>>>,
     pub(super) routed_downgrades: Vec<Downgrade<Routed<M>>>,
+    #[cfg(feature = "testkit")]
+    pub(super) accepted_types: Vec<fn() -> MessageType>,
+    #[cfg(feature = "testkit")]
+    pub(super) sent_types: Vec<fn() -> MessageType>,
 }
 
 /// Another version of the message type `M`, to which a remote lookup falls back if the actor does
@@ -113,6 +119,10 @@ impl<M: RemoteMessage> Versions<M> {
             downgrades: Vec::new(),
             routed_accepted: Vec::new(),
             routed_downgrades: Vec::new(),
+            #[cfg(feature = "testkit")]
+            accepted_types: Vec::new(),
+            #[cfg(feature = "testkit")]
+            sent_types: Vec::new(),
         };
         M::versions(&mut versions);
         versions
@@ -123,6 +133,8 @@ impl<M: RemoteMessage> Versions<M> {
     where
         M: From<Other>,
     {
+        #[cfg(feature = "testkit")]
+        self.accepted_types.push(MessageType::of::<Other>);
         self.accepted.push(|actor, channel| {
             PublishedActor::new(
                 &adapt_ref(actor, |other: Other| Ok(M::from(other))),
@@ -143,6 +155,8 @@ impl<M: RemoteMessage> Versions<M> {
     where
         Other: RemoteMessage + TryFrom<M, Error: fmt::Display>,
     {
+        #[cfg(feature = "testkit")]
+        self.sent_types.push(MessageType::of::<Other>);
         self.downgrades.push(Downgrade {
             type_name: TypeName::of::<Other>(),
             lookup: |peer, name| {

@@ -23,6 +23,8 @@ pub(super) struct DirectoryRegistry {
     /// The functions that resolve names of the form `prefix/suffix` to actors, by prefix.
     pub(super) resolvers: BTreeMap<String, PrefixResolver>,
     pub(super) spawners: BTreeMap<&'static str, Spawner>,
+    #[cfg(feature = "testkit")]
+    pub(super) message_types: BTreeMap<String, crate::codec::reflection::MessageType>,
 }
 
 /// The actor that serves lookup, spawn and liveness requests from peers.

@@ -7,6 +7,8 @@ mod directory_actor;
 mod duplicate_names;
 mod error;
 mod listener;
+#[cfg(feature = "testkit")]
+mod message_types;
 mod peer;
 mod peer_table;
 mod reconnecting_ref;
@@ -35,6 +37,8 @@ use super::messages::remote_message::RemoteMessage;
 use super::session::{NodeIdentity, SessionConfig};
 use super::transport::{TlsIdentity, Transport};
 use super::warning_limiter::WarningLimiter;
+#[cfg(feature = "testkit")]
+use crate::codec::reflection::{MessageType, StoredType};
 use crate::discovery::Topic;
 use crate::refs::ActorRef;
 use crate::sync::Mutex;
@@ -143,6 +147,8 @@ impl Node {
         prefix: impl Into<String>,
         resolver: impl Fn(&str) -> Option<ActorRef<M>> + Send + Sync + 'static,
     ) {
+        #[cfg(feature = "testkit")]
+        self.note_message_type(MessageType::of::<M>());
         let resolver: PrefixResolver =
             Arc::new(move |name| Some(PublishedActor::new(&resolver(name)?, Channel::Main)));
         let previous = self
@@ -170,6 +176,8 @@ impl Node {
         name: String,
         actor: &ActorRef<M>,
     ) {
+        #[cfg(feature = "testkit")]
+        self.note_message_type(MessageType::of::<M>());
         let published = PublishedActor::new(actor, channel);
         let previous = self
             .shared
@@ -183,6 +191,11 @@ impl Node {
     /// Allows [trusted peers](NodeBuilder::trusted_peers) to spawn actors on this node from specs
     /// of type `S`, using [`Peer::spawn`].
     pub fn register_spawnable<S: ActorSpec>(&self) {
+        #[cfg(feature = "testkit")]
+        {
+            self.note_message_type(MessageType::new(S::NAME, StoredType::of::<S>()));
+            self.note_message_type(MessageType::of::<<S::Actor as crate::behavior::Actor>::Msg>());
+        }
         let mut registry = self.shared.registry.lock();
         registry.spawners.insert(S::NAME, Spawner::new::<S>());
     }

@@ -16,12 +16,10 @@ use crate::remote::connection::Channel;
 use crate::remote::messages::directory_protocol::{
     DirectoryMsg, LookupFailure, SpawnFailure, Trusted,
 };
-use crate::remote::messages::golden::compare;
 use crate::remote::messages::remote_message::{TypeName, fingerprint};
 use crate::remote::node::{SenderName, SharingMsg};
 use crate::remote::wire::ExportId;
 use crate::remote::{RemoteLookupError, Versions};
-use crate::testkit::Golden;
 
 /// The messages of the previous release.
 #[derive(Serialize, Deserialize)]
@@ -228,20 +226,6 @@ async fn repeated_lookup_by_old_version_reuses_the_export() {
     }
 }
 
-#[test]
-fn golden_check_detects_changed_messages() {
-    let golden = || {
-        let add = |reply| V2::Add(300, reply);
-        Golden::new("src/remote/tests/golden/tally@2.txt").ask(add)
-    };
-    golden().ask(V2::Fail).check();
-    let changed = std::panic::catch_unwind(|| golden().check()).expect_err("a message is missing");
-    let message = changed
-        .downcast_ref::<String>()
-        .expect("the panic has a message");
-    assert!(message.contains("differ from the golden file"), "{message}");
-}
-
 /// A builder for a golden file with one labeled, hex-encoded body per line.
 struct GoldenBodies<'a> {
     association: &'a Arc<Association>,
@@ -330,7 +314,11 @@ async fn internal_message_encodings_match_golden_file() {
         "sharing",
         [join, SharingMsg::Update(SenderName::default(), 7)],
     );
-    compare("src/remote/tests/golden/nodes.txt".as_ref(), &bodies.text);
+    let path = "src/remote/tests/golden/nodes.txt";
+    if std::env::var("GREENROOM_GOLDEN").is_ok_and(|mode| mode == "write") {
+        std::fs::write(path, &bodies.text).unwrap();
+    }
+    assert_eq!(bodies.text, std::fs::read_to_string(path).unwrap());
 }
 
 /// Adds a successful reply and one reply for each ask error.

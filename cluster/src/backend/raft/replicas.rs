@@ -10,7 +10,7 @@ use greenroom_protocols::Membership;
 use greenroom_protocols::journal::JournalStore;
 use greenroom_protocols::replicated_log::{
     MemberKind, NodeName, RaftConfig, ReplicatedLog, ReplicatedLogBuilder, SharedHeartbeats,
-    StateMachine,
+    StartError, StateMachine,
 };
 use tokio::sync::SetOnce;
 
@@ -46,6 +46,7 @@ pub(crate) struct Raft {
     pub(crate) voter_tracker: Option<Arc<VoterTracker>>,
     /// Whether the cluster continues from a backup or from a survivor of another one.
     is_recovered: bool,
+    must_exist: bool,
     /// Set once the replica of [`LogId::Shards`] has started with the listed voters.
     has_joined: SetOnce<()>,
 }
@@ -71,6 +72,7 @@ impl Raft {
             discovery: None,
             voter_tracker: None,
             is_recovered: config.cluster_id > 0,
+            must_exist: config.must_exist,
             has_joined: SetOnce::new(),
         })
     }
@@ -82,14 +84,13 @@ impl Raft {
         config: &Config,
         membership: &Membership,
     ) -> Result<(), ClusterError> {
-        let (local, store, is_recovered) = (&self.local, &self.store, self.is_recovered);
+        let (local, store) = (&self.local, &self.store);
         let Some(discovery) = Discovery::new(local, config)? else {
             return Ok(());
         };
         // The tracker goes first, so that the seeds from its record do not replace newer ones.
         if let Some(expected) = &config.expected_voters {
-            let start =
-                VoterTracker::start(local, store, is_recovered, membership, &discovery, expected);
+            let start = VoterTracker::start(local, store, config, membership, &discovery, expected);
             let failed = |error| ClusterError::start("bootstrap", error);
             self.voter_tracker = Some(start.await.map_err(failed)?);
         }
@@ -146,10 +147,13 @@ impl Raft {
         } else if self.is_recovered && id == LogId::Shards {
             // Starting over without the recovered data would issue fencing tokens a second time.
             builder = builder.join_only();
+        } else if self.must_exist && id == LogId::Shards {
+            builder = builder.must_exist();
         }
         let journal = self.store.journal(id.name());
-        let log = builder.start(&self.local.system, journal).await?;
-        self.on_started(id, Arc::new(log.clone())).await;
+        let log = builder.start(&self.local.system, journal).await;
+        let log = log.map_err(explain)?;
+        self.on_started(id, Arc::new(log.clone())).await?;
         Ok(log)
     }
 
@@ -191,8 +195,8 @@ impl Raft {
                 let voters = tracker.initial_voters(id, &journal).await?;
                 voters.into_iter().map(|it| (it, String::new())).collect()
             } else {
-                // A log may be new, but can be created only once the recovered data is found.
-                if self.is_recovered && id != LogId::Shards {
+                // A log may be new, but can be created only once the existing data is found.
+                if (self.is_recovered || self.must_exist) && id != LogId::Shards {
                     self.has_joined.wait().await;
                 }
                 if topology.is_voter() {
@@ -212,27 +216,44 @@ impl Raft {
         })
     }
 
-    fn on_started<'a>(&'a self, id: LogId<'a>, log: Arc<dyn AnyLog>) -> BoxFuture<'a, ()> {
+    fn on_started<'a>(
+        &'a self,
+        id: LogId<'a>,
+        log: Arc<dyn AnyLog>,
+    ) -> BoxFuture<'a, Result<(), ClusterError>> {
         Box::pin(async move {
             if let Some(tracker) = &self.voter_tracker {
-                return tracker.on_log_started(id, log);
+                tracker.on_log_started(id, log);
+                return Ok(());
             }
             if id == LogId::Shards {
                 let _ = self.has_joined.set(());
             }
-            self.warn_if_role_differs(id.name(), &*log).await;
+            self.check_members(id.name(), &*log).await
         })
     }
 
-    /// Warns if `cluster.voters` was edited, which does not change the role of an existing replica.
-    async fn warn_if_role_differs(&self, name: &str, log: &dyn AnyLog) {
+    /// Refuses a lone node that could never reach the other voters of `log`. Warns if
+    /// `cluster.voters` was edited, which does not change the role of an existing replica.
+    async fn check_members(&self, name: &str, log: &dyn AnyLog) -> Result<(), ClusterError> {
         let Some(raft) = log.raft_handle() else {
-            return;
+            return Ok(());
         };
         let Ok(status) = raft.status().await else {
-            return;
+            return Ok(());
         };
         let topology = &self.local.topology;
+        let voters = status.members.members().filter(|it| it.1.is_voting());
+        let voters: BTreeSet<_> = voters.map(|(replica, _)| replica.node.as_str()).collect();
+        if topology.is_lone && voters.iter().any(|voter| *voter != topology.name.as_str()) {
+            let reason = format!(
+                "not set, but the data is from a cluster with the voters {}; start this node with \
+                 that cluster's configuration; to run alone, first `greenroom voter remove` the \
+                 others, or use `greenroom force-new-cluster` if they are lost",
+                Vec::from_iter(voters).join(", ")
+            );
+            return Err(ClusterError::config("cluster.voters", reason));
+        }
         let mut members = status.members.members();
         if let Some((_, kind)) = members.find(|(replica, _)| replica.node == topology.name)
             && (kind == MemberKind::Learner) == topology.is_voter()
@@ -243,5 +264,16 @@ impl Raft {
                  change the role with `greenroom voter`"
             );
         }
+        Ok(())
+    }
+}
+
+fn explain(error: StartError) -> Failure {
+    let reason = "is set, but the data directories of all voters are empty; start the node that \
+                  has the data with its own `node.name` and `node.data_dir`, and list it in \
+                  `cluster.voters`; for a new, empty cluster, set this key to false";
+    match error {
+        StartError::NotFound => ClusterError::config("cluster.must_exist", reason).into(),
+        error => error.into(),
     }
 }

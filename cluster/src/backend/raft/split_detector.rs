@@ -6,6 +6,8 @@
 //! have their own logs. Gossip merges such clusters, and both would then grant the same locks and
 //! shards. Each node therefore compares its Raft group with those of the members that its log does
 //! not list. In a healthy cluster, those are only the nodes that are joining.
+//!
+//! It uses the log of the shards, because that also differs between two imports of one export.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,8 +16,8 @@ use futures::future::join_all;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, ReconnectingRef};
 use greenroom_protocols::Membership;
-use greenroom_protocols::lock::Locks;
 use greenroom_protocols::replicated_log::{GroupId, ReplicatedLog};
+use greenroom_protocols::sharding::{MemberId, ShardMap};
 use tokio::time::{sleep, timeout};
 
 use crate::error::ClusterError;
@@ -36,7 +38,7 @@ struct SplitDetector {
     node: Node,
     tasks: Tasks,
     membership: Membership,
-    locks: ReplicatedLog<Locks>,
+    shards: ReplicatedLog<ShardMap<MemberId>>,
     group: GroupId,
 }
 
@@ -56,13 +58,13 @@ impl SplitDetector {
     }
 }
 
-/// Starts the detector, unless `locks` is in an external store.
+/// Starts the detector, unless `shards` is in an external store.
 pub(crate) async fn start(
     local: &LocalNode,
     membership: Membership,
-    locks: &ReplicatedLog<Locks>,
+    shards: &ReplicatedLog<ShardMap<MemberId>>,
 ) -> Result<(), ClusterError> {
-    let Some(raft) = locks.raft_handle() else {
+    let Some(raft) = shards.raft_handle() else {
         return Ok(());
     };
     let detector = SplitDetector {
@@ -70,7 +72,7 @@ pub(crate) async fn start(
         node: local.node.clone(),
         tasks: local.tasks.clone(),
         membership,
-        locks: locks.clone(),
+        shards: shards.clone(),
         group: raft.group(),
     };
     let system = &local.system;
@@ -110,7 +112,7 @@ impl SplitDetector {
 
     /// Returns the names of the members by their Raft group, without those that do not answer.
     async fn members_by_group(&self) -> Option<BTreeMap<GroupId, BTreeSet<String>>> {
-        let replicas = self.locks.raft_handle()?.status().await.ok()?.members;
+        let replicas = self.shards.raft_handle()?.status().await.ok()?.members;
         let listed = replicas.members().map(|(id, _)| id.node.as_str());
         let listed: BTreeSet<_> = listed.collect();
         let mut groups = BTreeMap::<_, BTreeSet<_>>::new();

@@ -19,6 +19,9 @@ use crate::durable::store::records::{
 /// The most shards whose keys are read at once.
 const MAX_SHARDS: usize = 64;
 
+/// The most events that a replay reads at once. Each can have the size of a commit.
+const REPLAY_LEN: usize = 128;
+
 /// An event in the [history](DurableEntities::history) of an entity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -106,6 +109,8 @@ impl<E: DurableEntity> DurableEntities<E> {
 /// The number of an event, and its stored record.
 type EventRecord = (u64, Vec<u8>);
 
+type ApplyEvent<'a> = dyn FnMut(&[u8]) -> Result<(), CodecError> + Send + 'a;
+
 impl EntityRuntime {
     /// Like [`DurableEntities::history`], for tools that do not know the entity's type. Each event
     /// is a record of the [codec](greenroom::codec), in the version in which it was stored.
@@ -172,22 +177,70 @@ impl EntityRuntime {
         key: &'a str,
     ) -> BoxFuture<'a, Result<u64, CommandError>> {
         Box::pin(async move {
-            let key = key_text(&key.to_owned()).map_err(CommandError::Invalid)?;
-            if !self.entity_types().await?.contains(entity_type) {
-                let text = format!("the cluster has no entity type {entity_type:?}");
-                return Err(CommandError::Invalid(CodecError::new(text)));
-            }
+            self.check_address(entity_type, key).await?;
             // The store scans only forward, so this is an exponential search.
             let mut last = 0_u64;
             let mut step = 1_u64;
             while step > 0 {
                 let after = last.saturating_add(step - 1);
-                match self.event_records(entity_type, &key, after, 1).await?.pop() {
+                match self.event_records(entity_type, key, after, 1).await?.pop() {
                     Some((number, _)) => (last, step) = (number, step.saturating_mul(2)),
                     None => step /= 2,
                 }
             }
             Ok(last)
+        })
+    }
+
+    /// Fails if `key` is invalid, or the cluster has no such type.
+    pub(super) async fn check_address(
+        &self,
+        entity_type: &str,
+        key: &str,
+    ) -> Result<(), CommandError> {
+        key_text(&key.to_owned()).map_err(CommandError::Invalid)?;
+        if !self.entity_types().await?.contains(entity_type) {
+            let text = format!("the cluster has no entity type {entity_type:?}");
+            return Err(CommandError::Invalid(CodecError::new(text)));
+        }
+        Ok(())
+    }
+
+    /// Returns the revision at which the entity `key` was last deleted, or 0.
+    pub(super) async fn last_deletion(&self, name: &str, key: &str) -> Result<u64, CommandError> {
+        let shard = self.sharding().shard_of(key);
+        let marks = self.read_one(name, shard, EntityKeys(key).marks()).await?;
+        let marks = marks.as_deref().map(decode::<Marks>).transpose();
+        Ok(marks
+            .map_err(CommandError::Response)?
+            .map_or(0, |it| it.deleted))
+    }
+
+    /// Passes the events that make up the state at `revision` to `apply`, and returns whether the
+    /// store had all of them.
+    pub(super) fn replay<'a>(
+        &'a self,
+        name: &'a str,
+        key: &'a str,
+        revision: u64,
+        apply: &'a mut ApplyEvent<'_>,
+    ) -> BoxFuture<'a, Result<bool, CommandError>> {
+        Box::pin(async move {
+            let mut last = self.last_deletion(name, key).await?;
+            while last < revision {
+                let len = (revision - last).min(REPLAY_LEN as u64);
+                let events = self.encoded_history(name, key, last, len as usize).await?;
+                if !events.iter().map(|it| it.number).eq(last + 1..=last + len) {
+                    return Ok(false);
+                }
+                for recorded in events {
+                    apply(&recorded.event).map_err(CommandError::Response)?;
+                }
+                last += len;
+                // A local store can answer without waiting.
+                tokio::task::yield_now().await;
+            }
+            Ok(last == revision)
         })
     }
 

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::calls::{EntityRef, Target};
 use crate::durable::entity::definition::DurableEntity;
+use crate::durable::entity::instance::unmigrated;
 use crate::durable::error::CommandError;
 use crate::durable::wire::Updates;
 
@@ -32,8 +33,9 @@ pub struct Subscription<E> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Update<State, Event> {
     /// The whole state, which replaces all earlier updates. It is the first update, and follows
-    /// again if the entity or the subscriber's next event has been deleted. An entity without
-    /// events sends its latest state after each change, and may skip states in between.
+    /// again if the entity or the subscriber's next event has been deleted, or an operator rebuilds
+    /// the entity while the subscriber waits. An entity without events sends its latest state after
+    /// each change, and may skip states in between.
     State(State),
     /// The event that follows the previous update.
     Event(Event),
@@ -90,8 +92,14 @@ impl<E: DurableEntity> Subscription<E> {
             }
             match self.poll().await? {
                 Updates::State(revision, state) => {
-                    let state = codec::decode(&state, E::STATE_VERSION, E::migrate_state);
-                    let state = state.map_err(CommandError::Response)?;
+                    let state = match codec::decode(&state, E::STATE_VERSION, E::migrate_state) {
+                        Ok(state) => state,
+                        Err(error) => {
+                            unmigrated(&state, error.clone()).map_err(CommandError::Response)?;
+                            let state = self.replay(revision).await?;
+                            state.ok_or(CommandError::Response(error))?
+                        }
+                    };
                     self.revision = Some(revision);
                     return Ok(Update::State(state));
                 }
@@ -107,16 +115,44 @@ impl<E: DurableEntity> Subscription<E> {
     async fn poll(&self) -> Result<Updates, CommandError> {
         let Target { runtime, key } = &self.entity.target;
         let key = key.clone().map_err(CommandError::Invalid)?;
-        let unavailable = |text: &str| CommandError::Unavailable(text.to_owned());
         let runtime = runtime.as_ref();
         let runtime = runtime.ok_or_else(|| unavailable("a unit test has no other entities"))?;
-        let poll = runtime.poll_entity((E::NAME, key.into()), self.revision);
-        let Some(deadline) = Deadline::current() else {
-            return poll.await;
-        };
-        let answer = timeout(deadline.remaining(), poll).await;
-        answer.map_err(|_| unavailable("the deadline has passed before the next update"))?
+        before_deadline(runtime.poll_entity((E::NAME, key.into()), self.revision)).await
     }
+
+    /// Computes the state at `revision` from the history, if that is complete. During an upgrade,
+    /// the entity's node can have another version of the state.
+    async fn replay(&self, revision: u64) -> Result<Option<E::State>, CommandError> {
+        let Target {
+            runtime: Some(runtime),
+            key: Ok(key),
+        } = &self.entity.target
+        else {
+            return Ok(None);
+        };
+        let mut state = E::State::default();
+        let mut apply = |event: &[u8]| {
+            let event = codec::decode(event, E::EVENT_VERSION, E::migrate_event)?;
+            E::apply(&mut state, &event);
+            Ok(())
+        };
+        let replay = runtime.replay(E::NAME, key, revision, &mut apply);
+        Ok(before_deadline(replay).await?.then_some(state))
+    }
+}
+
+fn unavailable(text: &str) -> CommandError {
+    CommandError::Unavailable(text.to_owned())
+}
+
+async fn before_deadline<T>(
+    future: impl Future<Output = Result<T, CommandError>>,
+) -> Result<T, CommandError> {
+    let Some(deadline) = Deadline::current() else {
+        return future.await;
+    };
+    let answer = timeout(deadline.remaining(), future).await;
+    answer.map_err(|_| unavailable("the deadline has passed before the next update"))?
 }
 
 impl<E: DurableEntity> fmt::Debug for Subscription<E> {

@@ -62,7 +62,7 @@ impl TaskInfo {
     }
 }
 
-const fn scan(shard: u32, keys: Range<Vec<u8>>, limit: usize) -> Scan {
+pub(super) const fn scan(shard: u32, keys: Range<Vec<u8>>, limit: usize) -> Scan {
     Scan {
         shard,
         keys,

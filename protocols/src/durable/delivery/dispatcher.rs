@@ -375,6 +375,11 @@ impl MessageDispatcher {
             .any(|it| it.senders.contains_key(sender))
     }
 
+    /// Returns the routes that have messages or timers, in no particular order.
+    pub(in crate::durable) fn routes(&self) -> impl Iterator<Item = &Arc<Route>> {
+        self.channels.keys()
+    }
+
     /// Returns whether a message of `sender` is parked. It takes linear time.
     pub(in crate::durable) fn has_parked(&self, sender: &str) -> bool {
         (self.channels.iter()).any(|(route, it)| it.is_parked && *route.sender == *sender)

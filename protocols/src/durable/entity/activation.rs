@@ -2,7 +2,7 @@
 
 use std::future::{poll_fn, ready};
 use std::mem::take;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -34,7 +34,7 @@ use crate::durable::store::records::{
 use crate::durable::wire::{Refusal, Response, Updates};
 
 /// The most records in one page of a load, besides the events between two snapshots.
-const PAGE_LEN: u64 = 512;
+pub(super) const PAGE_LEN: u64 = 512;
 
 /// What has caused a command.
 #[derive(Clone, Copy)]
@@ -88,6 +88,14 @@ pub(in crate::durable) struct Activation {
     pub(in crate::durable) followers: Followers,
 }
 
+pub(super) enum Loaded {
+    Ready(Box<Activation>),
+    /// The snapshot has this version, for which there is no migration.
+    Unmigrated {
+        version: u32,
+    },
+}
+
 /// What changes in memory once a commit has been accepted.
 pub(in crate::durable) struct Prepared {
     revision: u64,
@@ -105,12 +113,22 @@ pub(in crate::durable) fn run_user_code<T>(
 }
 
 impl Activation {
+    pub(super) fn new(instance: Box<dyn AnyInstance>) -> Box<Self> {
+        Box::new(Self {
+            instance,
+            revision: 0,
+            marks: Marks::default(),
+            digest: [0; 2],
+            followers: Followers::default(),
+        })
+    }
+
     /// Reads the entity `key`. Its earlier commits must be acknowledged.
-    pub(in crate::durable) async fn load(
+    pub(super) async fn load(
         host: &HostedType,
         ownership: Ownership,
         key: &str,
-    ) -> Result<Box<Self>, Refusal> {
+    ) -> Result<Loaded, Refusal> {
         let keys = EntityKeys(key);
         let limit = PAGE_LEN.saturating_add(host.config.snapshot_interval) as usize;
         let mut range = keys.state();
@@ -119,13 +137,7 @@ impl Activation {
         };
         // First, to share a call to the store with the reads that the caller has started.
         let mut next_page = scan(&range);
-        let mut this = Box::new(Self {
-            instance: run_user_code(|| (host.entity_type.factory)(key))?,
-            revision: 0,
-            marks: Marks::default(),
-            digest: [0; 2],
-            followers: Followers::default(),
-        });
+        let mut this = Self::new(run_user_code(|| (host.entity_type.factory)(key))?);
         loop {
             let page = next_page.await?;
             for (record, value) in &page.records {
@@ -136,7 +148,10 @@ impl Activation {
                 };
                 let describe = format_args!("entity {}/{key}", host.name);
                 let mut restore = || this.restore(record, joined.as_ref().unwrap_or(value));
-                run_user_code(|| restore().map_err(|error| error.in_record(describe)))?;
+                let next = run_user_code(|| restore().map_err(|error| error.in_record(describe)))?;
+                if let ControlFlow::Break(version) = next {
+                    return Ok(Loaded::Unmigrated { version });
+                }
             }
             match page.records.last() {
                 Some((last, _)) if page.has_more => range.start = successor(last),
@@ -150,10 +165,15 @@ impl Activation {
         if !this.instance.has_events() {
             this.digest = digest(&run_user_code(|| this.instance.encode_state())?);
         }
-        Ok(this)
+        Ok(Loaded::Ready(this))
     }
 
-    fn restore(&mut self, key: StateKey<'_>, value: &[u8]) -> Result<(), CodecError> {
+    /// Applies a stored record. Breaks with the version of a snapshot that has no migration.
+    pub(super) fn restore(
+        &mut self,
+        key: StateKey<'_>,
+        value: &[u8],
+    ) -> Result<ControlFlow<u32>, CodecError> {
         match key {
             StateKey::Timer(name, position) => {
                 self.instance
@@ -176,9 +196,13 @@ impl Activation {
                     revision, state, ..
                 } = decode(value)?;
                 self.revision = revision;
-                self.instance
-                    .restore(state)
-                    .map_err(|it| it.in_record("the snapshot"))?;
+                let restored = self.instance.restore(state);
+                return restored.map_err(|error| {
+                    CodecError::new(format!(
+                        "the snapshot: {error}; if the state has changed, raise `STATE_VERSION` or \
+                         correct `migrate_state`"
+                    ))
+                });
             }
             StateKey::Skip => {}
             StateKey::Event(number) if number <= self.revision => {}
@@ -187,12 +211,14 @@ impl Activation {
                 replayed.map_err(|it| it.in_record(format_args!("event {number}")))?;
                 self.revision = number;
             }
-            StateKey::Event(_) => {
-                let text = format!("event {} is missing from the store", self.revision + 1);
-                return Err(CodecError::new(text));
-            }
+            StateKey::Event(_) => return Err(self.missing_event()),
         }
-        Ok(())
+        Ok(ControlFlow::Continue(()))
+    }
+
+    pub(super) fn missing_event(&self) -> CodecError {
+        let number = self.revision + 1;
+        CodecError::new(format!("event {number} is missing from the store"))
     }
 
     /// Runs the handler of `command`. Its changes stay in the scope.
@@ -364,6 +390,7 @@ impl Activation {
         let existed = self.revision > self.marks.deleted;
         let is_deleted = scope.changes.get_mut().is_deleted;
         let entry = FeedEntry {
+            provenance: &[],
             entity: key,
             first: self.revision + 1,
             events: events.len() as u64,
@@ -445,26 +472,10 @@ impl Activation {
             }
         };
         let keys = EntityKeys(key);
-        let mut last = Commit::default();
-        let mut commits = Vec::new();
-        // Half, which leaves room for the keys.
-        let part_size = (host.max_commit_size() / 2).max(1);
-        let (inline, parts): (&[u8], &[u8]) = match state.len() <= part_size {
-            true => (&state, &[]),
-            false => (&[], &state),
-        };
-        for (index, part) in (0..).zip(parts.chunks(part_size)) {
-            let mut commit = Commit::default();
-            commit.put(keys.part(revision, index), part.to_vec());
-            commits.push(commit);
-        }
-        // The writes of a shard are applied in order, so the parts are there before this record.
-        last.put(
-            keys.snapshot(),
-            snapshot_record(revision, commits.len() as u32, inline),
-        );
-        last.put(keys.skip(), keys.event(revision + 1));
-        last.delete_range(keys.part(0, 0)..keys.part(revision, 0));
+        let SnapshotCommits {
+            parts: mut commits,
+            mut last,
+        } = SnapshotCommits::new(host, keys, revision, &state);
         if host.config.event_retention.is_some() {
             let first = prepared.marks.trimmed + 1;
             prepared.trim(key, first, self.instance.scope().now, &mut last);
@@ -505,6 +516,55 @@ impl Activation {
     }
 }
 
+/// The commits that store a snapshot, in their order.
+pub(super) struct SnapshotCommits {
+    /// Empty unless the state is too large for `last`.
+    pub(super) parts: Vec<Commit>,
+    pub(super) last: Commit,
+}
+
+impl SnapshotCommits {
+    pub(super) fn new(
+        host: &HostedType,
+        keys: EntityKeys<'_>,
+        revision: u64,
+        state: &[u8],
+    ) -> Self {
+        let mut last = Commit::default();
+        let mut commits = Vec::new();
+        // Half, which leaves room for the keys.
+        let part_size = (host.max_commit_size() / 2).max(1);
+        let (inline, parts): (&[u8], &[u8]) = match state.len() <= part_size {
+            true => (state, &[]),
+            false => (&[], state),
+        };
+        for (index, part) in (0..).zip(parts.chunks(part_size)) {
+            let mut commit = Commit::default();
+            commit.put(keys.part(revision, index), part.to_vec());
+            commits.push(commit);
+        }
+        // The writes of a shard are applied in order, so the parts are there before this record.
+        last.put(
+            keys.snapshot(),
+            snapshot_record(revision, commits.len() as u32, inline),
+        );
+        last.put(keys.skip(), keys.event(revision + 1));
+        last.delete_range(keys.part(0, 0)..keys.part(revision, 0));
+        Self {
+            parts: commits,
+            last,
+        }
+    }
+}
+
+impl Commit {
+    pub(super) fn delete_snapshot(&mut self, keys: EntityKeys<'_>) {
+        self.delete(keys.snapshot());
+        self.delete(keys.skip());
+        self.delete_range(keys.part(0, 0)..keys.part(u64::MAX, 0));
+    }
+}
+
 impl Prepared {
     /// Adds the deletion of the entity `key` to `commit`. `time` is set if the entity has events.
     fn delete(&mut self, key: &Arc<str>, time: Option<u64>, commit: &mut Commit) {
@@ -513,9 +573,7 @@ impl Prepared {
         self.revision += 1;
         self.marks.deleted = self.revision;
         commit.delete(keys.listing());
-        commit.delete(keys.snapshot());
-        commit.delete(keys.skip());
-        commit.delete_range(keys.part(0, 0)..keys.part(u64::MAX, 0));
+        commit.delete_snapshot(keys);
         match time {
             Some(time) => self.trim(key, first, time, commit),
             None => commit.put(keys.marks(), encode(&self.marks)),
@@ -566,6 +624,7 @@ fn copy_items(entity: &Arc<str>, entry: &FeedEntry<'_>, events: &[Vec<u8>]) -> V
     let events = events.iter().map(|it| Content::Event(it[..].into()));
     let contents = events.chain(entry.is_deletion.then_some(Content::Deletion));
     let item = |(content, number)| Item {
+        provenance: None,
         entity: Arc::clone(entity),
         number,
         time: entry.time,

@@ -18,8 +18,8 @@ use super::activation::{Activation, Origin, run_user_code};
 use super::context::HostLink;
 use super::definition::Output;
 use super::followers::fit_message;
+use super::rebuild::FailedRebuild;
 use super::request_filter::RequestFilter;
-use crate::durable::delivery::dispatcher::Continuation;
 use crate::durable::delivery::inbox::Sender;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::schedule::millis;
@@ -27,14 +27,12 @@ use crate::durable::shard::commit::Commit;
 use crate::durable::shard::state::{AwaitedWrite, Ownership};
 use crate::durable::store::Page;
 use crate::durable::store::records::{
-    EntityKeys, Inbox, ShardKey, StepOutcome, StoredEvent, StoredParked, StoredRequest, Timer,
-    decode, encode, last_number,
+    EntityKeys, Inbox, StepOutcome, StoredEvent, StoredRequest, Timer, decode, encode, last_number,
 };
 use crate::durable::task::permits::LIMITER_KEY;
 use crate::durable::wire::{
-    Cleanup, Command, Delivery, Follow, Identity, Message, Messages, ParkedRequest,
-    ProjectionRequest, Receipt, Refusal, Request, Resolution, Response, StepAction, StepId,
-    Updates, not_owned,
+    Cleanup, Command, Delivery, Follow, Identity, Message, Messages, ProjectionRequest, Receipt,
+    Refusal, Request, Response, StepAction, StepId, Updates, not_owned,
 };
 
 /// The longest timeout of a call that is remembered in memory. A longer one is looked up in the
@@ -60,11 +58,12 @@ pub(in crate::durable) struct EntityActor {
     pub(super) ownership: Ownership,
     /// The write with the last commit, which each response waits for. At first it is the last one
     /// of the shard, because an earlier actor may have left commits.
-    last_write: AwaitedWrite,
+    pub(super) last_write: AwaitedWrite,
     /// The end of the shard's feed after the last commit, if that is known.
     feed_end: Option<u64>,
     pub(super) activation: Option<Box<Activation>>,
     requests: Option<Box<RequestFilter>>,
+    pub(super) failed_rebuild: Option<Box<FailedRebuild>>,
 }
 
 impl Actor for EntityActor {
@@ -91,6 +90,10 @@ impl Actor for EntityActor {
                 }
                 Request::Resolve(request, reply) => {
                     let result = Box::pin(self.on_resolve(*request)).await;
+                    self.respond(reply, result);
+                }
+                Request::Repair(repair, reply) => {
+                    let result = Box::pin(self.on_repair(*repair)).await;
                     self.respond(reply, result);
                 }
                 Request::Project(request, reply) => match self.enter().await {
@@ -127,6 +130,7 @@ impl Actor for EntityActor {
             Request::Deliver(..) => "Deliver",
             Request::Follow(..) => "Follow",
             Request::Resolve(..) => "Resolve",
+            Request::Repair(..) => "Repair",
             Request::Project(..) => "Project",
             Request::CleanUp(..) => "CleanUp",
             Request::EndAttempt(..) => "EndAttempt",
@@ -155,6 +159,7 @@ impl EntityActor {
             feed_end: None,
             activation: None,
             requests: None,
+            failed_rebuild: None,
         }
     }
 
@@ -165,12 +170,17 @@ impl EntityActor {
                 (ownership, AwaitedWrite::Last, None);
             self.feed_end = None;
             self.requests = None;
+            self.failed_rebuild = None;
         }
         Ok(())
     }
 
     /// Sends `result` once everything that it can reveal is durable.
-    fn respond<T: Send + 'static>(&self, reply: Response<T>, result: Result<T, Refusal>) {
+    pub(super) fn respond<T: Send + 'static>(
+        &self,
+        reply: Response<T>,
+        result: Result<T, Refusal>,
+    ) {
         let leased = self.host.leased_epoch(self.ownership.shard);
         match (result, leased) {
             (Err(refusal @ Refusal::Unavailable(_)), _) | (_, Err(refusal)) => {
@@ -196,14 +206,14 @@ impl EntityActor {
                 self.reset_filter();
             }
             let page = self.read_requests();
-            let loaded = Activation::load(&self.host, self.ownership, &self.key).await;
+            let loaded = self.load().await;
             self.add_requests(page.await);
             loaded.inspect_err(|refusal| self.log_failure("cannot load an entity", refusal))
         })
         .await
     }
 
-    async fn flush(&mut self) -> Result<(), Refusal> {
+    pub(super) async fn flush(&mut self) -> Result<(), Refusal> {
         self.host.flush(self.ownership, self.last_write).await?;
         self.last_write = AwaitedWrite::Nothing;
         Ok(())
@@ -327,7 +337,7 @@ impl EntityActor {
         result
     }
 
-    fn commit(
+    pub(super) fn commit(
         &mut self,
         activation: &mut Activation,
         origin: Origin<'_>,
@@ -567,7 +577,10 @@ impl EntityActor {
                         true => self.on_timer(message, limit).await,
                         false => self.on_message(sender, message, &mut inbox, limit).await,
                     };
-                    receipt.refusal = handled.err();
+                    let command = &message.body.payload;
+                    receipt.refusal = handled
+                        .err()
+                        .map(|it| self.host.defer_stranded(command, it));
                 } else {
                     self.host
                         .log_repeated_message(&self.key, &message.body.payload);
@@ -726,40 +739,6 @@ impl EntityActor {
             },
         };
         self.respond(reply, updates);
-    }
-
-    /// Retries or discards a parked message of this entity, and returns whether there was one.
-    async fn on_resolve(
-        &mut self,
-        ParkedRequest {
-            position,
-            resolution,
-        }: ParkedRequest,
-    ) -> Result<bool, Refusal> {
-        self.enter().await?;
-        let key = ShardKey::Parked(position).encode();
-        let parked = self.host.get(self.ownership, key.clone()).await?;
-        let parked = parked.as_deref().map(decode::<StoredParked>).transpose()?;
-        let Some(parked) = parked.filter(|parked| parked.sender == self.key) else {
-            return Ok(false);
-        };
-        let mut commit = Commit::default();
-        commit.delete(key);
-        let mut continuation = Continuation::Retry;
-        if resolution == Resolution::Discard {
-            let discarded = (self.host).discard(self.ownership, position, &parked, &mut commit);
-            continuation = discarded.await?;
-            // A timer that is parked is the one with its name, because replacing it unparks it.
-            if let Some(name) = &parked.timer {
-                commit.delete(EntityKeys(&self.key).timer(name, position));
-                self.activation = None;
-            }
-        }
-        let sequence = self
-            .host
-            .unpark(self.ownership, commit, position, parked, continuation)?;
-        self.last_write = AwaitedWrite::Sequence(sequence);
-        Ok(true)
     }
 }
 

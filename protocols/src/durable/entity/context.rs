@@ -85,6 +85,16 @@ pub(in crate::durable) struct Changes {
 }
 
 impl Scope {
+    /// Records the deletion of the entity, with its timers and tasks.
+    pub(super) fn delete(&mut self) {
+        self.cancel_all_tasks();
+        let changes = self.changes.get_mut();
+        let cancellations = self.timers.keys().map(|name| (name.clone(), None));
+        changes.timers = cancellations.collect();
+        changes.is_dirty = true;
+        changes.is_deleted = true;
+    }
+
     /// Returns the schema version that the inputs of the sagas `name` have in this release.
     pub(super) fn saga_version(&self, name: &str) -> Option<u32> {
         let Some(HostLink { host, .. }) = &self.link else {
@@ -198,12 +208,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// tasks. Its next command finds the default state. This command can still send messages and
     /// start tasks, but must not change the state again.
     pub fn delete(&mut self) {
-        self.scope.cancel_all_tasks();
-        let changes = self.scope.changes.get_mut();
-        let cancellations = self.scope.timers.keys().map(|name| (name.clone(), None));
-        changes.timers = cancellations.collect();
-        changes.is_dirty = true;
-        changes.is_deleted = true;
+        self.scope.delete();
         self.state = E::State::default();
     }
 

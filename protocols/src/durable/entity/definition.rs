@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::context::EntityContext;
+use super::reply_types::ReplyTypes;
 use crate::durable::attempt::{StepError, Task, TaskError, TaskKind};
 use crate::durable::wire::shorten;
 
@@ -30,10 +31,12 @@ use crate::durable::wire::shorten;
     alias = "virtual object"
 )]
 pub trait DurableEntity: Sized + Send + 'static {
-    /// The name of the entity type, under which it is routed and stored.
+    /// The name of the entity type, under which it is routed and stored. Keep it when you rename
+    /// the Rust type.
     const NAME: &'static str;
 
-    /// The schema version of the state. Raise it for an [incompatible change](codec), and define
+    /// The schema version of the state. Raise it for an [incompatible change](codec), and when
+    /// [`apply`](Self::apply) computes something else from the stored events; see
     /// [`migrate_state`](Self::migrate_state). Default: 1.
     const STATE_VERSION: u32 = 1;
 
@@ -47,6 +50,10 @@ pub trait DurableEntity: Sized + Send + 'static {
     /// The schema version of replies, which are stored with request IDs and saga steps; see
     /// [`migrate_reply`](Self::migrate_reply). Default: 1.
     const REPLY_VERSION: u32 = 1;
+
+    /// The stored names of the `#[message]` methods.
+    #[doc(hidden)]
+    const HANDLERS: &'static [&'static str] = &[];
 
     /// The type of the keys. The text of a key has 1 to 1,024 bytes, and parses to an equal key.
     type Key: Display + FromStr + PartialEq + Clone + Send + Sync + 'static;
@@ -68,7 +75,9 @@ pub trait DurableEntity: Sized + Send + 'static {
     ///
     /// # Errors
     ///
-    /// Fails by default. The entity then cannot be loaded.
+    /// Returns [`state.unsupported()`](Stored::unsupported) by default. After that error,
+    /// the state is [rebuilt](crate::durable#rebuilding-a-state) from the events. After any other,
+    /// or without a complete history, the entity cannot be loaded.
     fn migrate_state(state: Stored<'_>) -> Result<Self::State, CodecError> {
         state.unsupported()
     }
@@ -147,6 +156,10 @@ pub trait DurableEntity: Sized + Send + 'static {
         command: Self::Command,
         context: &mut EntityContext<Self>,
     ) -> impl Future<Output = Result<Output, Failure>> + Send;
+
+    /// Adds what each handler and task returns.
+    #[doc(hidden)]
+    fn reply_types(_types: &mut ReplyTypes) {}
 
     /// Returns the arguments of each `#[task]`.
     #[doc(hidden)]

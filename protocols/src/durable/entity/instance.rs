@@ -1,6 +1,8 @@
 //! [`AnyInstance`]: an entity and its state without their types, so the runtime compiles once.
 
 use std::any::TypeId;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -11,6 +13,7 @@ use tracing::Span;
 use super::context::{EntityContext, Scope};
 use super::definition::{AttemptFuture, DurableEntity, EncodedOutcome, NoEvents, Output};
 use crate::durable::attempt::{Task, TaskKind};
+use crate::durable::capability::Capability;
 
 /// Creates the instance for the text of a key, with the default state.
 pub(in crate::durable) type Factory =
@@ -29,9 +32,10 @@ pub(in crate::durable) struct EntityType {
     pub(in crate::durable) handler_name: fn(&[u8]) -> Option<&'static str>,
     pub(in crate::durable) migrate_reply: MigrateReply,
     pub(in crate::durable) task_kinds: Vec<TaskKind>,
+    pub(in crate::durable) capabilities: BTreeSet<Capability>,
 }
 
-type Handler<'a> = BoxFuture<'a, Result<Output, Failure>>;
+pub(super) type Handler<'a> = BoxFuture<'a, Result<Output, Failure>>;
 
 /// Except for `scope` and `has_events`, the methods run user code and can panic.
 pub(in crate::durable) trait AnyInstance: Send {
@@ -39,7 +43,8 @@ pub(in crate::durable) trait AnyInstance: Send {
 
     fn has_events(&self) -> bool;
 
-    fn restore(&mut self, state: &[u8]) -> Result<(), CodecError>;
+    /// Breaks with the version of `state` if that has no migration.
+    fn restore(&mut self, state: &[u8]) -> Result<ControlFlow<u32>, CodecError>;
 
     fn replay(&mut self, event: &[u8]) -> Result<(), CodecError>;
 
@@ -82,12 +87,31 @@ pub(in crate::durable) fn erase<E: DurableEntity>(
         is_repeat,
         migrate_reply: migrate_reply::<E>,
         task_kinds: E::task_kinds(),
+        capabilities: capabilities(E::HANDLERS, &E::task_kinds()),
         handler_name: |command| Some(E::describe(&decode_command::<E>(command).ok()?)),
     }
 }
 
+fn capabilities(handlers: &[&str], tasks: &[TaskKind]) -> BTreeSet<Capability> {
+    let handlers = handlers
+        .iter()
+        .map(|it| Capability::Handler((*it).to_owned()));
+    let tasks = tasks.iter().map(|it| Capability::Task(it.name.to_owned()));
+    handlers.chain(tasks).collect()
+}
+
 fn decode_command<E: DurableEntity>(record: &[u8]) -> Result<E::Command, CodecError> {
     codec::decode(record, E::COMMAND_VERSION, E::migrate_command)
+}
+
+/// Returns the version of `state` if `error` only says that it has no migration, and otherwise
+/// `error`.
+pub(in crate::durable) fn unmigrated(state: &[u8], error: CodecError) -> Result<u32, CodecError> {
+    let stored = Stored::parse(state)?;
+    match stored.is_unsupported(&error) {
+        true => Ok(stored.version()),
+        false => Err(error),
+    }
 }
 
 pub(crate) fn migrate_reply<E: DurableEntity>(
@@ -112,9 +136,12 @@ impl<E: DurableEntity> AnyInstance for Instance<E> {
         TypeId::of::<E::Event>() != TypeId::of::<NoEvents>()
     }
 
-    fn restore(&mut self, state: &[u8]) -> Result<(), CodecError> {
-        self.context.state = codec::decode(state, E::STATE_VERSION, E::migrate_state)?;
-        Ok(())
+    fn restore(&mut self, state: &[u8]) -> Result<ControlFlow<u32>, CodecError> {
+        match codec::decode(state, E::STATE_VERSION, E::migrate_state) {
+            Ok(state) => self.context.state = state,
+            Err(error) => return unmigrated(state, error).map(ControlFlow::Break),
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     fn replay(&mut self, event: &[u8]) -> Result<(), CodecError> {

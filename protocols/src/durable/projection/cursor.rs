@@ -9,6 +9,7 @@ use super::outbox::undelivered;
 use crate::durable::runtime::hosted_type::{HostedType, State};
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::feed::Item;
+use crate::durable::shard::queue::projection_of;
 use crate::durable::shard::state::{AwaitedWrite, Ownership, Shard};
 use crate::durable::store::records::{ShardKey, StoredCursor, encode};
 use crate::durable::wire::{Control, ProjectionRequest, Refusal, Response};
@@ -182,7 +183,14 @@ impl HostedType {
         let mut state = self.state.lock();
         let mut reply = Some(reply);
         // An earlier release may have sent them, so this does not ask the running projection.
-        let has_messages = state.dispatcher.has_sender(key);
+        let mut has_messages = state.dispatcher.has_sender(key);
+        // With another number of shards, it had other senders.
+        let cursor = state.projections.cursor(ownership.shard, name);
+        if control != Control::Wait && cursor.is_some_and(|it| it.stored.imported.is_some()) {
+            let mut routes = state.dispatcher.routes();
+            has_messages |= routes
+                .any(|it| it.shard == ownership.shard && projection_of(&it.sender) == Some(name));
+        }
         let result = match control {
             Control::CheckRebuild if has_messages => Err(undelivered(name)),
             Control::Wait => self.wait(&mut state, ownership, name, feed_end, &mut reply),

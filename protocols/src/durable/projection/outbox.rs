@@ -24,13 +24,20 @@ use crate::durable::entity::definition::DurableEntity;
 use crate::durable::runtime::hosted_type::{HostedType, State};
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::feed::{Content, Item};
-use crate::durable::shard::queue::{PROJECTION_KEY_PREFIX, Route, is_projection};
+use crate::durable::shard::queue::{Route, is_projection, projection_of};
 use crate::durable::shard::state::{Ownership, Shard};
-use crate::durable::store::records::{Position, Queued, StoredCursor};
+use crate::durable::store::Scan;
+use crate::durable::store::provenance::ImportedCursor;
+use crate::durable::store::records::{
+    Position, Queued, ShardKey, StoredCursor, decode, encode, successor,
+};
 use crate::durable::wire::Refusal;
 
 /// The bytes of a commit that are left for the cursor.
 const CURSOR_SIZE: usize = 256;
+
+/// The most imported messages that are read at once.
+const PAGE_LEN: usize = 64;
 
 /// Decodes an item and runs its handler.
 pub(super) type SendHandler =
@@ -85,8 +92,7 @@ impl HostedType {
     }
 
     fn set_delivery_error(&self, state: &mut State, route: &Route, error: Option<String>) {
-        let numbered = route.sender.strip_prefix(PROJECTION_KEY_PREFIX);
-        if let Some((name, _)) = numbered.and_then(|it| it.rsplit_once('.'))
+        if let Some(name) = projection_of(&route.sender)
             && let Some(ownership) = state.shards.get(route.shard).map(Shard::ownership)
             && let Some(cursor) = state.projections.cursor_mut(route.shard, name)
         {
@@ -95,6 +101,39 @@ impl HostedType {
             let commit = store(name, &cursor.stored);
             drop(self.push(state, ownership, commit));
         }
+    }
+
+    /// Fails while messages are undelivered that the projection has sent before an import. Their
+    /// shards can be on other nodes.
+    pub(super) async fn check_imported(
+        &self,
+        definition: &Definition,
+        imported: &ImportedCursor,
+    ) -> Result<(), Refusal> {
+        let key = |generation| ShardKey::Queue([0, generation, 0].into()).encode();
+        for &shard in &imported.senders {
+            let mut next = Some(key(0));
+            while let Some(start) = next.take() {
+                let scan = Scan {
+                    limit: PAGE_LEN,
+                    ..Scan::latest(shard, start..key(imported.message_generation))
+                };
+                let pages = self
+                    .runtime
+                    .read_all(&self.name, vec![scan], PAGE_LEN)
+                    .await;
+                let pages = pages.map_err(|error| Refusal::Unavailable(error.to_string()))?;
+                for (key, value) in pages.iter().flatten() {
+                    if let Queued::Message { sender, .. } = decode(value)?
+                        && projection_of(&sender) == Some(&definition.name)
+                    {
+                        return Err(undelivered(&definition.name));
+                    }
+                    next = Some(successor(key));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Passes the items of `part` to `handler`, and commits their messages with the cursor.
@@ -115,7 +154,8 @@ impl HostedType {
         let mut commit = Commit::default();
         let mut count = 0;
         let mut result = Ok(());
-        let limit = self.max_commit_size().saturating_sub(CURSOR_SIZE);
+        let cursor_size = CURSOR_SIZE + part.imported.as_ref().map_or(0, |it| encode(it).len());
+        let limit = self.max_commit_size().saturating_sub(cursor_size);
         for item in &part.items {
             let messages = self.messages_of(handler, item, &sender, part);
             let messages = messages.and_then(|it| match it.size > limit {
@@ -138,6 +178,7 @@ impl HostedType {
         if !commit.messages.is_empty() {
             let cursor = StoredCursor {
                 generation: part.generation,
+                imported: part.imported.clone(),
                 offset: part.offset + count as u64,
                 ..StoredCursor::default()
             };

@@ -10,6 +10,7 @@
 //! With an offset, it stores a checksum of the last item. If the entities are restored from a
 //! backup, their feed continues with other items, and the offset would otherwise skip them.
 
+use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -23,6 +24,8 @@ use tokio_postgres::types::{ToSql, Type};
 use super::definition::{Definition, Handler};
 use super::runner::Part;
 use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::shard::feed::Content;
+use crate::durable::store::provenance::{Origin, feed_id};
 use crate::durable::wire::Refusal;
 use crate::postgres_client::{Pool, Postgres, PostgresError, Transaction};
 
@@ -74,6 +77,7 @@ pub(super) struct Database {
 /// A row of `greenroom_projection_offsets`.
 #[derive(Clone, Copy, Default)]
 struct Checkpoint {
+    /// The [`feed_id`].
     shard: u64,
     generation: u64,
     offset: u64,
@@ -82,7 +86,7 @@ struct Checkpoint {
 
 impl Checkpoint {
     fn of(part: &Part, checkpoints: &[Self]) -> Self {
-        let shard = u64::from(part.ownership.shard);
+        let shard = part.feed_id();
         let checkpoint = checkpoints.iter().find(|it| it.shard == shard);
         checkpoint.copied().unwrap_or_default()
     }
@@ -96,11 +100,44 @@ impl Checkpoint {
     }
 
     fn is_start_of(self, part: &Part, definition: &Definition) -> bool {
-        let offset = match self.offset_in(part) {
+        let offset = match part.or_imported(self.offset_in(part)) {
             0 if definition.starts_at_oldest => part.feed.start,
             offset => offset,
         };
         self.generation <= part.generation && offset == part.offset
+    }
+}
+
+impl Part {
+    const fn feed_id(&self) -> u64 {
+        feed_id(self.layout, self.ownership.shard)
+    }
+
+    /// Returns `offset`, or the one that an import has recorded if the database has none yet.
+    fn or_imported(&self, offset: u64) -> u64 {
+        match &self.imported {
+            Some(imported) if offset == 0 => imported.offset,
+            _ => offset,
+        }
+    }
+
+    /// Skips the items that the database has from the feeds before an import.
+    fn skip_handled(&mut self, checkpoints: &[Checkpoint]) {
+        let is_handled = |origin: &Origin| {
+            let checkpoint = checkpoints.iter().find(|it| it.shard == origin.feed_id);
+            checkpoint
+                .is_some_and(|it| it.generation == self.generation && origin.offset < it.offset)
+        };
+        for item in &mut self.items {
+            if item
+                .provenance
+                .iter()
+                .flat_map(|it| &it.origins)
+                .any(is_handled)
+            {
+                item.content = Content::Absent;
+            }
+        }
     }
 }
 
@@ -173,6 +210,7 @@ impl Database {
                 part.is_verified = false;
                 part.items = Vec::new();
             }
+            part.skip_handled(&locked);
         }
         let transaction = ProjectionTransaction(Arc::new(transaction));
         let mut reached = Vec::new();
@@ -185,7 +223,7 @@ impl Database {
                 break;
             }
             reached.extend(part.items[..part.handled].last().map(|last| Checkpoint {
-                shard: part.ownership.shard.into(),
+                shard: part.feed_id(),
                 generation: part.generation,
                 offset: part.offset + part.handled as u64,
                 checksum: last.checksum(),
@@ -227,15 +265,22 @@ impl Database {
             Ok::<_, PostgresError>(pool)
         };
         let transaction = self.pool.get_or_try_init(open).await?.begin().await?;
-        let shards: Vec<i64> = parts.iter().map(|it| it.ownership.shard.into()).collect();
+        let shards: Vec<i64> = parts.iter().map(|it| it.feed_id().cast_signed()).collect();
+        let items = parts.iter().flat_map(|it| &it.items);
+        let origins = items
+            .flat_map(|it| &it.provenance)
+            .flat_map(|it| &it.origins);
+        let origins: BTreeSet<_> = origins.map(|it| it.feed_id.cast_signed()).collect();
+        let feeds: Vec<_> = shards.iter().copied().chain(origins).collect();
         let parameters: [(&(dyn ToSql + Sync), Type); 3] = [
             (&entity_type, Type::TEXT),
             (&projection, Type::TEXT),
             (&shards, Type::INT8_ARRAY),
         ];
+        let mut selection = parameters.clone();
+        selection[2].0 = &feeds;
         let lock = transaction.query_typed(LOCK_OFFSETS, &parameters);
-        let (_, rows) =
-            try_join(lock, transaction.query_typed(SELECT_OFFSETS, &parameters)).await?;
+        let (_, rows) = try_join(lock, transaction.query_typed(SELECT_OFFSETS, &selection)).await?;
         let mut checkpoints = Vec::new();
         for row in rows {
             let column = |index: usize| row.try_get(index).map(i64::cast_unsigned);
@@ -269,7 +314,7 @@ async fn resume(host: &HostedType, part: &mut Part, checkpoint: Checkpoint) -> R
              the projection",
         ));
     }
-    part.offset = offset;
+    part.offset = part.or_imported(offset);
     Ok(())
 }
 

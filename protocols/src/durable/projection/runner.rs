@@ -26,8 +26,9 @@ use super::cursor::{Cursor, store};
 use super::definition::{Definition, Handler, Mode};
 use super::table::ProjectionTable;
 use crate::durable::runtime::hosted_type::{HostedType, State};
-use crate::durable::shard::feed::{Content, Item, MAX_PAGE_SIZE};
+use crate::durable::shard::feed::{Content, Feed, Item, MAX_PAGE_SIZE};
 use crate::durable::shard::state::{AwaitedWrite, Ownership, Shard};
+use crate::durable::store::provenance::ImportedCursor;
 use crate::durable::wire::Refusal;
 use crate::host::delay_after;
 
@@ -42,6 +43,9 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Part {
     pub(super) ownership: Ownership,
     pub(super) generation: u64,
+    pub(super) imported: Option<Arc<ImportedCursor>>,
+    #[cfg(feature = "postgres")]
+    pub(super) layout: u32,
     /// The offset of the first of `items`.
     pub(super) offset: u64,
     /// The offsets of the durable items.
@@ -56,12 +60,15 @@ pub(super) struct Part {
 
 impl Part {
     /// Creates a part for up to `limit` items at the offset of `cursor`.
-    const fn new(ownership: Ownership, cursor: &Cursor, feed: Range<u64>, limit: usize) -> Self {
+    fn new(ownership: Ownership, cursor: &Cursor, feed: &Feed, limit: usize) -> Self {
         Self {
             ownership,
             generation: cursor.stored.generation,
+            imported: cursor.stored.imported.clone(),
+            #[cfg(feature = "postgres")]
+            layout: feed.layout,
             offset: cursor.stored.offset,
-            feed,
+            feed: feed.start..feed.durable,
             is_verified: cursor.is_verified,
             limit,
             items: Vec::new(),
@@ -158,6 +165,13 @@ impl HostedType {
             }
             Mode::ToEntities(handler) => {
                 for part in &mut parts {
+                    if let Some(imported) = part.imported.as_ref().filter(|_| !part.is_verified)
+                        && let Err(refusal) =
+                            Box::pin(self.check_imported(definition, imported)).await
+                    {
+                        part.error = Some(refusal);
+                        continue;
+                    }
                     part.is_verified = true;
                     let loaded = self.load_part(definition, part).await;
                     part.error = loaded
@@ -207,6 +221,12 @@ impl HostedType {
             // Boxed, so that the future of a round is small.
             items = Box::pin(self.read_feed(ownership, offsets)).await?;
             Box::pin(self.read_contents(ownership, &mut items)).await?;
+            for item in &mut items {
+                let provenance = item.provenance.as_ref();
+                if provenance.is_some_and(|it| it.is_handled(part.imported.as_deref())) {
+                    item.content = Content::Absent;
+                }
+            }
         }
         part.items = items;
         Ok(())
@@ -409,8 +429,7 @@ impl ProjectionTable {
             cursor.is_running = true;
             *last_shard = ownership.shard;
             let round = rounds.last_mut().expect("a round was just added");
-            let offsets = feed.start..feed.durable;
-            round.push(Part::new(ownership, cursor, offsets, limit));
+            round.push(Part::new(ownership, cursor, feed, limit));
         }
         (rounds, retry_at)
     }

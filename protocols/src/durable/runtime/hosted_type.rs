@@ -9,18 +9,20 @@
 //! Each task that waits for the store runs once for each of its partitions, and shares no limit
 //! with the others. So a partition that fails or hangs holds up only its own shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use greenroom::codec::CodecError;
+use greenroom::panic::catch_panic;
 use greenroom::trace::Tracer;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::EntityRuntime;
+use crate::durable::capability::{Capability, is_variant_of};
 use crate::durable::config::DurableConfig;
 use crate::durable::delivery::dispatcher::MessageDispatcher;
 use crate::durable::delivery::queues::ShardQueues;
@@ -31,9 +33,11 @@ use crate::durable::projection::table::ProjectionTable;
 use crate::durable::schedule::{MAX_MILLIS, unix_millis};
 use crate::durable::shard::state::Ownership;
 use crate::durable::shard::table::ShardTable;
+use crate::durable::store::SHARD_BITS;
 use crate::durable::store::records::{MessageId, Position};
 use crate::durable::task::permits::HostedLimiter;
 use crate::durable::task::table::TaskTable;
+use crate::durable::wire::Refusal;
 use crate::host::WarningLimiter;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -50,6 +54,8 @@ pub(crate) struct HostedType {
     pub(in crate::durable) this: Weak<Self>,
     /// Whether this node runs a projection, for which commits then copy their events.
     pub(in crate::durable) has_projections: AtomicBool,
+    /// Whether the release lacks the code for some stored work, and so is likely to be rolled back.
+    pub(crate) strands_work: AtomicBool,
     pub(in crate::durable) request_filters: Arc<FilterUsage>,
     pub(in crate::durable) limiter: Mutex<HostedLimiter>,
     /// The latest due time of an outcome in the queue, up to which a simulation waits.
@@ -132,6 +138,7 @@ impl HostedType {
                 ..Wakers::default()
             },
             this: Weak::clone(this),
+            strands_work: AtomicBool::new(false),
             has_projections: AtomicBool::new(false),
             request_filters: Arc::default(),
             limiter: Mutex::default(),
@@ -146,6 +153,7 @@ impl HostedType {
         runtime: &EntityRuntime,
         name: &str,
         config: DurableConfig,
+        capabilities: BTreeSet<Capability>,
     ) -> Arc<Self> {
         let entity_type = EntityType {
             factory: Box::new(|_| Err(CodecError::new("sagas have no entities"))),
@@ -153,8 +161,33 @@ impl HostedType {
             migrate_reply: |_, reply| Ok(reply),
             handler_name: |_| None,
             task_kinds: Vec::new(),
+            capabilities,
         };
         Self::new(runtime, name, config, entity_type)
+    }
+
+    pub(crate) const fn capabilities(&self) -> &BTreeSet<Capability> {
+        &self.entity_type.capabilities
+    }
+
+    /// Returns whether a `#[message]` takes `command`, after its migration.
+    pub(crate) fn has_handler_for(&self, command: &[u8]) -> bool {
+        let Ok(Some(variant)) = catch_panic(|| (self.entity_type.handler_name)(command)) else {
+            return false;
+        };
+        let mut capabilities = self.capabilities().iter();
+        capabilities.any(|it| matches!(it, Capability::Handler(it) if is_variant_of(variant, it)))
+    }
+
+    /// Keeps `command` from being parked if it has failed only because the release strands it.
+    pub(in crate::durable) fn defer_stranded(&self, command: &[u8], refusal: Refusal) -> Refusal {
+        let strands_work = self.strands_work.load(Ordering::Relaxed);
+        match refusal {
+            Refusal::Failed(it) if strands_work && !self.has_handler_for(command) => {
+                Refusal::Blocked(it)
+            }
+            refusal => refusal,
+        }
     }
 
     pub(crate) fn tracer(&self) -> &Tracer {
@@ -183,7 +216,7 @@ impl HostedType {
         let counter = self.next_message.fetch_add(1, Ordering::Relaxed);
         MessageId {
             generation: ownership.generation,
-            counter,
+            counter: counter << SHARD_BITS | (u64::from(ownership.shard) % (1 << SHARD_BITS)),
         }
     }
 

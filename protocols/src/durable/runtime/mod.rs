@@ -8,7 +8,7 @@ mod statistics;
 mod transitions;
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt;
 use std::future::poll_fn;
@@ -29,6 +29,7 @@ use smol_str::SmolStr;
 
 use self::hosted_type::HostedType;
 use super::attempt::TaskKind;
+use super::capability::Capability;
 use super::client::calls::DurableEntities;
 use super::client::interception::{Interceptor, offer};
 use super::client::polls::Polls;
@@ -46,6 +47,7 @@ use super::store::records::StepReply;
 use super::wire::{Refusal, Request, Response};
 use crate::sharding::{ShardLease, Sharding};
 
+type HostingHook = dyn Fn(Arc<HostedType>) -> BoxFuture<'static, ()> + Send + Sync;
 type Observer = dyn Fn(&str, &str, ShardLease) + Send + Sync;
 
 /// The durable entities of one node. Cheap to clone.
@@ -66,6 +68,7 @@ pub(super) struct Shared {
     /// Held while an entity type is added or replaced.
     starting: tokio::sync::Mutex<()>,
     observer: OnceLock<Box<Observer>>,
+    before_hosting: OnceLock<Box<HostingHook>>,
     pub(super) interceptor: OnceLock<Box<Interceptor>>,
     pub(super) session: Arc<Session>,
     /// One for each partition.
@@ -140,6 +143,7 @@ impl EntityRuntime {
             registry: RwLock::default(),
             starting: tokio::sync::Mutex::default(),
             observer: OnceLock::new(),
+            before_hosting: OnceLock::new(),
             interceptor: OnceLock::new(),
             session: Session::new(sharding.unique_number(system)),
             polls: Polls::new(sharding.shard_count()),
@@ -200,15 +204,17 @@ impl EntityRuntime {
         Ok(self.entities())
     }
 
-    /// Hosts `E` with a name and kinds of tasks that are only known at run time.
+    /// Hosts `E` with a name, kinds of tasks and capabilities that are only known at run time.
     pub(crate) async fn start_as<E: DurableEntity>(
         &self,
         name: &str,
         task_kinds: Vec<TaskKind>,
+        capabilities: BTreeSet<Capability>,
         factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
     ) -> Result<(), SpawnError> {
         let entity_type = EntityType {
             task_kinds,
+            capabilities,
             ..erase(factory)
         };
         self.start_erased(name, DurableConfig::default(), entity_type)
@@ -248,6 +254,9 @@ impl EntityRuntime {
     ) -> Result<Entities<SmolStr, A::Msg>, SpawnError> {
         let name = &*host.name;
         let config = &host.config;
+        if let Some(hook) = self.shared.before_hosting.get() {
+            hook(Arc::clone(&host)).await;
+        }
         let _starting = self.shared.starting.lock().await;
         // Calls through the client are resent, so they continue with the hosted type.
         self.stop_client(name).await;
@@ -369,6 +378,11 @@ impl EntityRuntime {
         observer: impl Fn(&str, &str, ShardLease) + Send + Sync + 'static,
     ) {
         self.shared.observer.get_or_init(|| Box::new(observer));
+    }
+
+    /// Makes each type wait for `hook` before it asks for shards.
+    pub(crate) fn before_hosting(&self, hook: Box<HostingHook>) {
+        self.shared.before_hosting.get_or_init(|| hook);
     }
 
     pub(crate) fn host(&self, name: &str) -> Option<Arc<HostedType>> {

@@ -111,7 +111,7 @@ impl HostedType {
 
     /// Fails if any shard of `partition` has another format. The empty ones must then stay empty,
     /// so that the release which wrote the others can still use them.
-    async fn check_format(&self, partition: usize) -> Result<(), Refusal> {
+    pub(crate) async fn check_format(&self, partition: usize) -> Result<(), Refusal> {
         let runtime = &self.runtime;
         let shards = 0..runtime.sharding().shard_count();
         let shards = shards.filter(|it| runtime.partitions().of_shard(*it) == partition);

@@ -22,6 +22,7 @@ use super::tail::feed_entries;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::schedule::{MAX_MILLIS, millis};
 use crate::durable::store::UNKNOWN_FORMAT;
+use crate::durable::store::provenance::Provenance;
 use crate::durable::store::records::{
     EntityKeys, FORMAT, FeedEntry, Marks, Position, Queued, StoredEvent, StoredHead, Trim, decode,
     decode_feed_row, encode, feed_from, feed_row, last_number, successor,
@@ -61,6 +62,8 @@ pub(in crate::durable) struct Feed {
     generation: u64,
     /// See [`StoredHead::forgotten_until`].
     forgotten_until: Option<u64>,
+    /// See [`StoredHead::layout`].
+    pub(in crate::durable) layout: u32,
 }
 
 /// An event or a deletion.
@@ -71,13 +74,14 @@ pub(in crate::durable) struct Item {
     /// In milliseconds since the Unix epoch.
     pub(in crate::durable) time: u64,
     pub(in crate::durable) content: Content,
+    pub(in crate::durable) provenance: Option<Box<Provenance>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::durable) enum Content {
     Event(Arc<[u8]>),
     Deletion,
-    /// An event that has not been read, or was deleted with its entity.
+    /// An event that has not been read or was deleted with its entity, or an item to skip.
     Absent,
 }
 
@@ -112,6 +116,7 @@ impl Feed {
             rows_end: head.rows_end,
             generation: head.generation,
             forgotten_until: head.forgotten_until,
+            layout: head.layout,
             ..Self::default()
         })
     }
@@ -150,6 +155,7 @@ impl Feed {
             rows_end: self.rows_end,
             generation: self.generation,
             forgotten_until: self.forgotten_until,
+            layout: self.layout,
         })
     }
 }
@@ -166,7 +172,12 @@ fn items_at<'a>(
             break;
         }
         let entity = Arc::<str>::from(entry.entity);
+        let provenance = Some(entry.provenance).filter(|it| !it.is_empty());
+        let Ok(provenance) = provenance.map(decode::<Provenance>).transpose() else {
+            break;
+        };
         let item = |index| Item {
+            provenance: provenance.as_ref().map(|it| Box::new(it.after(index))),
             entity: Arc::clone(&entity),
             number: entry.first + index,
             time: entry.time,

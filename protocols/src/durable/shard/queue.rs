@@ -62,3 +62,9 @@ pub(in crate::durable) fn dispatchable(
 pub(in crate::durable) fn is_projection(sender: &str) -> bool {
     sender.starts_with(PROJECTION_KEY_PREFIX)
 }
+
+/// Returns the name of the projection for which the key `sender` stands.
+pub(in crate::durable) fn projection_of(sender: &str) -> Option<&str> {
+    let numbered = sender.strip_prefix(PROJECTION_KEY_PREFIX)?;
+    Some(numbered.rsplit_once('.')?.0)
+}

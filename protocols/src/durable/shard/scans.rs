@@ -36,6 +36,25 @@ impl EntityRuntime {
         Ok(pages.collect::<BTreeMap<_, _>>().into_values().collect())
     }
 
+    /// Returns the value of `key` in `shard`.
+    pub(in crate::durable) async fn read_one(
+        &self,
+        name: &str,
+        shard: u32,
+        key: Vec<u8>,
+    ) -> Result<Option<Vec<u8>>, CommandError> {
+        let end = successor(&key);
+        let scan = Scan {
+            shard,
+            keys: key..end,
+            limit: 1,
+            sequence: None,
+            skip: None,
+        };
+        let mut page = self.read(name, &[scan]).await?.pop().unwrap_or_default();
+        Ok(page.records.pop().map(|(_, value)| value))
+    }
+
     /// Returns the records of each of `scans`, until it is complete or has at least `limit`.
     pub(in crate::durable) async fn read_all(
         &self,

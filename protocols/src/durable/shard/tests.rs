@@ -100,6 +100,7 @@ impl ModelShard {
         let events = rng.random_below(4);
         if events > 0 {
             commit.add_to_feed(&FeedEntry {
+                provenance: &[],
                 entity: "a",
                 first: self.feed_end + 1,
                 events,

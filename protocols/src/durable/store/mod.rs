@@ -9,6 +9,7 @@
 //! `records`, so all stores behave alike. No write spans two shards, so shards can be in different
 //! databases.
 
+pub(crate) mod bulk;
 #[cfg(feature = "testkit")]
 mod conformance;
 #[cfg(feature = "postgres")]
@@ -16,6 +17,8 @@ pub(crate) mod databases;
 mod disk_map;
 #[cfg(feature = "postgres")]
 mod postgres;
+pub(super) mod provenance;
+pub(crate) mod record_kind;
 pub(super) mod records;
 mod replicated;
 mod replicated_state;
@@ -38,6 +41,8 @@ pub use conformance::run_conformance_suite;
 pub(crate) use disk_map::encode;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresEntityStore;
+#[cfg(feature = "postgres")]
+pub(crate) use postgres::bulk::BulkDatabases;
 pub use replicated::ReplicatedEntityStore;
 pub use replicated_state::{EntityStoreCommand, EntityStoreState};
 
@@ -160,6 +165,10 @@ impl ShardWrite {
     }
 }
 
+/// The low bits of a message's ID that hold its shard, so that IDs stay distinct when an import
+/// merges shards. They suffice for the most shards that a cluster can have.
+pub(crate) const SHARD_BITS: u32 = 12;
+
 /// The key of the tail of a shard.
 pub(super) const TAIL: &[u8] = &[];
 
@@ -217,7 +226,7 @@ impl Page {
 }
 
 /// The error for the data of another release.
-pub(super) const UNKNOWN_FORMAT: &str = "the entities are stored in a format that this release \
+pub(crate) const UNKNOWN_FORMAT: &str = "the entities are stored in a format that this release \
     cannot read; use the release that wrote them";
 
 /// The reason why a claim or a write had no effect.
@@ -230,7 +239,10 @@ pub enum Rejection {
     )]
     Fenced(u64),
     /// The entity type is stored with this number of shards.
-    #[error("the entities are stored in {0} shards; set `sharding.shard_count` to that number")]
+    #[error(
+        "the entities are stored in {0} shards; set `sharding.shard_count` to that number, or \
+         change it with `greenroom export` and `greenroom import`"
+    )]
     ShardCount(u32),
     /// The shard has this sequence number, so earlier writes are missing.
     #[error("the store has lost acknowledged writes: the shard has only the first {0}")]

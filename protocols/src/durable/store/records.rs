@@ -40,23 +40,25 @@ use siphasher::sip128::SipHasher13;
 
 use super::TAIL;
 pub(crate) use super::encode;
+use super::provenance::ImportedCursor;
 use super::task_records::{Callback, StoredOutcome};
 use crate::durable::schedule::Repeat;
 
-/// The version of this format.
-pub(in crate::durable) const FORMAT: u32 = 4;
+/// The version of this format. Raise those of `EntityStoreState` and of the SQL function
+/// `greenroom_read` with it, so that a node refuses an older store at its start.
+pub(crate) const FORMAT: u32 = 5;
 
 const HEAD: u8 = 0;
-const REPLIES: u8 = 1;
+pub(super) const REPLIES: u8 = 1;
 const PARKED: u8 = 2;
 const QUEUE: u8 = 3;
-const ENTITIES: u8 = 4;
-const FEED: u8 = 5;
-const KEYS: u8 = 6;
+pub(super) const ENTITIES: u8 = 4;
+pub(super) const FEED: u8 = 5;
+pub(super) const KEYS: u8 = 6;
 pub(crate) const SAGAS: u8 = 7;
 pub(super) const TASKS: u8 = 8;
 pub(super) const FAILING: u8 = 9;
-const STARTS: u8 = 10;
+pub(super) const STARTS: u8 = 10;
 
 /// The keys below this one are those that are read when a shard is opened.
 pub(in crate::durable) const FIRST_LASTING_KEY: &[u8] = &[ENTITIES];
@@ -65,7 +67,7 @@ const TIMER: u8 = 0;
 const MARKS: u8 = 1;
 const SNAPSHOT: u8 = 2;
 const SKIP: u8 = 3;
-const EVENT: u8 = 4;
+pub(super) const EVENT: u8 = 4;
 const INBOX: u8 = 5;
 const REQUEST: u8 = 6;
 const PART: u8 = 7;
@@ -90,7 +92,7 @@ pub(crate) struct CallId {
 pub(crate) struct MessageId {
     /// A number that rises with each owner of the shard.
     pub(in crate::durable) generation: u64,
-    /// Rises with each ID that this owner creates.
+    /// Rises with each ID that this owner creates. See [`SHARD_BITS`](super::SHARD_BITS).
     pub(in crate::durable) counter: u64,
 }
 
@@ -151,7 +153,7 @@ pub(crate) struct Trim {
 }
 
 /// The record after the tail, in each shard that has been written.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(in crate::durable) struct StoredHead {
     pub(in crate::durable) format: u32,
     /// The offset of the oldest item that the feed still has.
@@ -162,6 +164,8 @@ pub(in crate::durable) struct StoredHead {
     pub(in crate::durable) generation: u64,
     /// The latest [`Inbox::since`] of the records that have been removed.
     pub(in crate::durable) forgotten_until: Option<u64>,
+    /// 0 until the number of shards changes. See [`feed_id`](super::provenance::feed_id).
+    pub(in crate::durable) layout: u32,
 }
 
 /// The progress of a projection in one shard.
@@ -174,6 +178,8 @@ pub(in crate::durable) struct StoredCursor {
     pub(in crate::durable) is_paused: bool,
     /// Why the last attempt failed.
     pub(in crate::durable) error: Option<String>,
+    /// Set if the progress began with another number of shards. A rebuild clears it.
+    pub(in crate::durable) imported: Option<Arc<ImportedCursor>>,
 }
 
 /// Consecutive items of one entity in the feed. The events themselves are stored with the entity.
@@ -187,6 +193,9 @@ pub(in crate::durable) struct FeedEntry<'a> {
     pub(in crate::durable) is_deletion: bool,
     /// In milliseconds since the Unix epoch.
     pub(in crate::durable) time: u64,
+    /// The encoded [`Provenance`](super::provenance::Provenance) of the first item, or nothing.
+    #[serde(with = "serde_bytes")]
+    pub(in crate::durable) provenance: &'a [u8],
 }
 
 impl FeedEntry<'_> {

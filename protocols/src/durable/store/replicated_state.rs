@@ -2,18 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::{Bound, ControlFlow};
+use std::ops::{Bound, ControlFlow, Range};
 use std::path::Path;
 use std::sync::Arc;
 
+use greenroom::Failure;
 use greenroom::codec::{CodecError, Stored};
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
+use super::bulk::{BulkRead, BulkWrite, Visit};
 use super::disk_map::{DiskMap, Excerpt, encode};
 use super::records::{FIRST_LASTING_KEY, encode_into};
 use super::space_alarm::{AlarmChange, SpaceAlarm};
-use super::{Owner, Page, Rejection, Scan, ShardWrite, UNKNOWN_FORMAT, has_tail};
+use super::{Owner, Page, Rejection, Scan, ShardWrite, TAIL, UNKNOWN_FORMAT, has_tail};
 use crate::replicated_log::{SnapshotFile, SnapshotReader, SnapshotWriter, StateMachine};
 
 /// The size at which a read stops.
@@ -253,6 +255,13 @@ impl EntityStoreState {
         Ok(PreparedRead { scans: prepared })
     }
 
+    fn shard_counts(&self) -> BTreeMap<String, u32> {
+        let types = self.types.iter();
+        types
+            .map(|(name, it)| (name.clone(), it.shard_count))
+            .collect()
+    }
+
     fn check_maps(&self) -> io::Result<()> {
         self.transient.check()?;
         self.lasting.check()
@@ -264,6 +273,89 @@ impl EntityStoreState {
             self.transient.reclaim();
             self.lasting.reclaim();
         }
+    }
+}
+
+impl BulkRead for EntityStoreState {
+    fn types(&mut self) -> Result<BTreeMap<String, u32>, Failure> {
+        Ok(self.shard_counts())
+    }
+
+    fn scan(
+        &mut self,
+        entity_type: &str,
+        shard: u32,
+        keys: &Range<Vec<u8>>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Failure> {
+        let Some(head) = self
+            .types
+            .get(entity_type)
+            .and_then(|it| it.heads.get(&shard))
+        else {
+            return Ok(());
+        };
+        let (prefix, mut start) = (encode(&(entity_type, shard)), &keys.start[..]);
+        if has_tail(keys) && !head.appended.is_empty() {
+            let mut tail = Vec::new();
+            self.transient
+                .scan(&prefix, Bound::Included(&prefix), |_, value| {
+                    tail.extend_from_slice(value);
+                    ControlFlow::Break(())
+                })?;
+            tail.extend_from_slice(&head.appended);
+            visit(TAIL, &tail)?;
+            start = &[0];
+        }
+        let maps = [&self.transient, &self.lasting];
+        for (map, keys) in maps.into_iter().zip(split(&prefix, start, &keys.end)) {
+            let Some([start, end]) = keys else { continue };
+            let mut result = Ok(());
+            map.scan(&start, Bound::Excluded(&end), |key, value| {
+                result = visit(&key[prefix.len()..], value);
+                match result {
+                    Ok(()) => ControlFlow::Continue(()),
+                    Err(_) => ControlFlow::Break(()),
+                }
+            })?;
+            result?;
+        }
+        Ok(self.check()?)
+    }
+}
+
+impl BulkWrite for EntityStoreState {
+    fn insert(
+        &mut self,
+        entity_type: &str,
+        shard: u32,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), Failure> {
+        let map = match key < FIRST_LASTING_KEY {
+            true => &mut self.transient,
+            false => &mut self.lasting,
+        };
+        let mut prefixed = encode(&(entity_type, shard));
+        prefixed.extend_from_slice(key);
+        map.insert(&prefixed, value);
+        Ok(map.check()?)
+    }
+
+    fn finish_type(
+        &mut self,
+        entity_type: &str,
+        shard_count: u32,
+        written: &[u32],
+    ) -> Result<(), Failure> {
+        let head = Head {
+            sequence: 1,
+            ..Head::default()
+        };
+        let heads = written.iter().map(|shard| (*shard, head.clone())).collect();
+        self.types
+            .insert(entity_type.to_owned(), StoredType { shard_count, heads });
+        Ok(())
     }
 }
 
@@ -365,8 +457,8 @@ impl StateMachine for EntityStoreState {
     type Response = Response;
 
     // Earlier versions had other records, and are refused.
-    const VERSION: u32 = 4;
-    const STATE_VERSION: u32 = 4;
+    const VERSION: u32 = 5;
+    const STATE_VERSION: u32 = 5;
 
     fn migrate(command: Stored<'_>) -> Result<Self::Command, CodecError> {
         unknown_format(command)

@@ -18,12 +18,13 @@ mod runs;
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use greenroom::codec;
+use greenroom::codec::{self, Stored};
 use greenroom_protocols_core::saga::SagaOutcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,11 +37,15 @@ use super::definition::SagaDefinition;
 use super::error::SagaError;
 use crate::durable::sagas::check_size;
 use crate::durable::{
-    CommandError, CommandTarget, DurableConfig, DurableEntity, EntityRuntime, Update,
+    CommandError, CommandTarget, DurableConfig, DurableEntity, EntityRuntime, StoredWork, Update,
+    Visitor,
 };
 
 /// Leaves room for the name of the choreography in the key of an entity.
 const MAX_ID_LEN: usize = 512;
+
+/// The start of the name of each step's entity type.
+pub(crate) const STEP_TYPE_PREFIX: &str = "greenroom.steps.";
 
 /// A handle to one service in a [choreographed](super#choreography) saga, which has no central
 /// orchestrator. Cheap to clone.
@@ -93,10 +98,14 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         definition: SagaDefinition<I, O>,
         steps: &[&str],
     ) -> Result<Self, SagaError> {
+        let definitions = definition.inner.into_all_versions();
         let service = Arc::new(Service {
             name: name.to_owned(),
-            definitions: definition.inner.into_all_versions(),
-            steps: steps.iter().map(ToString::to_string).collect(),
+            steps: steps
+                .iter()
+                .map(|it| stored_name(&definitions, it))
+                .collect(),
+            definitions,
             max_write_size: runtime.store().max_write_size(),
         });
         Arc::clone(&service).host(runtime).await?;
@@ -179,7 +188,7 @@ impl Service {
         let label = step.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
         let checksum = crc32c::crc32c(format!("{}/{step}", self.name).as_bytes());
         format!(
-            "greenroom.steps.{:.16}.{label:.16}.{checksum:08x}",
+            "{STEP_TYPE_PREFIX}{:.16}.{label:.16}.{checksum:08x}",
             self.name
         )
     }
@@ -230,6 +239,35 @@ impl Service {
             }
         })
     }
+}
+
+fn stored_name(definitions: &[Arc<AnyDefinition>], step: &str) -> String {
+    let mut names = definitions
+        .iter()
+        .flat_map(|it| it.names.iter().zip(it.graph.steps()));
+    names
+        .find(|(name, _)| *name == step)
+        .map_or(step, |(_, stored)| stored)
+        .to_owned()
+}
+
+pub(crate) fn is_shared_by_choreographies(entity_type: &str) -> bool {
+    [Entry::NAME, Runs::NAME].contains(&entity_type)
+}
+
+/// Visits each unfinished saga of all choreographies, once for each of its steps.
+pub(crate) async fn visit_choreographies(
+    runtime: &EntityRuntime,
+    visit: &mut Visitor<'_>,
+) -> Result<(), CommandError> {
+    let mut visit = |state: &[u8]| {
+        let EntryState::Running(start) = Stored::parse(state)?.decode()? else {
+            return Ok(ControlFlow::Continue(()));
+        };
+        let work = StoredWork::Saga(start.fingerprint);
+        Ok(start.participants.iter().try_for_each(|it| visit(it, work)))
+    };
+    runtime.visit_states(Entry::NAME, &mut visit).await
 }
 
 /// Hosts a type that all choreographies share, unless another one has done so.

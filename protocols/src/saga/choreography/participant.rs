@@ -87,7 +87,14 @@ impl Participant {
             step: step.into(),
         };
         let name = service.entity_type(step);
-        let start = runtime.start_as(&name, kinds.into(), move |_| participant.clone());
+        let definitions = service
+            .definitions
+            .iter()
+            .map(|it| it.capability())
+            .collect();
+        let start = runtime.start_as(&name, kinds.into(), definitions, move |_| {
+            participant.clone()
+        });
         Ok(start.await?)
     }
 
@@ -201,13 +208,13 @@ impl Participant {
         saga: &Saga,
         progress: &Progress<Bytes>,
     ) -> Result<StepContext<AnyInput>, CodecError> {
-        let output_of = |(step, name): (usize, &str)| match progress.get(step) {
+        let output_of = |(step, name): (usize, &String)| match progress.get(step) {
             Some(StepStatus::Completed(record)) => {
-                Some((name.to_owned(), definition.output(step, record.clone())))
+                Some((name.clone(), definition.output(step, record.clone())))
             }
             _ => None,
         };
-        let outputs = definition.graph.steps().enumerate().filter_map(output_of);
+        let outputs = definition.names.iter().enumerate().filter_map(output_of);
         let key = IdempotencyKey {
             step: self.step.to_string(),
             ..saga.key.clone()

@@ -23,10 +23,11 @@ use tokio::time::{Instant, timeout};
 use tracing::field::{Empty, display};
 use tracing::{Span, info_span};
 
-use super::host::SagaHost;
+use super::host::{Resumable, SagaHost};
 use super::stored::{Entry, Failures, Outcome, Place, Start, aborted, waiting_step};
 use super::wire::{Answer, Caller, SagaResult, Starter};
 use crate::durable::{StepId, TARGET, encode};
+use crate::saga::stand_in::StandIn;
 use crate::saga::{
     Aborted, ActiveSaga, AnyDefinition, Executor, FailedStep, Outputs, SagaInput, StepContext,
     StepError, StepWrites, WaitingStep,
@@ -84,6 +85,15 @@ pub(super) struct Wakeup {
     pub(super) saga_time: Duration,
 }
 
+/// The state of a saga that this release cannot resume.
+pub(super) struct Suspension {
+    pub(super) reason: String,
+    /// Those in the log. The machine also has some that are never stored.
+    pub(super) records: Records,
+    /// Whether it has just been cancelled, so that this release may be able to finish it.
+    pub(super) needs_reload: bool,
+}
+
 pub(super) struct Active {
     pub(super) id: Arc<str>,
     pub(super) number: u64,
@@ -114,7 +124,8 @@ pub(super) struct Active {
     outputs: Outputs,
     /// The outputs at the end of the previous run.
     earlier_outputs: Outputs,
-    aborted: Option<Aborted>,
+    pub(super) aborted: Option<Aborted>,
+    pub(super) suspension: Option<Box<Suspension>>,
     /// By step.
     errors: BTreeMap<usize, Failures>,
     has_new_errors: bool,
@@ -126,6 +137,30 @@ pub(super) struct Active {
     pub(super) answers: Vec<(Caller, Answer)>,
     /// The callers that wait until the saga has finished or only waits.
     pub(super) settled: Vec<Caller>,
+}
+
+impl Suspension {
+    fn new(reason: String, records: &Records) -> Box<Self> {
+        Box::new(Self {
+            reason,
+            records: records.clone(),
+            needs_reload: false,
+        })
+    }
+}
+
+impl Resumable {
+    fn suspended(stand_in: &StandIn, start: &Start) -> Self {
+        Self {
+            definition: Arc::clone(&stand_in.definition),
+            // No step of a suspended saga runs, so nothing reads the value.
+            input: SagaInput {
+                value: Arc::new(()),
+                record: start.input.clone(),
+            },
+            plan: Arc::clone(&stand_in.definition.plan),
+        }
+    }
 }
 
 impl Active {
@@ -159,6 +194,7 @@ impl Active {
             earlier_outputs: Arc::clone(&outputs),
             outputs,
             aborted: None,
+            suspension: None,
             errors: BTreeMap::new(),
             has_new_errors: false,
             has_stored_errors: false,
@@ -169,9 +205,10 @@ impl Active {
         })
     }
 
-    /// Restores a saga from its `log`, or returns the reason why this node cannot.
+    /// Restores a saga from its `log`, if need be as a suspended one. Fails if the log is unusable.
     pub(super) fn restore(
         sagas: &SagaHost,
+        stand_ins: &BTreeMap<u32, StandIn>,
         id: &Arc<str>,
         log: &[Entry],
         mut failures: BTreeMap<usize, Failures>,
@@ -180,17 +217,24 @@ impl Active {
             .first()
             .and_then(|it| Some((it.time, it.start.as_ref()?)));
         let (started_at, start) = first.ok_or("its start is missing from the store")?;
-        let definition = sagas.definition(start.fingerprint);
-        let definition = definition.ok_or("it was started with steps that this release lacks")?;
-        let input = sagas.definitions[0].decode_input(id, &start.input);
-        let input = input.map_err(|error| error.to_string())?;
+        let records: Records = log.iter().flat_map(|it| it.records.clone()).collect();
+        let (stand_in, mut suspension) = (stand_ins.get(&start.fingerprint), None);
+        let fallback = stand_in.filter(|it| it.can_finish(&records));
+        let prepared = sagas.prepare(id, start, fallback.map(|it| &it.definition));
+        let Resumable {
+            definition,
+            input,
+            mut plan,
+        } = match (prepared, stand_in) {
+            (Err(reason), Some(stand_in)) => {
+                suspension = Some(Suspension::new(reason, &records));
+                Resumable::suspended(stand_in, start)
+            }
+            (prepared, _) => prepared?,
+        };
         let latest = log.iter().map(|entry| entry.time).max();
         let now = latest.unwrap_or(0).max(sagas.host.wall_time()) - started_at;
         let now = Duration::from_millis(now);
-        let records = log.iter().flat_map(|it| it.records.clone());
-        let mut plan = definition
-            .plan_for(&input)
-            .map_err(|error| error.to_string())?;
         if start.deadline != definition.config.deadline {
             Arc::make_mut(&mut plan).set_deadline(start.deadline);
         }
@@ -200,11 +244,12 @@ impl Active {
         let machine = Saga::open_with_retries(now, plan, records, retries.collect());
         let mut saga = Self::new(
             Arc::clone(id),
-            definition,
+            &definition,
             (start.number, input),
             (started_at, now),
             machine,
         );
+        saga.suspension = suspension;
         saga.starter.clone_from(&start.starter);
         saga.has_stored_errors = !failures.is_empty();
         failures.retain(|step, _| saga.machine.retry(*step).is_some());
@@ -220,7 +265,7 @@ impl Active {
             match record {
                 SagaLogRecord::StepCompleted(step, value)
                 | SagaLogRecord::Signaled(step, value) => {
-                    let name = graph.name_of(*step).to_owned();
+                    let name = self.definition.names[*step].clone();
                     let output = self.definition.output(*step, value.clone());
                     Arc::make_mut(&mut self.outputs).insert(name, output);
                 }
@@ -330,8 +375,8 @@ impl Active {
         }
         let definition = &self.definition;
         let writes = StepWrites::default();
-        let name = definition.graph.name_of(step);
-        let mut key = executor.idempotency_key((self.number, run), name);
+        let (name, stored_name) = (&definition.names[step], definition.graph.name_of(step));
+        let mut key = executor.idempotency_key((self.number, run), stored_name);
         key.completed_earlier = self.earlier_outputs.contains_key(name);
         let context = StepContext::new(
             Arc::clone(&self.id),
@@ -505,6 +550,13 @@ impl Active {
     }
 
     pub(super) fn status(&self) -> ActiveSaga {
+        if let Some(suspension) = &self.suspension {
+            return ActiveSaga {
+                id: self.id.to_string(),
+                suspended: Some(suspension.reason.clone()),
+                ..ActiveSaga::default()
+            };
+        }
         let graph = &self.definition.graph;
         let states = self.machine.steps();
         let stuck = graph.steps().zip(states);
@@ -531,7 +583,10 @@ impl Active {
         let graph = &self.definition.graph;
         let last = self.definition.steps.len() - 1;
         let has_result = graph.kind_of(last) != Some(StepKind::OptionalSignal);
-        let value = self.outputs.get(graph.name_of(last)).filter(|_| has_result);
+        let value = self
+            .outputs
+            .get(&self.definition.names[last])
+            .filter(|_| has_result);
         let unit = || codec::encode(1, &()).unwrap_or_default().into();
         match self.machine.outcome() {
             // Without a value, the last step only waits, or an operator has skipped it.

@@ -10,12 +10,14 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use greenroom::{Actor, ActorResult, Context, Failure, SpawnError, StopReason};
+use greenroom_protocols_core::saga::SagaPlan;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::{Instrument, Span, info_span};
 
 use super::client::SagaClient;
 use super::partition::SagaPartition;
+use super::stored::Start;
 use super::wire::{Action, Order};
 use crate::durable::sagas::{PARTITIONS, SagaRecipient, key_of, partition_of};
 use crate::durable::{
@@ -24,7 +26,7 @@ use crate::durable::{
 };
 use crate::host::Retry;
 use crate::saga::SagasInfo;
-use crate::saga::{AnyDefinition, SagaError};
+use crate::saga::{AnyDefinition, SagaError, SagaInput};
 
 /// The most requests between the actor of a partition and its task. Further ones wait in the
 /// mailbox.
@@ -50,6 +52,13 @@ pub(in crate::saga) struct SagaHost {
     /// Starts a saga for an entity.
     start: Box<StartFn>,
     queues: Vec<mpsc::Sender<Order>>,
+}
+
+/// What a stored saga runs with.
+pub(super) struct Resumable {
+    pub(super) definition: Arc<AnyDefinition>,
+    pub(super) input: SagaInput,
+    pub(super) plan: Arc<SagaPlan>,
 }
 
 /// The state of one partition. All are zero while it does not run on this node.
@@ -86,7 +95,9 @@ impl SagaHost {
                 max_attempts: u32::MAX,
                 ..DurableConfig::default()
             };
-            let host = HostedType::without_entities(runtime, client.entity_type(), config);
+            let capabilities = definitions.iter().map(|it| it.capability()).collect();
+            let host =
+                HostedType::without_entities(runtime, client.entity_type(), config, capabilities);
             let channels = (0..PARTITIONS).map(|_| mpsc::channel(QUEUE_LEN));
             let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
             let sagas = Arc::new(Self {
@@ -169,6 +180,26 @@ impl SagaHost {
     pub(super) fn definition(&self, fingerprint: u32) -> Option<&Arc<AnyDefinition>> {
         let mut definitions = self.definitions.iter();
         definitions.find(|it| it.fingerprint == fingerprint)
+    }
+
+    /// Prepares the saga `id` with its definition, or else with `fallback`. The error is the reason
+    /// why it is suspended.
+    pub(super) fn prepare(
+        &self,
+        id: &str,
+        start: &Start,
+        fallback: Option<&Arc<AnyDefinition>>,
+    ) -> Result<Resumable, String> {
+        let definition = self.definition(start.fingerprint).or(fallback).cloned();
+        let definition = definition.ok_or("it was started with steps that this release lacks")?;
+        let input = self.definitions[0].decode_input(id, &start.input);
+        let input = input.map_err(|error| error.to_string())?;
+        let plan = definition.plan_for(&input).map_err(|it| it.to_string())?;
+        Ok(Resumable {
+            definition,
+            input,
+            plan,
+        })
     }
 
     async fn deliver_in_order(

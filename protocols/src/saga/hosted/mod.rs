@@ -16,8 +16,11 @@ mod host;
 mod partition;
 mod requests;
 mod stored;
+mod suspended;
+mod unfinished;
 mod wire;
 
 pub(super) use client::SagaClient;
 pub(super) use host::SagaHost;
+pub(crate) use unfinished::visit_sagas;
 pub(super) use wire::{Action, Answer, SagaResult};

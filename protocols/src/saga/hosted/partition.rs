@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join};
 use futures::stream::FuturesUnordered;
 use greenroom_machine::Machine;
 use greenroom_protocols_core::saga::{Input, Output, SagaOutcome};
@@ -25,10 +25,11 @@ use super::wire::{Action, Answer, Caller, Order};
 use crate::durable::sagas::{key_of, max_value_size};
 use crate::durable::{
     Address, AwaitedWrite, Commit, Destination, EntityKeys, MAX_MILLIS, Ownership, Position,
-    Queued, Refusal, ShardKey, StepId, TaskError, decode, encode, millis, not_owned,
+    Queued, Refusal, ShardKey, StepId, TaskError, decode, encode, millis, not_owned, successor,
 };
 use crate::journal::cluster_id_of;
 use crate::saga::Executor;
+use crate::saga::stand_in::{StandIn, StoredSteps};
 
 /// The numbers of runs that one write of the head reserves.
 const RESERVED_RUNS: u64 = 1 << 10;
@@ -62,7 +63,7 @@ pub(super) enum Slot {
     /// The requests that wait for the load, and whether the saga is listed as running.
     Loading(Vec<(Action, Caller)>, bool),
     Active(Box<Active>),
-    /// This node cannot resume the saga, for the given reason.
+    /// The records of the saga are unusable, for the given reason.
     Suspended(String),
 }
 
@@ -81,6 +82,8 @@ pub(super) struct SagaPartition {
     pub(super) ownership: Ownership,
     pub(super) executor: Executor,
     head: Head,
+    /// For each definition that the partition has had, by its fingerprint.
+    pub(super) stand_ins: Arc<BTreeMap<u32, StandIn>>,
     pub(super) slots: BTreeMap<Arc<str>, Slot>,
     /// The number of sagas that are listed as running.
     pub(super) running: usize,
@@ -110,7 +113,10 @@ impl SagaPartition {
         let keys = Keys { partition };
         host.flush(ownership, AwaitedWrite::Last).await?;
         let head = host.get(ownership, keys.head());
-        let listed = scan_all(host, ownership, keys.listed_after(RUNNING, "")).await?;
+        let mut commit = Commit::default();
+        let listed = scan_all(host, ownership, keys.listed_after(RUNNING, ""));
+        let stand_ins = Self::load_stand_ins(sagas, keys, ownership, &mut commit);
+        let (listed, stand_ins) = try_join(listed, stand_ins).await?;
         let head = head.await?.as_deref().map(decode).transpose()?;
         let mut head = head.unwrap_or_else(|| Head {
             executor: Executor::new_name(host.runtime.system(), sagas.definitions[0].graph.name()),
@@ -131,6 +137,7 @@ impl SagaPartition {
             ownership,
             executor: Executor::new(head.executor.clone(), head.epoch, next, runs),
             head,
+            stand_ins: Arc::new(stand_ins),
             slots: BTreeMap::new(),
             running: listed.len(),
             suspended: 0,
@@ -142,7 +149,6 @@ impl SagaPartition {
             attempts: 0,
             lease_expiry: Instant::now(),
         };
-        let mut commit = Commit::default();
         commit.put(keys.head(), encode(&this.head));
         let sequence = host.add_to_write(ownership, commit)?;
         host.flush(ownership, AwaitedWrite::Sequence(sequence))
@@ -152,6 +158,32 @@ impl SagaPartition {
         }
         this.update_gauges();
         Ok(this)
+    }
+
+    /// Reads the steps of all definitions, and adds those of new ones to `commit`.
+    async fn load_stand_ins(
+        sagas: &SagaHost,
+        keys: Keys,
+        ownership: Ownership,
+        commit: &mut Commit,
+    ) -> Result<BTreeMap<u32, StandIn>, Refusal> {
+        let (mut stand_ins, known) = (BTreeMap::new(), &sagas.definitions);
+        let range = keys.steps(0)..successor(&keys.steps(u32::MAX));
+        for (key, value) in scan_all(&sagas.host, ownership, range).await? {
+            let fingerprint = key.last_chunk().copied().map_or(0, u32::from_be_bytes);
+            stand_ins.insert(
+                fingerprint,
+                StandIn::new(fingerprint, &decode(&value)?, known),
+            );
+        }
+        for definition in known {
+            stand_ins.entry(definition.fingerprint).or_insert_with(|| {
+                let steps = StoredSteps::of(definition);
+                commit.put(keys.steps(definition.fingerprint), encode(&steps));
+                StandIn::new(definition.fingerprint, &steps, known)
+            });
+        }
+        Ok(stand_ins)
     }
 
     /// Serves `orders` until this node loses the shard or its lease.
@@ -319,6 +351,12 @@ impl SagaPartition {
 
     /// Carries out the outputs of `saga`. Keeps it in memory, unless it has finished or only waits.
     pub(super) fn drive(&mut self, mut saga: Box<Active>) -> Result<(), Refusal> {
+        if saga.suspension.is_some() {
+            if let Some(saga) = self.settle_suspended(saga) {
+                self.slots.insert(Arc::clone(&saga.id), Slot::Active(saga));
+            }
+            return Ok(());
+        }
         if let Some(failures) = saga.take_failures() {
             let mut commit = Commit::default();
             commit.put(self.keys.failures(&saga.id), failures);
@@ -430,7 +468,7 @@ impl SagaPartition {
         self.gauges().stuck.lock().insert(Arc::clone(&saga.id));
     }
 
-    fn on_finished(&self, saga: &Active, outcome: SagaOutcome) {
+    pub(super) fn on_finished(&self, saga: &Active, outcome: SagaOutcome) {
         let count = match outcome {
             SagaOutcome::Completed => &self.sagas.completed,
             SagaOutcome::Compensated => &self.sagas.compensated,
@@ -505,12 +543,12 @@ impl SagaPartition {
         self.commit(saga, (commit, part), place, write)
     }
 
-    fn position(&self, due: u64) -> Position {
+    pub(super) fn position(&self, due: u64) -> Position {
         let id = self.sagas.host.next_id(self.ownership);
         Position { due, id }
     }
 
-    fn commit(
+    pub(super) fn commit(
         &mut self,
         saga: &mut Active,
         (mut commit, records): (Commit, Records),
@@ -578,13 +616,7 @@ impl SagaPartition {
     }
 
     /// Changes the indexes and the timer of the saga `id`.
-    pub(super) fn relocate(
-        &mut self,
-        commit: &mut Commit,
-        id: &Arc<str>,
-        from: Option<Place>,
-        to: Place,
-    ) {
+    fn relocate(&mut self, commit: &mut Commit, id: &Arc<str>, from: Option<Place>, to: Place) {
         let keys = self.keys;
         let waiting = self.head.waiting;
         let sender = || Arc::from(key_of(keys.partition));

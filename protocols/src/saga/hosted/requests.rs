@@ -11,16 +11,20 @@ use greenroom_protocols_core::saga::{Input, Saga, SagaOutcome, SignalState};
 use tokio::time::Instant;
 
 use super::active::Active;
+use super::host::SagaHost;
 use super::partition::{Event, MAX_SLEEP, SagaPartition, Slot};
 use super::stored::{Entry, Keys, Outcome, PAGE_LEN, Place, Start, StoredSaga, WAITING, history};
 use super::wire::{Action, Answer, Caller, Denial, SagaRequest, Starter};
 use crate::durable::sagas::{PARTITIONS, key_of};
-use crate::durable::{Commit, RETRY_DELAYS, Refusal, Response, decode, encode, last_number};
+use crate::durable::{Ownership, RETRY_DELAYS, Refusal, Response, decode, last_number};
 use crate::host::Retry;
 use crate::saga::{ActiveSaga, AnyDefinition, SagaInput, SagaState};
 
 /// The size at which a page of records ends, which is well below the limit of a remote message.
 const PAGE_SIZE: usize = 1 << 20;
+
+/// The most inputs that a list of waiting sagas has in memory at once.
+const INPUTS_PER_READ: usize = 64;
 
 /// The least time between two searches for callers that have given up.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,14 +61,14 @@ impl SagaPartition {
             }
             action => match (self.take_active(&id), self.slots.get_mut(&*id)) {
                 (Some(mut saga), _) => {
-                    self.serve_active(&mut saga, action, reply);
+                    self.serve(&mut saga, action, reply)?;
                     return self.drive(saga);
                 }
                 (_, Some(Slot::Loading(waiting, _))) => {
                     waiting.push((action, reply));
                 }
                 (_, Some(Slot::Suspended(reason))) => {
-                    reply.send(Ok(serve_suspended(&id, reason, &action)));
+                    reply.send(Ok(deny_suspended(&id, reason, &action)));
                 }
                 // A timer is retried until there is room, so refusing it must not read the store.
                 _ if matches!(action, Action::Wake(_)) && !has_room => {
@@ -121,7 +125,8 @@ impl SagaPartition {
             Ok(stored) if stored.log.is_empty() && !is_running => return self.start(&id, waiting),
             Ok(stored) => stored,
             Err(Refusal::Failed(reason)) => {
-                return self.suspend(id, reason, &[], waiting, is_running);
+                self.on_unusable(id, reason, waiting, is_running);
+                return Ok(());
             }
             Err(refusal) => {
                 for (_, reply) in waiting {
@@ -130,25 +135,31 @@ impl SagaPartition {
                 return Ok(());
             }
         };
-        let mut saga = match Active::restore(&self.sagas, &id, &log, failures) {
+        let mut saga = match Active::restore(&self.sagas, &self.stand_ins, &id, &log, failures) {
             Ok(saga) => saga,
-            Err(reason) => return self.suspend(id, reason, &log, waiting, is_running),
+            Err(reason) => {
+                self.on_unusable(id, reason, waiting, is_running);
+                return Ok(());
+            }
         };
+        if is_running && let Some(suspension) = &saga.suspension {
+            self.report_suspended(&id, &suspension.reason);
+        }
         // Sagas that wake up have room beyond the limit, so that new ones cannot keep them waiting.
-        if !is_running && !self.has_room(2) {
+        if !is_running && saga.suspension.is_none() && !self.has_room(2) {
             for (action, reply) in waiting {
                 self.serve_without_waking(&saga, &action, reply);
             }
             return Ok(());
         }
         for (action, reply) in waiting {
-            self.serve_active(&mut saga, action, reply);
+            self.serve(&mut saga, action, reply)?;
         }
         self.drive(saga)
     }
 
     /// Returns this partition's share of the limit of running sagas, times `factor`.
-    fn limit(&self, factor: usize) -> usize {
+    pub(super) fn limit(&self, factor: usize) -> usize {
         let limit = self.sagas.definitions[0].config.max_running;
         limit.div_ceil(PARTITIONS.into()).saturating_mul(factor)
     }
@@ -259,54 +270,28 @@ impl SagaPartition {
         Ok(saga)
     }
 
-    /// Serves the requests for a saga that this node cannot resume. If that should run, it stays in
-    /// memory, so that operators see it and the next owner loads it.
-    fn suspend(
+    /// Serves the requests for a saga whose records are unusable. If that should run, it stays in
+    /// memory, so that operators see it.
+    fn on_unusable(
         &mut self,
         id: Arc<str>,
         reason: String,
-        log: &[Entry],
         waiting: Vec<(Action, Caller)>,
-        mut is_running: bool,
-    ) -> Result<(), Refusal> {
-        let should_run = |timer| {
-            let mut actions = waiting.iter().map(|(action, _)| action);
-            actions.any(|action| match action {
-                Action::Wake(due) => *due == timer,
-                Action::Signal(..) | Action::Cancel | Action::ForceFinish(_) => true,
-                _ => false,
-            })
-        };
-        if let Some(last) = log.last()
-            && matches!(last.place, Place::Waiting(timer) if should_run(timer))
-            && self.suspended < self.limit(2)
-        {
-            let mut commit = Commit::default();
-            let place = self.running_place(last.place);
-            let entry = Entry {
-                time: last.time,
-                start: None,
-                records: Vec::new(),
-                error: None,
-                cause: None,
-                place,
-            };
-            commit.put(self.keys.entry(&id, log.len() as u32), encode(&entry));
-            self.relocate(&mut commit, &id, Some(last.place), place);
-            self.sagas.host.commit(self.ownership, commit, false)?;
-            is_running = true;
-        }
+        is_running: bool,
+    ) {
         for (action, reply) in waiting {
-            reply.send(Ok(serve_suspended(&id, &reason, &action)));
+            reply.send(Ok(deny_suspended(&id, &reason, &action)));
         }
         if is_running {
-            if let Some(suppressed) = self.sagas.host.admit_warning("suspended") {
-                let error = Denial::Suspended(reason.clone()).into_error(&id);
-                tracing::error!(suppressed, "{error}");
-            }
-            self.gauges().stuck.lock().insert(Arc::clone(&id));
-            self.suspended += 1;
+            self.report_suspended(&id, &reason);
             self.slots.insert(id, Slot::Suspended(reason));
+        }
+    }
+
+    fn serve(&mut self, saga: &mut Active, action: Action, reply: Caller) -> Result<(), Refusal> {
+        match saga.suspension {
+            Some(_) => self.serve_suspended(saga, action, reply)?,
+            None => self.serve_active(saga, action, reply),
         }
         Ok(())
     }
@@ -460,6 +445,7 @@ impl SagaPartition {
         let sagas = Arc::clone(&self.sagas);
         let keys = self.keys;
         let ownership = self.ownership;
+        let stand_ins = Arc::clone(&self.stand_ins);
         let query = async move {
             let host = &sagas.host;
             let mut size = 0;
@@ -470,15 +456,7 @@ impl SagaPartition {
             };
             Ok(match action {
                 Action::Waiting(limit) => {
-                    let range = keys.listed_after(WAITING, &id);
-                    let limit = limit.clamp(1, PAGE_LEN);
-                    let mut listed = Vec::new();
-                    for (key, value) in host.scan(ownership, range, limit).await?.records {
-                        listed.push(ActiveSaga {
-                            waiting: decode(&value)?,
-                            ..bare_status(&Keys::listed(&key), None)
-                        });
-                    }
+                    let listed = list_waiting(&sagas, keys, ownership, &id, limit).await?;
                     Answer::Sagas(listed)
                 }
                 Action::Records(keyspace, first) => {
@@ -494,9 +472,9 @@ impl SagaPartition {
                     let is_whole = outcome.is_none_or(|it| host.wall_time() < it.history_until);
                     let first = log.first().filter(|_| is_whole);
                     let start = first.and_then(|entry| entry.start.as_ref());
-                    let definition = start.and_then(|it| sagas.definition(it.fingerprint));
-                    definition.map_or(Answer::Nothing, |it| {
-                        Answer::History(history(&it.graph, &log))
+                    let stand_in = start.and_then(|it| stand_ins.get(&it.fingerprint));
+                    stand_in.map_or(Answer::Nothing, |it| {
+                        Answer::History(history(&it.definition.graph, &log))
                     })
                 }
             })
@@ -506,6 +484,38 @@ impl SagaPartition {
             Event::Answered
         }));
     }
+}
+
+/// Returns up to `limit` waiting sagas whose IDs follow `after`.
+async fn list_waiting(
+    sagas: &SagaHost,
+    keys: Keys,
+    ownership: Ownership,
+    after: &str,
+    limit: usize,
+) -> Result<Vec<ActiveSaga>, Refusal> {
+    let (host, range) = (&sagas.host, keys.listed_after(WAITING, after));
+    let page = host
+        .scan(ownership, range, limit.clamp(1, PAGE_LEN))
+        .await?;
+    let mut listed = Vec::new();
+    for records in page.records.chunks(INPUTS_PER_READ) {
+        let read_start =
+            |(key, _): &(Vec<u8>, _)| host.get(ownership, keys.entry(&Keys::listed(key), 0));
+        let reads: Vec<_> = records.iter().map(read_start).collect();
+        for ((key, value), read) in records.iter().zip(reads) {
+            let id = Keys::listed(key);
+            let suspended = read.await?.and_then(|it| match decode::<Entry>(&it) {
+                Ok(entry) => sagas.prepare(&id, &entry.start?, None).err(),
+                Err(error) => Some(error.to_string()),
+            });
+            listed.push(ActiveSaga {
+                waiting: decode(value)?,
+                ..bare_status(&id, suspended.as_deref())
+            });
+        }
+    }
+    Ok(listed)
 }
 
 fn state(state: SagaState) -> Answer {
@@ -520,7 +530,7 @@ fn bare_status(id: &str, suspended: Option<&str>) -> ActiveSaga {
     }
 }
 
-fn serve_suspended(id: &str, reason: &str, action: &Action) -> Answer {
+pub(super) fn deny_suspended(id: &str, reason: &str, action: &Action) -> Answer {
     match action {
         Action::Status => state(SagaState::Active(bare_status(id, Some(reason)))),
         _ => Denial::Suspended(reason.to_owned()).into(),
@@ -553,7 +563,7 @@ fn serve_signal(saga: &mut Active, name: &str, value: Bytes, caller: &Caller) ->
 }
 
 /// Returns the step of the signal `name`, if `value` is acceptable or has been accepted before.
-fn check_signal<'a>(
+pub(super) fn check_signal<'a>(
     definition: &AnyDefinition,
     name: &str,
     value: &[u8],

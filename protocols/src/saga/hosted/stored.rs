@@ -9,6 +9,7 @@
 //! | `SAGA`, ID, `LOG`, number from 0 | [`Entry`] |
 //! | `SAGA`, ID, `FAILURES` | the [`Failures`] by step |
 //! | `RECORDS`, keyspace, index | the record of a step |
+//! | `STEPS`, fingerprint | the [`StoredSteps`](crate::saga::stand_in::StoredSteps) |
 //!
 //! A takeover reads only the sagas in `RUNNING`, and one scan loads a saga. An unfinished saga also
 //! has a mark, for which entities keep the outcomes of its steps.
@@ -33,6 +34,7 @@ pub(super) const RUNNING: u8 = 1;
 pub(super) const WAITING: u8 = 2;
 const SAGA: u8 = 3;
 const RECORDS: u8 = 4;
+const STEPS: u8 = 5;
 
 const OUTCOME: u8 = 0;
 const LOG: u8 = 1;
@@ -143,6 +145,14 @@ pub(super) struct Keys {
 impl Keys {
     pub(super) fn head(self) -> Vec<u8> {
         vec![SAGAS, self.partition, HEAD]
+    }
+
+    pub(super) fn steps(self, fingerprint: u32) -> Vec<u8> {
+        [
+            &[SAGAS, self.partition, STEPS][..],
+            &fingerprint.to_be_bytes(),
+        ]
+        .concat()
     }
 
     /// Returns the key of the saga `id` in the index `RUNNING` or `WAITING`.

@@ -3,6 +3,7 @@
 mod cases;
 mod golden;
 mod remote;
+mod schema;
 mod stores;
 
 use std::collections::{HashMap, HashSet};

@@ -193,6 +193,8 @@ async fn check(backend: impl Fn(ClusterBuilder) -> ClusterBuilder, refuses: &[&s
             let (network, builder) = (network.clone(), Cluster::builder().toml(SHARDING));
             let builder = builder.node_name(name).listen(format!("{name}:7000"));
             let builder = builder.data_dir(directory.path().join(name));
+            // The components start only once the nodes are ready.
+            let builder = builder.toml("health.allow_stranded = true");
             start(backend(builder).configure_node(move |node| node.with_network(&network)))
         });
         let nodes = join_all(nodes).await;

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{SenderName, ShareError, SharedResource, SharingMsg, UpdatePublisher};
 use crate::behavior::Context;
+#[cfg(feature = "testkit")]
+use crate::codec::reflection::MessageType;
 use crate::discovery::{Listing, Receptionist, ServiceKey, SlowSubscriber};
 use crate::failure::{ActorResult, Failure};
 use crate::refs::ActorRef;
@@ -22,6 +24,8 @@ impl Node {
     ///
     /// Returns [`ShareError`] if the system has reached its limit on names or is shutting down.
     pub async fn share<M: RemoteMessage>(&self, key: &ServiceKey<M>) -> Result<(), ShareError> {
+        #[cfg(feature = "testkit")]
+        self.note_message_type(MessageType::of::<M>());
         let name = format!("greenroom/service/{}", key.name());
         let resource = SharedListing {
             key: ServiceKey::<M>::new(key.name()),

@@ -5,6 +5,8 @@ use serde::de::DeserializeOwned;
 
 use super::{ShareError, SharedResource, SharingMsg, UpdatePublisher};
 use crate::behavior::Context;
+#[cfg(feature = "testkit")]
+use crate::codec::reflection::{MessageType, StoredType};
 use crate::discovery::{SlowSubscriber, Topic};
 use crate::failure::ActorResult;
 use crate::refs::{ActorRef, WatcherId};
@@ -31,6 +33,11 @@ impl Node {
     where
         M: Serialize + DeserializeOwned + Clone + Send + 'static,
     {
+        #[cfg(feature = "testkit")]
+        if !topic.name().starts_with("greenroom/") {
+            let name = format!("topic {}", topic.name());
+            self.note_message_type(MessageType::new(&name, StoredType::of::<M>()));
+        }
         let name = format!("greenroom/topic/{}", topic.name());
         let resource = SharedTopic {
             topic: topic.clone(),

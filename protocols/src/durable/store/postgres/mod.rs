@@ -18,6 +18,7 @@
 //! Planning them took longer than running them, and prepared statements do not work behind every
 //! pooler.
 
+pub(super) mod bulk;
 mod database;
 mod writer;
 

@@ -1,0 +1,250 @@
+//! Finds the data that a configuration names, for an export or an import. It blocks the thread.
+
+use std::fs::{self, File};
+use std::io::Seek;
+use std::net::{TcpStream, ToSocketAddrs};
+use std::path::{Path, PathBuf, absolute};
+use std::time::Duration;
+
+use greenroom::Failure;
+use greenroom_protocols::backup::transfer::{
+    Export, Import, Transfer, TransferProgress, is_unfinished, verify,
+};
+use greenroom_protocols::inspect::list_journals;
+use greenroom_protocols::journal::{
+    FileStorage, MemoryDisk, MemoryStorage, RecordKey, Storage, StorageError,
+};
+use tempfile::NamedTempFile;
+
+use super::data_location::{self, EMBEDDED};
+use super::storage::{
+    self, CLUSTER_ID, CLUSTER_NAME, LOCAL_DIR, NODE_NAME, REPLICATED_DIR, SHARD_COUNT,
+};
+use crate::bootstrap::BOOTSTRAP_JOURNAL;
+use crate::config::Config;
+use crate::node::{LogId, Topology};
+
+const ALL_RECORDS: std::ops::RangeInclusive<RecordKey> = RecordKey {
+    journal: 0,
+    keyspace: 0,
+    index: 0,
+}..=RecordKey {
+    journal: u64::MAX,
+    keyspace: u8::MAX,
+    index: u64::MAX,
+};
+
+/// How long a running voter may take to accept a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+type Progress<'a> = &'a dyn Fn(TransferProgress<'_>);
+
+pub(crate) fn export(
+    config: &Config,
+    path: &Path,
+    other_voters: &[PathBuf],
+    progress: Progress<'_>,
+) -> Result<Transfer, Failure> {
+    check(config)?;
+    if path.symlink_metadata().is_ok() {
+        return Err("the file exists; delete it, or choose another name".into());
+    }
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the IDs of two exports must differ"
+    )]
+    let id = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ());
+    let mut export = Export {
+        id,
+        cluster_id: config.cluster_id,
+        entity_log: LogId::Events.name(),
+        omitted: vec![
+            LogId::Shards.name(),
+            NODE_NAME,
+            CLUSTER_NAME,
+            CLUSTER_ID,
+            SHARD_COUNT,
+            BOOTSTRAP_JOURNAL,
+            data_location::JOURNAL,
+            data_location::RECORD,
+        ],
+        #[cfg(feature = "postgres")]
+        databases: super::postgres::list(config)?,
+        ..Export::default()
+    };
+    let mut voters = Vec::new();
+    if config.etcd.is_enabled() {
+        export
+            .left_behind
+            .push("the locks and replicated logs in etcd".to_owned());
+    } else {
+        for directory in [&config.data_dir].into_iter().chain(other_voters) {
+            voters.push(open_voter(config, directory, &mut export)?);
+        }
+        check_voters_stopped(config)?;
+    }
+    let path = absolute(path)?;
+    let parent = path.parent().unwrap_or(&path);
+    let scratch = tempfile::Builder::new()
+        .prefix("export-")
+        .suffix(".partial")
+        .tempdir_in(parent)?;
+    export.scratch = scratch.path().to_owned();
+    let mut file = NamedTempFile::new_in(&scratch)?;
+    export.run(&mut voters, &mut file, progress)?;
+    file.as_file().sync_all()?;
+    file.rewind()?;
+    let summary = verify(&mut file, progress)?;
+    file.persist(&path)?;
+    if cfg!(unix) {
+        File::open(parent)?.sync_all()?;
+    }
+    Ok(summary)
+}
+
+/// Checks only the settings that matter here, because others may need features or files.
+fn check(config: &Config) -> Result<(), Failure> {
+    if config.etcd.is_enabled() && !config.uses_postgres() {
+        return Err("etcd stores no entities; set `postgres.url`".into());
+    }
+    Ok(config.validate_shards()?)
+}
+
+fn explain(path: &Path, error: &StorageError) -> Failure {
+    Failure::message(match storage::is_locked(error) {
+        true => format!("{} is in use; stop all nodes first", path.display()),
+        false => format!("{error}; check `node.data_dir`"),
+    })
+}
+
+/// Opens the replicas in `directory`, and adds what that says about the cluster to `export`.
+fn open_voter(
+    config: &Config,
+    directory: &Path,
+    export: &mut Export,
+) -> Result<FileStorage, Failure> {
+    let open = |path: &Path| FileStorage::open_read_only(path).map_err(|it| explain(path, &it));
+    let mut storage = open(&directory.join(REPLICATED_DIR))?;
+    for journal in list_journals(&mut storage)? {
+        if journal.name == CLUSTER_ID {
+            export.cluster_id = journal.owner.parse()?;
+        } else if journal.name == data_location::JOURNAL {
+            let location = journal.owner;
+            if (location == EMBEDDED) == config.uses_postgres() {
+                return Err(format!(
+                    "the data is in {location}; export with the old configuration"
+                )
+                .into());
+            }
+            #[cfg(feature = "postgres")]
+            if let Some(id) = location.strip_prefix(data_location::POSTGRES) {
+                export.store_id = Some(id.to_owned());
+            }
+        }
+    }
+    let local = directory.join(LOCAL_DIR);
+    if local.exists() && has_own_journals(&mut open(&local)?)? {
+        export.left_behind.push(format!(
+            "the journals of a single node, in {}",
+            local.display()
+        ));
+    }
+    Ok(storage)
+}
+
+/// Returns whether a local storage has more than the names of its node and its cluster.
+fn has_own_journals(storage: &mut FileStorage) -> Result<bool, StorageError> {
+    // Those take far less.
+    let records = storage.read(ALL_RECORDS, 64 << 10)?;
+    let names = [NODE_NAME, CLUSTER_NAME].map(|name| RecordKey::new(name, 0, 0).journal);
+    Ok(records.iter().any(|(key, _)| !names.contains(&key.journal)))
+}
+
+/// A copy of a data directory has no lock that would show that its node is running.
+fn check_voters_stopped(config: &Config) -> Result<(), Failure> {
+    for (name, address) in &config.voters {
+        let mut resolved = address.to_socket_addrs().into_iter().flatten();
+        if resolved.any(|it| TcpStream::connect_timeout(&it, PROBE_TIMEOUT).is_ok()) {
+            return Err(
+                format!("the voter {name} is running at {address}; stop all nodes first").into(),
+            );
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn import(
+    config: &Config,
+    path: &Path,
+    progress: Progress<'_>,
+) -> Result<Transfer, Failure> {
+    check(config)?;
+    let topology = Topology::new(config)?;
+    if !topology.is_voter() {
+        return Err("`node.name` is not in `cluster.voters`; import on a voter".into());
+    }
+    let mut file = File::open(path)?;
+    let shard_count = config.sharding.shard_count;
+    let mut import = Import {
+        cluster_id: config.cluster_id,
+        shard_count,
+        entity_log: LogId::Events.name(),
+        logs: [LogId::Shards, LogId::Locks, LogId::Decisions]
+            .map(LogId::name)
+            .into(),
+        claims: vec![
+            (NODE_NAME, topology.name.to_string()),
+            (CLUSTER_NAME, config.cluster_name.clone()),
+            (CLUSTER_ID, config.cluster_id.to_string()),
+            (SHARD_COUNT, shard_count.to_string()),
+        ],
+        #[cfg(feature = "postgres")]
+        databases: super::postgres::list(config)?,
+        #[cfg(feature = "postgres")]
+        database_claim: (data_location::JOURNAL, data_location::POSTGRES),
+        ..Import::default()
+    };
+    if config.etcd.is_enabled() {
+        let discarded = &mut MemoryStorage::with_disk(&MemoryDisk::default());
+        let mut summary = import.run(&mut file, &topology.name, discarded, progress)?;
+        let describe = |name| format!("the log {name:?}, which cannot be imported into etcd");
+        summary
+            .left_behind
+            .extend(summary.journals.drain(..).map(describe));
+        return Ok(summary);
+    }
+    if !config.uses_postgres() {
+        import
+            .claims
+            .push((data_location::JOURNAL, EMBEDDED.to_owned()));
+    }
+    let directory = config.data_dir.join(REPLICATED_DIR);
+    let mut storage = open_destination(config, &directory)?;
+    // The node deletes the temporary files that it finds here.
+    import.scratch = storage.directory().unwrap_or(directory);
+    fs::create_dir_all(&import.scratch)?;
+    import.run(&mut file, &topology.name, &mut storage, progress)
+}
+
+/// Opens the empty storage in `path`, after deleting what an interrupted import has left there.
+fn open_destination(config: &Config, path: &Path) -> Result<FileStorage, Failure> {
+    // Read-only at first, because it may be the source of the export.
+    match FileStorage::open_read_only(path) {
+        Ok(mut storage) => {
+            if is_unfinished(&mut storage) {
+                // Moved at once, because a part of it could look complete.
+                let removed = tempfile::tempdir_in(&config.data_dir)?;
+                fs::rename(path, removed.path().join(REPLICATED_DIR))?;
+            } else if !storage.read(ALL_RECORDS, 0)?.is_empty() {
+                return Err(format!(
+                    "{} is not empty; set another `node.data_dir`",
+                    path.display()
+                )
+                .into());
+            }
+        }
+        Err(_) => storage::create_data_dir(&config.data_dir)
+            .map_err(|error| format!("cannot create {}: {error}", config.data_dir.display()))?,
+    }
+    FileStorage::open(path).map_err(|error| explain(path, &error))
+}

@@ -1,0 +1,102 @@
+//! The methods of [`Cluster`] that start durable entities and their projections.
+
+use greenroom_protocols::durable::{
+    DurableConfig, DurableEntities, DurableEntity, Projection, ProjectionRef,
+};
+
+use crate::cluster::Cluster;
+use crate::error::ClusterError;
+#[cfg(feature = "testkit")]
+use crate::stored_types::Registered;
+
+impl Cluster {
+    /// Hosts the [durable entities](greenroom_protocols::durable) of type `E`, which are stored in
+    /// the cluster or in [PostgreSQL](crate#postgresql). `factory` creates the part of an entity
+    /// that is not stored. A cluster on [etcd](crate#etcd) needs `postgres.url` for this method.
+    ///
+    /// The entities run only on the nodes that have started their type. The others use
+    /// [`durable_client`](Self::durable_client). Waits until a majority of the voters is running,
+    /// or on etcd, until etcd responds.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if the type's name is in use, the database cannot be reached, or
+    /// the node has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, some of the supporting actors may keep running.
+    pub async fn durable<E: DurableEntity>(
+        &self,
+        factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
+    ) -> Result<DurableEntities<E>, ClusterError> {
+        self.durable_with(DurableConfig::default(), factory).await
+    }
+
+    /// Like [`durable`](Self::durable), with the settings of the type on this node.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`durable`](Self::durable), and if a limit in `config` is zero.
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`durable`](Self::durable).
+    pub async fn durable_with<E: DurableEntity>(
+        &self,
+        config: DurableConfig,
+        factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
+    ) -> Result<DurableEntities<E>, ClusterError> {
+        let start = async {
+            #[cfg(feature = "testkit")]
+            self.register_types(E::NAME, Registered::entity::<E>(&config));
+            let entities = self.entity_runtime().await?.start(config, factory).await?;
+            self.host_shards(self.services().await?.sharding, E::NAME);
+            self.registry()
+                .inspect(|inspector| inspector.statistics(E::NAME, &entities));
+            Ok(entities)
+        };
+        self.start_component("entities", E::NAME, start).await
+    }
+
+    /// Returns a handle to the durable entities of type `E`, without hosting any. It stays valid if
+    /// this node hosts them later.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`entity_runtime`](Self::entity_runtime).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it can be called again.
+    pub async fn durable_client<E: DurableEntity>(
+        &self,
+    ) -> Result<DurableEntities<E>, ClusterError> {
+        Ok(self.entity_runtime().await?.entities())
+    }
+
+    /// Runs a [projection](greenroom_protocols::durable#projections) for the shards that this node
+    /// owns. Call it on each node that hosts the entities, after [`durable`](Self::durable).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if this node does not host `E` or already runs the projection, `E`
+    /// has no events, or a setting is invalid.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the projection is not started.
+    pub async fn project<E: DurableEntity>(
+        &self,
+        projection: Projection<E>,
+    ) -> Result<ProjectionRef<E>, ClusterError> {
+        let name = format!("{}/{}", E::NAME, projection.name());
+        #[cfg(feature = "testkit")]
+        self.register_types(&name, Registered::Projection);
+        let started = self.entity_runtime().await?.project(projection);
+        let started = started.map_err(|error| ClusterError::start("a projection", error))?;
+        self.registry()
+            .inspect(|inspector| inspector.statistics(&name, &started));
+        Ok(started)
+    }
+}

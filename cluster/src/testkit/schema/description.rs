@@ -1,0 +1,165 @@
+//! [`Description`]: what one release stores and sends.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_reflection::Format;
+
+/// The primitives, by their names in the file and in the methods of `Deserializer`.
+pub(super) const SCALARS: [(&str, Format); 17] = [
+    ("unit", Format::Unit),
+    ("bool", Format::Bool),
+    ("i8", Format::I8),
+    ("i16", Format::I16),
+    ("i32", Format::I32),
+    ("i64", Format::I64),
+    ("i128", Format::I128),
+    ("u8", Format::U8),
+    ("u16", Format::U16),
+    ("u32", Format::U32),
+    ("u64", Format::U64),
+    ("u128", Format::U128),
+    ("f32", Format::F32),
+    ("f64", Format::F64),
+    ("char", Format::Char),
+    ("string", Format::Str),
+    ("bytes", Format::Bytes),
+];
+
+/// Separates the parts of a line in the file. No name of a type contains it.
+pub(super) const SEPARATOR: &str = " | ";
+
+#[derive(Default, PartialEq)]
+pub(super) struct Description {
+    /// By their kind and stored name, such as `entity carts`.
+    pub(super) components: BTreeMap<String, Component>,
+    pub(super) types: Types,
+}
+
+#[derive(Default, PartialEq)]
+pub(super) struct Component {
+    /// By their role, such as `state` or `reply Add`. Those of an earlier version that still has a
+    /// migration are named like `v1 state`.
+    pub(super) records: BTreeMap<String, Record>,
+    /// The rest, such as the steps of a saga.
+    pub(super) facts: BTreeMap<String, String>,
+}
+
+/// A kind of value that is stored or sent as a whole.
+#[derive(PartialEq)]
+pub(super) struct Record {
+    pub(super) format: Format,
+    pub(super) version: u32,
+    pub(super) next_version: NextVersion,
+    /// The paths of the samples that the type itself rejects, such as 0 for a `NonZero`.
+    pub(super) rejected: BTreeSet<String>,
+}
+
+impl Record {
+    pub(super) const fn new(format: Format, version: u32) -> Self {
+        Self {
+            format,
+            version,
+            next_version: NextVersion::Unsupported,
+            rejected: BTreeSet::new(),
+        }
+    }
+}
+
+/// What a release does with a record of the next schema version, which it meets after a rollback.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum NextVersion {
+    Unsupported,
+    Migrated,
+    ReadAsIs,
+    /// Its migration takes the record for an older one.
+    Misread,
+}
+
+/// The types that a [`Format::TypeName`] can refer to. Their names are only labels.
+#[derive(Default, PartialEq)]
+pub(super) struct Types(pub(super) BTreeMap<String, Definition>);
+
+#[derive(PartialEq)]
+pub(super) enum Definition {
+    Struct {
+        fields: BTreeMap<String, Field>,
+        denies_unknown: bool,
+    },
+    Enum {
+        variants: BTreeMap<String, Variant>,
+        has_fallback: bool,
+    },
+    Newtype(Format),
+    /// A type that is known only by these encoded values.
+    Sampled(BTreeSet<Vec<u8>>),
+}
+
+#[derive(PartialEq)]
+pub(super) struct Field {
+    pub(super) format: Format,
+    pub(super) is_optional: bool,
+    /// Whether some values are written without it, as with `skip_serializing_if`.
+    pub(super) is_omitted: bool,
+    pub(super) aliases: BTreeSet<String>,
+}
+
+#[derive(PartialEq)]
+pub(super) struct Variant {
+    pub(super) content: Option<Format>,
+    /// Whether it is an alias, or has `skip_serializing`.
+    pub(super) is_read_only: bool,
+}
+
+impl Types {
+    pub(super) fn definition(&self, format: &Format) -> Option<&Definition> {
+        match format {
+            Format::TypeName(name) => self.0.get(name),
+            _ => None,
+        }
+    }
+
+    /// Adds `definition`, unless an equal one with samples exists. Returns its name, which has a
+    /// number if `label` is taken.
+    pub(super) fn add(&mut self, label: &str, definition: Definition) -> String {
+        let is_shared = matches!(definition, Definition::Sampled(_));
+        let is_taken = |name: &str| match self.0.get(name) {
+            Some(other) => !is_shared || *other != definition,
+            None => scalar(name).is_some(),
+        };
+        let (mut name, mut number) = (label.to_owned(), 1);
+        while is_taken(&name) {
+            number += 1;
+            name = format!("{label}#{number}");
+        }
+        self.0.insert(name.clone(), definition);
+        name
+    }
+}
+
+pub(super) fn scalar(name: &str) -> Option<Format> {
+    SCALARS.into_iter().find(|it| it.0 == name).map(|it| it.1)
+}
+
+/// Returns the name of a Rust type without its paths, so that it can move to another module.
+pub(super) fn short_name(type_name: &str) -> String {
+    let type_name = type_name.replace(" -> ", " ");
+    let last = split_outside_brackets(&type_name, ':')
+        .pop()
+        .unwrap_or_default();
+    let words = last.split_inclusive(['<', '(', '[', ' ']);
+    words.filter_map(|word| word.rsplit("::").next()).collect()
+}
+
+pub(super) fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
+    let mut depth = 0;
+    let parts = text.split(|it| {
+        depth += i32::from("<([".contains(it)) - i32::from(">)]".contains(it));
+        depth == 0 && it == separator
+    });
+    parts.map(str::trim).collect()
+}
+
+/// Returns a form of `name` that is the same for a method and its variant.
+pub(super) fn without_case(name: &str) -> String {
+    name.replace(['_', '-'], "").to_lowercase()
+}

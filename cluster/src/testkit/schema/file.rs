@@ -1,0 +1,294 @@
+//! The text of a [`Description`]: TOML with one sorted line for each record, field and variant.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_reflection::Format;
+
+use super::cbor;
+use super::description::{
+    Component, Definition, Description, Field, NextVersion, Record, SCALARS, SEPARATOR, Variant,
+    scalar, split_outside_brackets,
+};
+
+const HEADER: &str = "\
+# What this application stores and sends. `greenroom::testkit::Schema` compares the code with it.
+# Do not edit it. To update it: GREENROOM_GOLDEN=write cargo test
+";
+
+/// The first words of the lines of a component that are not records.
+const FACTS: [&str; 8] = [
+    "accepts",
+    "apply",
+    "current",
+    "history",
+    "key",
+    "reference",
+    "sends",
+    "step",
+];
+
+const NEXT_VERSIONS: [(&str, NextVersion); 3] = [
+    ("migrates the next version", NextVersion::Migrated),
+    ("reads any version", NextVersion::ReadAsIs),
+    ("misreads the next version", NextVersion::Misread),
+];
+
+type Lines = BTreeMap<String, String>;
+
+pub(super) fn print(description: &Description) -> String {
+    let components = description.components.iter().map(|(name, component)| {
+        let records = component.records.iter();
+        let records = records.map(|(role, record)| (role.clone(), print_record(record)));
+        (
+            name.clone(),
+            records.chain(component.facts.clone()).collect(),
+        )
+    });
+    let types = description.types.0.iter().map(|(name, definition)| {
+        let (kind, lines) = print_definition(definition);
+        (format!("{kind} {name}"), lines)
+    });
+    let mut text = HEADER.to_owned();
+    for (title, lines) in components.chain(types) {
+        text += &format!("\n[{}]\n", quote(&title));
+        for (key, value) in lines {
+            let is_bare = key
+                .chars()
+                .all(|it| it.is_ascii_alphanumeric() || it == '_');
+            let key = if is_bare && !key.is_empty() {
+                key
+            } else {
+                quote(&key)
+            };
+            text += &format!("{key} = {}\n", quote(&value));
+        }
+    }
+    text
+}
+
+fn quote(text: &str) -> String {
+    if !text.contains(|it: char| it == '\'' || it.is_control()) {
+        return format!("'{text}'");
+    }
+    let escaped = text.chars().map(|it| match it {
+        '"' | '\\' => format!("\\{it}"),
+        _ if it.is_control() => format!("\\u{:04x}", u32::from(it)),
+        _ => it.to_string(),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
+}
+
+fn print_record(record: &Record) -> String {
+    let mut parts = vec![
+        print_format(&record.format),
+        format!("version {}", record.version),
+    ];
+    let next = NEXT_VERSIONS.iter().find(|it| it.1 == record.next_version);
+    parts.extend(next.map(|it| it.0.to_owned()));
+    parts.extend(record.rejected.iter().map(|it| format!("rejects {it}")));
+    parts.join(SEPARATOR)
+}
+
+fn print_definition(definition: &Definition) -> (&'static str, Lines) {
+    match definition {
+        Definition::Struct {
+            fields,
+            denies_unknown,
+        } => {
+            let lines = fields.iter().map(|(name, field)| {
+                let mut parts = vec![print_format(&field.format)];
+                parts.extend(field.is_optional.then(|| "optional".to_owned()));
+                parts.extend(field.is_omitted.then(|| "omitted".to_owned()));
+                parts.extend(field.aliases.iter().map(|it| format!("alias {it}")));
+                (name.clone(), parts.join(SEPARATOR))
+            });
+            let kind = if *denies_unknown {
+                "closed-struct"
+            } else {
+                "struct"
+            };
+            (kind, lines.collect())
+        }
+        Definition::Enum {
+            variants,
+            has_fallback,
+        } => {
+            let lines = variants.iter().map(|(name, variant)| {
+                let mut parts = vec![
+                    variant
+                        .content
+                        .as_ref()
+                        .map(print_format)
+                        .unwrap_or_default(),
+                ];
+                parts.extend(variant.is_read_only.then(|| "read only".to_owned()));
+                (name.clone(), parts.join(SEPARATOR))
+            });
+            let kind = if *has_fallback { "open-enum" } else { "enum" };
+            (kind, lines.collect())
+        }
+        Definition::Newtype(format) => {
+            ("newtype", [("of".to_owned(), print_format(format))].into())
+        }
+        Definition::Sampled(samples) => {
+            let lines = (1..).zip(samples).map(|(number, sample)| {
+                let hex: Vec<_> = sample.iter().map(|byte| format!("{byte:02x}")).collect();
+                (
+                    format!("{number:02}"),
+                    [cbor::show(sample), hex.concat()].join(SEPARATOR),
+                )
+            });
+            ("samples", lines.collect())
+        }
+    }
+}
+
+pub(super) fn print_format(format: &Format) -> String {
+    match format {
+        Format::TypeName(name) => name.clone(),
+        Format::Option(inner) => format!("option<{}>", print_format(inner)),
+        Format::Seq(inner) => format!("seq<{}>", print_format(inner)),
+        Format::Map { key, value } => {
+            format!("map<{}, {}>", print_format(key), print_format(value))
+        }
+        Format::Tuple(elements) => {
+            let elements: Vec<_> = elements.iter().map(print_format).collect();
+            format!("tuple<{}>", elements.join(", "))
+        }
+        _ => SCALARS
+            .iter()
+            .filter(|it| it.1 == *format)
+            .map(|it| it.0)
+            .collect(),
+    }
+}
+
+pub(super) fn parse(text: &str) -> Result<Description, String> {
+    let tables: BTreeMap<String, Lines> = toml::from_str(text).map_err(|it| it.to_string())?;
+    let names = tables.keys().filter_map(|it| Some(it.split_once(' ')?.1));
+    let mut parser = Parser {
+        names: names.collect(),
+        description: Description::default(),
+    };
+    for (title, lines) in &tables {
+        parser
+            .table(title, lines)
+            .ok_or_else(|| format!("the table {title:?} is invalid"))?;
+    }
+    Ok(parser.description)
+}
+
+struct Parser<'a> {
+    names: BTreeSet<&'a str>,
+    description: Description,
+}
+
+impl Parser<'_> {
+    fn table(&mut self, title: &str, lines: &Lines) -> Option<()> {
+        let (kind, name) = title.split_once(' ')?;
+        let definition = match kind {
+            "struct" | "closed-struct" => Definition::Struct {
+                fields: parse_lines(lines, |line| self.field(line))?,
+                denies_unknown: kind != "struct",
+            },
+            "enum" | "open-enum" => Definition::Enum {
+                variants: parse_lines(lines, |line| self.variant(line))?,
+                has_fallback: kind != "enum",
+            },
+            "newtype" => Definition::Newtype(self.format(lines.get("of")?)?),
+            "samples" => {
+                Definition::Sampled(parse_lines(lines, parse_sample)?.into_values().collect())
+            }
+            _ => {
+                let lines = lines.clone().into_iter();
+                let (facts, records) =
+                    lines.partition(|(key, _)| FACTS.iter().any(|it| key.starts_with(it)));
+                let records = parse_lines(&records, |line| self.record(line))?;
+                self.description
+                    .components
+                    .insert(title.to_owned(), Component { records, facts });
+                return Some(());
+            }
+        };
+        self.description.types.0.insert(name.to_owned(), definition);
+        Some(())
+    }
+
+    fn record(&self, line: &str) -> Option<Record> {
+        let next = NEXT_VERSIONS
+            .iter()
+            .find(|it| !flags(line, it.0).is_empty());
+        Some(Record {
+            format: self.format(line)?,
+            version: flags(line, "version ").first()?.parse().ok()?,
+            next_version: next.map_or(NextVersion::Unsupported, |it| it.1),
+            rejected: flags(line, "rejects "),
+        })
+    }
+
+    fn field(&self, line: &str) -> Option<Field> {
+        Some(Field {
+            format: self.format(line)?,
+            is_optional: !flags(line, "optional").is_empty(),
+            is_omitted: !flags(line, "omitted").is_empty(),
+            aliases: flags(line, "alias "),
+        })
+    }
+
+    fn variant(&self, line: &str) -> Option<Variant> {
+        let content = match line.split(SEPARATOR).next()? {
+            "" => None,
+            format => Some(self.format(format)?),
+        };
+        Some(Variant {
+            content,
+            is_read_only: !flags(line, "read only").is_empty(),
+        })
+    }
+
+    /// Parses the first part of `line`.
+    fn format(&self, line: &str) -> Option<Format> {
+        let text = line.split(SEPARATOR).next()?;
+        if let Some(scalar) = scalar(text) {
+            return Some(scalar);
+        } else if self.names.contains(text) {
+            return Some(Format::TypeName(text.to_owned()));
+        }
+        let (kind, list) = text.strip_suffix('>')?.split_once('<')?;
+        let list = split_outside_brackets(list, ',')
+            .into_iter()
+            .filter(|it| !it.is_empty());
+        let mut list = list.map(|it| self.format(it));
+        Some(match kind {
+            "option" => Format::Option(list.next()??.into()),
+            "seq" => Format::Seq(list.next()??.into()),
+            "map" => Format::Map {
+                key: list.next()??.into(),
+                value: list.next()??.into(),
+            },
+            "tuple" => Format::Tuple(list.collect::<Option<_>>()?),
+            _ => return None,
+        })
+    }
+}
+
+fn parse_lines<T>(lines: &Lines, parse: impl Fn(&str) -> Option<T>) -> Option<BTreeMap<String, T>> {
+    lines
+        .iter()
+        .map(|(key, line)| Some((key.clone(), parse(line)?)))
+        .collect()
+}
+
+fn parse_sample(line: &str) -> Option<Vec<u8>> {
+    let hex = line.rsplit(SEPARATOR).next()?;
+    let byte = |start| u8::from_str_radix(hex.get(start..start + 2)?, 16).ok();
+    (0..hex.len()).step_by(2).map(byte).collect()
+}
+
+/// Returns what follows `prefix` in each part of `line` but the first.
+pub(super) fn flags(line: &str, prefix: &str) -> BTreeSet<String> {
+    let parts = line.split(SEPARATOR).skip(1);
+    parts
+        .filter_map(|it| Some(it.strip_prefix(prefix)?.to_owned()))
+        .collect()
+}

@@ -1,0 +1,231 @@
+//! [`Gap`]: something that one release can write and another does not know.
+//!
+//! The decoder of the recorded release is gone, so this applies the rules of the codec to its
+//! description.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_reflection::Format;
+
+use super::cbor;
+use super::description::{Definition, Field, Types, Variant};
+use super::file::print_format;
+use super::samples::integer_range;
+
+pub(super) struct Gap {
+    pub(super) kind: GapKind,
+    /// The field or the variant, with its type, such as `Event::Added.item`.
+    pub(super) member: String,
+    /// Whether the reader gets no error from it, at least while an `Option` is `None`.
+    pub(super) is_tolerated: bool,
+}
+
+pub(super) enum GapKind {
+    UnknownVariant { owner: String },
+    UnknownField,
+    MissingField,
+    OtherType { written: String, read: String },
+    UnknownSample(String),
+}
+
+/// A format, with the types of its release.
+pub(super) type Side<'a> = (&'a Types, &'a Format);
+
+pub(super) fn find(writer: Side<'_>, reader: Side<'_>) -> Vec<Gap> {
+    let mut search = Search {
+        writer: writer.0,
+        reader: reader.0,
+        visited: BTreeSet::new(),
+        gaps: Vec::new(),
+    };
+    search.compare("the value", writer.1, reader.1);
+    search.gaps
+}
+
+struct Search<'a> {
+    writer: &'a Types,
+    reader: &'a Types,
+    visited: BTreeSet<(String, String)>,
+    gaps: Vec<Gap>,
+}
+
+impl Search<'_> {
+    fn add(&mut self, member: &str, kind: GapKind, is_tolerated: bool) {
+        self.gaps.push(Gap {
+            kind,
+            member: member.to_owned(),
+            is_tolerated,
+        });
+    }
+
+    fn compare(&mut self, member: &str, written: &Format, read: &Format) {
+        use Definition::{Enum, Newtype, Sampled, Struct};
+
+        let (owner, definitions) = (
+            print_format(written),
+            (
+                self.writer.definition(written),
+                self.reader.definition(read),
+            ),
+        );
+        if definitions != (None, None) && !self.visited.insert((owner.clone(), print_format(read)))
+        {
+            return;
+        }
+        match definitions {
+            (Some(Newtype(written)), _) => self.compare(member, written, read),
+            (_, Some(Newtype(read))) => self.compare(member, written, read),
+            (
+                Some(Struct {
+                    fields: written, ..
+                }),
+                Some(Struct {
+                    fields,
+                    denies_unknown,
+                }),
+            ) => {
+                self.fields(&owner, written, fields, *denies_unknown);
+            }
+            (
+                Some(Enum {
+                    variants: written, ..
+                }),
+                Some(Enum {
+                    variants,
+                    has_fallback,
+                }),
+            ) => {
+                self.variants(&owner, written, variants, *has_fallback);
+            }
+            (Some(Sampled(written)), Some(Sampled(read))) => {
+                for sample in written.difference(read) {
+                    self.add(
+                        &format!("`{owner}`"),
+                        GapKind::UnknownSample(cbor::show(sample)),
+                        false,
+                    );
+                }
+            }
+            _ => self.unnamed(member, written, read),
+        }
+    }
+
+    fn unnamed(&mut self, member: &str, written: &Format, read: &Format) {
+        match (written, read) {
+            (Format::Option(written), Format::Option(read))
+            | (Format::Seq(written), Format::Seq(read)) => self.compare(member, written, read),
+            (_, Format::Option(read)) => self.compare(member, written, read),
+            (
+                Format::Map { key, value },
+                Format::Map {
+                    key: read_key,
+                    value: read_value,
+                },
+            ) => {
+                self.compare(member, key, read_key);
+                self.compare(member, value, read_value);
+            }
+            (Format::Tuple(written), Format::Tuple(read)) if written.len() == read.len() => {
+                for (written, read) in written.iter().zip(read) {
+                    self.compare(member, written, read);
+                }
+            }
+            (Format::Bytes, Format::Seq(it)) | (Format::Seq(it), Format::Bytes)
+                if **it == Format::U8 => {}
+            // A wider integer matters only once a value needs it.
+            _ if integer_range(written)
+                .and_then(|_| integer_range(read))
+                .is_some() => {}
+            _ if written == read && !matches!(written, Format::TypeName(_)) => {}
+            _ => self.other_type(member, Some(written), Some(read)),
+        }
+    }
+
+    fn other_type(&mut self, member: &str, written: Option<&Format>, read: Option<&Format>) {
+        let [written, read] =
+            [written, read].map(|it| it.map_or_else(|| "empty".to_owned(), print_format));
+        self.add(member, GapKind::OtherType { written, read }, false);
+    }
+
+    fn fields(
+        &mut self,
+        owner: &str,
+        written: &BTreeMap<String, Field>,
+        read: &BTreeMap<String, Field>,
+        denies_unknown: bool,
+    ) {
+        let mut unread: BTreeMap<_, _> = read.iter().collect();
+        for (name, field) in written {
+            let member = format!("`{owner}.{name}`");
+            if let Some((name, target)) = read
+                .iter()
+                .find(|it| it.0 == name || it.1.aliases.contains(name))
+            {
+                if !field.is_omitted || target.is_optional {
+                    unread.remove(name);
+                }
+                self.compare(&member, &field.format, &target.format);
+            } else {
+                let is_renamed = field.aliases.iter().any(|it| read.contains_key(it));
+                let is_option = matches!(field.format, Format::Option(_));
+                self.add(
+                    &member,
+                    GapKind::UnknownField,
+                    is_option && !is_renamed && !denies_unknown,
+                );
+            }
+        }
+        for (name, field) in unread {
+            self.add(
+                &format!("`{owner}.{name}`"),
+                GapKind::MissingField,
+                field.is_optional,
+            );
+        }
+    }
+
+    fn variants(
+        &mut self,
+        owner: &str,
+        written: &BTreeMap<String, Variant>,
+        read: &BTreeMap<String, Variant>,
+        has_fallback: bool,
+    ) {
+        for (name, variant) in written {
+            let (member, content) = (format!("`{owner}::{name}`"), variant.content.as_ref());
+            let Some(target) = read.get(name) else {
+                let is_tolerated = variant.is_read_only || has_fallback && content.is_none();
+                self.add(
+                    &member,
+                    GapKind::UnknownVariant {
+                        owner: owner.to_owned(),
+                    },
+                    is_tolerated,
+                );
+                continue;
+            };
+            let target = target.content.as_ref();
+            if let Some((written, read)) = content.zip(target) {
+                self.compare(&member, written, read);
+            } else if let Some((written, read)) =
+                fields_of(self.writer, content).zip(fields_of(self.reader, target))
+            {
+                self.fields(&format!("{owner}::{name}"), written, read, false);
+            } else {
+                self.other_type(&member, content, target);
+            }
+        }
+    }
+}
+
+/// Returns the fields of a variant with `content`. A unit variant is like one without fields.
+fn fields_of<'a>(
+    types: &'a Types,
+    content: Option<&Format>,
+) -> Option<&'a BTreeMap<String, Field>> {
+    match content.map(|it| types.definition(it)) {
+        None => Some(const { &BTreeMap::new() }),
+        Some(Some(Definition::Struct { fields, .. })) => Some(fields),
+        Some(_) => None,
+    }
+}

@@ -1,0 +1,231 @@
+//! [`RecordCheck`]: compares one kind of record between two releases, in both directions.
+
+use std::collections::BTreeSet;
+
+use super::description::{NextVersion, Record, Types, without_case};
+use super::file::print_format;
+use super::finding::{Advice, Direction, Finding};
+use super::gaps::{self, Gap, GapKind};
+use super::place::is_unsupported;
+use super::release::{Code, Release};
+use super::{cbor, samples};
+
+/// One change makes many samples fail, so only this many different errors are shown.
+const MAX_ERRORS: usize = 5;
+
+const NEXT_LINE: &str = "\n  and: ";
+
+pub(super) struct RecordCheck<'a> {
+    pub(super) release: &'a Release,
+    pub(super) code: &'a Code,
+    pub(super) component: &'a str,
+    pub(super) role: &'a str,
+    pub(super) old_types: &'a Types,
+    pub(super) old: &'a Record,
+    pub(super) new: &'a Record,
+}
+
+impl RecordCheck<'_> {
+    fn advice(&self) -> Advice {
+        Advice::migration(self.role, self.code.can_rebuild)
+    }
+
+    fn is_rebuilt(&self) -> bool {
+        self.role == "state" && self.code.can_rebuild
+    }
+
+    fn finding(&self, direction: Direction, change: String, remedy: &str) -> Finding {
+        Finding {
+            subject: format!("{}, {}", self.component, self.role),
+            change,
+            direction,
+            advice: Advice::new(self.advice().data, remedy),
+        }
+    }
+
+    fn gaps(&self, direction: Direction) -> Vec<Gap> {
+        let old = (self.old_types, &self.old.format);
+        let new = (&self.release.description.types, &self.new.format);
+        match direction {
+            Direction::Upgrade => gaps::find(old, new),
+            Direction::Rollback => gaps::find(new, old),
+        }
+    }
+
+    fn is_retired(&self, value: &[u8]) -> bool {
+        let handler = cbor::variant_of(value).filter(|_| self.role == "commands");
+        handler.is_some_and(|it| self.code.retired_handlers.contains(&without_case(it)))
+    }
+
+    /// Lets the new release read the samples of the old one. Adds those that it has `migrated`.
+    pub(super) fn upgrade(&self, migrated: &mut BTreeSet<Vec<u8>>) -> Option<Finding> {
+        let (version, reader) = (self.old.version, &self.code.readers[self.role]);
+        if self.new.version < version {
+            let change = format!(
+                "the version was lowered from {version} to {}",
+                self.new.version
+            );
+            return Some(self.finding(
+                Direction::Upgrade,
+                change,
+                "use a version that is higher than all earlier ones",
+            ));
+        }
+        let (is_raised, mut errors) = (self.new.version > version, Vec::new());
+        for sample in samples::of_record(self.old_types, self.old) {
+            if is_raised && sample.is_extreme || self.is_retired(&sample.value) {
+                continue;
+            }
+            match self.release.prober.read(reader, version, &sample.value) {
+                Ok(()) => migrated.extend(is_raised.then_some(sample.value)),
+                Err(error) if self.is_rebuilt() && is_unsupported(&error) => {}
+                Err(error) => {
+                    // An offset in a sample tells the user nothing, and makes equal errors differ.
+                    let error = without_offset(&error);
+                    if !errors.contains(&error) {
+                        errors.push(error);
+                    }
+                }
+            }
+        }
+        if errors.is_empty() {
+            return if is_raised {
+                None
+            } else {
+                self.silent_change()
+            };
+        }
+        if errors.len() > MAX_ERRORS {
+            let rest = format!("{} more errors", errors.len() - MAX_ERRORS);
+            errors.splice(MAX_ERRORS.., [rest]);
+        }
+        // The codec suggests an alias, which a rollback would not survive.
+        let change = errors
+            .join(NEXT_LINE)
+            .replace("serde(alias)", "serde(rename)");
+        let remedy = self.upgrade_remedy(&change);
+        Some(self.finding(Direction::Upgrade, change, &remedy))
+    }
+
+    fn upgrade_remedy(&self, errors: &str) -> String {
+        let (migration, root) = (self.advice().remedy, print_format(&self.old.format));
+        let lacks_handler = || {
+            self.gaps(Direction::Upgrade)
+                .iter()
+                .any(|it| is_variant_of(it, &root))
+        };
+        let simplest = if self.new.version != self.old.version {
+            return format!(
+                "{migration}; the migration must handle version {}",
+                self.old.version
+            );
+        } else if self.is_rebuilt() {
+            return migration;
+        } else if self.role == "commands" && lacks_handler() {
+            "keep the handler's stored name with `#[message(stored_as = \"old_name\")]`, or call \
+             `cluster.retire(Retired::Handler { .. })`"
+        } else if errors.contains("missing field") {
+            "make a new field or argument an `Option`, or keep the stored name of a renamed one"
+        } else if errors.contains("unknown variant") || errors.contains("does not keep") {
+            "restore it, or keep its stored name with `#[serde(rename = \"..\")]`"
+        } else {
+            "restore the type"
+        };
+        format!("{simplest}; or {migration}")
+    }
+
+    /// Finds a change after which old records are decoded without an error, but to a wrong value.
+    fn silent_change(&self) -> Option<Finding> {
+        let is_computed = self.role == "state" && self.code.replay.is_some();
+        let changes = self
+            .gaps(Direction::Upgrade)
+            .into_iter()
+            .filter_map(|gap| match gap.kind {
+                GapKind::MissingField if is_computed => Some(format!(
+                    "{} is new, and would ignore the events before a snapshot",
+                    gap.member
+                )),
+                GapKind::UnknownVariant { .. } if gap.is_tolerated => Some(format!(
+                    "{} is gone, and would be read as the `other` variant",
+                    gap.member
+                )),
+                _ => None,
+            });
+        let changes: Vec<_> = changes.collect();
+        (!changes.is_empty()).then(|| {
+            self.finding(
+                Direction::Upgrade,
+                changes.join(NEXT_LINE),
+                &self.advice().remedy,
+            )
+        })
+    }
+
+    /// Checks that the old release can read what the new one writes.
+    pub(super) fn rollback(&self) -> Option<Finding> {
+        let (old, new) = (self.old.version, self.new.version);
+        match self.old.next_version {
+            _ if old == new => {}
+            NextVersion::ReadAsIs => {}
+            NextVersion::Migrated if new.checked_sub(old) == Some(1) => return None,
+            NextVersion::Migrated | NextVersion::Unsupported if self.is_rebuilt() => return None,
+            _ => {
+                let change = format!("the recorded release cannot read version {new}");
+                let remedy = format!(
+                    "first deploy a release that stays at version {old}, and whose migration \
+                     converts version {new} back; or accept the change, and do not roll back"
+                );
+                return Some(self.finding(Direction::Rollback, change, &remedy));
+            }
+        }
+        // A new handler is harmless until it is called, and the call then fails visibly.
+        let (has_handlers, root) = (
+            matches!(self.role, "commands" | "message"),
+            print_format(&self.new.format),
+        );
+        let mut gaps = self.gaps(Direction::Rollback);
+        gaps.retain(|it| !(it.is_tolerated || has_handlers && is_variant_of(it, &root)));
+        let remedy = self.rollback_remedy(&gaps.first()?.kind);
+        let changes = gaps.iter().map(|Gap { kind, member, .. }| match kind {
+            GapKind::UnknownVariant { .. } | GapKind::UnknownField => format!("{member} is new"),
+            GapKind::MissingField => format!("{member} is not always written"),
+            GapKind::OtherType { written, read } => {
+                format!("{member} was `{read}` and is now `{written}`")
+            }
+            GapKind::UnknownSample(sample) => format!("{member} has the new sample {sample}"),
+        });
+        Some(self.finding(
+            Direction::Rollback,
+            Vec::from_iter(changes).join(NEXT_LINE),
+            &remedy,
+        ))
+    }
+
+    fn rollback_remedy(&self, kind: &GapKind) -> String {
+        let simplest = match kind {
+            _ if self.is_rebuilt() => return self.advice().remedy,
+            GapKind::UnknownVariant { .. } if self.role == "events" => {
+                "mark the variant `#[serde(skip_serializing)]` in this release and persist it from \
+                 the next, or "
+            }
+            GapKind::UnknownField => {
+                "make a new field an `Option` that stays `None` until the next release, keep the \
+                 stored name of a renamed one, or "
+            }
+            _ => "",
+        };
+        format!(
+            "{simplest}accept the change if this release writes no such value yet, or will not be \
+             rolled back"
+        )
+    }
+}
+
+fn is_variant_of(gap: &Gap, name: &str) -> bool {
+    matches!(&gap.kind, GapKind::UnknownVariant { owner } if owner == name)
+}
+
+fn without_offset(error: &str) -> String {
+    let (start, rest) = error.split_once(" at position ").unwrap_or((error, ""));
+    start.to_owned() + rest.trim_start_matches(|it: char| it.is_ascii_digit())
+}

@@ -1,0 +1,100 @@
+//! The methods of [`ClusterBuilder`] that export and import the data of a stopped cluster.
+
+use std::path::{Path, PathBuf};
+
+use futures::future::BoxFuture;
+use greenroom::Failure;
+use tokio::task::spawn_blocking;
+
+use crate::backend::transfer::{export, import};
+use crate::backup::{Error, Transfer, TransferProgress};
+use crate::builder::ClusterBuilder;
+use crate::config::Config;
+
+type Work = Box<dyn FnOnce(&Config, &Path) -> Result<Transfer, Failure> + Send>;
+
+impl ClusterBuilder {
+    /// Writes the entities, sagas and replicated logs of the stopped cluster to the new `file`, and
+    /// verifies that. It changes none of the cluster's data. `greenroom export` calls it.
+    ///
+    /// A single voter may lack the latest writes. So `other_voters` must have the data directories,
+    /// or copies of them, that form a majority with this node's. Check
+    /// [`left_behind`](Transfer::left_behind) in the result.
+    ///
+    /// ```no_run
+    /// # use greenroom::cluster::{Cluster, backup};
+    /// # async fn demo() -> Result<(), backup::Error> {
+    /// let old = Cluster::builder().data_dir("old");
+    /// let exported = old.export("shop.export", Vec::new(), |_| {}).await?;
+    /// let new = Cluster::builder().data_dir("new").toml("sharding.shard_count = 1024");
+    /// new.cluster_id(exported.cluster_id + 1).import("shop.export", |_| {}).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Transfer`] if a node is running, the directories are no majority, the data
+    /// is damaged or not where the settings say, or `file` exists or cannot be written.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, it continues on a blocking thread. `file` is either complete or absent.
+    pub async fn export(
+        self,
+        file: impl Into<PathBuf>,
+        other_voters: Vec<PathBuf>,
+        progress: impl Fn(TransferProgress<'_>) + Send + 'static,
+    ) -> Result<Transfer, Error> {
+        let work: Work =
+            Box::new(move |config, file| export(config, file, &other_voters, &progress));
+        self.transfer("export to", file.into(), work).await
+    }
+
+    /// Imports the `file` of an [`export`](Self::export) into the empty data directory and
+    /// databases of this node, and reads the entities back. `greenroom import` calls it.
+    ///
+    /// The store and `sharding.shard_count` may differ from those of the export, and `cluster.id`
+    /// must be higher. Import on **one** voter. The others join it when they start empty.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Transfer`] if `file` is damaged, `cluster.id` is too low, or the
+    /// destination is not empty or fails. Nodes refuse what a failed or interrupted import has
+    /// written, and the next import replaces it.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, it continues on a blocking thread.
+    pub async fn import(
+        self,
+        file: impl Into<PathBuf>,
+        progress: impl Fn(TransferProgress<'_>) + Send + 'static,
+    ) -> Result<Transfer, Error> {
+        let work: Work = Box::new(move |config, file| import(config, file, &progress));
+        self.transfer("import", file.into(), work).await
+    }
+
+    fn transfer(
+        self,
+        action: &'static str,
+        path: PathBuf,
+        work: Work,
+    ) -> BoxFuture<'static, Result<Transfer, Error>> {
+        let file = path.clone();
+        let run = move || match (self.error, self.storage) {
+            (Some(error), _) => Err(error.into()),
+            (_, Some(_)) => Err("it needs `node.data_dir` instead of a custom storage".into()),
+            (None, None) => work(&self.config, &file),
+        };
+        Box::pin(async move {
+            let result = spawn_blocking(run)
+                .await
+                .unwrap_or_else(|error| Err(error.into()));
+            result.map_err(|failure| Error::Transfer {
+                action,
+                path,
+                failure,
+            })
+        })
+    }
+}

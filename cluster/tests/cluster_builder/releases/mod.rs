@@ -1,0 +1,8 @@
+//! Changes to a deployed service.
+
+mod changed_sagas;
+mod rebuild;
+mod rollout;
+mod schema;
+mod schema_types;
+mod stranded;

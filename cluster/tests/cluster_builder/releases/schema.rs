@@ -1,0 +1,503 @@
+//! The schema test reports the usual changes to a deployed service, and passes with their remedies.
+
+use std::collections::HashSet;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+use greenroom::cluster::{ClusterError, Retired};
+use greenroom::codec::{self, CodecError, Stored};
+use greenroom::durable::{DurableConfig, DurableEntity, Projection, StepError};
+use greenroom::prelude::*;
+use greenroom::replicated_log::KeyValue;
+use greenroom::saga::{SagaDefinition, SagaSignal};
+use greenroom::testkit::Schema;
+use serde::{Deserialize, Serialize};
+
+type Started = LocalBoxFuture<'static, Result<(), ClusterError>>;
+type Setup = fn(Cluster) -> Started;
+
+/// Accepts whatever `schema` changes in the file.
+fn record(schema: &dyn Fn() -> Schema) {
+    if let Err(report) = schema().run("write") {
+        schema()
+            .run(report.rsplit('=').next().expect("a mode"))
+            .expect("accepted");
+    }
+}
+
+/// Asserts that `result` is a failure with each of the `expected` texts, or without any, a success.
+pub(super) fn assert_reports(row: &str, result: Result<String, String>, expected: &[&str]) {
+    let report = result.err().unwrap_or_default();
+    let is_expected =
+        report.is_empty() == expected.is_empty() && expected.iter().all(|it| report.contains(it));
+    assert!(is_expected, "{row}: expected {expected:?} in:\n{report}");
+}
+
+fn run(path: &Path, setup: Setup, mode: &str) -> Result<String, String> {
+    Schema::new(path, setup).run(mode)
+}
+
+/// Records the `deployed` releases in turn, and compares each row with the last.
+fn check(deployed: &[Setup], rows: &[(&str, Setup, &[&str])]) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("schema.toml");
+    for setup in deployed {
+        record(&|| Schema::new(&path, *setup));
+    }
+    run(&path, deployed[deployed.len() - 1], "exact").expect("the file is current");
+    for (row, setup, expected) in rows {
+        assert_reports(row, run(&path, *setup, ""), expected);
+    }
+}
+
+fn host<E: DurableEntity + Default>(cluster: Cluster) -> Started {
+    Box::pin(async move { cluster.durable(|_| E::default()).await.map(drop) })
+}
+
+fn nothing(_: Cluster) -> Started {
+    Box::pin(async { Ok(()) })
+}
+
+fn retire(cluster: Cluster, retired: Retired) -> Cluster {
+    cluster.retire(retired);
+    cluster
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct State {
+    items: u32,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct WithField {
+    items: u32,
+    adds: u32,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct WithDefault {
+    items: u32,
+    #[serde(default)]
+    adds: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Event {
+    Added(u32),
+}
+
+#[derive(Serialize, Deserialize)]
+enum Renamed {
+    Put(u32),
+}
+
+#[derive(Serialize, Deserialize)]
+enum KeptName {
+    #[serde(rename = "Added")]
+    Put(u32),
+}
+
+#[derive(Serialize, Deserialize)]
+enum Extended {
+    Added(u32),
+    Cleared,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Staged {
+    Added(u32),
+    #[serde(skip_serializing)]
+    Cleared,
+}
+
+/// Defines a release of the carts, whose `apply` combines the items by `$operator`.
+macro_rules! cart {
+    ($name:ident, $state:ident, $event:ident::$added:ident, $operator:tt $(, $($item:tt)*)?) => {
+        #[derive(Default)]
+        struct $name;
+
+        #[entity(name = "carts", state = $state, event = $event)]
+        impl $name {
+            #[allow(irrefutable_let_patterns, reason = "some releases have more events")]
+            fn apply(state: &mut $state, event: &$event) {
+                if let $event::$added(quantity) = event {
+                    state.items $operator *quantity;
+                }
+            }
+
+            #[message]
+            fn touch(&self) {}
+
+            $($($item)*)?
+        }
+    };
+}
+
+cart! { Cart, State, Event::Added, += }
+cart! { Required, WithField, Event::Added, += }
+cart! { RequiredRaised, WithField, Event::Added, +=, const STATE_VERSION: u32 = 2; }
+cart! { Defaulted, WithDefault, Event::Added, += }
+cart! { DefaultedRaised, WithDefault, Event::Added, +=, const STATE_VERSION: u32 = 2; }
+cart! { Corrected, State, Event::Added, = }
+cart! { CorrectedRaised, State, Event::Added, =, const STATE_VERSION: u32 = 2; }
+cart! { Converted, State, Event::Added, +=,
+    const STATE_VERSION: u32 = 2;
+
+    fn migrate_state(state: Stored<'_>) -> Result<State, CodecError> { from_first(state) }
+}
+cart! { StillConverted, State, Event::Added, =,
+    const STATE_VERSION: u32 = 3;
+
+    fn migrate_state(state: Stored<'_>) -> Result<State, CodecError> { from_first(state) }
+}
+cart! { Rebuilt, State, Event::Added, =, const STATE_VERSION: u32 = 3; }
+cart! { RenamedEvent, State, Renamed::Put, += }
+cart! { KeptEvent, State, KeptName::Put, += }
+cart! { NewEvent, State, Extended::Added, += }
+cart! { StagedEvent, State, Staged::Added, += }
+cart! { Unmigrated, State, Renamed::Put, +=, const EVENT_VERSION: u32 = 2; }
+cart! { Migrated, State, Renamed::Put, +=,
+    const EVENT_VERSION: u32 = 2;
+
+    fn migrate_event(event: Stored<'_>) -> Result<Renamed, CodecError> {
+        event.decode().map(|Event::Added(quantity)| Renamed::Put(quantity))
+    }
+}
+cart! { Prepared, State, Event::Added, +=,
+    fn migrate_event(event: Stored<'_>) -> Result<Event, CodecError> {
+        match event.version() {
+            2 => event.decode().map(|Renamed::Put(quantity)| Event::Added(quantity)),
+            _ => event.unsupported(),
+        }
+    }
+}
+
+fn from_first(state: Stored<'_>) -> Result<State, CodecError> {
+    match state.version() {
+        1 => state.decode(),
+        _ => state.unsupported(),
+    }
+}
+
+#[test]
+fn changed_state_needs_a_higher_version() {
+    let with_retention: Setup = |cluster| {
+        let mut config = DurableConfig::default();
+        config.event_retention.replace(Duration::from_secs(60));
+        Box::pin(async move {
+            cluster
+                .durable_with(config, |_| RequiredRaised)
+                .await
+                .map(drop)
+        })
+    };
+    let raise = "raise `STATE_VERSION`";
+    check(
+        &[host::<Cart>],
+        &[
+            (
+                "field",
+                host::<Required>,
+                &["entity carts", "WithField", "`adds`", "snapshots", raise],
+            ),
+            ("field, raised", host::<RequiredRaised>, &[]),
+            ("deleted events", with_retention, &["`migrate_state`"]),
+            ("default", host::<Defaulted>, &["adds` is new", raise]),
+            ("default, raised", host::<DefaultedRaised>, &[]),
+            ("apply", host::<Corrected>, &["`apply` computes", raise]),
+            ("apply, raised", host::<CorrectedRaised>, &[]),
+        ],
+    );
+    check(
+        &[host::<CorrectedRaised>],
+        &[("lowered", host::<Cart>, &["lowered"])],
+    );
+    check(
+        &[host::<Cart>, host::<Converted>],
+        &[
+            (
+                "migration kept",
+                host::<StillConverted>,
+                &["version 1 is migrated"],
+            ),
+            ("migration removed", host::<Rebuilt>, &[]),
+        ],
+    );
+    check(
+        &[with_retention, host::<RequiredRaised>],
+        &[("earlier retention", host::<Rebuilt>, &["`migrate_state`"])],
+    );
+}
+
+#[test]
+fn changed_events_are_checked_in_both_directions() {
+    check(
+        &[host::<Cart>],
+        &[
+            (
+                "renamed",
+                host::<RenamedEvent>,
+                &["`Added`", "stored events", "serde(rename"],
+            ),
+            ("name kept", host::<KeptEvent>, &[]),
+            (
+                "new",
+                host::<NewEvent>,
+                &["Cleared` is new", "rollback", "skip_serializing"],
+            ),
+            ("staged", host::<StagedEvent>, &[]),
+            ("unmigrated", host::<Unmigrated>, &["`migrate_event`"]),
+            ("migrated", host::<Migrated>, &["cannot read version 2"]),
+            ("prepared", host::<Prepared>, &[]),
+        ],
+    );
+    check(&[host::<StagedEvent>], &[("used", host::<NewEvent>, &[])]);
+    check(&[host::<Prepared>], &[("raised", host::<Migrated>, &[])]);
+    check(
+        &[host::<Cart>, host::<Migrated>],
+        &[("migration removed", host::<Unmigrated>, &["version 1"])],
+    );
+}
+
+macro_rules! seat {
+    ($name:ident, $stored:tt, $key:ident, $($item:tt)*) => {
+        #[derive(Default)]
+        struct $name;
+
+        #[entity(name = $stored, key = $key, state = bool)]
+        impl $name { $($item)* }
+    };
+}
+
+seat! { Seat, "seats", String, #[message] fn expire(&self) {} }
+seat! { Chair, "chairs", String, #[message] fn expire(&self) {} }
+seat! { Numbered, "seats", u64, #[message] fn expire(&self) {} }
+seat! { RenamedHandler, "seats", String, #[message] fn free(&self) {} }
+seat! { KeptHandler, "seats", String, #[message(stored_as = "expire")] fn free(&self) {} }
+seat! { Argument, "seats", String, #[message] fn expire(&self, _code: u8) {} }
+seat! { Compatible, "seats", String,
+    #[message] fn expire(&self, _code: Option<u8>) {}
+    #[message] fn hold(&self) {}
+}
+seat! { Replying, "seats", String, #[message] fn expire(&self) -> u8 { 1 } }
+seat! { MigratedReply, "seats", String,
+    const REPLY_VERSION: u32 = 2;
+
+    fn migrate_reply(_: &Self::Command, _: Stored<'_>) -> Result<Option<Vec<u8>>, CodecError> {
+        codec::encode(2, &1_u8).map(Some)
+    }
+
+    #[message] fn expire(&self) -> u8 { 1 }
+}
+seat! { Working, "seats", String,
+    #[task] async fn expire(&self) -> Result<(), StepError> { Ok(()) }
+    #[message] fn hold(&self) {}
+}
+
+#[test]
+fn handlers_and_types_keep_their_stored_names_or_are_retired() {
+    const EXPIRE: Retired = Retired::Handler {
+        entity_type: "seats",
+        name: "expire",
+    };
+    check(
+        &[host::<Seat>],
+        &[
+            (
+                "handler",
+                host::<RenamedHandler>,
+                &["`Expire`", "timers", "stored_as"],
+            ),
+            ("names kept", host::<KeptHandler>, &[]),
+            (
+                "handler retired",
+                |it| host::<RenamedHandler>(retire(it, EXPIRE)),
+                &[],
+            ),
+            ("argument", host::<Argument>, &["`code`", "`Option`"]),
+            ("compatible", host::<Compatible>, &[]),
+            ("reply", host::<Replying>, &["Expire", "`migrate_reply`"]),
+            (
+                "migrated",
+                host::<MigratedReply>,
+                &["cannot read version 2"],
+            ),
+            ("task", host::<Working>, &["`#[task]`"]),
+            ("key", host::<Numbered>, &["the key was", "upgrade"]),
+            ("type", host::<Chair>, &["entity seats", "Retired::"]),
+            (
+                "type retired",
+                |it| host::<Chair>(retire(it, Retired::Entities("seats"))),
+                &[],
+            ),
+        ],
+    );
+}
+
+/// Returns a chain of `steps`, in which `new=old` is a renamed one.
+fn order(steps: &str) -> SagaDefinition<u32> {
+    let (mut builder, mut last) = (SagaDefinition::builder("order"), None);
+    for step in steps.split(' ') {
+        let (name, stored) = step.split_once('=').unwrap_or((step, step));
+        builder = builder
+            .retriable(name, last, async |_| Ok(()))
+            .stored_as(stored);
+        last = Some(name);
+    }
+    builder.build().expect("valid steps")
+}
+
+fn sagas(cluster: Cluster, name: &'static str, definition: SagaDefinition<u32>) -> Started {
+    Box::pin(async move { cluster.sagas(name, definition).await.map(drop) })
+}
+
+fn orders(cluster: Cluster, versions: &[&str]) -> Started {
+    let definition = versions
+        .iter()
+        .map(|it| order(it))
+        .reduce(SagaDefinition::with_previous_version);
+    sagas(cluster, "orders", definition.expect("a definition"))
+}
+
+#[test]
+fn changed_steps_need_both_definitions_in_both_releases() {
+    let gone: &[&str] = &[
+        "sagas orders",
+        "is gone",
+        "unfinished",
+        "with_previous_version",
+    ];
+    let staged: Setup = |it| orders(it, &["a b", "a b c", "a", "b a"]);
+    check(
+        &[|it| orders(it, &["a b"])],
+        &[
+            ("added", |it| orders(it, &["a b c"]), gone),
+            ("removed", |it| orders(it, &["a"]), gone),
+            ("reordered", |it| orders(it, &["b a"]), gone),
+            ("renamed", |it| orders(it, &["c b"]), gone),
+            ("name kept", |it| orders(it, &["c=a b"]), &[]),
+            ("at once", |it| orders(it, &["a", "a b"]), &["rollback"]),
+            ("staged", staged, &[]),
+            (
+                "sagas",
+                |it| sagas(it, "sales", order("a b")),
+                &["sagas orders", "Retired::"],
+            ),
+            (
+                "retired",
+                |it| nothing(retire(it, Retired::Sagas("orders"))),
+                &[],
+            ),
+        ],
+    );
+    check(
+        &[staged],
+        &[
+            ("added", |it| orders(it, &["a b c", "a b", "a", "b a"]), &[]),
+            (
+                "removed",
+                |it| orders(it, &["a", "a b", "a b c", "b a"]),
+                &[],
+            ),
+            (
+                "reordered",
+                |it| orders(it, &["b a", "a b", "a b c", "a"]),
+                &[],
+            ),
+        ],
+    );
+}
+
+#[test]
+fn values_of_sagas_are_checked() {
+    fn setup<T: Default + Serialize + serde::de::DeserializeOwned + Send + Sync + 'static>(
+        cluster: Cluster,
+    ) -> Started {
+        let definition = SagaDefinition::<T>::builder("order")
+            .wait_for(SagaSignal::<T>::new("paid"), [], Duration::from_secs(1))
+            .retriable("ship", ["paid"], async |_| Ok(T::default()));
+        Box::pin(async move {
+            cluster
+                .sagas("orders", definition.build().unwrap())
+                .await
+                .map(drop)
+        })
+    }
+    let expected = [", input", ", signal paid", ", result ship"];
+    check(&[setup::<u32>], &[("types", setup::<()>, &expected)]);
+}
+
+#[test]
+fn other_components_are_recorded() {
+    let all: Setup = |cluster| {
+        Box::pin(async move {
+            host::<Cart>(cluster.clone()).await?;
+            cluster
+                .project(Projection::<Cart>::to_entities("totals", |_, _| Ok(())))
+                .await?;
+            cluster.choreography("trips", order("a"), &["a"]).await?;
+            cluster.log::<KeyValue>("prices").await.map(drop)
+        })
+    };
+    let expected = [
+        "projection carts/totals",
+        "choreography trips",
+        "log prices",
+    ];
+    check(&[all], &[("removed", host::<Cart>, &expected)]);
+}
+
+#[derive(Default)]
+struct Erratic;
+
+#[entity(name = "erratic", state = (HashSet<u32>, Vec<u32>), event = Extended)]
+impl Erratic {
+    fn apply((set, list): &mut (HashSet<u32>, Vec<u32>), event: &Extended) {
+        match event {
+            Extended::Added(first) => set.extend(*first..20),
+            Extended::Cleared if set.is_empty() => panic!("no handler clears an empty set"),
+            Extended::Cleared => list.extend(set.drain()),
+        }
+    }
+
+    #[message]
+    fn touch(&self) {}
+}
+
+#[test]
+fn apply_may_panic_and_depend_on_hash_order() {
+    check(&[host::<Erratic>], &[]);
+}
+
+#[test]
+fn only_its_own_token_records_an_incompatible_change() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = &directory.path().join("new/schema.toml");
+    assert_reports("no file", run(path, host::<Seat>, ""), &["=write"]);
+    run(path, host::<Seat>, "write").unwrap();
+    let text = fs::read_to_string(path).unwrap();
+    assert!(
+        run(path, host::<Compatible>, "")
+            .unwrap()
+            .contains("out of date")
+    );
+    assert_reports(
+        "exact",
+        run(path, host::<Compatible>, "exact"),
+        &["out of date"],
+    );
+    let report = run(path, host::<Argument>, "write").unwrap_err();
+    let token = report.rsplit('=').next().unwrap();
+    run(path, host::<Replying>, token).unwrap_err();
+    assert_eq!(fs::read_to_string(path).unwrap(), text);
+    run(path, host::<Argument>, token).unwrap();
+    assert_eq!(run(path, host::<Argument>, "").unwrap(), "");
+    fs::write(path, text.replace("bool", "Unknown")).unwrap();
+    assert_reports(
+        "damaged",
+        run(path, host::<Seat>, "write"),
+        &["cannot parse"],
+    );
+}

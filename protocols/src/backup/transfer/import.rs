@@ -1,0 +1,279 @@
+//! [`Import`]: turns an export into the storage of the first node of a new cluster.
+
+use std::io::Read;
+use std::path::PathBuf;
+
+use greenroom::Failure;
+use greenroom_protocols_core::raft::SnapshotDigest;
+use greenroom_protocols_core::sharding::stable_hash;
+
+use super::file::{Frame, Progress, Reader, Tally, Transfer, TransferredType};
+use crate::backup::restore::Restore;
+#[cfg(feature = "postgres")]
+use crate::durable::store::BulkDatabases;
+use crate::durable::store::EntityStoreState;
+use crate::durable::store::bulk::{BulkRead, BulkWrite, all_keys};
+use crate::durable::{Resharder, SHARD_BITS};
+use crate::journal::{OWNER_KEYSPACE, OfflineStore, RESTORE_MARKER, RecordKey, Storage, WriteOp};
+#[cfg(feature = "postgres")]
+use crate::postgres_client::{Postgres, ShardRange};
+use crate::release::CATALOG_TYPE;
+use crate::replicated_log::{GroupId, MemberKind, NodeName, StateMachine, StoppedReplica};
+
+/// The settings of an import.
+#[derive(Debug, Default)]
+pub struct Import {
+    /// The ID of the new cluster.
+    pub cluster_id: u8,
+    /// Its number of shards.
+    pub shard_count: u32,
+    /// The log of the embedded entity store.
+    pub entity_log: &'static str,
+    /// The other logs that start empty unless the export has them.
+    pub logs: Vec<&'static str>,
+    /// The journals that record the node's settings, each with its owner.
+    pub claims: Vec<(&'static str, String)>,
+    /// A directory for temporary files, from which the storage can link them.
+    pub scratch: PathBuf,
+    /// The databases that get the entities instead of the log, in the order of their shards.
+    #[cfg(feature = "postgres")]
+    pub databases: Vec<(Postgres, ShardRange)>,
+    /// The journal that records the databases, and the text before their ID in its owner.
+    #[cfg(feature = "postgres")]
+    pub database_claim: (&'static str, &'static str),
+}
+
+/// Returns whether `storage` has what an interrupted import or restore has left.
+pub fn is_unfinished(storage: &mut impl Storage) -> bool {
+    let marker = storage.read(RESTORE_MARKER..=RESTORE_MARKER, 0);
+    marker.is_ok_and(|records| !records.is_empty())
+}
+
+impl Import {
+    /// Imports `file` for `node`, whose replicated `storage` must be empty. Blocks the calling
+    /// thread.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is damaged, the cluster ID is too low or the destination is not empty.
+    /// `storage` is then unchanged, or [unfinished](is_unfinished) and refused by nodes.
+    pub fn run(
+        self,
+        file: &mut dyn Read,
+        node: &NodeName,
+        storage: &mut impl Storage,
+        progress: &Progress<'_>,
+    ) -> Result<Transfer, Failure> {
+        self.import(
+            Reader::new(file)?,
+            node,
+            &mut OfflineStore::open(storage)?,
+            progress,
+        )
+    }
+
+    fn import<'a>(
+        &'a self,
+        reader: Reader<'a>,
+        node: &'a NodeName,
+        store: &mut OfflineStore<'_>,
+        progress: &'a Progress<'a>,
+    ) -> Result<Transfer, Failure> {
+        if store.next_journal(0)?.is_some() {
+            return Err("the data directory is not empty; set another `node.data_dir`".into());
+        }
+        let old_id = reader.summary.cluster_id;
+        if self.cluster_id <= old_id {
+            return Err(Failure::message(format!(
+                "the export is from the cluster with ID {old_id}; set a higher `cluster.id` on all \
+                 nodes, so that fencing tokens keep rising and old nodes are refused"
+            )));
+        }
+        store.stage_restoring(true);
+        store.commit()?;
+        let mut run = Run {
+            settings: self,
+            reader,
+            node,
+            progress,
+        };
+        run.fill(store)?;
+        for (journal, owner) in &self.claims {
+            stage_claim(store, journal, owner);
+        }
+        store.stage_restoring(false);
+        store.commit()?;
+        Ok(run.reader.summary)
+    }
+}
+
+fn stage_claim(store: &mut OfflineStore<'_>, journal: &str, owner: &str) {
+    for (index, text) in (0..).zip([journal, owner]) {
+        store.stage(WriteOp::Put(
+            RecordKey::new(journal, OWNER_KEYSPACE, index),
+            text.into(),
+        ));
+    }
+}
+
+/// An import in progress.
+struct Run<'a> {
+    settings: &'a Import,
+    reader: Reader<'a>,
+    node: &'a NodeName,
+    progress: &'a Progress<'a>,
+}
+
+impl Run<'_> {
+    /// Writes the logs and the entities, and reads the entities back.
+    fn fill(&mut self, store: &mut OfflineStore<'_>) -> Result<(), Failure> {
+        let settings = self.settings;
+        let log = settings.entity_log;
+        #[cfg(feature = "postgres")]
+        if !settings.databases.is_empty() {
+            let id = format!("{:016x}-{}", self.reader.id, settings.cluster_id);
+            let mut databases =
+                BulkDatabases::import(&settings.databases, settings.shard_count, &id)?;
+            self.copy(store, &mut databases)?;
+            self.read_back(&mut databases)?;
+            self.create_log(store, log, None)?;
+            let (journal, prefix) = settings.database_claim;
+            stage_claim(store, journal, &format!("{prefix}{id}"));
+            return databases.commit();
+        }
+        let mut state = EntityStoreState::create(&settings.scratch);
+        self.copy(store, &mut state)?;
+        let snapshot = StoppedReplica::stage_snapshot(store, log, &state)?;
+        drop(state);
+        self.create_log(store, log, Some(snapshot))?;
+        let replica = StoppedReplica::read(store, log)?.ok_or("the new log is missing")?;
+        self.read_back(&mut replica.load::<EntityStoreState>(store, &settings.scratch)?)
+    }
+
+    fn create_log(
+        &self,
+        store: &mut OfflineStore<'_>,
+        log: &str,
+        snapshot: Option<SnapshotDigest>,
+    ) -> Result<(), Failure> {
+        let group = GroupId(stable_hash(&format!(
+            "{}/{}/{log}",
+            self.reader.id, self.node
+        )));
+        StoppedReplica::create(
+            store,
+            log,
+            group,
+            self.settings.cluster_id,
+            self.node,
+            snapshot,
+        )
+    }
+
+    /// Reads the whole file, and prepares all logs except that of the entities.
+    fn copy(
+        &mut self,
+        store: &mut OfflineStore<'_>,
+        entities: &mut dyn BulkWrite,
+    ) -> Result<(), Failure> {
+        loop {
+            match self.reader.next()? {
+                Frame::JournalRecord {
+                    journal: journal @ 1..,
+                    keyspace,
+                    index,
+                    record,
+                } => {
+                    store.stage(WriteOp::Put(
+                        RecordKey {
+                            journal,
+                            keyspace,
+                            index,
+                        },
+                        record,
+                    ));
+                    store.commit_if_large()?;
+                }
+                Frame::Type { name, shards } if (1..=1 << SHARD_BITS).contains(&shards) => {
+                    let total = self.copy_type(&name, shards, entities);
+                    let total =
+                        total.map_err(|error| format!("entity type {name:?}: {error:#}"))?;
+                    self.reader.summary.types.insert(name, total);
+                }
+                Frame::End => break,
+                _ => return Err(self.reader.invalid()),
+            }
+        }
+        store.commit()?;
+        let members = [(self.node.clone(), MemberKind::Voter)].into();
+        let restored =
+            Restore::new(self.settings.cluster_id, self.node.clone()).convert(store, &members)?;
+        for log in &self.settings.logs {
+            if restored.iter().all(|it| it.name != *log) {
+                self.create_log(store, log, None)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_type(
+        &mut self,
+        name: &str,
+        old_count: u32,
+        entities: &mut dyn BulkWrite,
+    ) -> Result<TransferredType, Failure> {
+        let count = match name {
+            CATALOG_TYPE => old_count,
+            _ => self.settings.shard_count,
+        };
+        let (read, mut written) = (
+            Tally::new(name, old_count, self.progress),
+            Tally::new(name, count, &|_| {}),
+        );
+        let mut has_records = vec![false; count as usize];
+        let mut emit = |shard: u32, key: &[u8], value: &[u8]| {
+            written.add(shard, key, value);
+            has_records[shard as usize] = true;
+            entities.insert(name, shard, key, value)
+        };
+        let read = if count == old_count {
+            self.reader.read_type(read, emit)?
+        } else {
+            let mut resharder = Resharder::new(old_count, count);
+            let read = self.reader.read_type(read, |shard, key, value| {
+                resharder.push(shard, key, value, &mut emit)
+            })?;
+            // A type without data must not seem to have some.
+            if read.records > 0 {
+                resharder.finish(&mut emit)?;
+            }
+            read
+        };
+        if read.events != written.total.events {
+            return Err(format!(
+                "read {} events, but wrote {}",
+                read.events, written.total.events
+            )
+            .into());
+        }
+        let shards: Vec<_> = (0..count).filter(|it| has_records[*it as usize]).collect();
+        entities.finish_type(name, count, &shards)?;
+        Ok(written.total)
+    }
+
+    fn read_back(&self, entities: &mut dyn BulkRead) -> Result<(), Failure> {
+        let stored = entities.types()?;
+        for (name, written) in &self.reader.summary.types {
+            let shards = stored.get(name).copied().unwrap_or_default();
+            let mut tally = Tally::new(name, shards, self.progress).verifying();
+            for shard in 0..shards {
+                entities.scan(name, shard, &all_keys(), &mut |key, value| {
+                    tally.add(shard, key, value);
+                    Ok(())
+                })?;
+            }
+            tally.compare(written)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,200 @@
+//! How an [`EntityActor`] computes its state from its whole history, and replaces its snapshot.
+//!
+//! # Design
+//!
+//! The replay runs in the actor, so it outlasts the timeout of any caller, and no command changes
+//! the history meanwhile. It stores nothing until it has succeeded, so after a failure the previous
+//! release still finds its snapshot.
+
+use std::ops::Range;
+
+use greenroom::codec::CodecError;
+use tokio::time::sleep;
+
+use super::activation::{Activation, Loaded, PAGE_LEN, SnapshotCommits, run_user_code};
+use super::actor::EntityActor;
+use super::instance::AnyInstance;
+use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::shard::commit::Commit;
+use crate::durable::shard::state::{AwaitedWrite, Ownership};
+use crate::durable::shard::writes::RETRY_DELAYS;
+use crate::durable::store::Page;
+use crate::durable::store::records::{EntityKeys, StateKey, StoredSnapshot, decode, successor};
+use crate::durable::wire::Refusal;
+use crate::host::Retry;
+
+/// How often a page is read again, so that a brief outage does not restart a long replay.
+const MAX_REREADS: usize = 10;
+
+/// What is known about an entity without decoding a value of the user.
+pub(super) struct Outline {
+    /// It has the timers and the tasks, and the state and the revision of a new entity.
+    pub(super) activation: Box<Activation>,
+    /// The revision of the snapshot, or the lowest possible one if its record is corrupt.
+    pub(super) snapshot: Option<u64>,
+    /// Whether the snapshot is that of an entity with events.
+    pub(super) has_skip: bool,
+}
+
+/// A rebuild that has failed, and would take as long to fail again.
+pub(super) struct FailedRebuild(Refusal);
+
+type Visitor<'a> = dyn FnMut(StateKey<'_>, &[u8]) -> Result<(), CodecError> + Send + 'a;
+
+impl EntityActor {
+    /// Reads the entity, and rebuilds it if its snapshot has no migration. Its earlier commits must
+    /// be acknowledged.
+    pub(super) async fn load(&mut self) -> Result<Box<Activation>, Refusal> {
+        if let Some(failed) = &self.failed_rebuild {
+            return Err(failed.0.clone());
+        }
+        let version = match Activation::load(&self.host, self.ownership, &self.key).await? {
+            Loaded::Ready(activation) => return Ok(activation),
+            Loaded::Unmigrated { version } => version,
+        };
+        match Box::pin(self.rebuild()).await {
+            Err(Refusal::Failed(reason)) => {
+                let refusal = Refusal::failed(format_args!(
+                    "entity {}/{}: the snapshot has no migration from version {version}, and the \
+                     state cannot be rebuilt ({reason}); convert it in `migrate_state`, or run the \
+                     release that wrote it",
+                    self.host.name, self.key
+                ));
+                self.failed_rebuild = Some(Box::new(FailedRebuild(refusal.clone())));
+                Err(refusal)
+            }
+            result => result,
+        }
+    }
+
+    /// Applies all events since the last deletion to the default state. The earlier commits must be
+    /// acknowledged.
+    pub(super) async fn rebuild(&mut self) -> Result<Box<Activation>, Refusal> {
+        let (host, key) = (&*self.host, &*self.key);
+        let keys = EntityKeys(key);
+        let instance = run_user_code(|| (host.entity_type.factory)(key))?;
+        if !instance.has_events() {
+            return Err(Refusal::failed("its type has no events"));
+        }
+        let outline = host.read_outline(self.ownership, keys, instance).await?;
+        let mut activation = outline.activation;
+        let marks = activation.marks;
+        // A pending trim counts too: it can run while the snapshot is being replaced.
+        if marks.trimmed > marks.deleted {
+            return Err(Refusal::failed(format_args!(
+                "`event_retention` has deleted its events up to {}, or has scheduled that",
+                marks.trimmed
+            )));
+        }
+        let events = keys.events(marks.deleted + 1..u64::MAX);
+        let mut replay = |record: StateKey<'_>, value: &[u8]| {
+            let replayed = activation.revision - marks.deleted;
+            if replayed.is_multiple_of(PAGE_LEN) && host.admit_warning("rebuild").is_some() {
+                let entity_type = &*host.name;
+                tracing::info!(
+                    entity_type,
+                    key,
+                    replayed,
+                    "rebuilding an entity from its events"
+                );
+            }
+            activation.restore(record, value).map(drop)
+        };
+        host.visit(self.ownership, keys, events, &mut replay)
+            .await?;
+        if outline.snapshot > Some(activation.revision) {
+            return Err(activation.missing_event().into());
+        }
+        if outline.snapshot.is_some() {
+            self.replace_snapshot(&mut activation)?;
+        }
+        Ok(activation)
+    }
+
+    fn replace_snapshot(&mut self, activation: &mut Activation) -> Result<(), Refusal> {
+        let keys = EntityKeys(&self.key);
+        let state = run_user_code(|| activation.instance.encode_state())?;
+        let SnapshotCommits { mut parts, last } =
+            SnapshotCommits::new(&self.host, keys, activation.revision, &state);
+        // The new parts can have the keys of the old ones. A crash between two of them must leave
+        // no snapshot rather than a mixture.
+        let mut first = Commit::default();
+        first.delete_snapshot(keys);
+        match parts.is_empty() {
+            true => first.append(last),
+            false => parts.push(last),
+        }
+        for commit in std::iter::once(first).chain(parts) {
+            let sequence = self.host.add_to_write(self.ownership, commit)?;
+            self.last_write = AwaitedWrite::Sequence(sequence);
+        }
+        Ok(())
+    }
+}
+
+impl HostedType {
+    pub(super) async fn read_outline(
+        &self,
+        ownership: Ownership,
+        keys: EntityKeys<'_>,
+        instance: Box<dyn AnyInstance>,
+    ) -> Result<Outline, Refusal> {
+        let mut outline = Outline {
+            activation: Activation::new(instance),
+            snapshot: None,
+            has_skip: false,
+        };
+        let mut add = |record: StateKey<'_>, value: &[u8]| {
+            match record {
+                StateKey::Snapshot => {
+                    let revision = decode::<StoredSnapshot<'_>>(value).map(|it| it.revision);
+                    outline.snapshot = Some(revision.unwrap_or(outline.activation.revision + 1));
+                }
+                StateKey::Skip => outline.has_skip = true,
+                _ => _ = outline.activation.restore(record, value)?,
+            }
+            Ok(())
+        };
+        let range = keys.state().start..keys.event(0);
+        self.visit(ownership, keys, range, &mut add).await?;
+        Ok(outline)
+    }
+
+    /// Passes the records of the entity `keys` in `range` to `visitor`. One page is in memory at a
+    /// time, and other tasks run while the next one is read.
+    pub(super) async fn visit(
+        &self,
+        ownership: Ownership,
+        keys: EntityKeys<'_>,
+        mut range: Range<Vec<u8>>,
+        visitor: &mut Visitor<'_>,
+    ) -> Result<(), Refusal> {
+        loop {
+            let page = self.scan_with_retries(ownership, &range).await?;
+            for (record, value) in &page.records {
+                run_user_code(|| visitor(keys.decode(record)?, value))?;
+            }
+            match page.records.last() {
+                Some((last, _)) if page.has_more => range.start = successor(last),
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    async fn scan_with_retries(
+        &self,
+        ownership: Ownership,
+        range: &Range<Vec<u8>>,
+    ) -> Result<Page, Refusal> {
+        let scan = || self.scan(ownership, range.clone(), PAGE_LEN as usize);
+        let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
+        for _ in 0..MAX_REREADS {
+            if let Ok(page) = scan().await {
+                return Ok(page);
+            }
+            self.check_owned(ownership)?;
+            sleep(retry.next_delay()).await;
+        }
+        scan().await
+    }
+}

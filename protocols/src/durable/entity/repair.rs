@@ -1,0 +1,234 @@
+//! How an [`EntityActor`] handles the requests of an operator.
+
+use std::mem::take;
+use std::ops::ControlFlow;
+
+use greenroom::codec::CodecError;
+use tracing::Span;
+
+use super::activation::{Activation, Origin, run_user_code};
+use super::actor::EntityActor;
+use super::context::Scope;
+use super::definition::AttemptFuture;
+use super::instance::{AnyInstance, Handler};
+use crate::durable::attempt::Task;
+use crate::durable::delivery::dispatcher::Continuation;
+use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::shard::commit::Commit;
+use crate::durable::shard::state::{AwaitedWrite, Ownership};
+use crate::durable::store::records::{EntityKeys, ShardKey, StateKey, StoredParked, decode};
+use crate::durable::wire::{ParkedRequest, Refusal, Repair, Resolution, Updates};
+
+impl EntityActor {
+    pub(super) async fn on_repair(&mut self, repair: Repair) -> Result<(), Refusal> {
+        self.enter().await?;
+        self.flush().await?;
+        match repair {
+            Repair::Rebuild => self.on_rebuild().await?,
+            Repair::Delete {
+                last_deletion,
+                is_forced,
+            } => {
+                self.on_delete(last_deletion, is_forced).await?;
+            }
+        }
+        self.failed_rebuild = None;
+        Ok(())
+    }
+
+    async fn on_rebuild(&mut self) -> Result<(), Refusal> {
+        let mut rebuilt = self.rebuild().await?;
+        let revision = rebuilt.revision;
+        if let Some(mut previous) = self.activation.take().filter(|it| !it.followers.is_empty()) {
+            let state = run_user_code(|| rebuilt.instance.encode_state());
+            let updates = state.map(|it| Updates::State(revision, it.into()));
+            for follower in previous.followers.take() {
+                self.respond(follower, updates.clone());
+            }
+        }
+        self.activation = Some(rebuilt);
+        self.flush().await?;
+        let (entity_type, key) = (&*self.host.name, &*self.key);
+        tracing::info!(
+            entity_type,
+            key,
+            revision,
+            "an operator has rebuilt an entity"
+        );
+        Ok(())
+    }
+
+    async fn on_delete(&mut self, last_deletion: u64, is_forced: bool) -> Result<(), Refusal> {
+        let mut stateless = self.host.load_stateless(self.ownership, &self.key).await?;
+        if stateless.marks.deleted > last_deletion {
+            return Ok(());
+        }
+        if !is_forced {
+            match self.take_activation().await {
+                Ok(activation) => {
+                    self.activation = Some(activation);
+                    return Err(Refusal::failed(
+                        "the entity can be loaded; delete it with one of its handlers, or force \
+                         the deletion (`--force`)",
+                    ));
+                }
+                Err(Refusal::Failed(_)) => {}
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        // Its subscribers ask again, and get the default state.
+        self.activation = None;
+        stateless.instance.scope().delete();
+        match self.commit_scope(&mut stateless).await {
+            // The cancellations do not fit into one commit, and no handler can split them.
+            Err(Refusal::Failed(_)) => self.delete_in_steps(&mut stateless).await?,
+            result => result?,
+        }
+        self.flush().await?;
+        let (entity_type, key) = (&*self.host.name, &*self.key);
+        tracing::warn!(
+            entity_type,
+            key,
+            is_forced,
+            "an operator has deleted an entity"
+        );
+        Ok(())
+    }
+
+    async fn delete_in_steps(&mut self, activation: &mut Activation) -> Result<(), Refusal> {
+        for name in activation
+            .instance
+            .scope()
+            .pending_tasks
+            .clone()
+            .into_keys()
+        {
+            let changes = activation.instance.scope().changes.get_mut();
+            changes
+                .task_changes
+                .get_or_insert_default()
+                .names
+                .insert(name, None);
+            self.commit_scope(activation).await?;
+        }
+        activation.instance.scope().delete();
+        self.commit_scope(activation).await
+    }
+
+    /// Commits the changes in the scope of `activation` as if a handler had made them.
+    async fn commit_scope(&mut self, activation: &mut Activation) -> Result<(), Refusal> {
+        let scope = activation.instance.scope();
+        scope.now = self.host.wall_time();
+        let read = scope
+            .read_cancelled(&self.host, self.ownership, &self.key)
+            .await;
+        let origin = Origin::Call { request_id: None };
+        let committed = read.and_then(|()| self.commit(activation, origin, |_, _| Ok(())));
+        activation.discard_changes();
+        committed
+    }
+
+    /// Retries or discards a parked message of this entity, and returns whether there was one.
+    pub(super) async fn on_resolve(
+        &mut self,
+        ParkedRequest {
+            position,
+            resolution,
+        }: ParkedRequest,
+    ) -> Result<bool, Refusal> {
+        self.enter().await?;
+        let key = ShardKey::Parked(position).encode();
+        let parked = self.host.get(self.ownership, key.clone()).await?;
+        let parked = parked.as_deref().map(decode::<StoredParked>).transpose()?;
+        let Some(parked) = parked.filter(|parked| parked.sender == self.key) else {
+            return Ok(false);
+        };
+        let mut commit = Commit::default();
+        commit.delete(key);
+        let mut continuation = Continuation::Retry;
+        if resolution == Resolution::Discard {
+            let discarded = (self.host).discard(self.ownership, position, &parked, &mut commit);
+            continuation = discarded.await?;
+            // A timer that is parked is the one with its name, because replacing it unparks it.
+            if let Some(name) = &parked.timer {
+                commit.delete(EntityKeys(&self.key).timer(name, position));
+                self.activation = None;
+            }
+        }
+        let sequence = self
+            .host
+            .unpark(self.ownership, commit, position, parked, continuation)?;
+        self.last_write = AwaitedWrite::Sequence(sequence);
+        Ok(true)
+    }
+}
+
+impl HostedType {
+    /// Reads all of the entity `key` but its state. It runs no user code.
+    async fn load_stateless(
+        &self,
+        ownership: Ownership,
+        key: &str,
+    ) -> Result<Box<Activation>, Refusal> {
+        let keys = EntityKeys(key);
+        let instance = Box::<Stateless>::default();
+        let outline = self.read_outline(ownership, keys, instance).await?;
+        let mut activation = outline.activation;
+        let mut has_events = outline.has_skip;
+        activation.revision = outline.snapshot.unwrap_or(activation.revision);
+        let events = keys.events(activation.revision + 1..u64::MAX);
+        let mut count = |record: StateKey<'_>, _: &[u8]| {
+            if let StateKey::Event(number) = record {
+                activation.revision = number;
+                has_events = true;
+            }
+            Ok(())
+        };
+        self.visit(ownership, keys, events, &mut count).await?;
+        let scope = take(activation.instance.scope());
+        activation.instance = Box::new(Stateless { scope, has_events });
+        Ok(activation)
+    }
+}
+
+/// Stands in for an entity that is being deleted, because even its key or its factory may fail.
+#[derive(Default)]
+struct Stateless {
+    scope: Scope,
+    has_events: bool,
+}
+
+fn not_loaded<T>() -> Result<T, CodecError> {
+    Err(CodecError::new("the entity is not loaded"))
+}
+
+impl AnyInstance for Stateless {
+    fn scope(&mut self) -> &mut Scope {
+        &mut self.scope
+    }
+
+    fn has_events(&self) -> bool {
+        self.has_events
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<ControlFlow<u32>, CodecError> {
+        not_loaded()
+    }
+
+    fn replay(&mut self, _: &[u8]) -> Result<(), CodecError> {
+        not_loaded()
+    }
+
+    /// A deletion does not store the result.
+    fn encode_state(&mut self) -> Result<Vec<u8>, CodecError> {
+        Ok(Vec::new())
+    }
+
+    fn attempt(self: Box<Self>, _: &[u8], _: Task) -> Result<AttemptFuture, CodecError> {
+        not_loaded()
+    }
+
+    fn handle(&mut self, _: &[u8], _: &Span) -> Result<(&'static str, Handler<'_>), CodecError> {
+        not_loaded()
+    }
+}

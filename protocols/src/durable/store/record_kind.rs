@@ -1,0 +1,59 @@
+//! [`RecordKind`]: what any key of a shard stands for, and so where its record belongs.
+
+use std::ops::Range;
+
+use greenroom::codec::CodecError;
+
+use super::bulk::all_keys;
+use super::records::{
+    END, ENTITIES, EVENT, FAILING, FEED, KEYS, Position, REPLIES, SAGAS, STARTS, ShardKey, TASKS,
+    corrupt, decode_text,
+};
+
+pub(in crate::durable) enum RecordKind<'a> {
+    Shard(ShardKey<'a>),
+    FeedRow,
+    /// It belongs to the entity with this key.
+    Entity(&'a str),
+    /// It belongs to this partition of sagas.
+    Saga(u8),
+    /// Its value begins with the summary of a task.
+    Task,
+    /// It marks the message at this position.
+    Start(Position),
+}
+
+impl<'a> RecordKind<'a> {
+    /// Fails for a kind that it does not know.
+    pub(in crate::durable) fn of(key: &'a [u8]) -> Result<Self, CodecError> {
+        match key {
+            [ENTITIES | KEYS, rest @ ..] => {
+                let entity = rest.split(|byte| *byte == END).next().unwrap_or_default();
+                decode_text(key, entity).map(Self::Entity)
+            }
+            [FEED, ..] => Ok(Self::FeedRow),
+            [SAGAS, partition, ..] => Ok(Self::Saga(*partition)),
+            [TASKS | FAILING, ..] => Ok(Self::Task),
+            [STARTS, ..] => {
+                let (_, position) = Position::split_off(key).ok_or_else(|| corrupt(key))?;
+                Ok(Self::Start(position))
+            }
+            _ => ShardKey::decode(key).map(Self::Shard),
+        }
+    }
+}
+
+pub(crate) fn is_event(key: &[u8]) -> bool {
+    let entity_end = || key.iter().position(|byte| *byte == END);
+    key.first() == Some(&ENTITIES) && entity_end().and_then(|end| key.get(end + 1)) == Some(&EVENT)
+}
+
+/// Divides all keys into the passes of an export, each of which goes through all shards: the heads
+/// and cursors, the feeds, and the rest. A change of the shard count needs them in this order.
+pub(crate) fn passes() -> [Vec<Range<Vec<u8>>>; 3] {
+    [
+        Vec::from([ShardKey::progress()]),
+        Vec::from([vec![FEED]..vec![KEYS]]),
+        Vec::from([vec![REPLIES]..vec![FEED], vec![KEYS]..all_keys().end]),
+    ]
+}

@@ -1,0 +1,172 @@
+//! Reads and creates the state machine of a [`StoppedReplica`], without running Raft.
+
+use std::io::{self, BufReader, Seek, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use greenroom::Failure;
+use greenroom::codec::CodecError;
+use greenroom_machine::NodeName;
+use greenroom_protocols_core::raft::{
+    Configuration, EntryId, GroupId, MemberKind, Payload, PersistentState, ReplicaId,
+    SnapshotDigest, SnapshotMeta,
+};
+
+use super::any_state::AnyState;
+use super::journal::{CHUNK_SIZE, SNAPSHOTS_KEYSPACE, StoredReplica, chunk_index};
+use super::recovery::StoppedReplica;
+use super::snapshot_file::extend_digest;
+use super::snapshot_format::{SnapshotReader, SnapshotWriter};
+use super::state_machine::{StateMachine, apply_command, read_state};
+use crate::journal::{OWNER_KEYSPACE, OfflineStore, REPLICA_INDEX, RecordKey, WriteOp};
+
+/// The entry that the snapshot of a created replica stands for.
+const FIRST_ENTRY: EntryId = EntryId { term: 1, index: 1 };
+
+impl StoppedReplica {
+    /// Returns the position of the one of `replicas` that has all acknowledged writes. As in an
+    /// election, that is the most recent one of a majority. Returns `None` if all are missing.
+    pub(crate) fn most_recent(replicas: &[Option<Self>]) -> Result<Option<usize>, Failure> {
+        let found = || {
+            replicas
+                .iter()
+                .enumerate()
+                .filter_map(|(index, it)| Some((index, &it.as_ref()?.0)))
+        };
+        let latest = found().max_by_key(|(_, it)| (it.last_entry().term, it.last_entry().index));
+        let Some((index, StoredReplica { log, state, .. })) = latest else {
+            return Ok(None);
+        };
+        if found().any(|(_, it)| it.state.group != state.group) {
+            return Err("the data directories belong to different clusters".into());
+        }
+        let changed = state.entries.iter().rev().find_map(|it| match &it.payload {
+            Payload::Configuration(members) => Some(members),
+            _ => None,
+        });
+        let members = changed.unwrap_or(&state.configuration);
+        let voters = members.members().filter(|(_, kind)| kind.is_voting());
+        let (given, missing): (Vec<_>, Vec<_>) =
+            voters.partition(|(id, _)| found().any(|(_, it)| it.state.replica == **id));
+        if given.len() > missing.len() && (missing.is_empty() || !members.is_joint()) {
+            return Ok(Some(index));
+        }
+        let missing: Vec<_> = missing.iter().map(|(id, _)| id.node.as_str()).collect();
+        Err(Failure::message(format!(
+            "the latest writes to the log {log:?} may be only on other voters ({}); add the data \
+             directories of a majority with `--voter`",
+            missing.join(", ")
+        )))
+    }
+
+    /// Returns the state after all entries. Its files are linked or copied into `scratch`.
+    pub(crate) fn load<A: StateMachine>(
+        self,
+        store: &mut OfflineStore<'_>,
+        scratch: &Path,
+    ) -> Result<A, Failure> {
+        let (replica, name) = (&self.0, self.log());
+        let snapshot = replica.state.snapshot.as_ref();
+        let index = snapshot.map_or(0, |it| it.last_included.index);
+        let mut state = if let Some(directory) = replica.snapshot_directory(store, name)? {
+            let (records, files) = directory.split()?;
+            let mut source = &records[..];
+            let mut reader = SnapshotReader::new(&mut source, records.len() as u64, scratch);
+            reader.linked_files = Some(files);
+            read_state(&mut reader, index)?
+        } else if let Some(snapshot) = snapshot {
+            // It can be larger than the memory.
+            let (mut file, mut written) = (tempfile::tempfile_in(scratch)?, io::Result::Ok(()));
+            replica.read_chunks(store, name, &mut |chunk| {
+                if written.is_ok() {
+                    written = file.write_all(chunk);
+                }
+            })?;
+            written.and_then(|()| file.rewind())?;
+            let source = &mut BufReader::new(file);
+            read_state(
+                &mut SnapshotReader::new(source, snapshot.length(), scratch),
+                index,
+            )?
+        } else {
+            A::create(scratch)
+        };
+        for entry in self
+            .0
+            .state
+            .entries
+            .into_iter()
+            .filter(|it| it.id.index > index)
+        {
+            if let Payload::Command(command) = &entry.payload {
+                apply_command(&mut state, command)?;
+            }
+        }
+        StateMachine::check(&state)?;
+        Ok(state)
+    }
+
+    /// Stages the snapshot of `state` for a replica of `log` that is about to be created.
+    pub(crate) fn stage_snapshot(
+        store: &mut OfflineStore<'_>,
+        log: &str,
+        state: &impl StateMachine,
+    ) -> Result<SnapshotDigest, Failure> {
+        let (root, mut digest, mut pending) =
+            (store.directory(log), SnapshotDigest::default(), Vec::new());
+        let mut stage = |bytes: &[u8]| {
+            for chunk in bytes.chunks(CHUNK_SIZE) {
+                let index = chunk_index(FIRST_ENTRY.index, digest.length);
+                let key = RecordKey::new(log, SNAPSHOTS_KEYSPACE, index);
+                store.stage(WriteOp::Put(key, chunk.to_vec()));
+                extend_digest(&mut digest, chunk);
+            }
+            store.commit_if_large()
+        };
+        let mut sink = |block: Vec<u8>| {
+            pending.extend(block);
+            let full = pending.drain(..pending.len() - pending.len() % CHUNK_SIZE);
+            stage(full.as_slice()).map_err(|error| CodecError::new(error.to_string()))
+        };
+        let mut writer = SnapshotWriter::new(&mut sink);
+        writer.root = root.as_deref();
+        AnyState::write(state, &mut writer)?;
+        if let Some(directory) = writer.directory {
+            return Ok(directory.finish(FIRST_ENTRY.index)?.0);
+        }
+        stage(&pending)?;
+        Ok(digest)
+    }
+
+    /// Creates the only replica of `log`, as after a recovery. It is empty without a `snapshot`.
+    pub(crate) fn create(
+        store: &mut OfflineStore<'_>,
+        log: &str,
+        group: GroupId,
+        cluster_id: u8,
+        node: &NodeName,
+        snapshot: Option<SnapshotDigest>,
+    ) -> Result<(), Failure> {
+        let id = ReplicaId {
+            node: node.clone(),
+            journal_id: group.0,
+        };
+        let configuration = Configuration::new([(id.clone(), MemberKind::Voter)])?;
+        let mut state = PersistentState::bootstrap(group, id, configuration.clone());
+        if let Some(digest) = snapshot {
+            state.compacted = FIRST_ENTRY;
+            state.snapshot = Some(Arc::new(SnapshotMeta {
+                last_included: FIRST_ENTRY,
+                configuration,
+                digest,
+            }));
+        }
+        let members = [(node.clone(), MemberKind::Voter)].into();
+        let mut batch =
+            Self(StoredReplica::unwritten(log, state)).recover(cluster_id, node, &members)?;
+        batch.put(OWNER_KEYSPACE, 0, log.into());
+        batch.put(OWNER_KEYSPACE, REPLICA_INDEX, Vec::new());
+        store.stage_batch(RecordKey::new(log, 0, 0).journal, batch);
+        Ok(store.commit()?)
+    }
+}

@@ -1,0 +1,89 @@
+//! [`StoredDefinition`]: a saga definition as the schema test sees it (feature `testkit`).
+
+use greenroom::codec::reflection::StoredType;
+use greenroom_protocols_core::saga::StepGraph;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::definition::{Definition, SagaDefinition};
+
+/// What stored sagas depend on in one version of a definition.
+#[derive(Debug)]
+pub struct StoredDefinition {
+    /// Its name.
+    pub name: String,
+    /// The type of its input.
+    pub input: StoredType,
+    /// Its steps, in order.
+    pub steps: Vec<StoredStep>,
+}
+
+/// A step of a [`StoredDefinition`].
+#[derive(Debug)]
+pub struct StoredStep {
+    /// Its stored name.
+    pub name: String,
+    /// Everything else about it that makes a definition a different one.
+    pub description: String,
+    /// Whether it waits.
+    pub is_wait: bool,
+    /// The type of its signal or its result.
+    pub value_type: Option<StoredType>,
+}
+
+impl<I: Serialize + DeserializeOwned + 'static, O> SagaDefinition<I, O> {
+    /// Returns this definition, followed by all previous versions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stored_definitions(&self) -> Vec<StoredDefinition> {
+        let mut all = Vec::new();
+        self.inner.add_stored(&mut all);
+        all
+    }
+}
+
+impl<I: Serialize + DeserializeOwned + 'static> Definition<I> {
+    fn add_stored(&self, all: &mut Vec<StoredDefinition>) {
+        let input = StoredType::versioned(self.parts.version, self.parts.migrate);
+        all.push(describe(&self.graph, input, &|index| {
+            let step = &self.parts.steps[index];
+            (step.value_type.as_ref(), step.migrate_reply.is_some())
+        }));
+        for previous in &self.previous_versions {
+            previous.add_stored(all);
+        }
+    }
+}
+
+/// `handlers` returns the value type of a step, and whether the step is on an entity.
+fn describe<'a>(
+    graph: &StepGraph,
+    input: StoredType,
+    handlers: &dyn Fn(usize) -> (Option<&'a StoredType>, bool),
+) -> StoredDefinition {
+    let (mut steps, version) = (Vec::new(), input.version);
+    for (index, (name, kind, dependencies)) in graph.describe().enumerate() {
+        let (value_type, is_on_entity) = handlers(index);
+        let mut description = format!("{kind:?}");
+        if is_on_entity {
+            description += " on an entity";
+        }
+        if !dependencies.is_empty() {
+            description += &format!(" after {}", dependencies.join(" and "));
+        }
+        steps.push(StoredStep {
+            name: name.to_owned(),
+            description,
+            is_wait: kind.is_wait(),
+            value_type: value_type.map(|it| StoredType {
+                version,
+                ..it.clone()
+            }),
+        });
+    }
+    StoredDefinition {
+        name: graph.name().to_owned(),
+        input,
+        steps,
+    }
+}

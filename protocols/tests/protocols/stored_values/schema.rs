@@ -1,0 +1,33 @@
+//! The schema test needs no samples of the common types of other libraries.
+
+use std::convert::Infallible;
+
+use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, Utc};
+use greenroom::remote::RemoteMessage;
+use greenroom::testkit::Schema;
+use rust_decimal::Decimal;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+#[derive(Serialize, Deserialize)]
+struct Payment<T> {
+    id: Uuid,
+    times: (DateTime<Utc>, NaiveDate, NaiveTime, NaiveDateTime),
+    amount: T,
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> RemoteMessage for Payment<T> {
+    const NAME: &'static str = "test/payment@1";
+}
+
+#[test]
+fn uuids_times_and_decimals_are_described() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("schema.toml");
+    let schema = || Schema::new(&path, async |_| Ok::<_, Infallible>(()));
+    schema().message::<Payment<Decimal>>().run("write").unwrap();
+    schema().message::<Payment<Decimal>>().run("exact").unwrap();
+    let report = schema().message::<Payment<Uuid>>().run("").unwrap_err();
+    assert!(report.contains("at `amount`"), "{report}");
+}
