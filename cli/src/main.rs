@@ -6,6 +6,7 @@ mod bench;
 mod certs;
 mod client;
 mod drain;
+mod entity;
 mod history;
 mod journal;
 mod members;
@@ -18,6 +19,7 @@ mod shards;
 mod status;
 mod tasks;
 mod transactions;
+mod transfer;
 mod verify;
 
 use std::process::ExitCode;
@@ -59,6 +61,9 @@ enum Command {
     /// Add or remove a voter
     #[command(subcommand)]
     Voter(members::Voter),
+    /// Show, rebuild or delete one durable entity
+    #[command(subcommand)]
+    Entity(entity::Entity),
     /// Show the events of a durable entity
     History(history::History),
     /// List, retry or discard the parked messages of durable entities
@@ -83,6 +88,10 @@ enum Command {
     /// Save, verify or restore a backup
     #[command(subcommand)]
     Backup(backup::Backup),
+    /// Write the data of a stopped service to a file, to change its store or its shard count
+    Export(transfer::Export),
+    /// Import such a file for ONE stopped voter, which the other nodes then join
+    Import(transfer::Import),
     /// Make one stopped node the only voter, after permanent loss of a majority; can lose writes
     ForceNewCluster(backup::Target),
     /// Read the journals of a stopped node
@@ -106,6 +115,7 @@ async fn main() -> ExitCode {
         Command::Drain(command) => command.run(connection, &output).await,
         Command::TransferLeader(command) => command.run(connection, &output).await,
         Command::Voter(command) => command.run(connection, &output).await,
+        Command::Entity(command) => command.run(connection, &output).await,
         Command::History(command) => command.run(connection, &output).await,
         Command::Tasks => tasks::run(connection, &output).await,
         Command::Parked(command) => command.run(connection, &output).await,
@@ -116,6 +126,8 @@ async fn main() -> ExitCode {
         Command::Verify(command) => command.run(connection, &output).await,
         Command::Backup(command) => command.run(connection, &output).await,
         Command::ForceNewCluster(target) => target.force_new_cluster(&output).await,
+        Command::Export(command) => command.run(&output).await,
+        Command::Import(command) => command.run(&output).await,
         Command::Journal(command) => command.run(&output),
         Command::Certs(command) => command.run(&output),
         // It has a runtime of its own, with the chosen number of threads.

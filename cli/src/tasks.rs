@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use greenroom::cluster::admin::Listing;
-use greenroom::durable::TaskInfo;
+use greenroom::durable::{TaskInfo, TaskState};
 use reqwest::Method;
 
 use crate::client::Connection;
@@ -23,7 +23,11 @@ pub(crate) fn task_table(tasks: &[TaskInfo]) -> String {
             it.entity.clone(),
             it.name.clone(),
             it.kind.clone(),
-            format!("{:?}", it.state).to_lowercase(),
+            match it.state {
+                // The start of an attempt is not stored.
+                TaskState::Pending => "waiting or running".to_owned(),
+                state => format!("{state:?}").to_lowercase(),
+            },
             or_dash(it.due_at_ms.or(it.ended_at_ms).map(timestamp)),
             it.attempts.to_string(),
             or_dash(it.error.as_ref()),
@@ -36,7 +40,7 @@ pub(crate) fn task_table(tasks: &[TaskInfo]) -> String {
             "KIND",
             "STATE",
             "DUE OR ENDED",
-            "ATTEMPTS",
+            "ENDED ATTEMPTS",
             "ERROR",
         ],
         rows,

@@ -73,6 +73,8 @@ async fn a_starting_node_answers_reads_that_have_the_token() {
     for write in [
         "drain n1",
         "voter add n2",
+        "entity rebuild counters a",
+        "entity delete counters a",
         "parked discard 0-0-1@counters/a",
         "projections rebuild counters totals",
         "transactions resolve a/1/1 abort",

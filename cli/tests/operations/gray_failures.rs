@@ -159,6 +159,8 @@ async fn release_with_new_components_and_timeouts_is_rolled_out_and_back_one_nod
         }
         (testbed.rig.program, testbed.rig.settings) =
             (first_release.clone(), first_settings.clone());
+        // The first release lacks the type that has stored the visits.
+        (testbed.rig.settings).insert("health.allow_stranded", "true".to_owned());
         for node in 0..upgraded {
             testbed.restart(node, Signal::TERM, Duration::ZERO).await;
         }

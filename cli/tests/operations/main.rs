@@ -7,6 +7,7 @@ mod bench;
 mod copies;
 mod disks;
 mod dump;
+mod entity;
 mod etcd;
 // Pausing a server needs `/proc`.
 #[cfg(target_os = "linux")]
@@ -32,4 +33,5 @@ mod tasks;
 mod testbed;
 mod timers;
 mod transactions;
+mod transfer;
 mod unfinished_work;

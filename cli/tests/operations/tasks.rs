@@ -37,5 +37,5 @@ async fn tasks_are_shown_by_a_node_that_does_not_know_the_type() {
     assert_contains(&failing, &["hooks/ann", "second", "post", "status 503"]);
     assert!(!failing.contains("first"), "{failing}");
     let history = cli.ok("history hooks ann").await;
-    assert_contains(&history, &["first", "completed", "second", "pending"]);
+    assert_contains(&history, &["first", "completed", "second", "or running"]);
 }

@@ -1,0 +1,70 @@
+//! `greenroom entity`.
+
+use anyhow::{Context, Result};
+use clap::{Args, Subcommand};
+use greenroom::durable::EntityInfo;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::client::Connection;
+use crate::output::{Output, printable};
+
+#[derive(Subcommand)]
+pub(crate) enum Entity {
+    /// Print the state, the timers and the tasks as JSON, or what is stored if loading fails
+    Show(Address),
+    /// Compute the state again from all events, and replace the snapshot
+    Rebuild(Address),
+    /// Delete an entity that cannot be loaded, with its events, timers and tasks; cannot be undone
+    Delete {
+        #[command(flatten)]
+        address: Address,
+        /// Delete it even if it can be loaded
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct Address {
+    /// The name of the entity type
+    #[arg(value_name = "TYPE")]
+    entity_type: String,
+    /// The key of the entity
+    key: String,
+}
+
+impl Entity {
+    pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
+        let client = connection.client()?;
+        let (Self::Show(address) | Self::Rebuild(address) | Self::Delete { address, .. }) = &self;
+        let Address { entity_type, key } = address;
+        let mut query = vec![("type", entity_type.as_str()), ("key", key.as_str())];
+        let (method, path, action, done) = match self {
+            Self::Show(_) => {
+                let info: EntityInfo<Value> = client.call(Method::GET, &["entity"], &query).await?;
+                if let Some(error) = &info.error {
+                    output.warn(&format!("showing only what is stored: {error}"));
+                }
+                return Output::new(true).print(&info, String::new);
+            }
+            Self::Rebuild(_) => (
+                Method::POST,
+                &["entity", "rebuild"][..],
+                "rebuild",
+                "rebuilt",
+            ),
+            Self::Delete { force, .. } => {
+                query.extend(force.then_some(("force", "true")));
+                (Method::DELETE, &["entity"][..], "delete", "deleted")
+            }
+        };
+        let entity = printable(&format!("{entity_type}/{key}"));
+        let spinner = output.progress(format!("waiting for {entity}"), None);
+        let response = client.send(method, path, &query).await;
+        drop(spinner);
+        response.with_context(|| format!("cannot {action} {entity}"))?;
+        let result = json!({ "entity_type": entity_type, "key": key, "action": action });
+        output.print(&result, || format!("{done} {entity}"))
+    }
+}

@@ -1,0 +1,120 @@
+//! `greenroom export` and `import`, which move a stopped service to another store or shard count.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use clap::Args;
+use greenroom::cluster::backup::{Transfer, TransferProgress};
+use greenroom::cluster::{Cluster, ClusterBuilder};
+use indicatif::{HumanBytes, HumanCount};
+
+use crate::output::{Output, printable, table};
+
+#[derive(Args)]
+pub(crate) struct Export {
+    /// The file to create
+    file: PathBuf,
+    #[command(flatten)]
+    service: Service,
+    /// The data directory of another voter, or a copy of it; repeat it to give a majority
+    #[arg(long = "voter", value_name = "DIR")]
+    voters: Vec<PathBuf>,
+}
+
+#[derive(Args)]
+pub(crate) struct Import {
+    /// The file from `greenroom export`
+    file: PathBuf,
+    #[command(flatten)]
+    service: Service,
+}
+
+#[derive(Args)]
+struct Service {
+    /// The node's TOML file, which GREENROOM__ variables override [default: cluster.toml, if any]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+}
+
+impl Service {
+    fn builder(&self) -> ClusterBuilder {
+        let mut builder = Cluster::builder();
+        let default = Some(Path::new("cluster.toml")).filter(|path| path.exists());
+        if let Some(path) = self.config.as_deref().or(default) {
+            builder = builder.file(path);
+        }
+        builder.env(std::env::vars_os())
+    }
+}
+
+impl Export {
+    pub(crate) async fn run(self, output: &Output) -> Result<()> {
+        let progress = show_progress("exporting", output);
+        let summary = self
+            .service
+            .builder()
+            .export(&self.file, self.voters, progress)
+            .await?;
+        let next = format!(
+            "Set `cluster.id = {}`, an empty `node.data_dir`, and the new store or shard count. \
+             Then run `greenroom import` on one voter.",
+            u32::from(summary.cluster_id) + 1
+        );
+        print(
+            &summary,
+            &format!("exported {}", self.file.display()),
+            &next,
+            output,
+        )
+    }
+}
+
+impl Import {
+    pub(crate) async fn run(self, output: &Output) -> Result<()> {
+        let progress = show_progress("importing", output);
+        let summary = self.service.builder().import(&self.file, progress).await?;
+        let next = "Start this node, and then any others with empty data directories.";
+        print(
+            &summary,
+            &format!("imported {}", self.file.display()),
+            next,
+            output,
+        )
+    }
+}
+
+fn show_progress(activity: &'static str, output: &Output) -> impl Fn(TransferProgress<'_>) + use<> {
+    let spinner = output.progress("checking the data".to_owned(), None);
+    move |progress| {
+        let activity = if progress.is_verifying {
+            "verifying"
+        } else {
+            activity
+        };
+        let (name, records) = (
+            printable(progress.entity_type),
+            HumanCount(progress.records),
+        );
+        spinner.set_message(format!("{activity} {name}: {records} records"));
+    }
+}
+
+fn print(summary: &Transfer, title: &str, next: &str, output: &Output) -> Result<()> {
+    for data in &summary.left_behind {
+        output.warn(&format!("not moved: {data}"));
+    }
+    output.print(summary, || {
+        let rows = summary.types.iter().map(|(name, it)| {
+            [
+                name.clone(),
+                it.shards.to_string(),
+                it.records.to_string(),
+                it.events.to_string(),
+            ]
+        });
+        let types = table(["TYPE", "SHARDS", "RECORDS", "EVENTS"], rows);
+        let logs = table(["LOG"], summary.journals.iter().map(|it| [it.clone()]));
+        let (size, checksum) = (HumanBytes(summary.bytes), summary.checksum);
+        format!("{title}: {size}, checksum {checksum:08x}, verified\n\n{types}\n\n{logs}\n\n{next}")
+    })
+}
