@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::output::Output;
 
 /// The manifest has another name in the template, or Cargo would not package that directory.
-const FILES: [(&str, &str); 14] = [
+const FILES: [(&str, &str); 16] = [
     ("Cargo.toml", include_str!("../template/Cargo.toml.in")),
     ("README.md", include_str!("../template/README.md.in")),
     (".gitignore", include_str!("../template/gitignore")),
@@ -20,6 +20,7 @@ const FILES: [(&str, &str); 14] = [
         "three-nodes.toml",
         include_str!("../template/three-nodes.toml"),
     ),
+    ("schema.toml", include_str!("../template/schema.toml")),
     ("src/api.rs", include_str!("../template/src/api.rs")),
     ("src/cart.rs", include_str!("../template/src/cart.rs")),
     ("src/main.rs", include_str!("../template/src/main.rs")),
@@ -34,6 +35,10 @@ const FILES: [(&str, &str); 14] = [
     ),
     ("src/shop.rs", include_str!("../template/src/shop.rs")),
     ("src/tests.rs", include_str!("../template/src/tests.rs")),
+    (
+        "src/upgrade_test.rs",
+        include_str!("../template/src/upgrade_test.rs"),
+    ),
     (
         "src/warehouse.rs",
         include_str!("../template/src/warehouse.rs"),
@@ -120,10 +125,17 @@ impl New {
     #[expect(clippy::disallowed_methods, reason = "a token must be unpredictable")]
     fn write(&self, name: &str, dependency: &str) -> Result<()> {
         fs::create_dir(self.directory.join("src"))?;
+        let previous = self.directory.join("previous");
+        fs::create_dir(&previous)?;
         for (path, text) in FILES {
             let text = text
                 .replace("@NAME@", name)
-                .replace("@GREENROOM@", dependency);
+                .replace("@GREENROOM@", dependency)
+                // The template is its own previous release. A service needs a copy that stays.
+                .replace(r#"#[path = "."]"#, r#"#[path = "../previous"]"#);
+            if let Some(module) = path.strip_prefix("src/") {
+                fs::write(previous.join(module), &text)?;
+            }
             fs::write(self.directory.join(path), text)?;
         }
         let mut token = [0; 16];

@@ -12,10 +12,10 @@ use greenroom::saga::{ActiveSaga, SagaState};
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use crate::cart::{Answer, CartCalls, Summary};
-use crate::order::PAID;
-use crate::popularity::PopularityCalls;
-use crate::shop::Shop;
+use super::cart::{Answer, CartCalls, Summary};
+use super::order::PAID;
+use super::popularity::PopularityCalls;
+use super::shop::Shop;
 
 /// The longest cart ID and item name. The projection uses the name as a key, and an event that it
 /// cannot handle would hold up those behind it.
@@ -35,6 +35,14 @@ pub fn routes(shop: Shop, closing: watch::Receiver<()>) -> Router {
         .with_state(shop)
 }
 
+fn check_name(name: &str) -> Result<(), (StatusCode, String)> {
+    if (1..=MAX_NAME_LEN).contains(&name.len()) {
+        return Ok(());
+    }
+    let text = format!("names need 1 to {MAX_NAME_LEN} bytes");
+    Err((StatusCode::BAD_REQUEST, text))
+}
+
 #[derive(Deserialize)]
 struct Line {
     item: String,
@@ -47,10 +55,10 @@ async fn add(
     headers: HeaderMap,
     Json(Line { item, quantity }): Json<Line>,
 ) -> Result<Json<Summary>> {
-    let is_valid = |name: &str| (1..=MAX_NAME_LEN).contains(&name.len());
-    if !is_valid(&cart) || !is_valid(&item) || quantity == 0 {
-        let text = format!("names need 1 to {MAX_NAME_LEN} bytes, and the quantity at least 1");
-        return Err((StatusCode::BAD_REQUEST, text).into());
+    check_name(&cart)?;
+    check_name(&item)?;
+    if quantity == 0 {
+        return Err((StatusCode::BAD_REQUEST, "the quantity must be at least 1").into());
     }
     let mut add = shop.carts.get(&cart).add(item, quantity);
     if let Some(key) = headers.get("idempotency-key") {
@@ -78,7 +86,8 @@ async fn events(
     Path(cart): Path<String>,
     headers: HeaderMap,
     mut closing: watch::Receiver<()>,
-) -> impl IntoResponse {
+) -> Result<impl IntoResponse> {
+    check_name(&cart)?;
     let mut updates = shop.carts.get(&cart).subscribe();
     let last = headers.get("last-event-id");
     if let Some(revision) = last.and_then(|id| id.to_str().ok()?.parse().ok()) {
@@ -95,7 +104,7 @@ async fn events(
         Some((message, updates))
     });
     let events = events.take_until(async move { closing.changed().await });
-    Sse::new(events).keep_alive(KeepAlive::default())
+    Ok(Sse::new(events).keep_alive(KeepAlive::default()))
 }
 
 async fn status(State(shop): State<Shop>, Path(id): Path<String>) -> Result<Json<SagaState>> {

@@ -8,6 +8,8 @@ mod prometheus;
 mod shop;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod upgrade_test;
 mod warehouse;
 
 use std::path::{Path, PathBuf};

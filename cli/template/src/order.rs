@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use greenroom::saga::{SagaDefinition, SagaSignal, StepContext, StepError, StepGraphError};
 
-use crate::cart::Items;
+use super::cart::Items;
 
 /// The webhook of the payment provider, with the ID of the payment.
 pub const PAID: SagaSignal<String> = SagaSignal::new("paid");

@@ -3,7 +3,7 @@
 use greenroom::durable::{Change, FeedItem, Projection};
 use greenroom::prelude::*;
 
-use crate::cart::{Cart, Event};
+use super::cart::{Cart, Event};
 
 pub struct Popularity;
 

@@ -3,9 +3,9 @@
 use greenroom::prelude::*;
 use greenroom::saga::Sagas;
 
-use crate::cart::{Cart, Items, ORDERS};
-use crate::order::{self, Warehouse};
-use crate::popularity::{self, Popularity};
+use super::cart::{Cart, Items, ORDERS};
+use super::order::{self, Warehouse};
+use super::popularity::{self, Popularity};
 
 #[derive(Clone)]
 pub struct Shop {

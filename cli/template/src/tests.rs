@@ -1,10 +1,10 @@
-//! A simulation of the shop on three nodes, under random faults.
+//! A check of the stored types, and a simulation of the shop on three nodes under random faults.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use greenroom::saga::{Aborted, StepError};
-use greenroom::testkit::{ExternalService, Simulation};
+use greenroom::testkit::{ExternalService, Schema, Simulation};
 
 use crate::cart::CartCalls;
 use crate::order::{PAID, Step, Warehouse};
@@ -12,14 +12,25 @@ use crate::popularity::PopularityCalls;
 use crate::shop;
 
 /// A warehouse that records its calls. The simulation delays them, and loses some.
-type FakeWarehouse = ExternalService<BTreeSet<String>>;
+pub type FakeWarehouse = ExternalService<BTreeSet<String>>;
+
+pub async fn record(warehouse: &FakeWarehouse, action: &str, order: &str) -> Result<(), StepError> {
+    let call = format!("{action} {order}");
+    let recorded = warehouse.call(|calls| _ = calls.insert(call)).await;
+    recorded.map_err(StepError::unknown)
+}
 
 impl Warehouse for FakeWarehouse {
     async fn call(self, action: &str, order: Step) -> Result<(), StepError> {
-        let call = format!("{action} {}", order.id());
-        let recorded = Self::call(&self, |calls| _ = calls.insert(call)).await;
-        recorded.map_err(StepError::unknown)
+        record(&self, action, order.id()).await
     }
+}
+
+/// After a compatible change, update the file: GREENROOM_GOLDEN=write cargo test stored_data
+#[test]
+fn stored_data_stays_readable() {
+    let setup = |cluster| shop::start(cluster, FakeWarehouse::new("warehouse"));
+    Schema::new("schema.toml", setup).check();
 }
 
 #[test]

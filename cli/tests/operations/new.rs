@@ -18,7 +18,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::rig::{Cli, assert_contains, eventually, send};
+use crate::rig::{Cli, DEADLINE, assert_contains, eventually, send};
 
 /// Shorter than the time for which a shutdown of the service waits for requests.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -47,23 +47,25 @@ async fn new_refuses_bad_names_and_overwrites_nothing() {
     cli.fails(&new("one"), &["cannot create", "exists"]).await;
     cli.ok(&new("two")).await;
     assert!(token("one") == first && token("two") != first);
+    let upgrade = fs::read_to_string(dir.path().join("one/src/upgrade_test.rs")).unwrap();
+    assert_contains(&upgrade, &[r#"#[path = "../previous"]"#]);
 }
 
-async fn generate(parent: &Path, name: &str) -> PathBuf {
+pub(crate) async fn generate(parent: &Path, name: &str) -> PathBuf {
     let project = parent.join(name);
     let command = format!("new {}", project.display());
     Cli::default().ok(&command).await;
     project
 }
 
-struct Node {
+pub(crate) struct Node {
     http: SocketAddr,
     admin: SocketAddr,
-    process: Child,
+    pub(crate) process: Child,
 }
 
 impl Node {
-    fn start(project: &Path, config: &str, settings: &[(&str, &str)]) -> Self {
+    pub(crate) fn start(project: &Path, config: &str, settings: &[(&str, &str)]) -> Self {
         let [http, monitor, admin] = [(); 3].map(|()| ports::reserve());
         let mut command = Command::from(example("shop"));
         command.args([
@@ -89,13 +91,32 @@ impl Node {
         }
     }
 
+    async fn stop(&mut self) {
+        let pid = self
+            .process
+            .id()
+            .and_then(|id| Pid::from_raw(id.cast_signed()));
+        kill_process(pid.expect("the shop runs"), Signal::TERM).expect("send the signal");
+        assert_eq!(self.exit_code().await, Some(0));
+    }
+
+    async fn exit_code(&mut self) -> Option<i32> {
+        let status = timeout(DEADLINE, self.process.wait()).await;
+        status.expect("the shop exits").expect("a status").code()
+    }
+
+    fn cli(&self, project: &Path) -> Cli {
+        let token = project.join("admin.token").display().to_string();
+        Cli::at(&format!("http://{}", self.admin)).env("GREENROOM_TOKEN_FILE", &token)
+    }
+
     fn get(&self, path: &str) -> reqwest::RequestBuilder {
         let client = reqwest::Client::builder().no_proxy().timeout(TIMEOUT);
         let client = client.build().expect("a client");
         client.get(format!("http://{}{path}", self.http))
     }
 
-    async fn check_out_tea(&self, cart: &str) {
+    pub(crate) async fn check_out_tea(&self, cart: &str) {
         let add = format!(r#"POST /carts/{cart}/items {{"item":"tea","quantity":2}}"#);
         self.expect(&add, 200, "").await;
         let checkout = format!("POST /carts/{cart}/checkout");
@@ -103,7 +124,7 @@ impl Node {
     }
 
     /// Repeats a request, such as `POST /path BODY`, until the node responds as expected.
-    async fn expect(&self, request: &str, status: u16, text: &str) {
+    pub(crate) async fn expect(&self, request: &str, status: u16, text: &str) {
         let mut parts = request.splitn(3, ' ');
         let [method, path, body] = [(); 3].map(|()| parts.next().unwrap_or_default());
         let client = reqwest::Client::builder()
@@ -127,7 +148,11 @@ impl Node {
 }
 
 /// Checks out on the first node, kills it, and pays on the node that `next` returns.
-async fn order_across_a_crash(project: &Path, mut first: Node, next: impl FnOnce() -> Node) {
+async fn order_across_a_crash(
+    project: &Path,
+    mut first: Node,
+    next: impl FnOnce() -> Node,
+) -> Node {
     let add = |quantity| {
         format!(
             "POST /carts/ann/items {}",
@@ -153,11 +178,11 @@ async fn order_across_a_crash(project: &Path, mut first: Node, next: impl FnOnce
     ] {
         node.expect(request, status, text).await;
     }
-    let token = project.join("admin.token").display().to_string();
-    let cli = Cli::at(&format!("http://{}", node.admin)).env("GREENROOM_TOKEN_FILE", &token);
+    let cli = node.cli(project);
     let timeline = cli.ok("sagas show orders ann").await;
     assert_contains(&timeline, &["paid received its signal", "saga completed"]);
     assert_contains(&cli.ok("history carts ann").await, &["Added", "CheckedOut"]);
+    node
 }
 
 #[tokio::test]
@@ -175,20 +200,80 @@ async fn service_runs_on_one_node_on_postgres_and_on_three_nodes() {
         order_across_a_crash(&project, start(), start).await;
     }
 
-    let (project, names) = (generate(dir.path(), "three").await, ["n1", "n2", "n3"]);
-    let voters = names
-        .map(|name| format!("{name}={}", ports::reserve()))
-        .join(",");
-    let [first, second, _third] = names.map(|name| {
-        let settings = [
-            ("NODE__NAME", name),
-            ("NODE__DATA_DIR", name),
-            ("CLUSTER__VOTERS", &voters),
-        ];
-        Node::start(&project, "--config three-nodes.toml", &settings)
-    });
-    second.expect("GET /carts/ann", 200, "").await;
-    order_across_a_crash(&project, first, || second).await;
+    grow_to_three_nodes(&generate(dir.path(), "three").await).await;
+}
+
+/// Follows the tutorial, on other ports.
+async fn grow_to_three_nodes(project: &Path) {
+    let mut lone = Node::start(project, "", &[]);
+    leave_work(&lone).await;
+    lone.stop().await;
+
+    let voters = [0, 1, 2].map(|number| format!("n{number}={}", ports::reserve()));
+    let (config, voters) = ("--config three-nodes.toml", voters.join(","));
+    let voters = ("CLUSTER__VOTERS", &*voters);
+    let start_empty = |name| {
+        let settings = [("NODE__NAME", name), ("NODE__DATA_DIR", name), voters];
+        Node::start(project, config, &settings)
+    };
+    let [mut wrong, second, third] = ["n0", "n1", "n2"].map(start_empty);
+    assert_eq!(
+        wrong.exit_code().await,
+        Some(1),
+        "all directories are empty"
+    );
+    let first = Node::start(project, config, &[voters]);
+    for (name, node) in [("n0", &first), ("n1", &second), ("n2", &third)] {
+        node.expect("GET /carts/cy", 200, r#""jam":3"#).await;
+        first
+            .cli(project)
+            .ok(&format!("status {name} --wait"))
+            .await;
+    }
+    let _second = order_across_a_crash(project, first, || second).await;
+    finish_work(project, &third).await;
+}
+
+const ADD_JAM: &str = r#"items {"item":"jam","quantity":3}"#;
+
+/// Leaves the cart `cy` with a timer, and the order `di` unpaid.
+async fn leave_work(node: &Node) {
+    for cart in ["cy", "di"] {
+        node.expect(&format!("POST /carts/{cart}/{ADD_JAM}"), 200, "")
+            .await;
+    }
+    node.expect("POST /carts/di/checkout", 200, "").await;
+    node.expect("GET /orders/di", 200, r#""step":"paid""#).await;
+}
+
+async fn finish_work(project: &Path, node: &Node) {
+    node.expect("POST /orders/di/paid 1", 200, "").await;
+    node.expect("GET /carts/di", 200, "Completed").await;
+    node.expect(&format!("POST /carts/cy/{ADD_JAM}"), 200, r#""jam":3"#)
+        .await;
+    node.expect("GET /items/jam", 200, "6").await;
+    let cart = node.cli(project).ok("entity show carts cy").await;
+    assert_contains(&cart, &[r#""abandon""#]);
+}
+
+#[tokio::test]
+async fn backup_of_a_running_service_restores_its_unfinished_work() {
+    let dir = tempfile::tempdir().unwrap();
+    let project = generate(dir.path(), "shop").await;
+    let mut node = Node::start(&project, "", &[]);
+    leave_work(&node).await;
+    let (cli, path) = (node.cli(&project), project.display());
+    cli.ok(&format!("backup save {path}/shop.backup")).await;
+    node.check_out_tea("lost").await;
+    node.process.kill().await.unwrap();
+
+    fs::remove_dir_all(project.join("greenroom-data")).unwrap();
+    let target = format!("--node n0 --data-dir {path}/greenroom-data --cluster-id 1");
+    cli.ok(&format!("backup restore {path}/shop.backup {target}"))
+        .await;
+    let node = Node::start(&project, "", &[("CLUSTER__ID", "1")]);
+    finish_work(&project, &node).await;
+    node.expect("GET /orders/lost", 404, "").await;
 }
 
 #[tokio::test]
@@ -278,10 +363,11 @@ async fn event_stream_ends_at_a_shutdown_and_resumes_after_it() {
     node.check_out_tea("ann").await;
     expect_events(&mut stream, &changes[..2]).await;
 
-    let pid = Pid::from_raw(node.process.id().unwrap().cast_signed()).unwrap();
-    kill_process(pid, Signal::TERM).unwrap();
-    assert_eq!(stream.chunk().await.unwrap(), None);
-    assert!(node.process.wait().await.unwrap().success());
+    let too_long = format!("GET /carts/{}/events", "a".repeat(2_000));
+    node.expect(&too_long, 400, "1 to 64 bytes").await;
+
+    let ((), end) = tokio::join!(node.stop(), stream.chunk());
+    assert_eq!(end.unwrap(), None);
 
     let node = Node::start(&project, "", &[]);
     node.expect("POST /orders/ann/paid 1", 200, "").await;

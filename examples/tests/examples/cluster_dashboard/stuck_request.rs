@@ -58,8 +58,8 @@ async fn find_unpaid_order(browser: &WebDriver) -> TestResult {
     wait_for_text(browser, "#actors", "bob").await?;
     wait_for_text(browser, "#progress", "popularity").await?;
     submit(browser, "find-saga", &["orders", "bob"]).await?;
-    wait_for_text(browser, "#unfinished", "paid for up to").await?;
-    wait_for_text(browser, "#timeline", "paid waits for up to 900 s").await?;
+    wait_for_text(browser, "#unfinished", "step \"paid\" waits").await?;
+    wait_for_text(browser, "#timeline", "\"paid\" waits for up to 900 s").await?;
     submit(browser, "find-entity", &["carts", "bob"]).await?;
     wait_for_text(browser, "#history", r#""item":"tea""#).await?;
     Ok(())
@@ -205,7 +205,7 @@ async fn check_failures(browser: &WebDriver) -> TestResult {
     wait_for_text(
         browser,
         "#entity-tasks",
-        &format!("receipt pending 1 {MARKUP}"),
+        &format!("receipt waiting or running 1 {MARKUP}"),
     )
     .await?;
     wait_for_text(browser, "#history", &format!("[{},{MARKUP:?}]", u64::MAX)).await?;
