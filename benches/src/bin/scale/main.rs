@@ -20,6 +20,7 @@ mod scale_out;
 mod storage;
 mod tasks;
 mod testbed;
+mod transfer;
 mod usage;
 mod workload;
 
@@ -42,6 +43,8 @@ struct Args {
 enum Command {
     /// Writes, disk use and restarts of one node whose data grows.
     Storage(storage::Options),
+    /// The speed and the memory of an export and an import, against the appends.
+    Transfer(transfer::Options),
     /// CPU time per command with three voters and 0, 2 or 6 further nodes.
     Nodes(scale_out::Options),
     /// CPU time per command with one and with three PostgreSQL servers.
@@ -81,12 +84,16 @@ enum Command {
     /// Runs one node, which reads its requests from standard input.
     #[command(hide = true)]
     Serve { config: String },
+    /// Runs one export or import.
+    #[command(hide = true)]
+    TransferStep(transfer::Step),
 }
 
 fn main() -> Result<(), BoxError> {
     let args = Args::parse();
     let (case, rows) = match args.command {
         Command::Storage(options) => ("storage", storage::run(&options)?),
+        Command::Transfer(options) => ("transfer", transfer::run(&options)?),
         Command::Nodes(options) => ("nodes", scale_out::nodes(&options)?),
         Command::Databases(options) => ("databases", scale_out::databases(&options)?),
         Command::Projection(options) => ("projection", projection::run(&options)?),
@@ -103,6 +110,7 @@ fn main() -> Result<(), BoxError> {
         #[cfg(feature = "simulator")]
         Command::Latency => ("latency", latency::run()),
         Command::Charts { results, output } => return chart::write(&results, &output),
+        Command::TransferStep(step) => return transfer::step(step),
         Command::Serve { config } => return node::serve(config),
     };
     report::print(&rows);

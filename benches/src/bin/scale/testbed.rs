@@ -49,6 +49,8 @@ pub struct Testbed {
     directory: TempDir,
     hosts: usize,
     ports: Vec<u16>,
+    shards: usize,
+    cluster_id: u8,
     /// The number of the next append.
     next: u64,
     /// The number of ledgers that may have events.
@@ -70,6 +72,8 @@ impl Testbed {
             servers: servers.ok_or("this case requires PostgreSQL; install it")?,
             directory: tempfile::tempdir()?,
             hosts: layout.hosts,
+            shards: SHARDS,
+            cluster_id: 0,
             ports: (24_000..32_000)
                 .filter(is_free)
                 .take(layout.nodes)
@@ -97,11 +101,22 @@ impl Testbed {
         Ok(())
     }
 
+    /// Deletes the data of the only node, which has stopped, and configures it for an import.
+    pub fn replace_cluster(&mut self, shards: usize) -> Result<(), BoxError> {
+        (self.cluster_id, self.shards) = (self.cluster_id + 1, shards);
+        for server in &self.servers {
+            server.psql("DROP SCHEMA greenroom_greenroom CASCADE");
+        }
+        Ok(std::fs::remove_dir_all(self.data_dir(0))?)
+    }
+
     /// Returns the TOML document of a node. A JSON string is also a TOML string.
-    fn config(&self, index: usize) -> Result<String, BoxError> {
+    pub fn config(&self, index: usize) -> Result<String, BoxError> {
+        let (id, shard_count) = (self.cluster_id, self.shards);
         let mut config = format!(
             "[node]\nname = {}\nlisten = \"127.0.0.1:{}\"\ndata_dir = {}\n\
-             [sharding]\nshard_count = {SHARDS}\nweight = {}\n[cluster.voters]\n",
+             [sharding]\nshard_count = {shard_count}\nweight = {}\n\
+             [cluster]\nid = {id}\n[cluster.voters]\n",
             json!(name(index)),
             self.ports[index],
             json!(self.data_dir(index)),
@@ -118,7 +133,7 @@ impl Testbed {
             servers => {
                 config += "[postgres]\ndatabases = [\n";
                 for (index, server) in servers.iter().enumerate() {
-                    let shards = share(0..SHARDS as u64, index, servers.len());
+                    let shards = share(0..shard_count as u64, index, servers.len());
                     let (url, first, last) = (url(server), shards.start, shards.end - 1);
                     writeln!(config, "{{ url = {url}, shards = \"{first}-{last}\" }},")?;
                 }
@@ -153,7 +168,7 @@ impl Testbed {
             let name = name(index);
             let owned = owners.iter().flatten().filter(|it| **it == name).count();
             // A share is rounded down once more if it is part of a database's range.
-            if owners.contains(&None) || owned + 1 < SHARDS * 9 / 10 / self.hosts {
+            if owners.contains(&None) || owned + 1 < self.shards * 9 / 10 / self.hosts {
                 return Ok(Some(format!("shards are moving, and {name} has {owned}")));
             }
         }
