@@ -79,6 +79,8 @@ impl CheckedNode for ThisNode<'_> {
     }
 
     fn set_strands_work(&self, strands_work: bool) {
+        // A forced rollback must not leave all shards to the release that it replaces.
+        let strands_work = strands_work && !self.cluster.0.config.health.allow_stranded;
         let health = &self.cluster.registry().health;
         health.update(|status| status.strands_work = strands_work);
     }

@@ -312,7 +312,14 @@ fn simulation_explains_a_deployment_that_stops() {
 
 #[test]
 fn operator_can_override_the_check() {
-    simulation(1, first::setup)
+    simulation(3, first::setup)
         .configure(|_, it| it.toml("health.allow_stranded = true"))
-        .run(0..1, drop_the_carts);
+        .run(0..1, async |sim| {
+            carts(sim).await.get("ann").open().await.unwrap();
+            begin(sim, renamed_type::setup);
+            sleep(15 * SECOND).await;
+            let node = sim.cluster(0).await;
+            assert_eq!(node.readiness().await, Ok(()));
+            assert_ne!(node.inspect().await.local_shards["clerks"], 0);
+        });
 }
