@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use parking_lot::MutexGuard;
 use tokio::time::{Instant, timeout};
 
@@ -56,7 +56,9 @@ impl HostedType {
         let HostedLimiter { limiter, waiters } = &mut *hosted;
         let limiter = limiter
             .get_or_insert_with(|| Limiter::new(epoch, self.runtime.sharding().shard_count()));
-        waiters.remove(&report.session);
+        if let Some(reply) = waiters.remove(&report.session) {
+            reply.send(Ok(()));
+        }
         let grant = limiter.report(report, self.uptime());
         let called =
             waiters.extract_if(.., |session, _| limiter.is_called(*session) != Some(false));
@@ -85,6 +87,7 @@ impl HostedType {
             ..Report::default()
         };
         let (mut max_keys, mut waiting_since) = (REPORTED_KEYS, None);
+        let mut last_wait = None;
         self.report_changed(&mut report, max_keys).await;
         loop {
             self.update_report(&mut report, max_keys);
@@ -93,6 +96,8 @@ impl HostedType {
             let grant = runtime
                 .ask(&self.name, LIMITER_KEY, RESERVATION, request)
                 .await;
+            // Any earlier, its request could still be in the mailbox, and become a dead letter.
+            drop(last_wait.take());
             let grant = grant.map_err(|it| it.refusal);
             self.log_outage(&report, &grant, &mut waiting_since);
             let Ok(grant) = grant else {
@@ -111,8 +116,12 @@ impl HostedType {
                     state.tasks.use_permits(&grant.permits, self.wall_time());
                     self.wake.tasks.notify_one();
                 }
-            } else if !self.await_next_report(&mut report, max_keys).await {
-                retry.wait().await;
+            } else {
+                let called = last_wait.insert(self.await_call(&report));
+                let changed = pin!(self.report_changed(&mut report, max_keys));
+                if matches!(select(changed, called).await, Either::Right((false, _))) {
+                    retry.wait().await;
+                }
             }
         }
     }
@@ -139,31 +148,22 @@ impl HostedType {
         }
     }
 
-    /// Returns `false` after an error.
-    async fn await_next_report(&self, report: &mut Report, max_keys: usize) -> bool {
+    /// Waits until the limiter calls for a report, or one is due. Returns `false` after an error.
+    fn await_call(&self, report: &Report) -> BoxFuture<'_, bool> {
         let interval = if report.wants_permits() {
             RESERVATION
         } else {
             IDLE_INTERVAL
         };
         let (session, has_shards) = (report.session, report.epochs.iter().any(Option::is_some));
-        let called = async {
+        Box::pin(async move {
             if !has_shards {
                 return pending().await;
             }
             let request = |reply| Request::AwaitPermits(session, reply);
-            timeout(
-                interval,
-                self.runtime
-                    .ask(&self.name, LIMITER_KEY, 2 * interval, request),
-            )
-            .await
-        };
-        let (changed, called) = (pin!(self.report_changed(report, max_keys)), pin!(called));
-        !matches!(
-            select(changed, called).await,
-            Either::Right((Ok(Err(_)), _))
-        )
+            let call = (self.runtime).ask(&self.name, LIMITER_KEY, 2 * interval, request);
+            !matches!(timeout(interval, call).await, Ok(Err(_)))
+        })
     }
 
     fn log_outage(
