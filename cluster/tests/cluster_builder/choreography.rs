@@ -1,18 +1,17 @@
 //! A choreography whose services are nodes of a cluster.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
-use greenroom::System;
 use greenroom::cluster::Cluster;
 use greenroom::saga::{
     IdempotencyTable, SagaDefinition, SagaError, SagaOutcome, StepContext, StepError,
 };
 use greenroom::testkit::{ExternalService, Simulation};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::shop::{Deployment, VOTERS, assert_contains, start_in, stop};
 
@@ -107,13 +106,7 @@ fn trips_are_booked_atomically_under_random_faults() {
 #[tokio::test(start_paused = true)]
 async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
     let mut deployment = Deployment::default();
-    // The retention is in the time of the wall clock, which must follow virtual time.
-    let origin = Instant::now();
-    let clock = move || UNIX_EPOCH + Duration::from_secs(1 << 30) + origin.elapsed();
-    let mut start = |name| {
-        let system = System::builder("shop").wall_clock(clock).build();
-        start_in(system, deployment.builder(name))
-    };
+    let mut start = |name| start_in(deployment.system(), deployment.builder(name));
     let nodes = join_all(VOTERS.map(&mut start)).await;
     let (sender, mut paths) = mpsc::channel(8);
     // Each step appends the name of its node to the result of the one before.

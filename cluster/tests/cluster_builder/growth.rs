@@ -8,8 +8,8 @@ use greenroom::prelude::*;
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{
-    CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, eventually, start, stop,
-    wait_until_ready,
+    CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, eventually, start_in,
+    stop, wait_until_ready,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -24,7 +24,11 @@ fn alone(deployment: &mut Deployment, name: &str) -> ClusterBuilder {
 
 async fn start_voter(deployment: &mut Deployment, name: &str, must_exist: bool) -> Cluster {
     let settings = format!("{SHARDS}\ncluster.must_exist = {must_exist}");
-    start(deployment.builder(name).toml(&settings)).await
+    start_in(
+        deployment.system(),
+        deployment.builder(name).toml(&settings),
+    )
+    .await
 }
 
 async fn failure(node: &Cluster) -> String {
@@ -40,7 +44,7 @@ async fn failure(node: &Cluster) -> String {
 async fn data_and_timers_outlive_the_first_node_in_any_order_of_starts() {
     for (first, must_exist) in [(0, true), (2, true), (2, false)] {
         let mut deployment = Deployment::default();
-        let lone = start(alone(&mut deployment, VOTERS[first])).await;
+        let lone = start_in(deployment.system(), alone(&mut deployment, VOTERS[first])).await;
         let counter = counters(&lone).await.get("a");
         counter.add(1).await.unwrap();
         counter.add_after(20 * SECOND, 10).await.unwrap();
@@ -63,7 +67,7 @@ async fn data_and_timers_outlive_the_first_node_in_any_order_of_starts() {
         })
         .await;
 
-        let lone = start(alone(&mut deployment, VOTERS[first])).await;
+        let lone = start_in(deployment.system(), alone(&mut deployment, VOTERS[first])).await;
         assert_contains(&failure(&lone).await, &["`cluster.voters`", "n1, n2, n3"]);
         for node in &nodes {
             drop(node.system().shutdown().await);
@@ -74,7 +78,7 @@ async fn data_and_timers_outlive_the_first_node_in_any_order_of_starts() {
 #[tokio::test(start_paused = true)]
 async fn wrong_directory_is_an_error_that_a_restart_of_one_node_corrects() {
     let mut deployment = Deployment::default();
-    let lone = start(alone(&mut deployment, "n1")).await;
+    let lone = start_in(deployment.system(), alone(&mut deployment, "n1")).await;
     add(&counters(&lone).await, "a", 1).await;
     stop(&lone).await;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
@@ -114,11 +114,19 @@ pub(crate) fn network_faults(within: Duration) -> FaultMix<ClusterFault> {
 #[derive(Default)]
 pub(crate) struct Deployment {
     network: MemoryNetwork,
+    origin: Option<Instant>,
     /// The replicated and the local disk of each node.
     pub(crate) disks: BTreeMap<String, (MemoryDisk, MemoryDisk)>,
 }
 
 impl Deployment {
+    /// Returns a system whose wall clock follows virtual time, as durable timers need.
+    pub(crate) fn system(&mut self) -> System {
+        let origin = *self.origin.get_or_insert_with(Instant::now);
+        let clock = move || UNIX_EPOCH + Duration::from_secs(1 << 30) + origin.elapsed();
+        System::builder("shop").wall_clock(clock).build()
+    }
+
     pub(crate) fn builder(&mut self, name: &str) -> ClusterBuilder {
         let disks = self.disks.entry(name.to_owned()).or_default();
         let network = self.network.clone();
