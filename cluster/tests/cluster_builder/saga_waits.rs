@@ -11,7 +11,7 @@ use greenroom::saga::{
     StepConfig, StepContext, StepError,
 };
 use greenroom::testkit::ClusterFault::{ClockAhead, Crash, SlowDisk};
-use greenroom::testkit::SimulatedCluster;
+use greenroom::testkit::{SimulatedCluster, Simulation};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -71,17 +71,18 @@ fn simulate(
 ) {
     let calls = Calls::default();
     let noted = Arc::clone(&calls);
-    let simulation = simulation(nodes, async move |cluster: Cluster| {
-        let orders = match cluster.node().name() {
+    let simulation = Simulation::new(nodes, async move |cluster: Cluster| {
+        // A fault can make this fail, and the node then restarts.
+        match cluster.node().name() {
             "n0" if nodes > 1 => cluster.saga_client("orders").await,
             _ => {
                 cluster
                     .sagas("orders", order(&noted, config.clone(), timeout))
                     .await
             }
-        };
-        orders.expect("start the sagas")
-    });
+        }
+    })
+    .repeat_every(0);
     let simulation = match nodes {
         1 => simulation,
         _ => simulation.configure(three_slow_voters),
