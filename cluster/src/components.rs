@@ -252,13 +252,24 @@ impl Cluster {
             #[cfg(feature = "testkit")]
             self.register_types(name, Registered::Sagas(definition.stored_definitions()));
             let sagas = Sagas::open(&runtime, name, definition).await?;
-            self.host_shards(self.services().await?.sharding, sagas.entity_type());
-            self.registry()
-                .inspect(|inspector| inspector.sagas(name, &sagas));
-            self.0.sagas.lock().insert(name.to_owned(), sagas.erase());
+            self.host_sagas(name, sagas.erase()).await?;
             Ok(sagas)
         };
         self.start_component("sagas", name, start).await
+    }
+
+    fn host_sagas<'a>(
+        &'a self,
+        name: &'a str,
+        sagas: AnySagas,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            self.host_shards(self.services().await?.sharding, sagas.entity_type());
+            self.registry()
+                .inspect(|inspector| inspector.sagas(name, &sagas));
+            self.0.sagas.lock().insert(name.to_owned(), sagas);
+            Ok(())
+        })
     }
 
     /// Returns a handle to the [sagas](Self::sagas) `name`, without running any on this node.

@@ -152,6 +152,11 @@ impl<'de> Deserializer<'de> {
         self.cbor.input().as_ptr().addr() + self.cbor.position()
     }
 
+    /// Has no type parameters, so that the user's crate does not compile the map.
+    fn mark(&mut self, address: usize, mark: Mark) {
+        self.marks.insert(address, mark);
+    }
+
     /// Decodes a CBOR map; for a struct, `fields` is the number of its field names. Notes skipped
     /// or buffered content for the later check that decoding lost no field.
     fn entries<V: Visitor<'de>>(&mut self, fields: Option<usize>, visitor: V) -> Result<V::Value> {
@@ -160,12 +165,10 @@ impl<'de> Deserializer<'de> {
         let value = visitor.visit_map(&mut items)?;
         items.finish()?;
         match fields {
-            Some(fields) if self.marks.len() > marks => {
-                self.marks.insert(address, Mark::Struct(fields))
-            }
-            None if self.untyped_reads > reads => self.marks.insert(address, Mark::Buffered),
-            _ => None,
-        };
+            Some(fields) if self.marks.len() > marks => self.mark(address, Mark::Struct(fields)),
+            None if self.untyped_reads > reads => self.mark(address, Mark::Buffered),
+            _ => {}
+        }
         Ok(value)
     }
 
@@ -350,7 +353,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.marks.insert(self.address(), Mark::Ignored);
+        self.mark(self.address(), Mark::Ignored);
         self.cbor.skip()?;
         visitor.visit_unit()
     }

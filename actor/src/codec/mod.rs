@@ -167,8 +167,11 @@ impl<'a> Stored<'a> {
     ///
     /// Always fails.
     pub fn unsupported<T>(self) -> Result<T, CodecError> {
-        let (name, reason) = (type_name::<T>(), self.no_migration());
-        Err(CodecError::new(format!("cannot decode `{name}`: {reason}")))
+        Err(self.unsupported_error(type_name::<T>()))
+    }
+
+    fn unsupported_error(self, name: &str) -> CodecError {
+        CodecError::new(format!("cannot decode `{name}`: {}", self.no_migration()))
     }
 
     /// Returns whether `error` comes from [`unsupported`](Self::unsupported), for any type. The

@@ -24,6 +24,8 @@ use crate::two_phase::{Coordinator, Participant, ResourceManager, TransactionsIn
 /// component should be reported as unresponsive.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
+type SampleQuery = Arc<dyn Fn() -> BoxFuture<'static, Option<Vec<Sample>>> + Send + Sync>;
+
 /// Collects the status of the components that run on a node. Cheap to clone.
 ///
 /// If two components of the same kind have the same name, only the last one is reported.
@@ -279,10 +281,22 @@ impl Inspector {
     /// have the label `name`.
     #[must_use]
     pub fn statistics<S: Statistics>(self, name: &str, component: &S) -> Self {
-        let query = |component: S| async move { component.samples().await };
-        self.with_collector(S::KIND, name, component, query, |info, name, samples| {
-            info.add_samples(S::KIND, name, samples);
-        })
+        let component = component.clone();
+        let query = move || {
+            let component = component.clone();
+            async move { component.samples().await }.boxed()
+        };
+        self.with_samples(S::KIND, name, Arc::new(query))
+    }
+
+    fn with_samples(self, kind: &'static str, name: &str, query: SampleQuery) -> Self {
+        self.with_collector(
+            kind,
+            name,
+            &(kind, query),
+            |(kind, query)| async move { Some((kind, query().await?)) },
+            |info, name, (kind, samples)| info.add_samples(kind, name, samples),
+        )
     }
 
     fn with_collector<S, T, F>(
