@@ -135,6 +135,7 @@ impl Run<'_> {
             let mut databases =
                 BulkDatabases::import(&settings.databases, settings.shard_count, &id)?;
             self.copy(store, &mut databases)?;
+            databases.build_index()?;
             self.read_back(&mut databases)?;
             self.create_log(store, log, None)?;
             let (journal, prefix) = settings.database_claim;

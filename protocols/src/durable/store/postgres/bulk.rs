@@ -3,17 +3,19 @@
 //! # Design
 //!
 //! Each database has one transaction. That of an export is a read-only snapshot. That of an import
-//! adds all records, reads them back and activates the database, which nodes refuse until then.
+//! adds all records, builds their index, reads them back and activates the database, which nodes
+//! refuse until then.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use futures::{SinkExt, TryStreamExt};
 use greenroom::Failure;
 use tokio::runtime::Handle;
+use tokio_postgres::CopyInSink;
 use tokio_postgres::types::{ToSql, Type};
 
 use crate::durable::store::bulk::{BulkRead, BulkWrite, Visit};
@@ -22,8 +24,8 @@ use crate::durable::store::{TAIL, has_tail};
 use crate::postgres_client::placement::{ACTIVE, IMPORTING, Placement, Record};
 use crate::postgres_client::{Pool, Postgres, ShardRange, Transaction};
 
-/// The size of the rows that one `COPY` takes.
-const COPY_SIZE: usize = 2 << 20;
+/// The size of the rows in one message of a `COPY`.
+const COPY_SIZE: usize = 256 << 10;
 
 /// The signature, the flags and the empty extension with which a binary `COPY` begins.
 const COPY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
@@ -60,8 +62,10 @@ pub(crate) struct BulkDatabases(Vec<BulkDatabase>);
 
 struct BulkDatabase {
     shards: ShardRange,
+    /// It stays open, so that the server stores rows while the next ones are prepared.
+    copy: Option<Pin<Box<CopyInSink<Bytes>>>>,
     transaction: Transaction,
-    /// The rows for the next `COPY`.
+    /// The rows for the next message of `copy`.
     rows: Vec<u8>,
     /// The type whose tails were read last.
     tails_of: Option<String>,
@@ -201,6 +205,7 @@ impl BulkDatabases {
                 let ShardRange { start, end } = shards;
                 let reset = format!(
                     "TRUNCATE greenroom_records, greenroom_shards, greenroom_entity_types;
+                ALTER TABLE greenroom_records DROP CONSTRAINT greenroom_records_pkey;
                 UPDATE greenroom_database SET
                     store_id = '{store_id}', shard_count = {shard_count}, state = '{ACTIVE}',
                     first_shard = {start}, end_shard = {end}, unfenced_end = {end}"
@@ -210,6 +215,18 @@ impl BulkDatabases {
             })
         };
         list.iter().map(open).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Indexes the imported records. One sort costs much less than an insertion for each.
+    pub(crate) fn build_index(&self) -> Result<(), Failure> {
+        let add = "ALTER TABLE greenroom_records
+            ADD CONSTRAINT greenroom_records_pkey PRIMARY KEY (entity_type, shard, key)";
+        for database in &self.0 {
+            run(database.shards, async {
+                Ok(database.transaction.batch_execute(add).await?)
+            })?;
+        }
+        Ok(())
     }
 
     /// Completes an import.
@@ -235,6 +252,7 @@ impl BulkDatabase {
     const fn new(shards: ShardRange, transaction: Transaction) -> Self {
         Self {
             shards,
+            copy: None,
             transaction,
             rows: Vec::new(),
             tails_of: None,
@@ -267,13 +285,26 @@ impl BulkDatabase {
         Ok(self.appended.get(&shard).cloned())
     }
 
-    async fn copy_rows(&mut self) -> Result<(), Failure> {
-        let data = [COPY_HEADER, &self.rows, &(-1_i16).to_be_bytes()].concat();
+    /// Returns the `COPY` that has taken the rows.
+    async fn send_rows(&mut self) -> Result<Pin<Box<CopyInSink<Bytes>>>, Failure> {
+        let mut copy = match self.copy.take() {
+            Some(copy) => copy,
+            None => {
+                // Without `FREEZE`, the first read and the first vacuum rewrite every page.
+                let start = "COPY greenroom_records FROM STDIN (FORMAT binary, FREEZE)";
+                let mut copy = Box::pin(self.transaction.copy_in(start).await?);
+                copy.send(Bytes::from_static(COPY_HEADER)).await?;
+                copy
+            }
+        };
+        copy.send(Bytes::copy_from_slice(&self.rows)).await?;
         self.rows.clear();
-        let copy = "COPY greenroom_records FROM STDIN (FORMAT binary)";
-        let mut sink = pin!(self.transaction.copy_in(copy).await?);
-        sink.send(Bytes::from(data)).await?;
-        sink.finish().await?;
+        Ok(copy)
+    }
+
+    async fn finish_copy(&mut self) -> Result<(), Failure> {
+        self.rows.put_i16(-1);
+        self.send_rows().await?.as_mut().finish().await?;
         Ok(())
     }
 }
@@ -345,7 +376,7 @@ impl BulkWrite for BulkDatabases {
             database.rows.put_slice(field);
         }
         if database.rows.len() >= COPY_SIZE {
-            run(database.shards, database.copy_rows())?;
+            database.copy = Some(run(database.shards, database.send_rows())?);
         }
         Ok(())
     }
@@ -369,7 +400,7 @@ impl BulkWrite for BulkDatabases {
                 (&own, Type::INT8_ARRAY),
             ];
             run(database.shards, async {
-                database.copy_rows().await?;
+                database.finish_copy().await?;
                 Ok(database
                     .transaction
                     .execute_typed(insert, &parameters)
