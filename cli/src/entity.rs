@@ -46,6 +46,9 @@ impl Entity {
                 if let Some(error) = &info.error {
                     output.warn(&format!("showing only what is stored: {error}"));
                 }
+                if info.is_truncated {
+                    output.warn("the entity has more timers or tasks than are shown");
+                }
                 return Output::new(true).print(&info, String::new);
             }
             Self::Rebuild(_) => (

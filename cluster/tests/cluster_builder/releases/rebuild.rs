@@ -60,6 +60,12 @@ impl First {
         ctx.run(&name).hang().then().ended(note);
     }
 
+    /// Each task replaces the one before.
+    #[message]
+    fn wait(&self, times: u64, ctx: &mut EntityContext<Self>) {
+        (0..times).for_each(|_| _ = ctx.run("wait").hang());
+    }
+
     #[task]
     async fn hang(&self) -> Result<(), StepError> {
         std::future::pending().await
@@ -366,6 +372,23 @@ fn an_operators_deletion_has_the_effects_of_a_handlers() {
             audit.wait_for(key, HOUR).await.unwrap();
             assert_eq!(DELETIONS.take(), [106], "{key}");
         }
+    });
+}
+
+#[test]
+fn inspection_tells_when_it_leaves_out_tasks() {
+    simulation(1).run(0..1, async |sim| {
+        let runtime = sim.cluster(0).await.entity_runtime().await.unwrap();
+        let text = entity::<First>(sim, "busy").await;
+        for (added, is_truncated) in [(1_000, false), (1, true)] {
+            text.wait(added).await.unwrap();
+            let info = runtime
+                .inspect_entity("texts", "busy", |_| ())
+                .await
+                .unwrap();
+            assert_eq!((info.tasks.len(), info.is_truncated), (1_000, is_truncated));
+        }
+        text.close().await.unwrap();
     });
 }
 

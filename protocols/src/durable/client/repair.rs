@@ -43,6 +43,8 @@ pub struct EntityInfo<Record> {
     pub timers: Vec<TimerInfo<Record>>,
     /// Up to 1,000 tasks, as from [`EntityRuntime::tasks_of`].
     pub tasks: Vec<TaskInfo>,
+    /// Whether the entity has more timers or tasks than these.
+    pub is_truncated: bool,
 }
 
 /// A [timer](crate::durable#timers) in an [`EntityInfo`].
@@ -100,6 +102,7 @@ impl EntityRuntime {
             state: info.state.as_deref().map(convert),
             timers: timers.collect(),
             tasks: info.tasks,
+            is_truncated: info.is_truncated,
         })
     }
 
@@ -182,13 +185,18 @@ impl<'a> StoredEntity<'a> {
             let (revision, state) = state.unzip();
             let tasks = self
                 .runtime
-                .tasks_of(self.entity_type, self.keys.0, MAX_LISTED);
+                .tasks_of(self.entity_type, self.keys.0, MAX_LISTED + 1);
+            let (mut timers, mut tasks) = (self.timers(MAX_LISTED + 1).await?, tasks.await?);
+            let is_truncated = timers.len().max(tasks.len()) > MAX_LISTED;
+            timers.truncate(MAX_LISTED);
+            tasks.truncate(MAX_LISTED);
             Ok(EntityInfo {
                 error,
                 revision: revision.unwrap_or(0),
                 state,
-                timers: self.timers().await?,
-                tasks: tasks.await?,
+                timers,
+                tasks,
+                is_truncated,
             })
         })
     }
@@ -270,21 +278,17 @@ impl<'a> StoredEntity<'a> {
         Ok(Some((snapshot.revision, state)))
     }
 
-    async fn timers(self) -> Result<Vec<TimerInfo<Vec<u8>>>, CommandError> {
+    async fn timers(self, limit: usize) -> Result<Vec<TimerInfo<Vec<u8>>>, CommandError> {
         let [tasks, _] = self.keys.task_ranges();
-        let names = scan(self.shard, self.keys.state().start..tasks.start, MAX_LISTED);
+        let names = scan(self.shard, self.keys.state().start..tasks.start, limit);
         let names = self
             .runtime
-            .read_all(self.entity_type, vec![names], MAX_LISTED)
+            .read_all(self.entity_type, vec![names], limit)
             .await?;
-        let entries = names
-            .iter()
-            .flatten()
-            .take(MAX_LISTED)
-            .filter_map(|(key, _)| {
-                let key = ShardKey::Queue(Position::split_off(key)?.1).encode();
-                Some(scan(self.shard, key.clone()..successor(&key), 1))
-            });
+        let entries = names.iter().flatten().take(limit).filter_map(|(key, _)| {
+            let key = ShardKey::Queue(Position::split_off(key)?.1).encode();
+            Some(scan(self.shard, key.clone()..successor(&key), 1))
+        });
         let entries = self
             .runtime
             .read_all(self.entity_type, entries.collect(), 1);
