@@ -21,7 +21,7 @@ use super::context::{Events, HostLink, Scope};
 use super::definition::Output;
 use super::followers::Followers;
 use super::instance::AnyInstance;
-use super::task_changes::MovedTasks;
+use super::pending_tasks::MovedTasks;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::schedule::{Tick, system_time};
 use crate::durable::shard::commit::Commit;
@@ -182,10 +182,7 @@ impl Activation {
                     .insert(name.to_owned(), position);
             }
             StateKey::Task(name, position) => {
-                self.instance
-                    .scope()
-                    .pending_tasks
-                    .insert(name.into(), position);
+                self.instance.scope().pending_tasks.insert(name, position);
             }
             StateKey::Marks => {
                 self.marks = decode(value)?;
@@ -497,7 +494,7 @@ impl Activation {
         self.marks = prepared.marks;
         let scope = self.instance.scope();
         scope.changes.get_mut().is_dirty = false;
-        scope.move_tasks(prepared.moved_tasks);
+        scope.pending_tasks.apply(&prepared.moved_tasks);
         for (name, position) in prepared.timers {
             match position {
                 Some(position) => scope.timers.insert(name, position),

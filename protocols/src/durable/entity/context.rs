@@ -11,10 +11,10 @@ use greenroom::codec::{self, CodecError};
 use greenroom::trace::TraceParent;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
-use smol_str::SmolStr;
 
 use super::definition::{CommandTarget, DurableEntity, NoEvents};
 use super::keys::key_text;
+use super::pending_tasks::PendingTasks;
 use super::task_changes::TaskChanges;
 use crate::durable::error::CommandError;
 use crate::durable::runtime::hosted_type::HostedType;
@@ -61,7 +61,7 @@ pub(in crate::durable) struct Scope {
     /// The committed timers.
     pub(in crate::durable) timers: BTreeMap<String, Position>,
     /// The committed tasks.
-    pub(super) pending_tasks: BTreeMap<SmolStr, Position>,
+    pub(super) pending_tasks: PendingTasks,
     /// Set while the handler of an outcome runs.
     pub(super) outcome: Option<Box<StoredOutcome>>,
     /// Shared, so that the arguments of a message can borrow from the state.
@@ -350,12 +350,17 @@ impl<'a, E: DurableEntity> Outgoing<'a, E> {
             entity: PhantomData,
         }
     }
+}
 
-    fn record(self, command: Result<Vec<u8>, CodecError>) {
-        let mut changes = self.changes.lock();
-        match (self.target, command) {
+impl Changes {
+    fn record(
+        &mut self,
+        target: Result<OutgoingTarget, Failure>,
+        command: Result<Vec<u8>, CodecError>,
+    ) {
+        match (target, command) {
             (Ok(OutgoingTarget::Entity(to)), Ok(command)) => {
-                changes.messages.push((to, Body::message(command.into())));
+                self.messages.push((to, Body::message(command.into())));
             }
             (Ok(OutgoingTarget::Timer(timer)), Ok(command)) => {
                 let name = timer.name.clone();
@@ -363,10 +368,10 @@ impl<'a, E: DurableEntity> Outgoing<'a, E> {
                     timer: Some(timer),
                     ..Body::message(command.into())
                 };
-                changes.set_timer(&name, Some(body));
+                self.set_timer(&name, Some(body));
             }
-            (Err(error), _) => changes.fail(error),
-            (_, Err(error)) => changes.fail(error.in_record("a message or a timer")),
+            (Err(error), _) => self.fail(error),
+            (_, Err(error)) => self.fail(error.in_record("a message or a timer")),
         }
     }
 }
@@ -375,7 +380,8 @@ impl<E: DurableEntity> CommandTarget<E> for Outgoing<'_, E> {
     type Call<R> = ();
 
     fn call_command<R>(self, command: E::Command) {
-        self.record(codec::encode(E::COMMAND_VERSION, &command));
+        let command = codec::encode(E::COMMAND_VERSION, &command);
+        self.changes.lock().record(self.target, command);
     }
 }
 

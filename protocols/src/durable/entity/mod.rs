@@ -12,6 +12,7 @@ pub(super) mod handler_log;
 pub(super) mod instance;
 pub(super) mod keys;
 mod outcomes;
+mod pending_tasks;
 mod rebuild;
 mod repair;
 pub(super) mod reply_types;

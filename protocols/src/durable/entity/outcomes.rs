@@ -31,7 +31,11 @@ impl EntityActor {
             };
         }
         let is_pending = match &mut self.activation {
-            Some(activation) => activation.instance.scope().take_task(name, position),
+            Some(activation) => activation
+                .instance
+                .scope()
+                .pending_tasks
+                .take(name, position),
             None => {
                 let key = EntityKeys(&self.key).task(name, position);
                 self.host.get(self.ownership, key).await?.is_some()
@@ -46,7 +50,7 @@ impl EntityActor {
                         .instance
                         .scope()
                         .pending_tasks
-                        .insert(name.into(), next.summary.position);
+                        .insert(name, next.summary.position);
                 }
                 self.commit_records(|_, commit| {
                     commit.delete_task(&end.task.summary);

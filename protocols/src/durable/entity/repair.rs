@@ -96,19 +96,13 @@ impl EntityActor {
     }
 
     async fn delete_in_steps(&mut self, activation: &mut Activation) -> Result<(), Refusal> {
-        for name in activation
-            .instance
-            .scope()
-            .pending_tasks
-            .clone()
-            .into_keys()
-        {
+        for (name, _) in activation.instance.scope().pending_tasks.clone().iter() {
             let changes = activation.instance.scope().changes.get_mut();
             changes
                 .task_changes
                 .get_or_insert_default()
                 .names
-                .insert(name, None);
+                .insert(name.into(), None);
             self.commit_scope(activation).await?;
         }
         activation.instance.scope().delete();

@@ -172,7 +172,7 @@ impl Scope {
             .task_changes
             .as_ref()
             .and_then(|it| it.names.get(name));
-        changed.map_or_else(|| self.pending_tasks.contains_key(name), Option::is_some)
+        changed.map_or_else(|| self.pending_tasks.get(name).is_some(), Option::is_some)
     }
 
     pub(super) fn cancel_all_tasks(&mut self) {
@@ -183,7 +183,11 @@ impl Scope {
             .get_or_insert_default()
             .names;
         names.values_mut().for_each(|index| *index = None);
-        names.extend(self.pending_tasks.keys().map(|name| (name.clone(), None)));
+        names.extend(
+            self.pending_tasks
+                .iter()
+                .map(|(name, _)| (name.into(), None)),
+        );
     }
 }
 

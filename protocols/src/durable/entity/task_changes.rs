@@ -4,26 +4,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
+use smallvec::SmallVec;
 use smol_str::SmolStr;
 
 use super::context::Scope;
+use super::pending_tasks::MovedTasks;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::state::Ownership;
-use crate::durable::store::records::Position;
 use crate::durable::store::task_records::StoredTask;
 use crate::durable::wire::Refusal;
 
 /// The most cancelled tasks that are read at once, which bounds the memory of their arguments.
 const READ_LEN: usize = 64;
 
-/// The new position of each task that has changed, or `None` if it has ended.
-pub(super) type MovedTasks = Vec<(SmolStr, Option<Position>)>;
-
 #[derive(Default)]
 pub(in crate::durable) struct TaskChanges {
     /// They lack their entity and their position.
-    pub(super) started: Vec<StoredTask>,
+    pub(super) started: SmallVec<[StoredTask; 1]>,
     /// For each name that has changed, the index of its task in `started`, if it still has one.
     pub(super) names: BTreeMap<SmolStr, Option<usize>>,
     /// The committed tasks that had those names, once they have been read.
@@ -31,31 +29,6 @@ pub(in crate::durable) struct TaskChanges {
 }
 
 impl Scope {
-    /// Removes the task `name` if it is at `position`, and returns whether it was.
-    pub(super) fn take_task(&mut self, name: &str, position: Position) -> bool {
-        let is_pending = self.pending_tasks.get(name) == Some(&position);
-        if is_pending {
-            self.move_tasks([(name.into(), None)]);
-        }
-        is_pending
-    }
-
-    pub(super) fn move_tasks(
-        &mut self,
-        moved: impl IntoIterator<Item = (SmolStr, Option<Position>)>,
-    ) {
-        for (name, position) in moved {
-            match position {
-                Some(position) => self.pending_tasks.insert(name, position),
-                None => self.pending_tasks.remove(&name),
-            };
-        }
-        if self.pending_tasks.is_empty() {
-            // An emptied map keeps its node.
-            self.pending_tasks.clear();
-        }
-    }
-
     /// Reads the committed tasks that the command has cancelled or replaced.
     pub(super) async fn read_cancelled(
         &mut self,
@@ -68,12 +41,12 @@ impl Scope {
         };
         let names = changes.names.keys();
         let cancelled: Vec<_> = names
-            .filter_map(|it| self.pending_tasks.get_key_value(it))
+            .filter_map(|it| Some((it, self.pending_tasks.get(it)?)))
             .collect();
         for part in cancelled.chunks(READ_LEN) {
             let reads = part
                 .iter()
-                .map(|(name, at)| host.read_task(ownership, entity, name, **at));
+                .map(|(name, at)| host.read_task(ownership, entity, name, *at));
             changes
                 .cancelled
                 .extend(try_join_all(reads.collect::<Vec<_>>()).await?);
@@ -100,7 +73,7 @@ impl Scope {
                 "the entity would have {count} tasks; use more entities, or raise `max_tasks`"
             )));
         }
-        let mut positions = Vec::new();
+        let mut positions = SmallVec::<[_; 1]>::new();
         for (index, mut task) in changes.started.into_iter().enumerate() {
             let size = task.payload.len() + task.callback.as_ref().map_or(0, |it| it.command.len());
             if size > host.max_task_size() {

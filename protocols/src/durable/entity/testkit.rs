@@ -128,8 +128,10 @@ impl<E: DurableEntity> EntityContext<E> {
     pub fn take_tasks(&mut self) -> Vec<(String, E::Command)> {
         let changes = self.valid_changes().task_changes.take().unwrap_or_default();
         let names = changes.names.iter();
-        self.scope.move_tasks(
-            names.map(|(name, index)| (name.clone(), index.map(|_| Position::first_at(0)))),
+        self.scope.pending_tasks.apply(
+            &names
+                .map(|(name, index)| (name.clone(), index.map(|_| Position::first_at(0))))
+                .collect(),
         );
         let started = changes.started.into_iter().enumerate();
         let started =

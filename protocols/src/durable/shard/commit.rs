@@ -42,10 +42,11 @@ pub(in crate::durable) enum TaskChange {
     Stored(Arc<StoredTask>),
     Deleted(Position),
     Ended {
-        summary: Box<TaskSummary>,
-        /// Whether it has failed without a handler to learn that.
-        is_unnoticed: bool,
+        kind: Arc<str>,
+        is_completed: bool,
     },
+    /// It has failed without a handler to learn that.
+    Unnoticed(Box<TaskSummary>),
 }
 
 /// Changes that must be in the same write.

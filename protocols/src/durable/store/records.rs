@@ -614,14 +614,20 @@ impl EntityKeys<'_> {
     }
 
     pub(in crate::durable) fn task(self, name: &str, position: Position) -> Vec<u8> {
-        self.key(TIMER, &position.after(&[&[END], name.as_bytes()].concat()))
+        let (entity, name) = (self.0.as_bytes(), name.as_bytes());
+        [
+            &[ENTITIES],
+            entity,
+            &[END, TIMER, END],
+            name,
+            position.to_bytes().as_flattened(),
+        ]
+        .concat()
     }
 
     pub(in crate::durable) fn ended_task(self, end: Position) -> Vec<u8> {
-        self.key(
-            ENDED,
-            &Position::from(<[u64; 3]>::from(end).map(|it| !it)).after(&[]),
-        )
+        let inverted = Position::from(<[u64; 3]>::from(end).map(|it| !it));
+        self.key(ENDED, inverted.to_bytes().as_flattened())
     }
 
     /// Returns the keys of the pending tasks, and of those that have ended.
@@ -728,8 +734,11 @@ impl EntityKeys<'_> {
 impl Position {
     /// Returns the key that has this position after `prefix`.
     pub(super) fn after(self, prefix: &[u8]) -> Vec<u8> {
-        let numbers = <[u64; 3]>::from(self).map(u64::to_be_bytes);
-        [prefix, numbers.as_flattened()].concat()
+        [prefix, self.to_bytes().as_flattened()].concat()
+    }
+
+    pub(super) fn to_bytes(self) -> [[u8; 8]; 3] {
+        <[u64; 3]>::from(self).map(u64::to_be_bytes)
     }
 
     /// Returns the prefix and the position of such a key.

@@ -113,7 +113,7 @@ impl TaskSummary {
     pub(in crate::durable) fn idempotency_key(&self, entity_type: &str) -> String {
         let identity = (entity_type, &self.entity, self.position.id, self.started_at);
         let [high, low] = digest(&encode(&identity));
-        format!("{high:016x}{low:016x}")
+        format!("{:032x}", u128::from(high) << 64 | u128::from(low))
     }
 
     pub(in crate::durable) fn next_attempt(&self, entity_type: &str) -> Task {
@@ -158,24 +158,25 @@ impl<'a> TaskKey<'a> {
         vec![FAILING]..vec![FAILING + 1]
     }
 
-    fn prefix(self) -> Vec<u8> {
+    fn with_suffix(self, suffix: &[u8]) -> Vec<u8> {
         [
             &[TASKS],
             self.kind.as_bytes(),
             &[END],
             self.key.as_bytes(),
             &[END],
+            suffix,
         ]
         .concat()
     }
 
     pub(in crate::durable) fn encode(self) -> Vec<u8> {
-        self.position.after(&self.prefix())
+        self.with_suffix(self.position.to_bytes().as_flattened())
     }
 
     /// Returns the keys of this task and the later ones with its kind and key.
     pub(in crate::durable) fn and_later(self) -> Range<Vec<u8>> {
-        self.encode()..[&self.prefix()[..], &[END]].concat()
+        self.encode()..self.with_suffix(&[END])
     }
 
     pub(in crate::durable) fn decode(bytes: &'a [u8]) -> Result<Self, CodecError> {

@@ -49,7 +49,7 @@ impl HostedType {
         result: &Result<Bytes, TaskError>,
     ) {
         commit.delete_task(&task.summary);
-        let (mut summary, now) = (Box::new(task.summary.clone()), self.wall_time());
+        let (mut summary, now) = (task.summary.clone(), self.wall_time());
         summary.position.due = now;
         summary.state = TaskState::after(result);
         summary.attempts = summary
@@ -77,11 +77,15 @@ impl HostedType {
                     may_have_run: false
                 })
         );
-        let is_unnoticed = task.callback.is_none() && !is_harmless;
         commit.task_changes.push(TaskChange::Ended {
-            summary,
-            is_unnoticed,
+            kind: Arc::clone(&summary.kind),
+            is_completed: summary.state == TaskState::Completed,
         });
+        if task.callback.is_none() && !is_harmless {
+            commit
+                .task_changes
+                .push(TaskChange::Unnoticed(Box::new(summary)));
+        }
     }
 
     pub(in crate::durable) fn add_cancellation(
@@ -153,29 +157,23 @@ impl HostedType {
                     self.wake.tasks.notify_one();
                 }
                 TaskChange::Deleted(position) => state.tasks.on_deleted(shard, position),
-                TaskChange::Ended {
-                    summary,
-                    is_unnoticed,
-                } => {
-                    if let Some(queue) = state.tasks.kind(&summary.kind) {
-                        match summary.state {
-                            TaskState::Completed => queue.counters.completed += 1,
-                            _ => queue.counters.unsuccessful += 1,
+                TaskChange::Ended { kind, is_completed } => {
+                    if let Some(queue) = state.tasks.kind(&kind) {
+                        match is_completed {
+                            true => queue.counters.completed += 1,
+                            false => queue.counters.unsuccessful += 1,
                         }
                     }
-                    // Each is logged, because an effect may have happened of which nothing else
-                    // knows.
-                    if is_unnoticed {
-                        tracing::warn!(
-                            entity_type = &*self.name,
-                            key = &*summary.entity,
-                            task = summary.name,
-                            idempotency_key = summary.idempotency_key(&self.name),
-                            error = summary.error,
-                            "a task without a handler has not succeeded"
-                        );
-                    }
                 }
+                // Each is logged, because an effect may have happened of which nothing else knows.
+                TaskChange::Unnoticed(summary) => tracing::warn!(
+                    entity_type = &*self.name,
+                    key = &*summary.entity,
+                    task = summary.name,
+                    idempotency_key = summary.idempotency_key(&self.name),
+                    error = summary.error,
+                    "a task without a handler has not succeeded"
+                ),
             }
         }
     }

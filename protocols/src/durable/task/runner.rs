@@ -254,8 +254,11 @@ impl HostedType {
         }
         if let Some(queue) = self.state.lock().tasks.kind(kind.name) {
             queue.free_slot(&summary.key);
+            // Only a waiting task or the limiter has a use for the slot.
+            if queue.key_count() > 0 || kind.is_limited() {
+                self.wake.tasks.notify_one();
+            }
         }
-        self.wake.tasks.notify_one();
     }
 
     /// Calls the method of `task`, and returns its encoded result.
