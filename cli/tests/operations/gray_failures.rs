@@ -117,17 +117,17 @@ async fn etcd_leader_without_its_peers_or_its_database_hands_its_work_over() {
     rig.start(&["n3"]).await;
 }
 
-/// Checks that no node has logged an error, or has tried to coordinate while it stopped.
-fn check_graceful_stops(testbed: &Testbed) {
-    for name in NODES {
-        let log = testbed.rig.log(name);
-        // A forced rollback reports the data of the newer release.
-        let is_error = |it: &str| it.contains("ERROR") && !it.contains("1 entity of \"pages\"");
-        assert!(
-            !log.lines().any(is_error) && !log.contains("failed to start"),
-            "{log}"
-        );
-    }
+/// Checks that the nodes have logged only the `expected_error`, and that none has tried to
+/// coordinate while it stopped.
+fn check_graceful_stops(testbed: &Testbed, expected_error: Option<&str>) {
+    let log = NODES.map(|name| testbed.rig.log(name)).concat();
+    let mut errors = log.lines().filter(|it| it.contains("ERROR")).peekable();
+    assert_eq!(errors.peek().is_some(), expected_error.is_some(), "{log}");
+    assert!(
+        errors.all(|line| expected_error.is_some_and(|it| line.contains(it))),
+        "{log}"
+    );
+    assert!(!log.contains("failed to start"), "{log}");
 }
 
 #[tokio::test]
@@ -168,7 +168,8 @@ async fn release_with_new_components_and_timeouts_is_rolled_out_and_back_one_nod
         }
     }
     testbed.finish_traffic().await;
-    check_graceful_stops(&testbed);
+    // A forced rollback reports the data of the newer release.
+    check_graceful_stops(&testbed, Some("1 entity of \"pages\""));
 }
 
 #[tokio::test]
@@ -182,7 +183,7 @@ async fn nodes_on_postgres_survive_rolling_changes_kills_and_a_long_round_trip()
         let handed_over = handed_over[usize::from(backend == Backend::EtcdAndPostgres)];
         assert_contains(&testbed.rig.log(NODES[leader]), &[handed_over]);
         testbed.raise_and_lower_timeouts().await;
-        check_graceful_stops(&testbed);
+        check_graceful_stops(&testbed, None);
         let leader = testbed.leader_of("greenroom.shards").await;
         testbed.restart(leader, Signal::KILL, Duration::ZERO).await;
         testbed.set_round_trip_time(Duration::from_millis(100));

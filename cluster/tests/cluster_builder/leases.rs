@@ -9,6 +9,7 @@ use futures::future::{join, join_all};
 use greenroom::prelude::*;
 use greenroom::sharding::ShardLease;
 use greenroom::testkit::ClusterFault::OneWayPartition;
+use greenroom::testkit::Simulation;
 use greenroom::{Entities, FenceGuard};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -65,14 +66,14 @@ impl Account {
     }
 }
 
-async fn start_accounts(cluster: Cluster, bank: Bank) -> Accounts {
+async fn start_accounts(cluster: Cluster, bank: Bank) -> Result<Accounts, Failure> {
     let accounts = cluster.entities("accounts", move |id: &u32, lease| Account {
         id: *id,
         lease,
         bank: Arc::clone(&bank),
         balance: 0,
     });
-    accounts.await.expect("the name is free")
+    Ok(accounts.await?)
 }
 
 #[test]
@@ -80,7 +81,7 @@ fn acknowledged_deposits_survive_random_faults() {
     let bank = Bank::default();
     let shared = Arc::clone(&bank);
     let setup = async move |cluster: Cluster| start_accounts(cluster, Arc::clone(&shared)).await;
-    let nodes = simulation(3, setup);
+    let nodes = Simulation::new(3, setup).repeat_every(0);
     nodes.run(0..1, async |sim| {
         bank.lock().clear();
         let (started_at, duration) = (Instant::now(), 20 * SECOND);

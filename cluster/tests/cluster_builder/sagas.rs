@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{join, join_all, join3};
 use greenroom::testkit::ClusterFault::{Crash, Pause, Stop};
-use greenroom::testkit::SimulatedCluster;
+use greenroom::testkit::{SimulatedCluster, Simulation};
 use greenroom_cluster::Cluster;
 use greenroom_protocols::backup::force_new_cluster;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey};
@@ -21,7 +21,7 @@ use tokio::time::{Instant, advance, sleep, timeout};
 
 use crate::orders::{Services, check_shipments, expected_outcome, run_order, start_all};
 use crate::shop::{
-    Deployment, VOTERS, assert_contains, eventually, simulation, start, stop, three_slow_voters,
+    Deployment, VOTERS, assert_contains, eventually, start, stop, three_slow_voters,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -37,11 +37,14 @@ fn simulate(
 ) {
     let current = Rc::new(RefCell::new(services()));
     let shared = Rc::clone(&current);
-    let nodes = simulation(nodes, async move |cluster| {
+    let nodes = Simulation::new(nodes, async move |cluster: Cluster| {
         let services = shared.borrow().clone();
-        services.orders(&cluster, 1).await
+        cluster
+            .sagas("orders", services.definition(cluster.node().name(), 1))
+            .await
     });
     nodes
+        .repeat_every(0)
         .configure(three_slow_voters)
         .run(seed..seed + 1, async |sim| {
             // The next run must not see the attempts of this one, even if this one panics.

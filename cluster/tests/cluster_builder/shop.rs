@@ -68,7 +68,8 @@ pub(crate) fn node_builder(name: &str, disks: &(MemoryDisk, MemoryDisk)) -> Clus
         )
 }
 
-/// Returns a simulation in which `setup` cannot fail, and no seed is repeated.
+/// Returns a simulation in which `setup` cannot fail, and no seed is repeated. It does not suit
+/// random faults, because a full disk makes any setup fail.
 pub(crate) fn simulation<T: 'static>(
     nodes: usize,
     setup: impl AsyncFn(Cluster) -> T + 'static,
