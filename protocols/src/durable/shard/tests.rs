@@ -308,6 +308,10 @@ impl Run {
     }
 
     fn acknowledge(&mut self, write: &ShardWrite) {
+        // If the store has lost a write of an earlier owner, its sequence number is used again.
+        let mut earlier = write.clone();
+        earlier.owner.token ^= 1;
+        assert!(self.table.acknowledge(&earlier).is_none());
         let acknowledged = self.table.acknowledge(write);
         let model = &mut self.shards[write.shard as usize];
         if write.owner != model.ownership.owner {
