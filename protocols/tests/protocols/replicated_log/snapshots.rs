@@ -29,10 +29,18 @@ async fn open_journal(system: &System, storage: impl Storage) -> Journal {
 
 /// Starts the replica `name` of a log of `members`, in a system of its own.
 async fn start<A: StateMachine>(
-    (network, members, snapshot_every): (&MemoryNetwork, &[&str], u64),
+    group: (&MemoryNetwork, &[&str], u64),
     name: &str,
     storage: impl Storage,
 ) -> (System, ReplicatedLog<A>) {
+    start_with_journal(group, name, storage).await.0
+}
+
+async fn start_with_journal<A: StateMachine>(
+    (network, members, snapshot_every): (&MemoryNetwork, &[&str], u64),
+    name: &str,
+    storage: impl Storage,
+) -> (Replica<A>, Journal) {
     let system = System::new(name);
     let parse = |name: &str| name.parse().expect("valid name");
     let mut log = ReplicatedLog::builder(&start_node(&system, network, name).await, "log");
@@ -46,9 +54,9 @@ async fn start<A: StateMachine>(
         ..RaftConfig::default()
     };
     let log = log.config(config).snapshot_every(snapshot_every);
-    let log = log.start(&system, journal);
+    let log = log.start(&system, journal.clone());
     let log = log.await.expect("the log starts");
-    (system, log)
+    ((system, log), journal)
 }
 
 async fn status<A: StateMachine>(log: &ReplicatedLog<A>) -> Status {
@@ -120,22 +128,23 @@ impl<const GATE: usize> StateMachine for Gated<GATE> {
 /// Starts `members`, and waits until each is in a snapshot of its first entry.
 async fn start_gated<const GATE: usize>(
     members: &[&str],
-) -> (Vec<System>, Vec<ReplicatedLog<Gated<GATE>>>) {
+) -> (Vec<Journal>, Vec<ReplicatedLog<Gated<GATE>>>) {
     let network = MemoryNetwork::default();
     let storage = || Threaded::new(MemoryStorage::default());
     let starts = members
         .iter()
-        .map(|name| start((&network, members, 1), name, storage()));
+        .map(|name| start_with_journal((&network, members, 1), name, storage()));
     let replicas = join_all(starts).await;
     let arrived = GATES[GATE].0.acquire_many(members.len() as u32).await;
     arrived.expect("the semaphore is open").forget();
-    replicas.into_iter().unzip()
+    let replicas = replicas.into_iter();
+    replicas.map(|((_, log), journal)| (journal, log)).unzip()
 }
 
 #[tokio::test]
 async fn heartbeats_and_replication_continue_while_a_state_is_serialized() {
     let gate = Closed(1);
-    let (_systems, logs) = start_gated::<1>(&NODES).await;
+    let (journals, logs) = start_gated::<1>(&NODES).await;
     // The blocked threads keep the clock from advancing by itself.
     let leader = loop {
         if let Some(leader) = logs.iter().find(|log| log.leadership().is_some()) {
@@ -157,6 +166,11 @@ async fn heartbeats_and_replication_continue_while_a_state_is_serialized() {
     // Three times the longest election timeout.
     for _ in 0..300 {
         assert!((&mut read).now_or_never().is_none(), "the read must wait");
+        // The journals' threads run in real time. If the clock got ahead of the leader's, it would
+        // take its disk for a slow one, and step down.
+        for journal in &journals {
+            journal.read(0, 0..=0).await.unwrap();
+        }
         advance(Duration::from_millis(10)).await;
         join_all(logs.iter().map(status)).await;
     }
@@ -173,7 +187,7 @@ async fn heartbeats_and_replication_continue_while_a_state_is_serialized() {
 #[tokio::test]
 async fn commands_are_applied_while_a_fork_is_serialized() {
     let _gate = Closed(FORKED);
-    let (_systems, logs) = start_gated::<FORKED>(&["ann"]).await;
+    let (_, logs) = start_gated::<FORKED>(&["ann"]).await;
     for count in 1..5 {
         assert_eq!(logs[0].propose(&String::new()).await, Ok(count));
         assert_eq!(logs[0].read(|state| state.0).await, Ok(count));
@@ -183,7 +197,7 @@ async fn commands_are_applied_while_a_fork_is_serialized() {
 #[tokio::test]
 async fn commands_that_wait_for_a_snapshot_are_limited() {
     let _gate = Closed(2);
-    let (_systems, logs) = start_gated::<2>(&["ann"]).await;
+    let (_, logs) = start_gated::<2>(&["ann"]).await;
     pause();
     let (log, command) = (&logs[0], "x".repeat(1_000_000));
     let first = status(log).await.commit_index;
