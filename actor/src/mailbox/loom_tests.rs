@@ -15,7 +15,7 @@ use super::{
 
 type Message = (u8, u8);
 
-fn mailbox(capacity: usize) -> Arc<Mailbox<Message>> {
+fn new_mailbox(capacity: usize) -> Arc<Mailbox<Message>> {
     let policy = MailboxConfig::new().capacity(capacity).build();
     Arc::new(Mailbox::new(policy.unwrap()))
 }
@@ -94,10 +94,29 @@ async fn wait_for_wakeup() {
 
 /// Checks all interleavings with at most two preemptions. That is enough to expose nearly all bugs,
 /// and keeps the run time to seconds.
-fn check_model(model: impl Fn() + Sync + Send + 'static) {
+///
+/// The model runs without a side queue and with an open one, which closes after two sends.
+fn check_model(capacity: usize, model: fn(Arc<Mailbox<Message>>)) {
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = Some(2);
-    builder.check(model);
+    for has_side_queue in [false, true] {
+        builder.check(move || {
+            let mailbox = new_mailbox(capacity);
+            if has_side_queue {
+                mailbox.open_side_queue();
+            }
+            model(mailbox);
+        });
+    }
+}
+
+/// Returns the slots that are reserved for anything but the side queue.
+fn reserved_slots(mailbox: &Mailbox<Message>) -> u32 {
+    let mut state = mailbox.state.lock();
+    if let Some(side_queue) = mailbox.side_queue() {
+        side_queue.close(&mut state);
+    }
+    state.admission.reserved
 }
 
 #[track_caller]
@@ -118,8 +137,7 @@ fn spawn_sender(mailbox: &Arc<Mailbox<Message>>, sender: u8, count: u8) -> threa
 
 #[test]
 fn loom_two_senders_deliver_all_messages_in_order() {
-    check_model(|| {
-        let mailbox = mailbox(4);
+    check_model(4, |mailbox| {
         let senders = [spawn_sender(&mailbox, 0, 2), spawn_sender(&mailbox, 1, 1)];
         let received = block_on(receive(&mailbox, 3));
         assert_eq!(
@@ -134,8 +152,7 @@ fn loom_two_senders_deliver_all_messages_in_order() {
 
 #[test]
 fn loom_senders_waiting_for_capacity_are_admitted() {
-    check_model(|| {
-        let mailbox = mailbox(1);
+    check_model(1, |mailbox| {
         let senders = [spawn_sender(&mailbox, 0, 2), spawn_sender(&mailbox, 1, 1)];
         let received = block_on(receive(&mailbox, 3));
         assert_eq!(
@@ -145,14 +162,13 @@ fn loom_senders_waiting_for_capacity_are_admitted() {
         for sender in senders {
             sender.join().unwrap();
         }
-        assert_eq!(mailbox.state.lock().admission.reserved, 0);
+        assert_eq!(reserved_slots(&mailbox), 0);
     });
 }
 
 #[test]
 fn loom_close_wakes_all_waiters_and_rejects_later_pushes() {
-    check_model(|| {
-        let mailbox = mailbox(1);
+    check_model(1, |mailbox| {
         let sender = spawn_sender(&mailbox, 0, 2);
         let closer = {
             let mailbox = Arc::clone(&mailbox);
@@ -177,8 +193,7 @@ fn loom_close_wakes_all_waiters_and_rejects_later_pushes() {
 
 #[test]
 fn loom_cancelled_reservation_passes_its_slot_on() {
-    check_model(|| {
-        let mailbox = mailbox(1);
+    check_model(1, |mailbox| {
         assert!(mailbox.push(Envelope::new((9, 0))).is_ok());
         let canceller = {
             let mailbox = Arc::clone(&mailbox);
@@ -196,16 +211,39 @@ fn loom_cancelled_reservation_passes_its_slot_on() {
         assert_eq!(received, [(9, 0), (0, 0)]);
         canceller.join().unwrap();
         assert_eq!(sender.join().unwrap(), 1);
-        let state = mailbox.state.lock();
-        assert_eq!(state.admission.reserved, 0);
-        assert!(state.admission.waiters.is_none());
+        assert_eq!(reserved_slots(&mailbox), 0);
+        assert!(mailbox.state.lock().admission.waiters.is_none());
+    });
+}
+
+#[test]
+fn loom_sender_keeps_its_order_while_the_side_queue_opens_and_closes() {
+    check_model(4, |mailbox| {
+        // Loom cannot see how the first opening publishes the side queue.
+        if mailbox.side_queue().is_none() {
+            mailbox.open_side_queue();
+            assert_eq!(reserved_slots(&mailbox), 0);
+        }
+        let sender = {
+            let mailbox = Arc::clone(&mailbox);
+            thread::spawn(move || {
+                assert!(mailbox.push(Envelope::new((0, 0))).is_ok());
+                mailbox.open_side_queue();
+                assert!(mailbox.push(Envelope::new((0, 1))).is_ok());
+                assert!(mailbox.tell((0, 2)).is_ok());
+                assert!(mailbox.push(Envelope::new((0, 3))).is_ok());
+            })
+        };
+        assert_eq!(assert_in_order(&block_on(receive(&mailbox, 4)), 0), 4);
+        sender.join().unwrap();
+        assert_eq!(reserved_slots(&mailbox), 0);
     });
 }
 
 #[test]
 fn loom_control_wakeup_is_not_lost() {
     loom::model(|| {
-        let mailbox = mailbox(1);
+        let mailbox = new_mailbox(1);
         let flag = Arc::new(loom::sync::atomic::AtomicBool::new(false));
         let flag_setter = {
             let (mailbox, flag) = (Arc::clone(&mailbox), Arc::clone(&flag));

@@ -71,12 +71,12 @@ impl<M> Mailbox<M> {
         cx: &mut Context<'_>,
     ) -> Poll<Received<M>> {
         debug_assert_eq!(batch.ready, 0, "ready messages must be handled first");
+        self.register_waker(cx);
         let (received, wakers) = {
             let mut state = self.lock_to_park();
             let received = state.try_recv(batch, dequeued);
             if matches!(received, Received::Empty) {
                 state.park(batch);
-                self.register_waker(cx);
                 return Poll::Pending;
             }
             (received, state.grant())

@@ -9,21 +9,20 @@
 //! All free capacity is then reserved for the side queue, in the form of permits, so the capacity
 //! stays exact and the fast path under the lock is off. Whoever locks the mailbox first moves the
 //! side queue's messages into it, which keeps each sender's order, and turns the capacity that it
-//! has freed into permits before it unlocks. The side queue closes once only the lock is used.
+//! has freed into permits before it unlocks.
+//!
+//! The side queue closes after a series of sends in which no two senders have used it at once.
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32};
-
-use crossbeam_queue::SegQueue;
 
 use super::config::{MessageAttrs, Overflow};
 use super::envelope::Envelope;
 use super::state::State;
-use crate::sync::back_off;
+use crate::sync::{AtomicBool, AtomicI64, AtomicU32, SegQueue, back_off};
 
-/// After this many sends in a row under the lock, the side queue closes. They take a few
-/// milliseconds longer than on the fast path, which is as long as one wait for a preempted thread.
-pub(super) const MAX_UNUSED_SENDS: u32 = 1 << 16;
+/// After this many sends without contention, the side queue closes. They take about a millisecond
+/// longer than on the fast path, which is as long as one wait for a preempted thread.
+pub(super) const MAX_UNCONTENDED_SENDS: u32 = if cfg!(greenroom_loom) { 2 } else { 1 << 14 };
 
 /// The value of `permits` while the side queue is closed.
 const CLOSED: i64 = -1;
@@ -34,8 +33,10 @@ pub(super) struct SideQueue<M> {
     permits: AtomicI64,
     /// The permits, plus those that were taken for messages that have not been moved yet.
     issued: AtomicU32,
-    /// The sends under the lock since a message was last moved.
-    unused_sends: AtomicU32,
+    /// The sends since two senders last used the side queue at once.
+    uncontended_sends: AtomicU32,
+    /// Whether a sender is in `push`. It is only a hint, which the first of several senders clears.
+    is_pushing: AtomicBool,
     /// Whether a sender has woken the consumer since it last asked for that.
     has_woken: AtomicBool,
     is_bounded: bool,
@@ -56,7 +57,8 @@ impl<M> SideQueue<M> {
             messages: SegQueue::new(),
             permits: AtomicI64::new(CLOSED),
             issued: AtomicU32::new(0),
-            unused_sends: AtomicU32::new(0),
+            uncontended_sends: AtomicU32::new(0),
+            is_pushing: AtomicBool::new(false),
             has_woken: AtomicBool::new(false),
             is_bounded: !state.admission.unbounded,
             overflow: state.admission.overflow,
@@ -71,7 +73,7 @@ impl<M> SideQueue<M> {
 
     pub(super) fn open(&self, state: &mut State<M>) {
         if !self.is_open() {
-            self.unused_sends.store(0, Relaxed);
+            self.uncontended_sends.store(0, Relaxed);
             self.request_wakeup();
             self.permits.store(self.reserve(state).into(), Release);
         }
@@ -89,25 +91,39 @@ impl<M> SideQueue<M> {
 
     /// Queues a message, and returns whether the caller must wake the consumer.
     pub(super) fn push(&self, envelope: Envelope<M>) -> bool {
+        if self.is_pushing.swap(true, Relaxed) {
+            self.uncontended_sends.store(0, Relaxed);
+        }
         self.messages.push(envelope);
+        self.is_pushing.store(false, Relaxed);
         !self.has_woken.swap(true, AcqRel)
     }
 
     /// Makes the next sender wake the consumer, which must look for messages after this call.
-    pub(super) fn request_wakeup(&self) {
+    fn request_wakeup(&self) {
         self.has_woken.swap(false, AcqRel);
     }
 
-    /// Moves the messages into the mailbox.
+    /// Moves the messages into the mailbox, and closes the side queue if the contention has ended.
     #[cold]
-    pub(super) fn drain_into(&self, state: &mut State<M>) {
+    pub(super) fn on_lock(&self, state: &mut State<M>, may_park: bool) {
+        if may_park {
+            self.request_wakeup();
+        }
+        self.drain_into(state);
+        if self.uncontended_sends.load(Relaxed) >= MAX_UNCONTENDED_SENDS {
+            self.close(state);
+        }
+    }
+
+    fn drain_into(&self, state: &mut State<M>) {
         let mut moved = 0;
         while let Some(envelope) = self.messages.pop() {
             state.queue.push(envelope, MessageAttrs::default());
             moved += 1;
         }
         if moved > 0 {
-            self.unused_sends.store(0, Relaxed);
+            self.uncontended_sends.fetch_add(moved, Relaxed);
             self.settle(state, moved);
         }
     }
@@ -123,9 +139,8 @@ impl<M> SideQueue<M> {
     /// Turns a permit back into free capacity, for a sender that holds the lock.
     #[cold]
     pub(super) fn reclaim_permit(&self, state: &mut State<M>) {
-        if self.unused_sends.fetch_add(1, Relaxed) >= MAX_UNUSED_SENDS {
-            self.close(state);
-        } else if self.acquire().is_ok() {
+        self.uncontended_sends.fetch_add(1, Relaxed);
+        if self.acquire().is_ok() {
             self.settle(state, 1);
         }
     }

@@ -126,22 +126,25 @@ impl<M> Mailbox<M> {
 
     #[inline]
     pub(super) fn lock(&self) -> Locked<'_, M> {
+        self.lock_inner(false)
+    }
+
+    /// Locks the mailbox for a consumer that parks if it finds nothing more. It must have
+    /// registered its waker, because the senders of the side queue do not wait for the lock.
+    #[inline]
+    pub(super) fn lock_to_park(&self) -> Locked<'_, M> {
+        self.lock_inner(true)
+    }
+
+    #[inline]
+    fn lock_inner(&self, may_park: bool) -> Locked<'_, M> {
         let mut state = self.state.lock();
         // It opens under the lock.
         let side_queue = self.side_queue();
         if let Some(side_queue) = side_queue {
-            side_queue.drain_into(&mut state);
+            side_queue.on_lock(&mut state, may_park);
         }
         Locked { state, side_queue }
-    }
-
-    /// Locks the mailbox for a consumer that parks if it finds nothing more.
-    #[inline]
-    pub(super) fn lock_to_park(&self) -> Locked<'_, M> {
-        if let Some(side_queue) = self.side_queue() {
-            side_queue.request_wakeup();
-        }
-        self.lock()
     }
 
     /// Locks the mailbox for a sender that needs a free slot.

@@ -1,4 +1,6 @@
-//! Wraps loom's mutex in parking_lot's API.
+//! Wraps loom's mutex in the APIs of parking_lot and crossbeam.
+
+use std::collections::VecDeque;
 
 pub(crate) use loom::sync::MutexGuard;
 
@@ -22,6 +24,23 @@ impl<T> Mutex<T> {
 
     pub(crate) fn try_lock_spinning(&self) -> Option<MutexGuard<'_, T>> {
         Some(self.lock())
+    }
+}
+
+/// Crossbeam's queue is linearizable, so a queue under a lock models it.
+pub(crate) struct SegQueue<T>(Mutex<VecDeque<T>>);
+
+impl<T> SegQueue<T> {
+    pub(crate) fn new() -> Self {
+        Self(Mutex::default())
+    }
+
+    pub(crate) fn push(&self, value: T) {
+        self.0.lock().push_back(value);
+    }
+
+    pub(crate) fn pop(&self) -> Option<T> {
+        self.0.lock().pop_front()
     }
 }
 

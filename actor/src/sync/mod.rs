@@ -1,5 +1,5 @@
-//! The crate's locks: parking_lot's mutex and a spin lock, or loom's mutex in place of both when
-//! the mailbox is model-checked.
+//! The crate's locks, and the primitives of the mailbox's side queue. Loom's replace them when the
+//! mailbox is model-checked.
 
 #[cfg(greenroom_loom)]
 mod checked;
@@ -7,8 +7,17 @@ mod checked;
 mod spin_lock;
 
 #[cfg(greenroom_loom)]
-pub(crate) use checked::{Mutex, Mutex as SpinLock, MutexGuard, MutexGuard as SpinGuard, back_off};
+pub(crate) use checked::{
+    Mutex, Mutex as SpinLock, MutexGuard, MutexGuard as SpinGuard, SegQueue, back_off,
+};
+#[cfg(greenroom_loom)]
+pub(crate) use loom::sync::atomic::{AtomicBool, AtomicI64, AtomicU32};
 #[cfg(not(greenroom_loom))]
 pub(crate) use parking_lot::{Mutex, MutexGuard};
 #[cfg(not(greenroom_loom))]
 pub(crate) use spin_lock::{SpinGuard, SpinLock, back_off};
+#[cfg(not(greenroom_loom))]
+pub(crate) use {
+    crossbeam_queue::SegQueue,
+    std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32},
+};

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use super::super::side_queue::MAX_UNUSED_SENDS;
+use super::super::side_queue::MAX_UNCONTENDED_SENDS;
 use super::*;
 
 const FULL: RefusalReason = RefusalReason::Full { may_wait: true };
@@ -40,14 +40,17 @@ fn unbounded_mailbox_accepts_more_than_its_permits() {
 }
 
 #[test]
-fn side_queue_closes_once_it_is_unused_and_can_open_again() {
+fn side_queue_closes_once_it_is_uncontended_and_can_open_again() {
     let mailbox = mailbox::<u32>(|config| config.capacity(2));
     let mut consumer = Consumer::new(&mailbox);
-    for _ in 0..2 {
+    for push_every in [1, 2, 1_000, u32::MAX] {
         mailbox.open_side_queue();
-        for message in 0..=MAX_UNUSED_SENDS {
+        for message in 1..=MAX_UNCONTENDED_SENDS {
             assert!(mailbox.side_queue().is_some());
-            assert!(mailbox.tell(message).is_ok());
+            match message % push_every {
+                0 => push_ok(&mailbox, message),
+                _ => assert!(mailbox.tell(message).is_ok()),
+            }
             assert_eq!(consumer.take(), [message]);
         }
         assert!(mailbox.side_queue().is_none());
