@@ -12,7 +12,6 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use crate::dead_letters::DeadLetterSink;
-use crate::dispatcher::Dispatcher;
 use crate::failure::{Failure, catch_panic};
 use crate::id::{ActorId, ActorPath};
 use crate::process::TaskSpawner;
@@ -22,11 +21,13 @@ use crate::sync::Mutex;
 use crate::time::TimerDriver;
 use crate::trace::Tracer;
 use crate::watch_channel;
+use crate::watchdog::{Thresholds, Watchdog};
 
 /// The shared state of one system. Different systems share nothing.
 pub(crate) struct Environment {
     pub(crate) name: String,
     pub(crate) timer_driver: Arc<TimerDriver>,
+    pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) dead_letters: DeadLetterSink,
     /// The time a graceful stop may take before the actor is killed.
     pub(crate) stop_grace: Duration,
@@ -41,7 +42,7 @@ pub(crate) struct Environment {
     next_id: AtomicU64,
     /// The spawns that needed no wait, since the last one that waited for its actor to run anyway.
     pub(crate) unawaited_spawns: AtomicU64,
-    dispatcher: OnceLock<Arc<Dispatcher>>,
+    runtime: OnceLock<Handle>,
     pub(crate) spawner: TaskSpawner,
     /// A callback that runs once the system is bound to a runtime.
     on_runtime_ready: Mutex<Option<RuntimeReadyHook>>,
@@ -106,9 +107,11 @@ impl Environment {
         spawner: TaskSpawner,
     ) -> Self {
         let origin = Instant::now();
+        let timer_driver = Arc::new(TimerDriver::new(origin));
         Self {
             name,
-            timer_driver: Arc::new(TimerDriver::new(origin)),
+            watchdog: Watchdog::new(Thresholds::default(), &timer_driver),
+            timer_driver,
             dead_letters: DeadLetterSink::default(),
             stop_grace,
             kill_grace,
@@ -119,7 +122,7 @@ impl Environment {
             rng: Mutex::new(ChaCha12Rng::from_seed(seed)),
             next_id: AtomicU64::new(0),
             unawaited_spawns: AtomicU64::new(0),
-            dispatcher: OnceLock::new(),
+            runtime: OnceLock::new(),
             spawner,
             on_runtime_ready: Mutex::new(None),
             abandoned: Mutex::new(Vec::new()),
@@ -133,17 +136,11 @@ impl Environment {
     /// Returns the system's runtime. The system binds to the first runtime with timers enabled that
     /// it is used in.
     pub(crate) fn runtime(&self) -> Option<&Handle> {
-        self.dispatcher().map(|dispatcher| &dispatcher.runtime)
-    }
-
-    /// Returns the dispatcher on the system's [`runtime`](Self::runtime).
-    pub(crate) fn dispatcher(&self) -> Option<&Arc<Dispatcher>> {
-        if self.dispatcher.get().is_none() {
+        if self.runtime.get().is_none() {
             let handle = Handle::try_current().ok()?;
             // Creating a timer is the only way to detect the time driver: it panics without one.
             catch_panic(|| drop(sleep(Duration::ZERO))).ok()?;
-            let dispatcher = Dispatcher::new(handle.clone(), self.spawner.clone());
-            if self.dispatcher.set(Arc::new(dispatcher)).is_ok() {
+            if self.runtime.set(handle.clone()).is_ok() {
                 self.timer_driver.start(&handle);
                 let hook = self.on_runtime_ready.lock().take();
                 if let Some(hook) = hook {
@@ -151,7 +148,7 @@ impl Environment {
                 }
             }
         }
-        self.dispatcher.get()
+        self.runtime.get()
     }
 
     /// Sets the callback that runs once the system is bound to a runtime.

@@ -10,7 +10,6 @@ mod behavior;
 pub mod codec;
 mod dead_letters;
 mod discovery;
-mod dispatcher;
 mod entities;
 mod environment;
 mod erased_key;
@@ -19,6 +18,7 @@ mod fibonacci_hash;
 pub mod guide;
 mod id;
 mod inspect;
+mod log_limiter;
 mod mailbox;
 mod pool;
 mod process;
@@ -38,6 +38,7 @@ mod time;
 pub mod trace;
 mod tree;
 mod watch_channel;
+mod watchdog;
 
 pub use behavior::{
     Actor, AdapterError, Context, StashFull, StreamEvent, TimerError, TooManyTasks,

@@ -1,7 +1,6 @@
 //! Dead letters: unhandled messages, which are counted, logged and published to subscribers.
 
 mod dead_letter;
-mod log_limiter;
 mod sink;
 
 pub use dead_letter::{DeadLetter, DeadLetterReason};

@@ -12,9 +12,9 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
 use super::dead_letter::{DeadLetter, DeadLetterReason};
-use super::log_limiter::LogLimiter;
 use crate::failure::suppress_panic;
 use crate::id::ActorPath;
+use crate::log_limiter::LogLimiter;
 use crate::sync::Mutex;
 
 /// The collector of one system's dead letters.

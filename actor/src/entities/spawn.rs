@@ -155,7 +155,7 @@ where
         let (shared, strategy) = (Arc::clone(&eviction), self.strategy);
         let factory = move || EntitySupervisor::new(Arc::clone(&shared), strategy.clone());
         let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory);
-        let supervisor = supervisor.start().await?;
+        let supervisor = supervisor.start_and_wait().await?;
         let spawn_entity = entity_spawner(Arc::new(self.spec), eviction);
         Ok(Entities {
             supervisor,

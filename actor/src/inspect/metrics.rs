@@ -13,7 +13,7 @@ use super::snapshot::children;
 use crate::system::System;
 
 /// The name and help text of each counter.
-const COUNTERS: [(&str, &str); 5] = [
+const COUNTERS: [(&str, &str); 6] = [
     (
         "greenroom_messages_handled_total",
         "Messages that actors have handled.",
@@ -23,6 +23,10 @@ const COUNTERS: [(&str, &str); 5] = [
     (
         "greenroom_actors_spawned_total",
         "Actors that have been spawned.",
+    ),
+    (
+        "greenroom_slow_handlers_total",
+        "Reports of a blocked thread or of a slow handler.",
     ),
     (
         "greenroom_dead_letters_total",
@@ -57,6 +61,7 @@ impl System {
     /// - `greenroom_actor_failures_total`
     /// - `greenroom_actor_restarts_total`
     /// - `greenroom_actors_spawned_total`
+    /// - `greenroom_slow_handlers_total`
     /// - `greenroom_dead_letters_total`, with the label `reason`
     ///
     /// Gauges:
@@ -183,6 +188,10 @@ async fn report(system: &System) {
         (
             "greenroom_actors_spawned_total",
             totals.spawned.load(Ordering::Relaxed),
+        ),
+        (
+            "greenroom_slow_handlers_total",
+            environment.watchdog.reports.load(Ordering::Relaxed),
         ),
     ];
     for (name, count) in counters {

@@ -37,9 +37,7 @@ pub(crate) use envelope::{
 pub use error::MailboxConfigError;
 pub(crate) use receive_buffer::Batch;
 pub(crate) use receiver::Received;
-pub(crate) use sender::{
-    Evicted, EvictionReason, RefusalReason, Refused, Reservation, must_yield, poll_yield,
-};
+pub(crate) use sender::{Evicted, EvictionReason, RefusalReason, Refused, Reservation, must_yield};
 pub(crate) use state::Mailbox;
 pub(crate) use termination_signals::{QueuedSignal, SignalPayload, SupersededFlag};
 #[cfg(feature = "remote")]

@@ -12,7 +12,6 @@
 //! empty the queue and park in the meantime, and waking it costs more than the backoff saves.
 
 use std::collections::VecDeque;
-use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -416,9 +415,4 @@ pub(crate) fn must_yield() -> bool {
     coop::poll_proceed(&mut context)
         .map(|budget| budget.made_progress())
         .is_pending()
-}
-
-/// Schedules the current task behind the others, and returns `Pending`.
-pub(crate) fn poll_yield(cx: &mut Context<'_>) -> Poll<()> {
-    pin!(tokio::task::yield_now()).poll(cx)
 }

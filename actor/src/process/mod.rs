@@ -28,6 +28,21 @@ impl TaskSpawner {
         runtime.spawn(task)
     }
 
+    /// Spawns a task that tokio-console shows under `name`.
+    #[cfg(tokio_unstable)]
+    pub(crate) fn spawn_named(&self, runtime: &Handle, name: &str, task: BoxFuture<'static, ()>) {
+        #[cfg(all(feature = "testkit", feature = "remote"))]
+        if self.simulated.is_some() {
+            return drop(self.spawn(runtime, task));
+        }
+        // An error would drop the task, as a runtime does that has shut down.
+        drop(
+            tokio::task::Builder::new()
+                .name(name)
+                .spawn_on(task, runtime),
+        );
+    }
+
     /// Spawns `task` in `tasks`, so that it is aborted when that set is dropped.
     pub(crate) fn spawn_in(
         &self,

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
 use super::error::AskError;
-use crate::dispatcher::wake_caller;
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, HandlerStatus, RefusalReason, StartDecision};
 use crate::sync::SpinLock;
@@ -299,8 +298,8 @@ impl<R> Notification<R> {
     fn deliver(self) {
         match self {
             Self::Noop | Self::Wake(None) => {}
-            Self::Wake(Some(waker)) => wake_caller(|| waker.wake()),
-            Self::Forward(sink, result) => wake_caller(|| sink.forward(result)),
+            Self::Wake(Some(waker)) => waker.wake(),
+            Self::Forward(sink, result) => sink.forward(result),
         }
     }
 }

@@ -17,10 +17,8 @@ use super::DEFAULT_TIMEOUT;
 use super::current_actor::{self, WaitGuard};
 use super::delivery_traits::{AnyActor, Deliver, Route, Router, Undelivered};
 use super::error::{SendError, TrySendError};
-use crate::mailbox::{
-    Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision, poll_yield,
-};
-use crate::time::{TimerCallback, TimerId, instant_after, saturating_instant_add};
+use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision};
+use crate::time::{TimerCallback, TimerDriver, TimerId, instant_after, saturating_instant_add};
 
 /// The number of times a tell yields and retries on a full mailbox before it joins the wait queue.
 ///
@@ -185,7 +183,8 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
 
     /// Yields and retries up to `MAX_YIELDS` times, then joins the mailbox's wait queue.
     fn poll_capacity(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
-        ready!(self.extras_mut().wait.poll_backoff(cx));
+        let wait = &mut self.extras.get_or_insert_default().wait;
+        ready!(wait.poll_backoff(&self.route.environment().timer_driver, cx));
         self.poll_reservation(cx)
     }
 
@@ -277,7 +276,8 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
                 self.message = Some(envelope.message);
                 self.extras_mut();
                 // Always returns `Pending`. The next poll retries the push.
-                poll_yield(cx).map(Ok)
+                let driver = &self.route.environment().timer_driver;
+                driver.poll_yield_locally(cx).map(Ok)
             }
             Undelivered::Refused(Refused {
                 envelope,
@@ -326,13 +326,13 @@ impl<M> Extras<M> {
 
 impl WaitState {
     /// Yields to other tasks, unless the sender has already done so [`MAX_YIELDS`] times.
-    fn poll_backoff(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_backoff(&mut self, driver: &TimerDriver, cx: &mut Context<'_>) -> Poll<()> {
         self.waiting_since.get_or_insert_with(Instant::now);
         if self.yields >= MAX_YIELDS {
             return Poll::Ready(());
         }
         self.yields += 1;
-        poll_yield(cx)
+        driver.poll_yield_locally(cx)
     }
 
     /// Records that the current actor, if any, is waiting for `target`.

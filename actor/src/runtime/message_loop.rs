@@ -1,6 +1,6 @@
 //! The message loop of one instance.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -16,13 +16,13 @@ use crate::dead_letters::DeadLetterReason;
 use crate::failure::{ActorResult, Failure};
 use crate::mailbox::{
     Attachment, Envelope, HandlerStatus, Received, RefusalReason, SignalPayload, StartDecision,
-    poll_yield,
 };
 use crate::signal::Signal;
 use crate::time::TimeSlice;
 use crate::tree::{
     ActorCell, AnyCell, CellHeader, Children, flag, handle_child_events, message_spans,
 };
+use crate::watchdog::ActivityRecorder;
 
 /// The control flags that the message loop must handle before the next message.
 const CONTROL_FLAGS: u16 =
@@ -270,9 +270,8 @@ impl<A: Actor> ActorTask<A> {
             }
             Received::Drained => MailboxPoll::Event(LoopEvent::Drained),
             Received::Empty => {
-                // More messages are likely after a busy time slice, so yield and check once more.
-                self.core.current.time_slice = TimeSlice::recheck();
-                return poll_yield(cx).map(|()| MailboxPoll::Retry);
+                ready!(self.core.poll_recheck(cx));
+                MailboxPoll::Retry
             }
         })
     }
@@ -380,8 +379,10 @@ impl<'a> Lifecycle<'a> {
 
     async fn deliver_signal(&mut self, signal: Signal) -> Result<(), Exit> {
         self.core.current.wakeup_armed = false;
+        self.core.current.recorder.start_handler("signal");
         let hook = self.actor.signal(signal).ok_or(Exit::Killed)?;
         let result = interruptible(self.core, hook).await;
+        self.core.current.recorder.end_handler();
         check_hook_result(&*self.core.cell, result)?;
         if self.actor.self_stop() == Some(SelfStop::Immediate) {
             return Err(Exit::Finished);
@@ -392,7 +393,12 @@ impl<'a> Lifecycle<'a> {
     /// Ends the time slice and yields to other tasks.
     async fn yield_time_slice(&mut self) {
         self.core.sampler.end_slice(&self.core.cell.header().stats);
-        tokio::task::yield_now().await;
+        let mut has_yielded = false;
+        poll_fn(|cx| match std::mem::replace(&mut has_yielded, true) {
+            true => Poll::Ready(()),
+            false => self.core.poll_yield(cx),
+        })
+        .await;
         self.start_time_slice();
     }
 
@@ -426,12 +432,25 @@ impl<'a> Lifecycle<'a> {
             return Poll::Ready(());
         }
         self.core.sampler.end_slice(&header.stats);
+        let poll = self.core.poll_yield(cx);
         self.start_time_slice();
-        poll_yield(cx)
+        poll
     }
 }
 
 impl TaskCore {
+    fn poll_yield(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let driver = &self.cell.environment().timer_driver;
+        self.current.time_slice.poll_yield(driver, cx)
+    }
+
+    /// Yields to check the mailbox once more, as more messages are likely after a busy time slice.
+    fn poll_recheck(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let poll = self.poll_yield(cx);
+        self.current.time_slice = TimeSlice::recheck();
+        poll
+    }
+
     /// Starts sampling statistics if no message has been handled in this time slice yet. Takes
     /// `header` from the caller to avoid a virtual call in the message loop.
     #[inline]
@@ -489,8 +508,8 @@ fn next_signal(cell: &dyn AnyCell) -> Result<Option<Signal>, Exit> {
 }
 
 /// The state of the message that is being handled, kept so that a failure can be reported.
-#[derive(Default)]
 pub(super) struct CurrentMessage {
+    pub(super) recorder: ActivityRecorder,
     pub(super) variant: Option<&'static str>,
     pub(super) attachment: Option<Arc<dyn Attachment>>,
     /// The message's span, if the actor traces its messages.
@@ -507,10 +526,16 @@ pub(super) struct CurrentMessage {
 }
 
 impl CurrentMessage {
-    pub(super) fn new(traced: bool) -> Self {
+    pub(super) fn new(traced: bool, recorder: ActivityRecorder) -> Self {
         Self {
+            recorder,
+            variant: None,
+            attachment: None,
+            span: None,
+            time_slice: TimeSlice::default(),
+            wakeup_armed: false,
+            has_suspended: false,
             traced,
-            ..Self::default()
         }
     }
 
@@ -543,7 +568,9 @@ impl CurrentMessage {
     #[inline]
     fn set_variant<A: Actor>(&mut self, message: &A::Msg) {
         self.variant = Some(std::any::type_name::<A::Msg>());
-        self.variant = Some(A::describe(message));
+        let variant = A::describe(message);
+        self.variant = Some(variant);
+        self.recorder.start_handler(variant);
     }
 
     /// Opens the span of the current message.
@@ -558,6 +585,7 @@ impl CurrentMessage {
     #[inline]
     fn complete<A: Actor>(&mut self, ctx: &mut behavior::Context<A>) {
         self.variant = None;
+        self.recorder.end_handler();
         if self.span.is_some() {
             self.close_span();
         }

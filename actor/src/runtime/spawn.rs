@@ -1,7 +1,7 @@
 //! Spawns an actor as a child of another actor or of the system's root.
 
 use std::fmt;
-use std::future::{Future, IntoFuture, poll_fn};
+use std::future::{Future, IntoFuture};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use pin_project::pin_project;
 use smol_str::{SmolStr, format_smolstr};
 use thiserror::Error;
+use tokio::runtime::Handle;
 use tokio::task::coop;
 
 use super::dedicated_thread::run_on_thread;
@@ -26,6 +27,7 @@ use crate::mailbox::{MailboxConfig, MailboxConfigError, MailboxPolicy};
 use crate::refs::{ActorRef, AnyActor, current_actor};
 use crate::supervision::{RestartType, Strategy};
 use crate::tree::{ActorCell, AnyCell, CellHeader, ChildSpec, Children, flag};
+use crate::watchdog::{Activity, BlockingCheck};
 
 /// The error returned when an actor cannot be spawned. The actor leaves no state behind.
 #[derive(Debug, Clone, Error)]
@@ -66,7 +68,7 @@ const MAX_UNAWAITED_SPAWNS: u64 = 64;
 type PolicyBuilder<M> = Box<dyn FnOnce() -> Result<MailboxPolicy<M>, SpawnError> + Send>;
 
 /// A builder for a new actor. Awaiting it spawns the actor and waits for its factory and its
-/// [`started`](Actor::started) hook.
+/// [`started`](Actor::started) hook. In synchronous code, call [`start`](Self::start) instead.
 ///
 /// # Errors
 ///
@@ -96,7 +98,7 @@ type PolicyBuilder<M> = Box<dyn FnOnce() -> Result<MailboxPolicy<M>, SpawnError>
 ///     .await?;
 /// # let _ = worker; Ok(()) }
 /// ```
-#[must_use = "the actor is not spawned until this is awaited"]
+#[must_use = "the actor is not spawned until this is awaited or `start` is called"]
 pub struct Spawn<'a, A: Actor, F> {
     options: SpawnOptions,
     factory: F,
@@ -186,8 +188,51 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         self
     }
 
+    /// Spawns the actor without waiting for it, like `tokio::spawn`. Messages wait in its mailbox
+    /// until it has started.
+    ///
+    /// If the factory or [`started`](Actor::started) fails, the supervisor decides as for any other
+    /// failure. By default, it restarts an actor that has a factory, and escalates at its restart
+    /// limit, which at the top level stops the system. An actor from `spawn_value` terminates.
+    ///
+    /// Unlike awaiting the builder, this applies no backpressure to a loop of spawns.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SpawnError`] if the name or the mailbox configuration cannot be used, the parent
+    /// is shutting down, or a dedicated thread cannot be created. A system's first spawn must be
+    /// inside a tokio runtime; later ones can be on any thread.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # #[derive(Default)] struct Cache;
+    /// # #[actor] impl Cache { #[message] fn size(&mut self) -> usize { 0 } }
+    /// struct Client {
+    ///     cache: ActorRef<CacheMsg>,
+    /// }
+    ///
+    /// impl Client {
+    ///     fn new(system: &System) -> Result<Self, SpawnError> {
+    ///         Ok(Self { cache: system.spawn("cache", Cache::default).start()? })
+    ///     }
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = Client::new(&System::new("demo"))?;
+    /// assert_eq!(client.cache.size().await?, 0);
+    /// # Ok(()) }
+    /// ```
+    pub fn start(self) -> Result<ActorRef<A::Msg>, SpawnError> {
+        let cell = self.launch(FirstStart::Supervised)?;
+        record_spawn(&cell.header);
+        Ok(cell.into_ref())
+    }
+
     /// Spawns the actor and waits for its factory and its `started` hook.
-    pub(crate) async fn start(mut self) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
+    pub(crate) async fn start_and_wait(mut self) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
         // Such a start runs no user code, so it cannot fail and there is nothing to wait for.
         let is_trivial = F::IS_VALUE && !has_started_hook::<A>();
         let unawaited = &self.options.parent.environment().unawaited_spawns;
@@ -226,7 +271,7 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// Adds the actor to the tree and starts its task.
     fn launch(mut self, start: FirstStart<A>) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
         let cell = self.options.create_cell(self.build_policy, A::describe)?;
-        let task = new_task(&cell, self.factory, start);
+        let task = new_task(&cell, self.factory, start, self.options.dedicated_thread);
         self.options.launch(cell.to_any_cell(), task)?;
         Ok(cell)
     }
@@ -296,18 +341,25 @@ impl SpawnOptions {
         cell: Arc<dyn AnyCell>,
         task: BoxFuture<'static, ()>,
     ) -> Result<(), SpawnError> {
-        let dispatcher = self.parent.environment().dispatcher();
-        let dispatcher = dispatcher.ok_or(SpawnError::NoRuntime)?;
+        let runtime = self.parent.environment().runtime();
+        let runtime = runtime.ok_or(SpawnError::NoRuntime)?;
         if self.dedicated_thread {
-            return run_on_thread(&dispatcher.runtime, cell, task)
+            return run_on_thread(runtime, cell, task)
                 .map_err(|error| SpawnError::Thread(Arc::new(error)));
         }
-        let task = dispatcher.task(task);
-        // From now on, the cell is the only way to the task while it is idle.
-        cell.register_waker(&std::task::Context::from_waker(&task.waker()));
-        task.schedule();
+        spawn_task(runtime, cell.header(), task);
         Ok(())
     }
+}
+
+fn spawn_task(runtime: &Handle, header: &CellHeader, task: BoxFuture<'static, ()>) {
+    let spawner = &header.environment.spawner;
+    // Tokio records the name at this level, and building a path visits every ancestor.
+    #[cfg(tokio_unstable)]
+    if tracing::level_filters::LevelFilter::current() == tracing::Level::TRACE {
+        return spawner.spawn_named(runtime, header.path().as_str(), task);
+    }
+    spawner.spawn(runtime, task);
 }
 
 /// Creates the future of an actor's task.
@@ -315,10 +367,12 @@ fn new_task<A: Actor>(
     cell: &Arc<ActorCell<A::Msg>>,
     factory: impl Factory<A>,
     start: FirstStart<A>,
+    has_own_thread: bool,
 ) -> BoxFuture<'static, ()> {
+    let scope = PollScope::new(cell.to_any_cell(), has_own_thread);
     Box::pin(WithCurrentActor {
-        actor: Some(cell.to_any_cell()),
-        future: ActorTask::new(Arc::clone(cell), start).run(factory),
+        future: ActorTask::new(Arc::clone(cell), start, &scope.activity).run(factory),
+        scope,
     })
 }
 
@@ -347,38 +401,10 @@ where
     environment.set_on_runtime_ready(move |runtime| {
         let Some(cell) = root.upgrade() else { return };
         let (ready, _) = oneshot::channel();
-        let task = new_task(&cell, factory, FirstStart::Reported(ready));
-        let guard = RootGuard(cell.to_any_cell());
-        // A tuple drops the guard first, while the tree is still complete.
-        let mut root = (guard, task);
-        let task = poll_fn(move |cx| {
-            let (_guard, task) = &mut root;
-            task.as_mut().poll(cx)
-        });
-        (cell.header.environment.spawner).spawn(runtime, Box::pin(task));
+        let task = new_task(&cell, factory, FirstStart::Reported(ready), false);
+        spawn_task(runtime, &cell.header, task);
     });
     cell
-}
-
-/// Ends the dispatcher with the root's task, which is the only actor with a tokio task of its own.
-/// If the runtime drops that task, this drops the idle actors, which the runtime does not know.
-struct RootGuard(Arc<dyn AnyCell>);
-
-impl Drop for RootGuard {
-    fn drop(&mut self) {
-        let mut cells = vec![Arc::clone(&self.0)];
-        while let Some(cell) = cells.pop() {
-            // A worker that has not noticed the shutdown yet may still poll the actor, which must
-            // not become idle again.
-            cell.header().set_flags(flag::KILL | flag::CLOSING);
-            cell.wake();
-            let children = cell.header().with_children(|it| it.in_start_order());
-            cells.extend(children.into_iter().flatten());
-        }
-        if let Some(dispatcher) = self.0.environment().dispatcher() {
-            dispatcher.close();
-        }
-    }
 }
 
 fn record_spawn(header: &CellHeader) {
@@ -438,13 +464,13 @@ impl Drop for StartupGuard {
 }
 
 /// The number of references to its cell that the task of an actor without an instance holds: one
-/// each in `WithCurrentActor`, `TaskCore` and `Context`.
-pub(crate) const CELL_REFS_HELD_BY_TASK: usize = 3;
+/// each in `PollScope`, `Activity`, `TaskCore` and `Context`.
+pub(crate) const CELL_REFS_HELD_BY_TASK: usize = 4;
 
-/// A wrapper for an actor's task that sets the thread's current actor during each poll.
+/// A wrapper for an actor's task that polls it in its [`PollScope`].
 #[pin_project]
 pub(super) struct WithCurrentActor<F> {
-    actor: Option<Arc<dyn AnyActor>>,
+    scope: PollScope,
     #[pin]
     future: F,
 }
@@ -454,8 +480,38 @@ impl<F: Future<Output = ()>> Future for WithCurrentActor<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        let future = this.future;
-        current_actor::enter(this.actor, || future.poll(cx))
+        this.scope.poll(this.future, cx)
+    }
+}
+
+/// Sets the thread's current actor during each poll, and records the poll for the watchdog.
+struct PollScope {
+    actor: Option<Arc<dyn AnyActor>>,
+    activity: Arc<Activity>,
+}
+
+impl PollScope {
+    fn new(cell: Arc<dyn AnyCell>, has_own_thread: bool) -> Self {
+        let check = match cell.environment().timer_driver.has_thread() {
+            _ if has_own_thread => BlockingCheck::Disabled,
+            true => BlockingCheck::Sampled,
+            false => BlockingCheck::Timed,
+        };
+        Self {
+            activity: Activity::new(Arc::clone(&cell) as _, check),
+            actor: Some(cell),
+        }
+    }
+
+    fn poll(
+        &mut self,
+        task: Pin<&mut dyn Future<Output = ()>>,
+        cx: &mut std::task::Context<'_>,
+    ) -> Poll<()> {
+        self.activity.start_poll();
+        let poll = current_actor::enter(&mut self.actor, || task.poll(cx));
+        self.activity.end_poll();
+        poll
     }
 }
 
@@ -464,7 +520,7 @@ impl<'a, A: Actor, F: Factory<A>> IntoFuture for Spawn<'a, A, F> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async { Ok(self.start().await?.into_ref()) })
+        Box::pin(async { Ok(self.start_and_wait().await?.into_ref()) })
     }
 }
 

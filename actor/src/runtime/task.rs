@@ -39,6 +39,7 @@ use crate::tree::{
     ActorCell, ActorState, AnyCell, ChildEventKind, Command, ControlEvent, Sampler, finalize, flag,
     group_restart_terminates, notify_parent, stop_children, wait_for_command,
 };
+use crate::watchdog::{Activity, ActivityRecorder};
 
 /// The action to take after an instance has exited.
 enum AfterExit {
@@ -78,6 +79,8 @@ type ReadySender = oneshot::Sender<Result<(), Failure>>;
 pub(super) enum FirstStart<A> {
     /// Its task creates and starts one, and reports the result.
     Reported(ReadySender),
+    /// Its task creates and starts one, and reports a failure to the supervisor.
+    Supervised,
     /// The actor is passivated until its first message.
     OnFirstMessage,
     /// It has this instance, which needs no `started` hook.
@@ -110,15 +113,20 @@ pub(super) struct Lifecycle<'a> {
 }
 
 impl<A: Actor> ActorTask<A> {
-    pub(super) fn new(cell: Arc<ActorCell<A::Msg>>, start: FirstStart<A>) -> Self {
+    pub(super) fn new(
+        cell: Arc<ActorCell<A::Msg>>,
+        start: FirstStart<A>,
+        activity: &Arc<Activity>,
+    ) -> Self {
         let (state, ready, instance) = match start {
             FirstStart::Reported(ready) => (ActorState::Starting, Some(ready), None),
+            FirstStart::Supervised => (ActorState::Starting, None, None),
             FirstStart::OnFirstMessage => (ActorState::Passivated, None, None),
             FirstStart::Done(instance) => (ActorState::Running, None, Some(instance)),
         };
         cell.header.stats.set_state(state);
         Self {
-            core: TaskCore::new(cell.to_any_cell(), ready),
+            core: TaskCore::new(cell.to_any_cell(), ready, activity),
             typed: TypedState {
                 ctx: Context::new(cell),
                 instance,
@@ -186,9 +194,12 @@ impl<A: Actor> ActorTask<A> {
 }
 
 impl TaskCore {
-    fn new(cell: Arc<dyn AnyCell>, ready: Option<ReadySender>) -> Self {
+    fn new(cell: Arc<dyn AnyCell>, ready: Option<ReadySender>, activity: &Arc<Activity>) -> Self {
         Self {
-            current: CurrentMessage::new(cell.header().traced),
+            current: CurrentMessage::new(
+                cell.header().traced,
+                ActivityRecorder::new(Arc::clone(activity)),
+            ),
             cell,
             sampler: Sampler::default(),
             ready,
@@ -197,7 +208,7 @@ impl TaskCore {
 
     /// Marks the actor as starting and runs its factory.
     fn create_instance(
-        &self,
+        &mut self,
         factory: &mut dyn FnMut() -> Option<Construction>,
     ) -> Result<InstanceOrigin, Failure> {
         let header = self.cell.header();
@@ -207,6 +218,7 @@ impl TaskCore {
             header.clear_flags(flag::PASSIVATE);
         }
         header.stats.set_state(ActorState::Starting);
+        self.current.recorder.set_name("started");
         catch_panic(factory).map(|construction| InstanceOrigin::Created {
             was_passivated,
             construction,
@@ -252,6 +264,10 @@ impl<'a> Lifecycle<'a> {
         was_passivated: bool,
         construction: Option<Construction>,
     ) -> Result<(), Exit> {
+        // Otherwise, the spawner or the sender of a message sees a start that hangs.
+        if self.core.ready.is_none() && !was_passivated {
+            self.core.current.recorder.start_handler("started");
+        }
         // A single future, so that user futures are also created and dropped inside `catch_unwind`.
         let started = async {
             if let Some(construction) = construction {
@@ -274,14 +290,12 @@ impl<'a> Lifecycle<'a> {
             }
             Err(payload) => return Err(Exit::StartFailed(Failure::from_panic(payload))),
         }
-        let is_restart = match self.core.ready.take() {
-            Some(ready) => {
-                drop(ready.send(Ok(())));
-                // A group restart may have interrupted the first start.
-                !self.actor.is_first_instance()
-            }
-            None => !was_passivated,
-        };
+        self.core.current.recorder.end_handler();
+        if let Some(ready) = self.core.ready.take() {
+            drop(ready.send(Ok(())));
+        }
+        // Even the first start that succeeds is one if a failure or a group restart came before it.
+        let is_restart = !was_passivated && !self.actor.is_first_instance();
         let header = self.core.cell.header();
         if is_restart {
             header.clear_flags(flag::RECOVERING);
@@ -545,6 +559,7 @@ impl<'a> Lifecycle<'a> {
         if !self.actor.has_instance() {
             return is_halted;
         }
+        self.core.current.recorder.set_name("stopped");
         // The grace period also covers the destructor, which may block, as on a stalled disk.
         start_grace_period(&self.core.cell, StopStage::Halting, 0);
         if let Some(reason) = reason {
@@ -585,6 +600,7 @@ impl<'a> Lifecycle<'a> {
     /// Counts the message whose handler was ended by `exit` as a dead letter, and reports the
     /// failure or kill to its metadata (`Attachment`), such as an ask's reply state.
     fn fail_current_message(&mut self, exit: &Exit) {
+        self.core.current.recorder.end_handler();
         let (status, reason) = match exit {
             Exit::Failed(failure) | Exit::StartFailed(failure) | Exit::Escalated(failure) => (
                 HandlerStatus::Failed(failure.clone()),

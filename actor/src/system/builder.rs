@@ -8,6 +8,7 @@ use crate::environment::{Environment, WallClock};
 use crate::process::TaskSpawner;
 use crate::supervision::Strategy;
 use crate::trace::{Propagator, Tracer};
+use crate::watchdog::{Thresholds, Watchdog};
 
 /// A builder for a [`System`], created by [`System::builder`].
 ///
@@ -31,6 +32,7 @@ pub struct SystemBuilder {
     tracer: Tracer,
     stop_grace: Duration,
     kill_grace: Duration,
+    thresholds: Thresholds,
     strategy: Strategy,
     spawner: TaskSpawner,
     shutdown_on_fatal_error: bool,
@@ -45,6 +47,7 @@ impl SystemBuilder {
             tracer: Tracer::default(),
             stop_grace: Duration::from_secs(5),
             kill_grace: Duration::from_secs(5),
+            thresholds: Thresholds::default(),
             strategy: Strategy::one_for_one(),
             spawner: TaskSpawner::default(),
             shutdown_on_fatal_error: true,
@@ -81,6 +84,22 @@ impl SystemBuilder {
     /// Default: 5 s, which is far longer than any handler should run without yielding.
     pub fn kill_grace(mut self, grace: Duration) -> Self {
         self.kill_grace = grace;
+        self
+    }
+
+    /// Sets how long an actor may block a thread of the runtime before it is
+    /// [reported](crate::guide::observing#slow-and-blocked-handlers). Default: 1 s. The minimum is
+    /// 1 ms, and `Duration::MAX` disables the report.
+    pub fn blocked_thread_threshold(mut self, threshold: Duration) -> Self {
+        self.thresholds.blocked = threshold;
+        self
+    }
+
+    /// Sets how long a handler may run, including its awaits, before it is
+    /// [reported](crate::guide::observing#slow-and-blocked-handlers). Default: 10 s, twice the
+    /// default timeout of an ask. The minimum is 1 ms, and `Duration::MAX` disables the report.
+    pub fn slow_handler_threshold(mut self, threshold: Duration) -> Self {
+        self.thresholds.slow = threshold;
         self
     }
 
@@ -140,6 +159,7 @@ impl SystemBuilder {
         let mut environment =
             Environment::new(self.name, seed, stop_grace, kill_grace, self.spawner);
         environment.wall_clock = self.wall_clock;
+        environment.watchdog = Watchdog::new(self.thresholds, &environment.timer_driver);
         environment.tracer = self.tracer;
         environment.shutdown_on_fatal_error = self.shutdown_on_fatal_error;
         System::from_environment(&Arc::new(environment), self.strategy)

@@ -107,7 +107,7 @@ impl TimerDriver {
     /// registered.
     #[inline]
     pub(crate) fn defer_wakeup(&self, cx: &mut Context<'_>) -> bool {
-        if self.thread.get().is_none() {
+        if !self.has_thread() {
             // There is no driver thread, so wake the task after the other tasks have run.
             return pin!(tokio::task::yield_now()).poll(cx).is_pending();
         }
@@ -122,6 +122,12 @@ impl TimerDriver {
             }
             RegisterOutcome::SlotOccupied => false,
         }
+    }
+
+    /// Returns whether timers fire even while the runtime's threads are blocked.
+    #[inline]
+    pub(crate) fn has_thread(&self) -> bool {
+        self.thread.get().is_some()
     }
 
     /// Starts the driver. It runs until the last reference to it is dropped, because an ask may

@@ -4,6 +4,7 @@ mod deferred_wakeups;
 mod driver;
 mod slice;
 mod wheel;
+mod yielding;
 
 pub(crate) use driver::{
     TimerCallback, TimerDriver, TimerId, instant_after, park_until, saturating_instant_add,

@@ -1,12 +1,17 @@
 //! Limits how long actors keep their thread.
 
+use std::task::{Context, Poll};
+
 use tokio::time::Instant;
 
-/// The maximum length of a time slice, in microseconds. It is long enough for thousands of small
-/// messages, and short enough not to delay other tasks noticeably.
+use super::driver::TimerDriver;
+
+/// The maximum length of a time slice, in microseconds.
 const MAX_SLICE_MICROS: u32 = 100;
-/// The maximum number of messages per time slice. It applies even if the clock is paused.
-const MAX_SLICE_MESSAGES: u32 = 4_096;
+/// The maximum number of messages per time slice. It applies even if the clock is paused. If they
+/// are small, they take about as long as those after which a tokio channel yields, so other tasks
+/// wait no longer beside a saturated actor.
+const MAX_SLICE_MESSAGES: u32 = 256;
 /// The maximum number of messages between clock reads. A read costs more than a message, so the
 /// clock is read after messages 2, 4, 8 and so on, until the gap reaches this limit.
 const MAX_MESSAGES_PER_CLOCK_READ: u32 = 64;
@@ -15,6 +20,9 @@ const MAX_MESSAGES_PER_CLOCK_READ: u32 = 64;
 /// it parks. Its senders are evidently active, and a second check is cheaper than a wakeup. An
 /// actor that receives one request at a time parks immediately.
 const BUSY_SLICE_MESSAGES: u32 = 16;
+
+/// The number of messages after which a task that reads a tokio channel yields.
+const TOKIO_BUDGET: u32 = 128;
 
 /// A period in which the actor handles messages without yielding its thread.
 pub(crate) struct TimeSlice {
@@ -53,23 +61,26 @@ impl TimeSlice {
     /// in each call.
     #[inline]
     pub(crate) fn record_message(&mut self, origin: &Instant) -> bool {
-        self.record_within(MAX_SLICE_MICROS, origin)
-    }
-
-    /// Like `record_message`, for a time slice of `max_micros`.
-    #[inline]
-    pub(crate) fn record_within(&mut self, max_micros: u32, origin: &Instant) -> bool {
         self.messages += 1;
-        self.messages >= self.next_clock_read.into() && self.is_exhausted(max_micros, origin)
+        self.messages >= self.next_clock_read.into() && self.is_exhausted(origin)
     }
 
-    fn is_exhausted(&mut self, max_micros: u32, origin: &Instant) -> bool {
+    fn is_exhausted(&mut self, origin: &Instant) -> bool {
         let now = origin.elapsed().as_micros() as u32;
         if self.messages == 2 {
             self.started_micros = now;
         }
         self.next_clock_read += self.messages.min(MAX_MESSAGES_PER_CLOCK_READ) as u16;
-        self.messages >= MAX_SLICE_MESSAGES || now.wrapping_sub(self.started_micros) >= max_micros
+        self.messages >= MAX_SLICE_MESSAGES
+            || now.wrapping_sub(self.started_micros) >= MAX_SLICE_MICROS
+    }
+
+    /// Yields the thread at the end of this time slice, and returns `Pending`.
+    pub(crate) fn poll_yield(&self, driver: &TimerDriver, cx: &mut Context<'_>) -> Poll<()> {
+        match self.messages >= TOKIO_BUDGET {
+            true => driver.poll_yield_locally(cx),
+            false => driver.poll_yield(cx),
+        }
     }
 
     /// Returns whether no message has been handled in this time slice yet.

@@ -18,6 +18,7 @@ use crate::mailbox::{
 use crate::refs::{ActorRef, AnyActor, Branch, Deliver, Undelivered, Watcher, WatcherId};
 use crate::signal::Terminated;
 use crate::time::TimerCallback;
+use crate::watchdog::{Monitored, Watchdog};
 
 /// The shared state of one actor.
 ///
@@ -31,7 +32,7 @@ pub(crate) struct ActorCell<M> {
 }
 
 /// An [`ActorCell`] with its message type erased, as stored in the supervision tree.
-pub(crate) trait AnyCell: AnyActor {
+pub(crate) trait AnyCell: AnyActor + Monitored {
     fn header(&self) -> &CellHeader;
 
     /// Returns the header mutably. Used when dropping a cell that has no other references.
@@ -326,6 +327,16 @@ impl<M: Send + 'static> TimerCallback for ActorCell<M> {
     fn fire(self: Arc<Self>) {
         self.header.set_flags(flag::TIMER);
         self.mailbox.wake_consumer();
+    }
+}
+
+impl<M: Send + 'static> Monitored for ActorCell<M> {
+    fn reported_path(&self) -> ActorPath {
+        self.header.path()
+    }
+
+    fn watchdog(&self) -> &Arc<Watchdog> {
+        &self.header.environment.watchdog
     }
 }
 

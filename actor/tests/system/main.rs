@@ -6,3 +6,4 @@ mod routes;
 mod service;
 mod shutdown_hooks;
 mod spans;
+mod watchdog;

@@ -125,6 +125,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
         "actor_failures_total",
         "actor_restarts_total",
         "actors_spawned_total",
+        "slow_handlers_total",
     ] {
         assert_eq!(
             recorder.value(&format!("counter greenroom_{name}{{system=shop}}")),
@@ -164,7 +165,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
     }
     let count = recorder.0.lock().expect("lock is not poisoned").len();
     let stream_series = 3;
-    let expected = 8 + reasons.len() + stream_series;
+    let expected = 9 + reasons.len() + stream_series;
     assert_eq!(count, expected, "expected no undocumented series");
     system.shutdown().await.expect("no actor is abandoned");
     reporter.await.expect("reporter exits on shutdown");
@@ -221,6 +222,7 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
         (1.0, 0.0)
     );
     assert_eq!(mailbox_gauges(&recorder), (6.0, 0.75));
+    wait_for_report().await;
     b.kill();
     b.terminated().await;
     wait_for_report().await;
@@ -237,6 +239,7 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
     reporter.await.expect("reporter exits on shutdown");
     assert_eq!(counter("messages_handled_total"), 5.0);
     assert_eq!(counter("actors_spawned_total"), 3.0);
+    assert_eq!(counter("slow_handlers_total"), 1.0);
 }
 
 /// Returns the mailbox depth and the maximum mailbox utilization of the system `shop`.

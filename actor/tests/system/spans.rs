@@ -76,7 +76,7 @@ impl Recorder {
 }
 
 /// Writes ` name=value` for each field.
-struct Fields(String);
+pub(crate) struct Fields(pub(crate) String);
 
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {

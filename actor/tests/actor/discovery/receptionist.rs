@@ -215,8 +215,8 @@ async fn terminated_subscriber_is_removed_without_leaking_tasks() {
             .num_alive_tasks()
     };
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let before = tasks();
     let a = spawn_recorder(&system, "a").await;
+    let before = tasks();
     assert!(receptionist.register(&RECORDERS, &a));
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(counts.recv().await, None, "all senders should be dropped");

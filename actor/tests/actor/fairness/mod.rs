@@ -1,6 +1,6 @@
 //! Fairness: no actor or sender monopolizes a thread, provided that its handlers return.
 
-mod dispatcher;
+mod tasks;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// The messages in a time slice while the clock is paused. With a running clock, a slice ends after
 /// 100 µs, so its size would depend on the speed of the machine.
-const SLICE: u64 = 4_096;
+const SLICE: u64 = 256;
 
 /// Counts messages and spins for `work_per_message` on each.
 struct Busy {

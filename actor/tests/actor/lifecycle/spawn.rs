@@ -226,3 +226,44 @@ async fn factory_is_dropped_with_its_actor() {
         "the factory should be dropped even though a ref remains: {a:?}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn start_returns_at_once_and_messages_outlast_failed_starts() {
+    use StartBehavior::{FactoryPanics, Fails, Panics};
+
+    for failures in [&[][..], &[Fails], &[Panics], &[FactoryPanics, Fails]] {
+        let (system, harness) = (System::new("spawn"), Harness::default());
+        let factory = harness.factory(&spec("a").start_behaviors(failures));
+        let actor = system.spawn("a", factory).start().unwrap();
+        assert_eq!(harness.take_log(), [""; 0]);
+        let taken = system.spawn("a", harness.factory(&spec("a"))).start();
+        assert!(matches!(taken, Err(SpawnError::NameTaken(_))), "{taken:?}");
+
+        actor.ask(Command::GetInstance).await.unwrap();
+        let snapshot = system.inspect();
+        let info = snapshot.find("/user/a").unwrap();
+        assert_eq!(info.failed as usize, failures.len());
+        assert_eq!(info.restarts, u32::from(!failures.is_empty()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_start_of_a_value_reaches_its_watchers_and_senders() {
+    let (system, harness) = (System::new("spawn"), Harness::default());
+    let value = harness.factory(&spec("a").start_behaviors(&[StartBehavior::Fails]))();
+    let actor = system.spawn_value(value).start().unwrap();
+    assert!(actor.ask(Command::GetInstance).await.is_err());
+    assert!(matches!(actor.terminated().await, StopReason::Failed(_)));
+    assert_eq!(system.dead_letter_counts().total(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_works_on_any_thread_once_the_system_has_a_runtime() {
+    let (system, harness) = (System::new("spawn"), Harness::default());
+    let start = || system.spawn("a", harness.factory(&spec("a"))).start();
+    let start_on_thread = || std::thread::scope(|scope| scope.spawn(start).join().unwrap());
+    assert!(matches!(start_on_thread(), Err(SpawnError::NoRuntime)));
+    harness.spawn(&system, &spec("first")).await;
+    let actor = start_on_thread().unwrap();
+    assert_eq!(actor.ask(Command::GetInstance).await.unwrap(), 1);
+}

@@ -1,4 +1,4 @@
-//! Rate limiting for dead-letter log lines, so that a burst cannot flood the log.
+//! Rate limiting for log lines, so that a burst cannot flood the log.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 
 /// A fixed-window rate limiter for log lines.
 #[derive(Debug, Default)]
-pub(super) struct LogLimiter {
+pub(crate) struct LogLimiter {
     window_start: Option<Instant>,
     lines: u32,
     suppressed: u64,
@@ -18,7 +18,7 @@ pub(super) struct LogLimiter {
 impl LogLimiter {
     /// Returns `None` if the line must be suppressed. Otherwise returns the number of lines
     /// suppressed since the last one that was logged.
-    pub(super) fn try_acquire(&mut self, now: Instant) -> Option<u64> {
+    pub(crate) fn try_acquire(&mut self, now: Instant) -> Option<u64> {
         if self
             .window_start
             .is_none_or(|start| now.duration_since(start) >= WINDOW)

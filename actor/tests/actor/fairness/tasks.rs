@@ -1,5 +1,6 @@
-//! Actors share tokio tasks, and in a long exchange of messages, one task polls several of them.
+//! Each actor is an ordinary tokio task.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -40,8 +41,6 @@ async fn workers<const N: usize>(system: &System) -> [ActorRef<Job>; N] {
     let mut workers = Vec::new();
     for _ in 0..N {
         workers.push(system.spawn_value(Worker(())).await.expect("spawn"));
-        // The pool keeps a task for each of the actors that were runnable at once.
-        tokio::task::yield_now().await;
     }
     tokio::time::sleep(Duration::from_millis(5)).await;
     workers.try_into().expect("there are N")
@@ -61,12 +60,19 @@ fn relay(actors: &[ActorRef<Job>], hops: usize, last: Job) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_actors_hold_no_task_and_a_shutdown_leaves_none() {
+async fn each_actor_keeps_one_task_and_a_shutdown_leaves_none() {
     let metrics = tokio::runtime::Handle::current().metrics();
     let system = System::new("test");
     let workers = workers::<100>(&system).await;
-    assert!(metrics.num_alive_tasks() < 10);
-    workers.iter().for_each(|worker| send(worker, || ()));
+    let id_of = async |worker: &ActorRef<Job>| {
+        let id = worker.ask(|reply| job(move || reply.send(tokio::task::id())));
+        id.await.unwrap()
+    };
+    let mut ids = HashSet::new();
+    for worker in &workers {
+        assert!(ids.insert(id_of(worker).await));
+        assert!(!ids.insert(id_of(worker).await));
+    }
     system.shutdown().await.unwrap();
     drop((system, workers));
     tokio::time::sleep(PATIENCE).await;
@@ -132,93 +138,82 @@ fn handler_can_block_in_place_until_the_actor_that_it_has_woken_has_run() {
     });
 }
 
-#[test]
-fn blocked_handler_holds_up_nothing_else_that_its_sender_has_woken() {
-    #[derive(Debug, Clone, Copy)]
-    enum Woken {
-        Actor,
-        Caller,
-        TaskOfShortExchange,
-    }
+/// Blocks the thread for longer than a time slice.
+fn work() {
+    let started = tokio::time::Instant::now();
+    while started.elapsed() < Duration::from_micros(150) {}
+}
 
-    let wake_and_block = async |woken, hops, actors: [ActorRef<Job>; 6]| {
-        let [relays @ .., other, blocked, keeper] = actors;
-        let ((release, released), (done, is_done)) = (mpsc::channel(), mpsc::channel());
-        let block = move || {
-            send(&blocked, move || {
-                _ = done.send(released.recv_timeout(PATIENCE))
-            })
-        };
-        let wakeup = match woken {
-            Woken::Actor => {
-                relay(
-                    &relays,
-                    hops,
-                    job(move || {
-                        send(&other, move || _ = release.send(()));
-                        block();
-                    }),
-                );
-                return is_done;
+#[test]
+fn blocked_handler_does_not_hold_up_the_backlog_of_its_sender() {
+    // The time slice ends by its length in time, or by its number of messages.
+    for (backlog, run) in [(40, work as fn()), (1_000, || ())] {
+        for is_other_worker_busy in [false, true] {
+            let runtime = runtime(2);
+            let [sender, blocker, other] = runtime.block_on(workers(&System::new("test")));
+            let [blocks, queued, done] = [(); 3].map(|()| mpsc::channel::<()>());
+            if is_other_worker_busy {
+                let (runs, is_running) = mpsc::channel();
+                send(&other, move || _ = (runs.send(()), blocks.1.recv()));
+                is_running.recv().unwrap();
             }
-            Woken::Caller => {
-                let reply = |reply: Reply<()>| {
-                    job(move || {
-                        block();
-                        reply.send(());
-                    })
-                };
-                let ask = keeper.ask(|it| job(move || relay(&relays, hops, reply(it))));
-                ask.timeout(PATIENCE * 2).await.is_ok()
-            }
-            Woken::TaskOfShortExchange => {
-                let (wake, is_woken) = tokio::sync::oneshot::channel();
-                relay(
-                    &relays,
-                    1,
-                    job(move || {
-                        block();
-                        _ = wake.send(());
-                    }),
-                );
-                is_woken.await.is_ok()
-            }
-        };
-        assert!(wakeup && release.send(()).is_ok());
-        is_done
-    };
-    // A runner yields after some of these lengths.
-    let cases = [Woken::Actor, Woken::Caller, Woken::TaskOfShortExchange];
-    for (woken, hops) in cases.into_iter().cycle().zip(20..32) {
-        let runtime = runtime(3);
-        let actors = runtime.block_on(async { workers(&System::new("test")).await });
-        let is_done = runtime.block_on(runtime.spawn(wake_and_block(woken, hops, actors)));
-        assert_eq!(is_done.unwrap().recv(), Ok(Ok(())), "{woken:?} {hops}");
+            let (result, is_done) = mpsc::channel();
+            let block = move || {
+                drop(blocks.0);
+                _ = result.send(done.1.recv_timeout(PATIENCE));
+            };
+            send(&sender, move || {
+                _ = queued.1.recv();
+                send(&blocker, block);
+            });
+            (0..backlog).for_each(|_| send(&sender, run));
+            send(&sender, move || _ = done.0.send(()));
+            drop(queued.0);
+            assert_eq!(
+                is_done.recv(),
+                Ok(Ok(())),
+                "{backlog} {is_other_worker_busy}"
+            );
+        }
     }
 }
 
 #[test]
-fn endless_exchange_lets_its_thread_poll_sockets_and_timers() {
-    fn bounce(from: ActorRef<Job>, to: ActorRef<Job>, count: Arc<AtomicU64>) {
+fn tell_times_out_while_the_actor_blocks_the_senders_worker() {
+    let (runtime, system) = (runtime(2), System::new("test"));
+    let ((_release, released), (result, timed_out)) = (mpsc::channel::<()>(), mpsc::channel());
+    runtime.spawn(async move {
+        let blocker = system.spawn_value(Worker(())).mailbox(|it| it.capacity(1));
+        let blocker = blocker.start().unwrap();
+        send(&blocker, move || _ = released.recv());
+        let tell = || blocker.tell(job(|| ())).timeout(Duration::from_millis(30));
+        while tell().await.is_ok() {}
+        _ = result.send(());
+    });
+    assert_eq!(timed_out.recv_timeout(PATIENCE), Ok(()));
+}
+
+#[test]
+fn saturated_actor_lets_its_worker_poll_sockets_and_timers() {
+    fn repeat(actor: &ActorRef<Job>, count: Arc<AtomicU64>) {
+        work();
         count.fetch_add(1, Ordering::Relaxed);
+        let myself = actor.clone();
         // This fails once the runtime is dropped.
-        _ = to.clone().try_tell(job(move || bounce(to, from, count)));
+        _ = actor.try_tell(job(move || repeat(&myself, count)));
     }
 
     let (runtime, (sender, gaps), count) = (runtime(1), mpsc::channel(), Arc::default());
-    let [ping, pong] = runtime.block_on(async { workers(&System::new("test")).await });
-    bounce(ping, pong, Arc::clone(&count));
+    let [actor] = runtime.block_on(workers(&System::new("test")));
+    (0..100).for_each(|_| repeat(&actor, Arc::clone(&count)));
     runtime.spawn(async move {
         // Tokio resumes a task that yields after it has polled them.
         while sender.send(count.swap(0, Ordering::Relaxed)).is_ok() {
             tokio::task::yield_now().await;
         }
     });
-    let gaps = Vec::from_iter((0..20).map_while(|_| gaps.recv_timeout(PATIENCE).ok()));
-    runtime.shutdown_background();
-    // Less than 4 messages for each of the 61 tasks after which tokio polls them anyway.
-    assert!(
-        gaps.len() == 20 && gaps[1..].iter().all(|gap| *gap < 240),
-        "{gaps:?}"
-    );
+    let mut gaps = Vec::from_iter((0..21).map(|_| gaps.recv_timeout(PATIENCE).unwrap()));
+    gaps.sort_unstable();
+    // A time slice has 4 of these messages. Tokio alone would wait for 61 time slices.
+    assert!(gaps[10] <= 16, "{gaps:?}");
 }

@@ -1,0 +1,143 @@
+//! The reports of actors that block their thread, and of handlers that run for too long.
+
+use std::future::pending;
+use std::sync::{Arc, LazyLock, mpsc};
+use std::time::Duration;
+
+use greenroom::prelude::*;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Metadata, Subscriber};
+
+use crate::spans::Fields;
+
+const SECOND: Duration = Duration::from_secs(1);
+const BLOCKED: Duration = Duration::from_millis(20);
+
+/// The reports of all tests. The subscriber is global, because the timer thread logs some of them.
+static REPORTS: LazyLock<Arc<Mutex<Vec<String>>>> = LazyLock::new(|| {
+    let reports = Arc::default();
+    let subscriber = Reports(Arc::clone(&reports));
+    tracing::subscriber::set_global_default(subscriber).expect("no other test sets one");
+    reports
+});
+
+struct Reports(Arc<Mutex<Vec<String>>>);
+
+impl Subscriber for Reports {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.target().ends_with("::watchdog")
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        let mut fields = Fields(String::new());
+        event.record(&mut fields);
+        self.0.lock().push(fields.0);
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}
+
+fn count(reports: &[String], parts: &[&str]) -> usize {
+    let matches = |report: &&String| parts.iter().all(|part| report.contains(part));
+    reports.iter().filter(matches).count()
+}
+
+async fn wait_for_report(parts: &[&str]) {
+    let found = timeout(30 * SECOND, async {
+        while count(&REPORTS.lock(), parts) == 0 {
+            sleep(BLOCKED).await;
+        }
+    });
+    assert!(found.await.is_ok(), "no report has {parts:?}");
+}
+
+struct Worker;
+
+#[actor]
+impl Worker {
+    #[message]
+    async fn wait(&mut self, duration: Duration) {
+        sleep(duration).await;
+    }
+
+    #[message]
+    fn block(&mut self, release: mpsc::Receiver<()>, at_most: Duration) {
+        _ = release.recv_timeout(at_most);
+        drop(release);
+    }
+
+    #[message]
+    fn crash(&mut self) {
+        panic!("the handler fails");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn handler_is_reported_once_if_it_runs_too_long() {
+    let (reports, system) = (&*REPORTS, System::new("test"));
+    let worker = system.spawn("slow", || Worker).await.unwrap();
+    for (seconds, expected) in [(9, 0), (12, 3), (100, 6)] {
+        for _ in 0..3 {
+            worker.wait(seconds * SECOND).await.unwrap();
+        }
+        worker.crash().await.unwrap();
+        sleep(1_000 * SECOND).await;
+        let parts = ["actor=/user/slow ", "still running", "handler=\"Wait\""];
+        assert_eq!(count(&reports.lock(), &parts[..1]), expected);
+        assert_eq!(count(&reports.lock(), &parts), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_that_hangs_is_reported() {
+    LazyLock::force(&REPORTS);
+    let (system, hang) = (System::new("test"), pending::<Result<Worker, Failure>>);
+    system.spawn_async("hung", hang).start().unwrap();
+    wait_for_report(&["actor=/user/hung handler=\"started\"", "still running"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocked_worker_is_reported_while_it_is_blocked() {
+    let system = System::builder("test").blocked_thread_threshold(BLOCKED);
+    let (reports, system) = (
+        &*REPORTS,
+        system.slow_handler_threshold(3 * BLOCKED).build(),
+    );
+    let shared = system.spawn("shared", || Worker).await;
+    let own = system.spawn_blocking_actor("own", || Worker).await;
+    for (worker, expected) in [(shared.unwrap(), 1), (own.unwrap(), 0)] {
+        let (_release, released) = mpsc::channel();
+        worker.block(released, 60 * SECOND).await.unwrap();
+        let handler = format!("actor={} handler=\"Block\"", worker.path());
+        wait_for_report(&[&handler, "still running"]).await;
+        let blocked = count(&reports.lock(), &[&handler, "blocked its thread"]);
+        assert_eq!(blocked, expected, "{handler}");
+    }
+}
+
+#[tokio::test]
+async fn only_thread_is_reported_after_it_was_blocked() {
+    LazyLock::force(&REPORTS);
+    for name in ["last", "followed", "stopped"] {
+        let system = System::builder("test").blocked_thread_threshold(BLOCKED);
+        let worker = system.build().spawn(name, || Worker).await.unwrap();
+        let (_release, released) = mpsc::channel();
+        worker.block(released, BLOCKED).await.unwrap();
+        match name {
+            "followed" => worker.wait(Duration::ZERO).await.unwrap(),
+            "stopped" => worker.stop(),
+            _ => {}
+        }
+        let handler = format!("actor=/user/{name} handler=\"Block\"");
+        wait_for_report(&[&handler, "blocked its thread"]).await;
+    }
+}
