@@ -32,6 +32,10 @@ pub(crate) enum Scenario {
     TryTellFull,
     /// A message to an idle actor, while eight others are saturated.
     QuietActor,
+    /// One task tells one actor, and asks it once for every 10,000 tells.
+    TellWithAsks,
+    /// Like `TellWithAsks`, after many threads have sent to the actor at once.
+    TellAfterBurst,
     /// A program of the Savina suite.
     Savina(Program),
     /// One task tells an actor in another process.
@@ -117,17 +121,19 @@ const LOG_SCENARIOS: &[Scenario] = match (cfg!(feature = "logs"), cfg!(feature =
     (false, false) => &[],
 };
 
-/// The scenarios of tail latency, which only greenroom and tokio's channel run.
-const LATENCY_SCENARIOS: [Scenario; 3] = [
+/// The scenarios of contention, which at most greenroom and tokio's channel run.
+const CONTENTION_SCENARIOS: [Scenario; 5] = [
     Scenario::TryTell,
     Scenario::TryTellFull,
     Scenario::QuietActor,
+    Scenario::TellWithAsks,
+    Scenario::TellAfterBurst,
 ];
 
 static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
     let savina = PROGRAMS.map(|(program, ..)| Scenario::Savina(program));
     let calls = Policy::ALL.map(|policy| Tasks::ALL.map(|tasks| Scenario::Calls(policy, tasks)));
-    let local = [&ACTOR_SCENARIOS[..], &LATENCY_SCENARIOS, &savina].concat();
+    let local = [&ACTOR_SCENARIOS[..], &CONTENTION_SCENARIOS, &savina].concat();
     [
         &local,
         REMOTE_SCENARIOS,
@@ -199,6 +205,8 @@ impl Scenario {
             Self::TryTell => "try_tell",
             Self::TryTellFull => "try_tell_full",
             Self::QuietActor => "quiet_actor",
+            Self::TellWithAsks => "tell_with_asks",
+            Self::TellAfterBurst => "tell_after_burst",
             Self::Savina(program) => program.name(),
             Self::RemoteTell => "remote_tell",
             Self::RemoteTell1k => "remote_tell_1k",
@@ -233,6 +241,8 @@ impl Scenario {
             Self::TryTell => "p99 of a send that must not wait, beside 16 busy threads that send",
             Self::TryTellFull => "like `try_tell`, with a full mailbox",
             Self::QuietActor => "p99 from a send to its handler, beside eight saturated actors",
+            Self::TellWithAsks => "like `tell_1to1`, with one ask for every 10,000 tells",
+            Self::TellAfterBurst => "like `tell_with_asks`, after a burst from 16 threads",
             Self::Savina(program) => program.title(),
             Self::RemoteTell => "one task tells an actor in another process",
             Self::RemoteTell1k => "like `remote_tell`, with a 1,000-character string",
@@ -259,6 +269,8 @@ impl Scenario {
         match self {
             Self::Tell1To1
             | Self::Tell4To1
+            | Self::TellWithAsks
+            | Self::TellAfterBurst
             | Self::Ask
             | Self::AskUntimed
             | Self::PingPong
@@ -291,6 +303,7 @@ impl Scenario {
         Load(match self {
             Self::Tell1To1 | Self::Tell4To1 | Self::Calls(..) => 2_000_000,
             Self::Ask | Self::AskUntimed | Self::PingPong => 1_000_000,
+            Self::TellWithAsks | Self::TellAfterBurst => 2_000_000,
             Self::RemoteTell => 1_000_000,
             Self::RemoteTell1k | Self::RemoteAsk64 => 200_000,
             Self::RemoteAsk => 20_000,

@@ -1,4 +1,4 @@
-//! The scenarios that measure tail latency while other senders keep the cores busy.
+//! The scenarios that measure a mailbox while other senders keep the cores busy, and afterwards.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
@@ -14,7 +14,7 @@ use crate::measurement::{BoxError, Measurement, RoundResult};
 use crate::scenario::Load;
 
 /// The threads that send beside the probe, which are many more than the cores.
-const SENDERS: usize = 16;
+pub(super) const SENDERS: usize = 16;
 
 /// How many unhandled messages each of them has at most, if the mailbox must not fill.
 const WINDOW: u64 = (CAPACITY / SENDERS / 2) as u64;
@@ -114,6 +114,41 @@ pub(super) async fn quiet_actor<M: Mailbox>(load: Load) -> RoundResult {
     match senders.try_join_next() {
         Some(_) => Err("a saturated actor has stopped".into()),
         None => Ok(Measurement::tail_latency(latencies)),
+    }
+}
+
+/// Times the tells of one task, with occasional asks, after `threads` threads have sent a burst.
+pub(super) async fn tell_with_asks(load: Load, threads: usize) -> RoundResult {
+    let sum = System::new("bench").spawn_value(Sum(0)).await?;
+    let target = sum.clone();
+    let burst = move || (0..load.count() / 4).for_each(|_| _ = target.try_tell(SumMsg::Add(0)));
+    spawn_blocking(move || {
+        thread::scope(|scope| (0..threads).for_each(|_| _ = scope.spawn(&burst)))
+    })
+    .await?;
+    let started = clock::now();
+    for value in load.values() {
+        sum.add(value).await?;
+        if value % 10_000 == 0 {
+            sum.get().await?;
+        }
+    }
+    check_eq("sum", sum.get().await?, load.sum())?;
+    Ok(Measurement::time(started.elapsed(), load.count()))
+}
+
+struct Sum(u64);
+
+#[actor]
+impl Sum {
+    #[message]
+    fn add(&mut self, value: u64) {
+        self.0 += value;
+    }
+
+    #[message]
+    fn get(&mut self) -> u64 {
+        self.0
     }
 }
 

@@ -50,6 +50,12 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
         (Scenario::QuietActor, |load| {
             Box::pin(contention::quiet_actor::<ActorMailbox>(load))
         }),
+        (Scenario::TellWithAsks, |load| {
+            Box::pin(contention::tell_with_asks(load, 1))
+        }),
+        (Scenario::TellAfterBurst, |load| {
+            Box::pin(contention::tell_with_asks(load, contention::SENDERS))
+        }),
         #[cfg(feature = "nodes")]
         (Scenario::RemoteTell, |load| {
             Box::pin(remote::greenroom::tell(load))

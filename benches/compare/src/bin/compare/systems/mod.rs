@@ -246,6 +246,9 @@ mod tests {
                     _ if scenario.metric() == Metric::TailLatency => {
                         usize::from([GREENROOM, "tokio_mpsc"].contains(&system.name))
                     }
+                    _ if matches!(scenario, Scenario::TellWithAsks | Scenario::TellAfterBurst) => {
+                        usize::from(system.name == GREENROOM)
+                    }
                     // Log systems may support any subset of the log scenarios.
                     SystemKind::ReplicatedLog => benchmarks.min(usize::from(scenario.is_log())),
                     _ if scenario.is_log() => usize::from(system.name == GREENROOM),
