@@ -95,11 +95,15 @@ async fn wait_for_wakeup() {
 /// Checks all interleavings with at most two preemptions. That is enough to expose nearly all bugs,
 /// and keeps the run time to seconds.
 ///
-/// The model runs without a side queue and with an open one, which closes after two sends.
+/// The model runs without a side queue and with an open one, which closes after two sends. Its
+/// atomics multiply the interleavings of three threads, so that run has only one preemption, and
+/// ends after 40,000 of them. That cuts `two_senders` short. The models with two threads open the
+/// side queue themselves, so their first run is exhaustive.
 fn check_model(capacity: usize, model: fn(Arc<Mailbox<Message>>)) {
     let mut builder = loom::model::Builder::new();
-    builder.preemption_bound = Some(2);
-    for has_side_queue in [false, true] {
+    for (has_side_queue, preemptions) in [(false, 2), (true, 1)] {
+        builder.preemption_bound = Some(preemptions);
+        builder.max_permutations = has_side_queue.then_some(40_000);
         builder.check(move || {
             let mailbox = new_mailbox(capacity);
             if has_side_queue {
@@ -135,35 +139,25 @@ fn spawn_sender(mailbox: &Arc<Mailbox<Message>>, sender: u8, count: u8) -> threa
     thread::spawn(move || block_on(send(&mailbox, sender, count)))
 }
 
+fn two_senders(mailbox: Arc<Mailbox<Message>>) {
+    let senders = [spawn_sender(&mailbox, 0, 2), spawn_sender(&mailbox, 1, 1)];
+    let received = block_on(receive(&mailbox, 3));
+    assert_eq!(assert_in_order(&received, 0), 2);
+    assert_eq!(assert_in_order(&received, 1), 1);
+    for sender in senders {
+        sender.join().unwrap();
+    }
+    assert_eq!(reserved_slots(&mailbox), 0);
+}
+
 #[test]
 fn loom_two_senders_deliver_all_messages_in_order() {
-    check_model(4, |mailbox| {
-        let senders = [spawn_sender(&mailbox, 0, 2), spawn_sender(&mailbox, 1, 1)];
-        let received = block_on(receive(&mailbox, 3));
-        assert_eq!(
-            (assert_in_order(&received, 0), assert_in_order(&received, 1)),
-            (2, 1)
-        );
-        for sender in senders {
-            sender.join().unwrap();
-        }
-    });
+    check_model(4, two_senders);
 }
 
 #[test]
 fn loom_senders_waiting_for_capacity_are_admitted() {
-    check_model(1, |mailbox| {
-        let senders = [spawn_sender(&mailbox, 0, 2), spawn_sender(&mailbox, 1, 1)];
-        let received = block_on(receive(&mailbox, 3));
-        assert_eq!(
-            (assert_in_order(&received, 0), assert_in_order(&received, 1)),
-            (2, 1)
-        );
-        for sender in senders {
-            sender.join().unwrap();
-        }
-        assert_eq!(reserved_slots(&mailbox), 0);
-    });
+    check_model(1, two_senders);
 }
 
 #[test]
@@ -236,6 +230,22 @@ fn loom_sender_keeps_its_order_while_the_side_queue_opens_and_closes() {
         };
         assert_eq!(assert_in_order(&block_on(receive(&mailbox, 4)), 0), 4);
         sender.join().unwrap();
+        assert_eq!(reserved_slots(&mailbox), 0);
+    });
+}
+
+#[test]
+fn loom_full_side_queue_loses_no_accepted_message_when_the_mailbox_closes() {
+    check_model(1, |mailbox| {
+        mailbox.open_side_queue();
+        let sender = spawn_sender(&mailbox, 0, 3);
+        let received = block_on(async {
+            let first = receive(&mailbox, 1).await;
+            mailbox.close();
+            [first, receive(&mailbox, usize::MAX).await].concat()
+        });
+        let accepted = usize::from(sender.join().unwrap());
+        assert_eq!(assert_in_order(&received, 0), accepted);
         assert_eq!(reserved_slots(&mailbox), 0);
     });
 }
