@@ -9,11 +9,19 @@ import unittest
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-RESULTS = "benches/results/compare.json"
-OUTPUTS = [RESULTS, "benches/results/sql.json", "README.md", "benches/README.md", "docs/compare.svg", "docs/savina.svg"]
-INPUTS = ["benches/publish", "benches/src/chart.css", "benches/compare/Cargo.toml", "benches/compare/Cargo.lock"]
+RESULTS = "benches/results/actors.json"
+OUTPUTS = ["README.md", "benches/README.md", "benches/services.md", "docs/compare.svg", "docs/savina.svg"]
+OUTPUTS += [it.relative_to(ROOT) for it in ROOT.glob("benches/results/*.json")]
+INPUTS = ["publish", "chart.css", "compare/Cargo.toml", "compare/Cargo.lock", "restate/package.json"]
 COMMIT = "git -c user.name=test -c user.email=test@example.com commit -q --allow-empty -m test"
-PROGRAMS = {"cargo": '[ "$1" = build ] || cat series', "erl": "echo 25", "erlc": "", "rustc": "echo rustc 1"}
+PROGRAMS = {
+    "cargo": 'for last; do :; done; case "$*" in *--json) cat actors;; *--save*) cp sql "$last";; esac',
+    "erl": "echo 25",
+    "etcd": "false",
+    "pgbench": "echo pgbench 15",
+    "rustc": "echo rustc 1",
+    "sync": "",
+}
 
 # Each has a shell command that does the damage, the command under test, and a part of its error.
 REFUSED = [
@@ -21,13 +29,14 @@ REFUSED = [
     ("sed -i 's/publish: summary -->/& /' README.md", "publish check", "these markers"),
     ("sed -i '0,/publish: end/{/publish: end/d}' benches/README.md", "publish render", "these markers"),
     (f"sed -i 's/\"kameo\": \"/&0./' {RESULTS} && publish render", "publish check", "version of kameo"),
-    (f": >{RESULTS}", "publish render", "cannot render"),
-    ("sed -i '/\"erlang\"/d' series", "publish", "lacks 'erlang'"),
-    ("sed -i '/pipeline5/{/\"greenroom\"/d}' series", "publish", "lacks 'greenroom in pipeline5'"),
-    ("sed -i 's/retry_8/tell_16to1/' series", "publish", "no table shows `tell_16to1`"),
-    ("echo false >>bin/cargo", "publish", "is unchanged"),
-    ("echo touch new.rs >>bin/cargo", "publish", "must belong to a commit"),
-    (f"echo {COMMIT} >>bin/cargo", "publish", "HEAD changed"),
+    (f": >{RESULTS}", "publish render", "cannot publish"),
+    ("sed -i /erlang/d actors", "publish actors", "lack 'erlang'"),
+    ("sed -i '/spawn/{/greenroom/d}' actors", "publish actors", "lack 'greenroom'"),
+    ("sed -i s/wal_bytes/wal/ sql", "publish sql", "lack 'wal_bytes'"),
+    (": >sql", "publish sql", "no results"),
+    ("echo false >>bin/cargo", "publish actors", "is unchanged"),
+    ("echo touch new.rs >>bin/cargo", "publish actors", "must belong to a commit"),
+    (f"echo {COMMIT} >>bin/cargo", "publish actors", "HEAD changed"),
     ("true", "CARGO_PROFILE_RELEASE_LTO=fat publish", "unset CARGO_PROFILE_RELEASE_LTO"),
 ]
 
@@ -35,14 +44,15 @@ REFUSED = [
 class Publish(unittest.TestCase):
     def create_copy(self):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        for name in INPUTS + OUTPUTS:
+        for name in [f"benches/{it}" for it in INPUTS] + OUTPUTS:
             (self.root / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, self.root / name)
         (self.root / "bin").mkdir()
         for name, script in PROGRAMS.items():
             (self.root / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
-        series = json.loads((ROOT / RESULTS).read_text())["series"]
-        (self.root / "series").write_text("".join(json.dumps(it) + "\n" for it in series))
+        for group in ["actors", "sql"]:
+            rows = json.loads((ROOT / RESULTS).with_stem(group).read_text())["rows"]
+            (self.root / group).write_text("".join(json.dumps(it) + "\n" for it in rows))
         self.shell(f"chmod +x bin/* && git init -q && git add . && {COMMIT}")
 
     def shell(self, command, status=0):
@@ -54,9 +64,19 @@ class Publish(unittest.TestCase):
     def outputs(self):
         return [(self.root / name).read_bytes() for name in OUTPUTS]
 
-    def test_measurement_is_published_with_its_commit(self):
+    def test_groups_are_published_with_their_commit_although_another_fails(self):
         self.create_copy()
-        self.shell("publish && publish check && grep $(git rev-parse --short=8 HEAD) README.md")
+        self.assertIn("`benches/publish etcd`", self.shell("publish actors etcd sql", status=1))
+        self.shell("publish check")
+        for page in ["README.md", "benches/README.md", "benches/services.md", "docs/compare.svg"]:
+            self.shell(f"grep $(git rev-parse --short=8 HEAD) {page}")
+
+    def test_losses_and_failed_requests_are_shown(self):
+        self.create_copy()
+        self.shell("""sed -i '/pingpong.*greenroom/s/}/, "ns_per_op": 1e9}/' actors""")
+        self.shell("""sed -i 's/}/, "failed": 7}/' sql && publish actors sql""")
+        self.shell("grep '`pingpong`: 1,000 ms against' benches/README.md")
+        self.shell("grep 'Failed requests' benches/services.md")
 
     def test_bad_input_is_refused_and_changes_nothing(self):
         for damage, command, error in REFUSED:

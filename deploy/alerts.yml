@@ -1,5 +1,5 @@
 # Prometheus alert rules for a Greenroom cluster. Add this file to `rule_files`.
-# docs/operations.md describes the metrics. The thresholds are starting points.
+# docs/metrics.md describes the metrics. The thresholds are starting points.
 groups:
   - name: greenroom
     rules:
@@ -11,6 +11,7 @@ groups:
         annotations:
           summary: "{{ $labels.component }} on {{ $labels.instance }} has stopped or does not respond."
           description: Check the node's log and disk. The component's other metrics are out of date.
+          runbook: docs/runbooks/nodes.md
 
       - alert: GreenroomNodeImpaired
         expr: greenroom_node_impaired == 1
@@ -20,6 +21,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} fails a check of its disks, stores or links."
           description: Its log says which. Healthy nodes, if there are any, have taken over its work.
+          runbook: docs/runbooks/nodes.md
 
       - alert: GreenroomClockOffset
         expr: greenroom_clock_offset_seconds >= 5
@@ -38,6 +40,7 @@ groups:
         annotations:
           summary: "Log {{ $labels.group }} has no leader on {{ $labels.instance }}."
           description: The node cannot write to the log. Check that it reaches a majority of the replicas.
+          runbook: docs/runbooks/nodes.md
 
       - alert: GreenroomRaftFrequentElections
         expr: increase(greenroom_raft_elections_total[15m]) > 5
@@ -105,7 +108,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} knows no owner for shards of {{ $labels.name }}."
-          description: Their entities are unavailable. Check that a node hosts the type, and the log of the shard coordinator.
+          description: Their actors or entities are unavailable. Check that a node hosts the type, and the log of the shard coordinator.
 
       - alert: GreenroomSagasStuck
         expr: greenroom_sagas_stuck > 0
@@ -114,6 +117,7 @@ groups:
         annotations:
           summary: "Sagas of {{ $labels.orchestrator }} on {{ $labels.instance }} cannot be compensated."
           description: Find them with "greenroom sagas list", fix the cause, and resume them.
+          runbook: docs/runbooks/requests.md
 
       - alert: GreenroomTransactionInDoubt
         expr: greenroom_transactions_in_doubt_max_age_seconds > 60
@@ -132,6 +136,7 @@ groups:
         annotations:
           summary: "A node cannot use the PostgreSQL database for shards {{ $labels.name }}."
           description: Its entities and sagas are unavailable. Look for "PostgreSQL readiness check failed" in the logs.
+          runbook: docs/runbooks/nodes.md
 
       - alert: GreenroomWritesStalled
         expr: max by (job, name) (greenroom_entity_unwritten_age_seconds) > 10
@@ -140,6 +145,7 @@ groups:
         annotations:
           summary: "The store does not acknowledge the writes of {{ $labels.name }}."
           description: Their commands fail. The /readyz route of the node has the cause.
+          runbook: docs/runbooks/nodes.md
 
       - alert: GreenroomDiskFilling
         expr: >-
@@ -151,6 +157,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has used half of the space outside of its reserve."
           description: Repairing or replacing the node needs room for a second copy. Enlarge the disk, or delete entities.
+          runbook: docs/runbooks/disks.md
 
       - alert: GreenroomDiskFull
         expr: greenroom_disk_available_bytes < greenroom_disk_reserve_bytes
@@ -159,6 +166,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has only its reserve left."
           description: If it stores entities, all nodes refuse to add data. Enlarge the disk, or delete entities.
+          runbook: docs/runbooks/disks.md
 
       - alert: GreenroomReplicaDamaged
         expr: greenroom_raft_damaged > 0 or increase(greenroom_raft_repairs_total[1h]) > 0
@@ -167,6 +175,7 @@ groups:
         annotations:
           summary: "A file of the log {{ $labels.group }} on {{ $labels.instance }} is or was damaged."
           description: Check the disk. If "greenroom verify" keeps failing, no voter can repair it, so restore a backup.
+          runbook: docs/runbooks/disks.md
 
       - alert: GreenroomMessagesParked
         expr: sum by (job, name) (greenroom_entity_parked) > 0
@@ -175,6 +184,7 @@ groups:
         annotations:
           summary: "Messages or timers of the entities {{ $labels.name }} are parked."
           description: Find them with "greenroom parked list", fix the cause, and retry or discard them.
+          runbook: docs/runbooks/messages.md
 
       - alert: GreenroomBacklogOld
         expr: max by (job, name) (greenroom_entity_backlog_age_seconds) > 300
@@ -184,6 +194,7 @@ groups:
         annotations:
           summary: "A message or timer of the entities {{ $labels.name }} has waited for over five minutes."
           description: Its recipient is slow or unavailable. Look for "the recipient of a message is unavailable" in the logs.
+          runbook: docs/runbooks/messages.md
 
       # The size of the backlog would not show this: it includes timers, which do not count toward
       # the limit, and one sender is refused at a tenth of the limit.
@@ -194,6 +205,7 @@ groups:
         annotations:
           summary: "The entities {{ $labels.name }} refuse commands, because too many of their messages are undelivered or a disk is full."
           description: Look for parked messages with "greenroom parked list", and for slow recipients.
+          runbook: docs/runbooks/messages.md
 
       - alert: GreenroomProjectionFailing
         expr: sum by (job, name) (greenroom_projection_failing_shards) > 0
@@ -203,6 +215,7 @@ groups:
         annotations:
           summary: "The projection {{ $labels.name }} keeps failing."
           description: Its failing shards make no progress. "greenroom projections list" shows the error.
+          runbook: docs/runbooks/projections.md
 
       # Each node is checked alone, so that a pause that has reached only some shards hides less.
       - alert: GreenroomProjectionLagging
@@ -215,6 +228,7 @@ groups:
         annotations:
           summary: "The projection {{ $labels.name }} is over five minutes behind."
           description: Check with "greenroom projections list" whether it is catching up.
+          runbook: docs/runbooks/projections.md
 
       # A rolling upgrade that adds or drops a projection causes this for a while.
       - alert: GreenroomProjectionAbsent
@@ -225,6 +239,7 @@ groups:
         annotations:
           summary: "A projection of the entities {{ $labels.name }} is registered, but some or all nodes do not run it."
           description: Events are kept for it. Start it on each node, or use "greenroom projections remove".
+          runbook: docs/runbooks/projections.md
 
       # Relative to the lifetime, which may be an hour or a year. By default, SPIRE renews a
       # certificate when half of it is left, and cert-manager when a third is left.
@@ -238,6 +253,7 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} has less than 20% of its lifetime left."
           description: Renew it, or look for "failed to reload TLS credentials" in the node's log.
+          runbook: docs/runbooks/certificates.md
 
       - alert: GreenroomCertificateExpired
         expr: greenroom_certificate_expiry_timestamp_seconds < time()
@@ -246,3 +262,4 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} has expired."
           description: Open connections still work, but the node cannot make new ones or restart.
+          runbook: docs/runbooks/certificates.md

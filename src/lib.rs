@@ -2,108 +2,87 @@
 //!
 #![doc = include_str!("../docs/crate.md")]
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
-#[doc(inline)]
-pub use greenroom_actor::*;
-#[cfg(feature = "cluster")]
-#[doc(inline)]
-pub use greenroom_cluster as cluster;
+// These modules list the stable API by name. `.ci/api` counts it, and writes it to `api.txt`.
 #[cfg(feature = "cache")]
-#[doc(inline)]
-pub use greenroom_protocols::cache;
+pub mod cache;
+#[cfg(feature = "protocols")]
+pub mod clock;
+#[cfg(feature = "cluster")]
+pub mod cluster;
+#[cfg(feature = "remote")]
+pub mod codec;
 #[cfg(feature = "consistency")]
-#[doc(inline)]
-pub use greenroom_protocols::consistency;
+pub mod consistency;
 #[cfg(feature = "crdt")]
-#[doc(inline)]
-pub use greenroom_protocols::crdt;
+pub mod crdt;
+#[cfg(feature = "protocols")]
+pub mod durable;
+#[cfg(feature = "protocols")]
+pub mod lock;
+#[cfg(feature = "protocols")]
+pub mod membership;
 #[cfg(feature = "paxos")]
-#[doc(inline)]
-pub use greenroom_protocols::paxos;
+pub mod paxos;
 #[cfg(feature = "pbft")]
-#[doc(inline)]
-pub use greenroom_protocols::pbft;
+pub mod pbft;
 #[cfg(feature = "postgres")]
-#[doc(inline)]
-pub use greenroom_protocols::postgres;
+pub mod postgres;
+pub mod prelude;
 #[cfg(feature = "rate-limit")]
+pub mod rate_limit;
+pub mod reexports;
+#[cfg(feature = "remote")]
+pub mod remote;
+#[cfg(feature = "protocols")]
+pub mod replicated_log;
+#[cfg(feature = "protocols")]
+pub mod saga;
+#[cfg(feature = "protocols")]
+pub mod sharding;
+#[cfg(feature = "testkit")]
+pub mod testkit;
+#[cfg(feature = "protocols")]
+pub mod two_phase;
+#[cfg(feature = "unstable")]
+pub mod unstable;
+
+#[cfg(feature = "axum")]
 #[doc(inline)]
-pub use greenroom_protocols::rate_limit;
+pub use greenroom_actor::AdminToken;
+#[doc(inline)]
+pub use greenroom_actor::{
+    Actor, ActorId, ActorInfo, ActorPath, ActorRef, ActorResult, ActorSink, ActorState,
+    AdapterError, Ask, AskError, AsyncFactory, Autoscale, BroadcastReport, ClassifyReply,
+    ConfigError, Context, DEFAULT_TIMEOUT, DeadLetter, DeadLetterCounts, DeadLetterReason,
+    DeadLetters, Failure, GuardedAsk, GuardedCause, GuardedError, GuardedRef, GuardedTell, Key,
+    KeyedActorError, KeyedActors, Listing, LookupError, MailboxConfig, MakeMessage, Outcome,
+    Overflow, Pool, PoolError, PublishReport, Receptionist, Reply, Routing, SendError, ServiceKey,
+    ShutdownError, ShutdownPhase, Signal, SlowSubscriber, Snapshot, Spawn, SpawnError,
+    SpawnKeyedActors, SpawnPool, StashFull, StopReason, StreamEvent, System, SystemBuilder, Target,
+    Tell, Terminated, TimerError, TooManyTasks, Topic, TopicError, TrySendError, ValueFactory,
+    actor, guide, message, panic, signal, started, stopped, supervision, trace,
+};
+#[cfg(feature = "tower")]
+#[doc(inline)]
+pub use greenroom_actor::{ActorService, ServiceAsk};
 #[cfg(feature = "protocols")]
 #[doc(inline)]
-pub use greenroom_protocols::{
-    Epoch, FenceError, FenceGuard, Fenced, Health, backup, durable, inspect, journal, lock,
-    membership, replicated_log, saga, sharding, two_phase,
-};
+pub use greenroom_protocols::{Epoch, FenceError, FenceGuard, Fenced, Health};
+// This crate is also used alone, so all of it is stable.
 #[doc(inline)]
 pub use greenroom_resilience as resilience;
-#[cfg(feature = "testkit")]
-#[doc(inline)]
-pub use greenroom_sim as sim;
-
-/// Test utilities (feature `testkit`): virtual time, probes, fault injection and simulated
-/// clusters.
-///
-/// | To test | Use |
-/// | --- | --- |
-/// | Actors in one system | [`run`](testkit::run); see the [guide](guide::testing) |
-/// | Nodes that use only remote actors (feature `remote`) | `run_cluster` |
-/// | An application on a `Cluster` (feature `cluster`) | `Simulation` |
-/// | That stored types and messages stay compatible (feature `cluster`) | `Schema` |
-#[cfg(feature = "testkit")]
-pub mod testkit {
-    #[doc(inline)]
-    pub use greenroom_actor::testkit::*;
-    #[cfg(feature = "cluster")]
-    #[doc(inline)]
-    pub use greenroom_cluster::testkit::*;
-}
-
-/// The building blocks of a protocol of your own: write it as a sans-I/O [`Machine`], and run it as
-/// an actor with a [`Driver`].
-///
-/// [`Machine`]: machine::Machine
-/// [`Driver`]: machine::Driver
-#[cfg(feature = "protocols")]
-pub mod machine {
-    #[doc(inline)]
-    pub use greenroom_machine::*;
-    #[doc(inline)]
-    pub use greenroom_protocols::{Driver, DriverMsg, Host, QueryFn};
-    #[doc(inline)]
-    pub use greenroom_protocols_core::{
-        Causality, ClockSkewError, HybridClock, HybridTime, LamportClock, VectorClock,
-    };
-}
-
-/// The most commonly used items of the enabled features. Import them with
-/// `use greenroom::prelude::*;`.
-pub mod prelude {
-    #[doc(no_inline)]
-    pub use greenroom_actor::prelude::*;
-
-    #[cfg(feature = "cluster")]
-    #[doc(no_inline)]
-    pub use crate::cluster::Cluster;
-    #[cfg(feature = "protocols")]
-    #[doc(no_inline)]
-    pub use crate::durable::{DurableEntities, EntityContext, entity};
-    #[cfg(feature = "protocols")]
-    #[doc(no_inline)]
-    pub use crate::replicated_log::StateMachine;
-    #[doc(no_inline)]
-    pub use crate::resilience::Pipeline;
-}
 
 /// Runs the README's examples as doctests.
 #[cfg(all(doctest, feature = "cluster"))]
 #[doc = include_str!("../README.md")]
 struct ReadmeDoctests;
 
-/// Compiles the examples of the operations guide.
+/// Compiles the example of the metrics guide.
 #[cfg(all(doctest, feature = "cluster", feature = "metrics"))]
-#[doc = include_str!("../docs/operations.md")]
-struct OperationsDoctests;
+#[doc = include_str!("../docs/metrics.md")]
+struct MetricsDoctests;
 
 /// Compiles the examples of the guide to releases.
 #[cfg(all(doctest, feature = "cluster", feature = "testkit"))]

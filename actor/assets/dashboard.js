@@ -74,8 +74,7 @@ function renderCluster({ name, node, not_ready, cluster }) {
     const value = metric => samples.find(sample => sample.name === `greenroom_entity_${metric}`)?.value;
     return [value('backlog'), value('backlog_age_seconds'), value('parked') && bad(value('parked'))];
   });
-  // Only the durable types that this node hosts have a backlog.
-  table('entities', ['Type', 'Backlog', 'Oldest (s)', 'Parked'], entities.filter(([, backlog]) => backlog !== undefined));
+  table('entities', ['Type', 'Backlog', 'Oldest (s)', 'Parked'], entities);
   table('projections', ['Name', 'Remaining', 'Lag (s)', 'Paused shards', 'Failing shards'], rows(cluster.statistics?.projections, samples => {
     const value = metric => samples.find(sample => sample.name === `greenroom_projection_${metric}`)?.value;
     return [value('lag'), value('lag_seconds'), value('paused_shards'), value('failing_shards') && bad(value('failing_shards'))];

@@ -105,12 +105,13 @@ impl Environment {
         stop_grace: Duration,
         kill_grace: Duration,
         spawner: TaskSpawner,
+        thresholds: Thresholds,
     ) -> Self {
         let origin = Instant::now();
         let timer_driver = Arc::new(TimerDriver::new(origin));
         Self {
             name,
-            watchdog: Watchdog::new(Thresholds::default(), &timer_driver),
+            watchdog: Watchdog::new(thresholds, &timer_driver),
             timer_driver,
             dead_letters: DeadLetterSink::default(),
             stop_grace,

@@ -4,13 +4,14 @@
 //! the code that [`actor`](macro@actor) generates refers to it.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod behavior;
 #[cfg(feature = "remote")]
 pub mod codec;
+mod config_error;
 mod dead_letters;
 mod discovery;
-mod entities;
 mod environment;
 mod erased_key;
 mod failure;
@@ -18,10 +19,12 @@ mod fibonacci_hash;
 pub mod guide;
 mod id;
 mod inspect;
+mod keyed;
 mod log_limiter;
 mod mailbox;
 mod pool;
 mod process;
+pub mod reexports;
 mod refs;
 #[cfg(feature = "remote")]
 pub mod remote;
@@ -43,23 +46,24 @@ mod watchdog;
 pub use behavior::{
     Actor, AdapterError, Context, StashFull, StreamEvent, TimerError, TooManyTasks,
 };
+pub use config_error::ConfigError;
 pub use dead_letters::{DeadLetter, DeadLetterCounts, DeadLetterReason, DeadLetters};
 pub use discovery::{
     Listing, LookupError, PublishReport, Receptionist, ServiceKey, SlowSubscriber, Topic,
     TopicError,
 };
-pub use entities::{Entities, EntityError, SpawnEntities};
 pub use erased_key::Key;
 pub use failure::{ActorResult, Failure, panic};
 #[doc(inline)]
 pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
 pub use greenroom_resilience::Outcome;
 pub use id::{ActorId, ActorPath};
-pub use inspect::{ActorInfo, Snapshot};
 #[cfg(feature = "axum")]
-pub use inspect::{AdminToken, InvalidAdminToken};
-pub use mailbox::{MailboxConfig, MailboxConfigError, Overflow};
-pub use pool::{Autoscale, AutoscaleError, BroadcastReport, Pool, PoolError, Routing, SpawnPool};
+pub use inspect::AdminToken;
+pub use inspect::{ActorInfo, Snapshot};
+pub use keyed::{KeyedActorError, KeyedActors, SpawnKeyedActors};
+pub use mailbox::{MailboxConfig, Overflow};
+pub use pool::{Autoscale, BroadcastReport, Pool, PoolError, Routing, SpawnPool};
 pub use refs::{
     ActorRef, ActorSink, Ask, AskError, ClassifyReply, DEFAULT_TIMEOUT, GuardedAsk, GuardedCause,
     GuardedError, GuardedRef, GuardedTell, MakeMessage, Reply, SendError, Target, Tell,

@@ -9,7 +9,7 @@ use dashmap::DashMap;
 #[derive(Default)]
 pub(crate) struct ServiceRegistry(DashMap<(TypeId, Box<str>), Box<dyn Any + Send + Sync>>);
 
-/// The maximum number of topics and service keys. They name categories, not single entities.
+/// The maximum number of topics and service keys. They name categories, not single actors.
 const MAX_ENTRIES: usize = 65_536;
 
 impl ServiceRegistry {

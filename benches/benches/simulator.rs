@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use criterion::{Criterion, Throughput};
-use greenroom::machine::Machine;
-use greenroom::sim::{Effect, Link, Node, NodeId, Received, World};
+use greenroom::unstable::machine::Machine;
+use greenroom::unstable::sim::{Effect, Link, Node, NodeId, Received, World};
 use greenroom_benches::clock;
 
 /// Messages in flight per node.

@@ -1,5 +1,5 @@
 //! Code shared by the benchmarks: a two-thread runtime, a counting actor, the clock, memory
-//! readings, result verification and SVG helpers.
+//! readings and result verification.
 
 #[cfg(feature = "cases")]
 pub mod cases;
@@ -7,7 +7,6 @@ mod check;
 pub mod clock;
 mod counter;
 pub mod rss;
-pub mod svg;
 #[cfg(feature = "tls")]
 pub mod tls;
 mod workers;

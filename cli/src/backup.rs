@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, Subcommand, value_parser};
-use greenroom::backup::BackupError;
-use greenroom::cluster::admin::BACKUP_WARNING_HEADER;
 use greenroom::cluster::backup::{self, BackupInfo, Recovery};
-use greenroom::replicated_log::NodeName;
+use greenroom::remote::NodeName;
+use greenroom::unstable::admin::BACKUP_WARNING_HEADER;
+use greenroom::unstable::backup::BackupError;
 use indicatif::{HumanBytes, ProgressBarIter};
 use reqwest::Method;
 
@@ -69,7 +69,7 @@ impl Backup {
                 let backup = open(&file, "restoring", output)?;
                 let restore = backup::restore(backup, target.data_dir, &node, target.cluster_id);
                 let recovery = restore.await.map_err(|error| match error {
-                    backup::Error::Backup(error) => explain(error),
+                    backup::ClusterBackupError::Backup(error) => explain(error),
                     error => error.into(),
                 });
                 let context = || format!("cannot restore {}", file.display());

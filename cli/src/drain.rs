@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use greenroom::cluster::admin::NodeStatus;
+use greenroom::unstable::admin::NodeStatus;
 use reqwest::Method;
 use tokio::time::{Instant, sleep};
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use greenroom::durable::EntityInfo;
+use greenroom::unstable::durable::EntityInfo;
 use reqwest::Method;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use greenroom::cluster::admin::EntityHistory;
+use greenroom::unstable::admin::EntityHistory;
 use reqwest::Method;
 
 use crate::client::Connection;

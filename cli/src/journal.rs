@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Subcommand;
-use greenroom::cluster::admin::record_to_json;
-use greenroom::inspect::{DumpError, JournalItem, dump_journal, list_journals};
-use greenroom::journal::FileStorage;
+use greenroom::unstable::admin::record_to_json;
+use greenroom::unstable::inspect::{DumpError, JournalItem, dump_journal, list_journals};
+use greenroom::unstable::journal::FileStorage;
 use serde_json::{Value, json};
 
 use crate::output::{Output, table, written};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use greenroom::cluster::admin::{Changed, MemberStatus};
+use greenroom::unstable::admin::{Changed, MemberStatus};
 use reqwest::Method;
 
 use crate::client::Connection;

@@ -115,11 +115,13 @@ impl New {
             );
             return Ok(format!("version = {:?}", env!("CARGO_PKG_VERSION")));
         }
+        let path = match cfg!(windows) {
+            // A canonical path would start with `\\?\`, which many build tools do not accept.
+            true => std::path::absolute(checkout)?,
+            false => checkout.canonicalize()?,
+        };
         // A JSON string is also a TOML string.
-        Ok(format!(
-            "path = {}",
-            serde_json::to_string(&checkout.canonicalize()?)?
-        ))
+        Ok(format!("path = {}", serde_json::to_string(&path)?))
     }
 
     #[expect(clippy::disallowed_methods, reason = "a token must be unpredictable")]

@@ -6,8 +6,8 @@ use anyhow::{Result, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use futures::{StreamExt, stream};
-use greenroom::cluster::admin::Listing;
-use greenroom::durable::ParkedMessage;
+use greenroom::unstable::admin::Listing;
+use greenroom::unstable::durable::ParkedMessage;
 use reqwest::Method;
 use serde_json::json;
 

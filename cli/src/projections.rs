@@ -2,8 +2,8 @@
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use greenroom::cluster::admin::Listing;
 use greenroom::durable::ProjectionStatus;
+use greenroom::unstable::admin::Listing;
 use reqwest::Method;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use greenroom::cluster::admin::{Listing, SagaTimeline, UnfinishedSaga};
+use greenroom::unstable::admin::{Listing, SagaTimeline, UnfinishedSaga};
 use reqwest::Method;
 use serde_json::json;
 

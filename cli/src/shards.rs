@@ -2,7 +2,8 @@
 
 use anyhow::{Context, Result};
 use clap::Subcommand;
-use greenroom::postgres::{MoveStep, Postgres, ShardRange, move_shards};
+use greenroom::postgres::Postgres;
+use greenroom::unstable::postgres::{MoveStep, ShardRange, move_shards};
 use serde_json::json;
 
 use crate::output::Output;

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use greenroom::cluster::admin::{NodeStatus, Role};
+use greenroom::unstable::admin::{NodeStatus, Role};
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Connection, POLL_INTERVAL, Unauthorized, on_node};

@@ -1,8 +1,9 @@
 //! `greenroom tasks`.
 
 use anyhow::Result;
-use greenroom::cluster::admin::Listing;
-use greenroom::durable::{TaskInfo, TaskState};
+use greenroom::durable::TaskState;
+use greenroom::unstable::admin::Listing;
+use greenroom::unstable::durable::TaskInfo;
 use reqwest::Method;
 
 use crate::client::Connection;

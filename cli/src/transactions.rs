@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use clap::{Subcommand, ValueEnum};
-use greenroom::cluster::admin::{InDoubtTransaction, Listing};
+use greenroom::unstable::admin::{InDoubtTransaction, Listing};
 use reqwest::Method;
 
 use crate::client::Connection;

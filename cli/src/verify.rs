@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use greenroom::cluster::admin::{LogVerification, MemberStatus};
+use greenroom::unstable::admin::{LogVerification, MemberStatus};
 use indicatif::HumanBytes;
 use reqwest::Method;
 use tokio::time::sleep;
@@ -48,7 +48,10 @@ impl Verify {
         }
         drop(bar);
         let row = |log: &LogVerification| {
-            let intact = || format!("intact ({})", HumanBytes(log.bytes.unwrap_or_default()));
+            let intact = || match log.bytes.unwrap_or_default() {
+                0 => "no tables to check".to_owned(),
+                bytes => format!("intact ({})", HumanBytes(bytes)),
+            };
             let result = log.error.clone().unwrap_or_else(intact);
             [log.node.clone(), log.log.clone(), result]
         };

@@ -26,7 +26,7 @@ use crate::node::{LocalNode, Topology};
 /// A builder for a node of a [`Cluster`], created by [`Cluster::builder`].
 ///
 /// Settings apply in the order of the calls, so a later source overrides an earlier one. Errors are
-/// reported by [`start`](Self::start). The [guide](crate#configuration) lists the keys.
+/// reported by [`start`](Self::start). The [guide](crate::guide#configuration) lists the keys.
 ///
 /// ```no_run
 /// # async fn demo(system: greenroom::System) -> Result<(), greenroom::cluster::ClusterError> {
@@ -116,8 +116,8 @@ impl ClusterBuilder {
         self.set_by("cluster.name", "cluster_name")
     }
 
-    /// Sets `cluster.id`, the ID of the latest [recovery](crate::backup). Nodes with different IDs
-    /// refuse to connect. Default: 0, for a cluster that was never recovered.
+    /// Sets `cluster.id`, the ID of the latest [recovery](crate::backup::guide). Nodes with
+    /// different IDs refuse to connect. Default: 0, for a cluster that was never recovered.
     pub fn cluster_id(mut self, id: u8) -> Self {
         self.config.cluster_id = id;
         self.set_by("cluster.id", "cluster_id")
@@ -180,8 +180,8 @@ impl ClusterBuilder {
         self.set_by("tls", "tls")
     }
 
-    /// Sets `etcd.endpoints`, the client URLs of the [etcd](crate#etcd) cluster that replaces
-    /// embedded Raft, such as `https://etcd-1:2379`. Default: none.
+    /// Sets `etcd.endpoints`, the client URLs of the [etcd](crate::guide#etcd) cluster that
+    /// replaces embedded Raft, such as `https://etcd-1:2379`. Default: none.
     #[cfg(feature = "etcd")]
     pub fn etcd(self, endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
@@ -189,8 +189,8 @@ impl ClusterBuilder {
         self.apply(|config| config.set("etcd.endpoints", &endpoints, "`ClusterBuilder::etcd`"))
     }
 
-    /// Sets `postgres.url`, the [PostgreSQL](crate#postgresql) database that stores events and
-    /// journals. Default: none.
+    /// Sets `postgres.url`, the [PostgreSQL](crate::guide#postgresql) database that stores events
+    /// and journals. Default: none.
     #[cfg(feature = "postgres")]
     pub fn postgres(self, url: impl Into<String>) -> Self {
         let url: String = url.into();
@@ -203,15 +203,13 @@ impl ClusterBuilder {
     #[cfg(feature = "postgres")]
     pub fn postgres_password_with<F>(
         mut self,
-        password: impl Fn(String) -> F + Send + Sync + 'static,
+        password: impl FnOnce(String) -> F + Clone + Send + Sync + 'static,
     ) -> Self
     where
         F: Future<Output = Result<String, greenroom::Failure>> + Send + 'static,
     {
-        let password = std::sync::Arc::new(password);
         let adjust = move |postgres: greenroom_protocols::postgres::Postgres| {
-            let password = std::sync::Arc::clone(&password);
-            postgres.password_with(move |host| password(host))
+            postgres.password_with(password.clone())
         };
         self.config.postgres.adjustment = Some(crate::config::Adjustment(Box::new(adjust)));
         self
@@ -230,7 +228,7 @@ impl ClusterBuilder {
     }
 
     /// Sets `sharding.weight`, this node's share of the shards relative to the other nodes. With 0,
-    /// it hosts no entities but can send to them. Default: 1.
+    /// it hosts no sharded actors or entities, but can send to them. Default: 1.
     pub fn weight(mut self, weight: u32) -> Self {
         self.config.weight = weight;
         self.set_by("sharding.weight", "weight")
@@ -259,7 +257,10 @@ impl ClusterBuilder {
     /// instead of in the data directory. Tests in virtual time use
     /// [`MemoryStorage`](greenroom_protocols::journal::MemoryStorage).
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// The working copies of events and sagas are then in [`std::env::temp_dir`].
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn storage(mut self, replicated: impl Storage, local: impl Storage) -> Self {
         self.storage = Some(storage::custom(replicated, local));
         self
@@ -305,6 +306,8 @@ impl ClusterBuilder {
         Box::pin(async move {
             let config = self.config;
             config.validate()?;
+            let gossip = self.gossip.validate();
+            gossip.map_err(|error| ClusterError::in_section("gossip", &error))?;
             let topology = Topology::new(&config)?;
             let identity = config.tls.load()?;
             let node = (self.configure_node)(node_builder(&config, &topology, identity.as_ref()));

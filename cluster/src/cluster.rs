@@ -29,7 +29,7 @@ use crate::stored_types::Registered;
 ///
 /// A name has 1 to 30 ASCII letters, digits, hyphens, dots or underscores, and each can be started
 /// once per node. On the first start of a cluster with embedded Raft, the methods that use
-/// replicated state wait until all voters are running. The [guide](crate) has examples.
+/// replicated state wait until all voters are running. The [guide](crate::guide) has examples.
 #[derive(Clone)]
 pub struct Cluster(pub(crate) Arc<Inner>);
 
@@ -81,15 +81,15 @@ impl Cluster {
         &self.0.membership
     }
 
-    /// Returns the addresses that the last successful [discovery](crate#discovery) lookup found,
-    /// whether or not a node runs there. Empty until then, and if no source is configured.
+    /// Returns the addresses that the last successful [discovery](crate::guide#discovery) lookup
+    /// found, whether or not a node runs there. Empty until then, and if no source is configured.
     #[must_use]
     pub fn discovered_addresses(&self) -> Vec<String> {
         self.backend().discovered_addresses()
     }
 
     /// Returns this node's journal `name`, which is durable but not replicated. It is stored in the
-    /// data directory, or under the node's name in [PostgreSQL](crate#postgresql).
+    /// data directory, or under the node's name in [PostgreSQL](crate::guide#postgresql).
     #[must_use]
     pub fn journal(&self, name: &str) -> Journal {
         self.backend().journal(name)
@@ -97,15 +97,21 @@ impl Cluster {
 
     /// Returns this node's view of the members and of all components. Takes at most 1 s.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Cancel safety
     ///
     /// Cancel safe: it has no side effects.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn inspect(&self) -> ClusterInfo {
         self.inspector().snapshot().await
     }
 
     /// Returns an inspector of the components that have started so far.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
     #[must_use]
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn inspector(&self) -> Inspector {
         self.registry().inspector()
     }

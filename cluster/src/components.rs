@@ -11,9 +11,9 @@ use futures::future::BoxFuture;
 #[cfg(feature = "testkit")]
 use greenroom::codec::reflection::MessageType;
 use greenroom::remote::RemoteMessage;
-use greenroom::{Actor, Entities, Failure, SpawnEntities, SpawnError};
+use greenroom::{Actor, Failure, KeyedActors, SpawnError, SpawnKeyedActors};
 #[cfg(feature = "cache")]
-use greenroom_protocols::cache::{CacheConfig, DistributedCache};
+use greenroom_protocols::cache::{DistributedCache, DistributedCacheConfig};
 #[cfg(feature = "consistency")]
 use greenroom_protocols::consistency::{ConsistencyError, ConsistentLog};
 #[cfg(feature = "crdt")]
@@ -43,14 +43,16 @@ use crate::node::Check;
 use crate::stored_types::{KeyType, Registered};
 
 impl Cluster {
-    /// Starts this node's replica of the [replicated log](greenroom_protocols::replicated_log)
-    /// `name`. Call it on every voter, and on each other node that uses the log.
+    /// Starts this node's replica of the [replicated
+    /// log](greenroom_protocols::replicated_log::guide) `name`. Call it on every voter, and on each
+    /// other node that uses the log.
     ///
     /// The first start of a log waits until all voters have called this method, so open several
     /// logs in the same order on all nodes. To add a log in a rolling upgrade, use
     /// [`log_in_background`](Self::log_in_background).
     ///
-    /// On [etcd](crate#etcd), call it only on the nodes that use the log. It waits for no others.
+    /// On [etcd](crate::guide#etcd), call it only on the nodes that use the log. It waits for no
+    /// others.
     ///
     /// # Errors
     ///
@@ -116,13 +118,13 @@ impl Cluster {
         self.tasks().spawn_shared("start of a log", start)
     }
 
-    /// Starts the [sharded](greenroom_protocols::sharding) entity type `name`, with one actor per
-    /// key on one node at a time. `factory` creates an actor from its key and the lease on its
+    /// Starts the [sharded](greenroom_protocols::sharding::guide) actor type `name`, with one actor
+    /// per key on one node at a time. `factory` creates an actor from its key and the lease on its
     /// shard, with which it can fence writes to its own database.
     ///
-    /// The entities run only on the nodes that have started their type, so a type can be added in a
+    /// The actors run only on the nodes that have started their type, so a type can be added in a
     /// rolling upgrade or confined to some nodes. The others use
-    /// [`entity_client`](Self::entity_client).
+    /// [`sharded_client`](Self::sharded_client).
     ///
     /// # Errors
     ///
@@ -131,20 +133,22 @@ impl Cluster {
     /// # Cancel safety
     ///
     /// If cancelled, some of the supporting actors may keep running.
-    pub async fn entities<K, A>(
+    pub async fn sharded_actors<K, A>(
         &self,
         name: &str,
         factory: impl Fn(&K, ShardLease) -> A + Send + Sync + 'static,
-    ) -> Result<Entities<K, A::Msg>, ClusterError>
+    ) -> Result<KeyedActors<K, A::Msg>, ClusterError>
     where
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         A: Actor<Msg: RemoteMessage>,
     {
-        self.entities_with(name, factory, |options| options).await
+        self.sharded_actors_with(name, factory, |options| options)
+            .await
     }
 
-    /// Like [`entities`](Self::entities), but `configure` sets the [options](SpawnEntities) of the
-    /// entities on this node: passivation, `max_active`, the mailbox and supervision.
+    /// Like [`sharded_actors`](Self::sharded_actors), but `configure` sets the
+    /// [options](SpawnKeyedActors) of the actors on this node: passivation, `max_active`, the
+    /// mailbox and supervision.
     ///
     /// ```no_run
     /// # use greenroom::{cluster::{Cluster, ClusterError}, prelude::*};
@@ -153,7 +157,7 @@ impl Cluster {
     /// # impl Room { #[message] fn join(&mut self) {} }
     /// # async fn demo(cluster: Cluster) -> Result<(), ClusterError> {
     /// let hour = std::time::Duration::from_secs(3_600);
-    /// let rooms = cluster.entities_with("rooms", |_: &String, _| Room, |options| {
+    /// let rooms = cluster.sharded_actors_with("rooms", |_: &String, _| Room, |options| {
     ///     options.passivate_after(hour).max_active(10_000)
     /// });
     /// let rooms = rooms.await?;
@@ -162,17 +166,17 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Same as [`entities`](Self::entities).
+    /// Same as [`sharded_actors`](Self::sharded_actors).
     ///
     /// # Cancel safety
     ///
-    /// Same as [`entities`](Self::entities).
-    pub async fn entities_with<K, A>(
+    /// Same as [`sharded_actors`](Self::sharded_actors).
+    pub async fn sharded_actors_with<K, A>(
         &self,
         name: &str,
         factory: impl Fn(&K, ShardLease) -> A + Send + Sync + 'static,
-        configure: impl FnOnce(SpawnEntities<'_, K, A>) -> SpawnEntities<'_, K, A>,
-    ) -> Result<Entities<K, A::Msg>, ClusterError>
+        configure: impl FnOnce(SpawnKeyedActors<'_, K, A>) -> SpawnKeyedActors<'_, K, A>,
+    ) -> Result<KeyedActors<K, A::Msg>, ClusterError>
     where
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         A: Actor<Msg: RemoteMessage>,
@@ -180,54 +184,57 @@ impl Cluster {
         let start = async {
             let sharding = self.services().await?.sharding;
             #[cfg(feature = "testkit")]
-            let factory = monitor::entities(self.0.config.monitor.clone(), name, factory);
+            let factory = monitor::sharded_actors(self.0.config.monitor.clone(), name, factory);
             #[cfg(feature = "testkit")]
             self.register_types(name, Registered::Sharded(KeyType::of::<K>()));
             #[cfg(feature = "testkit")]
             self.node().note_message_type(MessageType::of::<A::Msg>());
-            let entities = sharding.entities_with(name, factory, configure).await?;
+            let actors = sharding
+                .sharded_actors_with(name, factory, configure)
+                .await?;
             self.host_shards(sharding, name);
-            Ok(entities)
+            Ok(actors)
         };
-        self.start_component("entities", name, start).await
+        self.start_component("sharded type", name, start).await
     }
 
-    /// Returns a handle to the entities of type `name`, without hosting any on this node. Their
-    /// messages wait until a node has [started](Self::entities) the type.
+    /// Returns a handle to the actors of type `name`, without hosting any on this node. Their
+    /// messages wait until a node has [started](Self::sharded_actors) the type.
     ///
     /// # Errors
     ///
-    /// Same as [`entities`](Self::entities).
+    /// Same as [`sharded_actors`](Self::sharded_actors).
     ///
     /// # Cancel safety
     ///
     /// If cancelled, it can be called again.
-    pub async fn entity_client<K, M>(&self, name: &str) -> Result<Entities<K, M>, ClusterError>
+    pub async fn sharded_client<K, M>(&self, name: &str) -> Result<KeyedActors<K, M>, ClusterError>
     where
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         M: RemoteMessage,
     {
         #[cfg(feature = "testkit")]
         self.node().note_message_type(MessageType::of::<M>());
-        let start = async { Ok(self.services().await?.sharding.entity_client(name).await?) };
-        self.start_component("entities", name, start).await
+        let start = async { Ok(self.services().await?.sharding.sharded_client(name).await?) };
+        self.start_component("sharded type", name, start).await
     }
 
-    /// Lets this node receive shards, and keeps it unready until `entity_type` is served.
-    pub(crate) fn host_shards(&self, sharding: Sharding, entity_type: &str) {
+    /// Lets this node receive shards, and keeps it unready until `actor_type` is served.
+    pub(crate) fn host_shards(&self, sharding: Sharding, actor_type: &str) {
         let health = &self.registry().health;
-        health.update(|status| status.hosts_entities = true);
-        let check = first_shard_check(sharding, entity_type, self.0.config.weight > 0);
+        health.update(|status| status.hosts_shards = true);
+        let check = first_shard_check(sharding, actor_type, self.0.config.weight > 0);
         self.registry().add_check(check);
     }
 
-    /// Starts this node's part of the [sagas](greenroom_protocols::saga) `name`.
-    /// They are stored in the cluster or in [PostgreSQL](crate#postgresql), and another node
-    /// [takes them over](crate#takeover) if theirs fails or leaves. Waits until a majority of the
-    /// voters is running, or on [etcd](crate#etcd), until etcd responds. A cluster on etcd needs
-    /// `postgres.url` for this method.
+    /// Starts this node's part of the [sagas](greenroom_protocols::saga::guide) `name`.
+    /// They are stored in the cluster or in [PostgreSQL](crate::guide#postgresql), and another node
+    /// [takes them over](crate::guide#takeover) if theirs fails or leaves. Waits until a majority
+    /// of the voters is running, or on [etcd](crate::guide#etcd), until etcd responds. A cluster on
+    /// etcd needs `postgres.url` for this method.
     ///
-    /// Like [entities](Self::entities), the sagas run only on the nodes that have started them.
+    /// Like [sharded actors](Self::sharded_actors), the sagas run only on the nodes that have
+    /// started them.
     ///
     /// # Errors
     ///
@@ -294,10 +301,11 @@ impl Cluster {
         ))
     }
 
-    /// Starts the service `name` of a [choreography](greenroom_protocols::saga#choreography), which
-    /// runs the given `steps` of each saga of `definition`. Nodes that have the same step share
-    /// its work. The sagas are stored like [orchestrated ones](Self::sagas), so this waits for a
-    /// majority of the voters too.
+    /// Starts the service `name` of a
+    /// [choreography](greenroom_protocols::saga::guide#choreography), which runs the given `steps`
+    /// of each saga of `definition`. Nodes that have the same step share its work. The sagas are
+    /// stored like [orchestrated ones](Self::sagas), so this waits for a majority of the voters
+    /// too.
     ///
     /// # Errors
     ///
@@ -333,7 +341,10 @@ impl Cluster {
     }
 
     /// Returns the handles to all [sagas](Self::sagas) that this node has started, by name.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
     #[must_use]
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn all_sagas(&self) -> BTreeMap<String, AnySagas> {
         self.0.sagas.lock().clone()
     }
@@ -378,9 +389,10 @@ impl Cluster {
         self.registry().start_named("singleton", name, start).await
     }
 
-    /// Returns this node's [two-phase commit](greenroom_protocols::two_phase) coordinator, which
-    /// the first call starts. Its decisions are replicated, so a voter, or on [etcd](crate#etcd)
-    /// any other node, finishes its transactions if this node is down for 10 s.
+    /// Returns this node's [two-phase commit](greenroom_protocols::two_phase::guide) coordinator,
+    /// which the first call starts. Its decisions are replicated, so a voter, or on
+    /// [etcd](crate::guide#etcd) any other node, finishes its transactions if this node is down for
+    /// 10 s.
     ///
     /// # Errors
     ///
@@ -417,7 +429,7 @@ impl Cluster {
 
     /// Recovers `resource` and starts the two-phase commit participant `key` for it, which the
     /// coordinators of all nodes can enlist. Start each key on only one node at a
-    /// time; see [takeover](crate#takeover).
+    /// time; see [takeover](crate::guide#takeover).
     ///
     /// # Errors
     ///
@@ -466,6 +478,8 @@ impl Cluster {
     /// Returns the runtime of all durable entities, which handles parked messages and controls
     /// projections. The first call opens the store.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Errors
     ///
     /// Returns [`ClusterError`] if the store cannot be opened, or the node has stopped.
@@ -473,6 +487,7 @@ impl Cluster {
     /// # Cancel safety
     ///
     /// Cancel safe: it can be called again.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn entity_runtime(&self) -> Result<EntityRuntime, ClusterError> {
         self.entity_runtime_boxed().await
     }
@@ -518,8 +533,8 @@ impl Cluster {
 ))]
 impl Cluster {
     /// Starts this node's replica of the log `name`, whose reads choose a
-    /// [consistency level](greenroom_protocols::consistency). One session token covers all logs
-    /// that this method starts, of which there can be 16.
+    /// [consistency level](greenroom_protocols::consistency::guide). One session token covers all
+    /// logs that this method starts, of which there can be 16.
     ///
     /// The log starts like that of [`log`](Self::log), and they share their names. Their formats
     /// differ, so a log must always be opened with the same method, on all nodes.
@@ -552,9 +567,9 @@ impl Cluster {
         self.start_with_statistics("log", name, start).await
     }
 
-    /// Starts this node's part of the [Paxos register](greenroom_protocols::paxos) `name`, in which
-    /// the cluster chooses one value. Call it on every voter, and on each other node that proposes
-    /// or reads the value.
+    /// Starts this node's part of the [Paxos register](greenroom_protocols::paxos::guide) `name`,
+    /// in which the cluster chooses one value. Call it on every voter, and on each other node that
+    /// proposes or reads the value.
     ///
     /// The register does not use the replicated logs. With `cluster.expected_voters`, this method
     /// waits until the voters are known, and otherwise it waits for no other node.
@@ -580,10 +595,10 @@ impl Cluster {
             .await
     }
 
-    /// Starts this node's member of the [PBFT group](greenroom_protocols::pbft) `name`, which
-    /// replicates `A` despite Byzantine faults. Call it on each replica and client in `config`.
-    /// It uses a node-local [journal](Self::journal), and waits neither for Raft nor for other
-    /// nodes. A cluster on etcd needs `postgres.url` for this method.
+    /// Starts this node's member of the [PBFT group](greenroom_protocols::pbft::guide) `name`,
+    /// which replicates `A` despite Byzantine faults. Call it on each replica and client in
+    /// `config`. It uses a node-local [journal](Self::journal), and waits neither for Raft nor for
+    /// other nodes. A cluster on etcd needs `postgres.url` for this method.
     ///
     /// # Errors
     ///
@@ -610,11 +625,11 @@ impl Cluster {
     }
 
     /// Starts this node's replica of `name`, a map from keys `K` to
-    /// [CRDTs](greenroom_protocols::crdt) `T`. Start it on every node, with the same types. It
-    /// needs no Raft quorum.
+    /// [CRDTs](greenroom_protocols::crdt::guide) `T`. Start it on every node, with the same types.
+    /// It needs no Raft quorum.
     ///
-    /// Unless `config` lists initial nodes, its [voters](greenroom_protocols::crdt#voters) are
-    /// those of the cluster, or are kept in etcd. A durable replicator uses a node-local
+    /// Unless `config` lists initial nodes, its [voters](greenroom_protocols::crdt::guide#voters)
+    /// are those of the cluster, or are kept in etcd. A durable replicator uses a node-local
     /// [journal](Self::journal).
     ///
     /// # Errors
@@ -637,9 +652,11 @@ impl Cluster {
         self.start_with_statistics("replicator", name, start).await
     }
 
-    /// Makes this node a host of the [distributed cache](greenroom_protocols::cache) `name`.
+    /// Makes this node a host of the [distributed cache](greenroom_protocols::cache::guide) `name`.
     /// `loader` reads the value of a key from the source of truth. Call it on every node that uses
     /// the cache. It waits neither for other nodes nor for Raft.
+    ///
+    /// Each load calls a clone of `loader`, which can therefore own a client or an `Arc`.
     ///
     /// # Errors
     ///
@@ -653,8 +670,8 @@ impl Cluster {
     pub async fn cache<K, V, F>(
         &self,
         name: &str,
-        config: CacheConfig,
-        loader: impl Fn(K) -> F + Send + Sync + 'static,
+        config: DistributedCacheConfig,
+        loader: impl FnOnce(K) -> F + Clone + Send + Sync + 'static,
     ) -> Result<DistributedCache<K, V>, ClusterError>
     where
         K: Display + FromStr + PartialEq + 'static,
@@ -666,8 +683,9 @@ impl Cluster {
         self.start_with_statistics("cache", name, start).await
     }
 
-    /// Starts this node's part in the [cluster-wide rate limit](greenroom_protocols::rate_limit)
-    /// `name`. Add it to a pipeline with `.leased_rate_limit(limiter.local())`.
+    /// Starts this node's part in the [cluster-wide rate
+    /// limit](greenroom_protocols::rate_limit::guide) `name`. Add it to a pipeline with
+    /// `.leased_rate_limit(limiter.local())`.
     ///
     /// It uses only the membership, so it neither waits for other nodes nor needs a quorum.
     ///
@@ -718,26 +736,26 @@ impl Cluster {
     }
 }
 
-/// Returns a check that fails until `entity_type` has owners that run.
+/// Returns a check that fails until `actor_type` has owners that run.
 ///
 /// After a restart, the known owners may all be processes that have exited. So a node that
 /// `takes_shards` also waits for its first one, but no longer than their leases can last.
-fn first_shard_check(sharding: Sharding, entity_type: &str, takes_shards: bool) -> Check {
-    let (entity_type, served_at) = (entity_type.to_owned(), Mutex::new(None));
+fn first_shard_check(sharding: Sharding, actor_type: &str, takes_shards: bool) -> Check {
+    let (actor_type, served_at) = (actor_type.to_owned(), Mutex::new(None));
     Arc::new(move || {
         let (mut served_at, now) = (served_at.lock(), Instant::now());
-        if !takes_shards || sharding.local_shard_count(&entity_type) > 0 {
+        if !takes_shards || sharding.local_shard_count(&actor_type) > 0 {
             *served_at = Some(now);
         }
-        let problem = if sharding.owners(&entity_type).iter().all(Option::is_none) {
+        let problem = if sharding.owners(&actor_type).iter().all(Option::is_none) {
             Some("no shard has an owner for")
-        } else if sharding.is_unhosted(&entity_type) {
+        } else if sharding.is_unhosted(&actor_type) {
             Some("no running node takes the shards of")
         } else {
             let lease = sharding.granted_lease().unwrap_or_default();
             let is_waiting = now < *served_at.get_or_insert(now + lease);
             is_waiting.then_some("the node is waiting for its first shard of")
         };
-        ready(problem.map(|it| format!("{it} the entities {entity_type:?}"))).boxed()
+        ready(problem.map(|it| format!("{it} the type {actor_type:?}"))).boxed()
     })
 }

@@ -10,9 +10,10 @@ use crate::error::ClusterError;
 use crate::stored_types::Registered;
 
 impl Cluster {
-    /// Hosts the [durable entities](greenroom_protocols::durable) of type `E`, which are stored in
-    /// the cluster or in [PostgreSQL](crate#postgresql). `factory` creates the part of an entity
-    /// that is not stored. A cluster on [etcd](crate#etcd) needs `postgres.url` for this method.
+    /// Hosts the [durable entities](greenroom_protocols::durable::guide) of type `E`, which are
+    /// stored in the cluster or in [PostgreSQL](crate::guide#postgresql). `factory` creates the
+    /// part of an entity that is not stored. A cluster on [etcd](crate::guide#etcd) needs
+    /// `postgres.url` for this method.
     ///
     /// The entities run only on the nodes that have started their type. The others use
     /// [`durable_client`](Self::durable_client). Waits until a majority of the voters is running,
@@ -56,7 +57,7 @@ impl Cluster {
                 .inspect(|inspector| inspector.statistics(E::NAME, &entities));
             Ok(entities)
         };
-        self.start_component("entities", E::NAME, start).await
+        self.start_component("sharded type", E::NAME, start).await
     }
 
     /// Returns a handle to the durable entities of type `E`, without hosting any. It stays valid if
@@ -64,7 +65,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Same as [`entity_runtime`](Self::entity_runtime).
+    /// Returns [`ClusterError`] if the store cannot be opened, or the node has stopped.
     ///
     /// # Cancel safety
     ///
@@ -75,8 +76,9 @@ impl Cluster {
         Ok(self.entity_runtime().await?.entities())
     }
 
-    /// Runs a [projection](greenroom_protocols::durable#projections) for the shards that this node
-    /// owns. Call it on each node that hosts the entities, after [`durable`](Self::durable).
+    /// Runs a [projection](greenroom_protocols::durable::guide#projections) for the shards that
+    /// this node owns. Call it on each node that hosts the entities, after
+    /// [`durable`](Self::durable).
     ///
     /// # Errors
     ///

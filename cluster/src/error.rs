@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use greenroom::Failure;
+use greenroom_protocols::ConfigError;
 use thiserror::Error;
 
 /// An error from starting a node or one of its components, or one that stopped the node.
@@ -10,13 +11,8 @@ use thiserror::Error;
 #[non_exhaustive]
 pub enum ClusterError {
     /// A setting is invalid, or names a resource that is unusable. Correct it and start again.
-    #[error("invalid cluster configuration: `{key}`: {reason}")]
-    Config {
-        /// The configuration key, such as `node.listen`, or an unknown environment variable.
-        key: String,
-        /// What is wrong, and how to correct it.
-        reason: String,
-    },
+    #[error(transparent)]
+    Config(ConfigError),
     /// A configuration file is unreadable or is not valid TOML.
     #[error("cannot read the cluster configuration from {location}: {reason}")]
     Read {
@@ -68,10 +64,12 @@ pub enum ClusterError {
 
 impl ClusterError {
     pub(crate) fn config(key: &str, reason: impl Into<String>) -> Self {
-        Self::Config {
-            key: key.to_owned(),
-            reason: reason.into(),
-        }
+        Self::Config(ConfigError::new("cluster", key, &reason.into()))
+    }
+
+    /// Reports the `error` of a protocol under its key in `section`.
+    pub(crate) fn in_section(section: &str, error: &ConfigError) -> Self {
+        Self::config(&format!("{section}.{}", error.key()), error.reason())
     }
 
     pub(crate) fn start(component: &str, failure: impl Into<Failure>) -> Self {

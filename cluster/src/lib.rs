@@ -1,11 +1,6 @@
 //! One builder for a Greenroom cluster.
-//!
-#![doc = include_str!("../docs/guide.md")]
-#![doc = include_str!("../docs/discovery.md")]
-#![doc = include_str!("../docs/postgres.md")]
-#![doc = include_str!("../docs/takeover.md")]
-#![doc = include_str!("../docs/etcd.md")]
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 // The code that `#[actor]` generates refers to `::greenroom`.
 extern crate greenroom_actor as greenroom;
@@ -45,3 +40,12 @@ pub use error::ClusterError;
 pub use greenroom_protocols::release::Retired;
 pub use lock::Lock;
 pub use observe::NotReady;
+
+/// The guide to this module.
+///
+#[doc = include_str!("../docs/guide.md")]
+#[doc = include_str!("../docs/discovery.md")]
+#[doc = include_str!("../docs/postgres.md")]
+#[doc = include_str!("../docs/takeover.md")]
+#[doc = include_str!("../docs/etcd.md")]
+pub mod guide {}

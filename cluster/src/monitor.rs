@@ -49,7 +49,7 @@ pub(crate) struct Monitor {
 
 #[derive(Default)]
 struct State {
-    /// The latest activation of each entity and singleton, by its description.
+    /// The latest activation of each sharded actor, entity and singleton, by its description.
     activations: BTreeMap<String, Activation>,
     /// Each singleton, with a process that has started it. A later release may drop it.
     singletons: Vec<(String, Arc<Process>)>,
@@ -229,8 +229,8 @@ impl NodeMonitor {
     }
 }
 
-/// Makes `factory` report the activations of the entity type `name`.
-pub(crate) fn entities<K: Display, A, F: Fn(&K, ShardLease) -> A>(
+/// Makes `factory` report the activations of the actor type `name`.
+pub(crate) fn sharded_actors<K: Display, A, F: Fn(&K, ShardLease) -> A>(
     monitor: Option<NodeMonitor>,
     name: &str,
     factory: F,
@@ -240,7 +240,7 @@ pub(crate) fn entities<K: Display, A, F: Fn(&K, ShardLease) -> A>(
         if let Some(monitor) = &monitor {
             let lease = lease.clone();
             let is_leased = Box::new(move || lease.epoch().is_some());
-            monitor.on_activation(format!("entity {name}/{key}"), is_leased);
+            monitor.on_activation(format!("actor {name}/{key}"), is_leased);
         }
         factory(key, lease)
     }

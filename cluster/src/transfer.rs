@@ -7,7 +7,7 @@ use greenroom::Failure;
 use tokio::task::spawn_blocking;
 
 use crate::backend::transfer::{export, import};
-use crate::backup::{Error, Transfer, TransferProgress};
+use crate::backup::{ClusterBackupError, Transfer, TransferProgress};
 use crate::builder::ClusterBuilder;
 use crate::config::Config;
 
@@ -23,7 +23,7 @@ impl ClusterBuilder {
     ///
     /// ```no_run
     /// # use greenroom::cluster::{Cluster, backup};
-    /// # async fn demo() -> Result<(), backup::Error> {
+    /// # async fn demo() -> Result<(), backup::ClusterBackupError> {
     /// let old = Cluster::builder().data_dir("old");
     /// let exported = old.export("shop.export", Vec::new(), |_| {}).await?;
     /// let new = Cluster::builder().data_dir("new").toml("sharding.shard_count = 1024");
@@ -33,8 +33,9 @@ impl ClusterBuilder {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Transfer`] if a node is running, the directories are no majority, the data
-    /// is damaged or not where the settings say, or `file` exists or cannot be written.
+    /// Returns [`ClusterBackupError::Transfer`] if a node is running, the directories are no
+    /// majority, the data is damaged or not where the settings say, or `file` exists or cannot be
+    /// written.
     ///
     /// # Cancel safety
     ///
@@ -44,7 +45,7 @@ impl ClusterBuilder {
         file: impl Into<PathBuf>,
         other_voters: Vec<PathBuf>,
         progress: impl Fn(TransferProgress<'_>) + Send + 'static,
-    ) -> Result<Transfer, Error> {
+    ) -> Result<Transfer, ClusterBackupError> {
         let work: Work =
             Box::new(move |config, file| export(config, file, &other_voters, &progress));
         self.transfer("export to", file.into(), work).await
@@ -58,8 +59,8 @@ impl ClusterBuilder {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Transfer`] if `file` is damaged, `cluster.id` is too low, or the
-    /// destination is not empty or fails. Nodes refuse what a failed or interrupted import has
+    /// Returns [`ClusterBackupError::Transfer`] if `file` is damaged, `cluster.id` is too low, or
+    /// the destination is not empty or fails. Nodes refuse what a failed or interrupted import has
     /// written, and the next import replaces it.
     ///
     /// # Cancel safety
@@ -69,7 +70,7 @@ impl ClusterBuilder {
         self,
         file: impl Into<PathBuf>,
         progress: impl Fn(TransferProgress<'_>) + Send + 'static,
-    ) -> Result<Transfer, Error> {
+    ) -> Result<Transfer, ClusterBackupError> {
         let work: Work = Box::new(move |config, file| import(config, file, &progress));
         self.transfer("import", file.into(), work).await
     }
@@ -79,7 +80,7 @@ impl ClusterBuilder {
         action: &'static str,
         path: PathBuf,
         work: Work,
-    ) -> BoxFuture<'static, Result<Transfer, Error>> {
+    ) -> BoxFuture<'static, Result<Transfer, ClusterBackupError>> {
         let file = path.clone();
         let run = move || match (self.error, self.storage) {
             (Some(error), _) => Err(error.into()),
@@ -90,7 +91,7 @@ impl ClusterBuilder {
             let result = spawn_blocking(run)
                 .await
                 .unwrap_or_else(|error| Err(error.into()));
-            result.map_err(|failure| Error::Transfer {
+            result.map_err(|failure| ClusterBackupError::Transfer {
                 action,
                 path,
                 failure,

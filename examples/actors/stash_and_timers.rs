@@ -145,7 +145,11 @@ impl Actor for Gateway {
                 None => {
                     let stashed = ctx.stash(GatewayMsg::Request(number, reply));
                     // A full stash returns the message, so its `Reply` can still be used.
-                    if let Err(StashFull(GatewayMsg::Request(_, reply))) = stashed {
+                    if let Err(StashFull {
+                        message: GatewayMsg::Request(_, reply),
+                        ..
+                    }) = stashed
+                    {
                         reply.send(Err(Busy));
                     }
                 }

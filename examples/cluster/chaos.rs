@@ -70,6 +70,9 @@ impl FaultSchedule {
                     WEIGHTED_KINDS[sample(WEIGHTED_KINDS.len())],
                     sample(node_count),
                 );
+                if !kind.is_supported() {
+                    return self.next(node_count);
+                }
                 let node = kind.targets_node().then_some(node);
                 Some(ScheduledFault {
                     fault: Fault { kind, node },

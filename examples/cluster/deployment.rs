@@ -3,7 +3,6 @@
 use std::error::Error;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -164,15 +163,12 @@ impl Deployment {
     }
 }
 
-/// Writes `text` to a file that only its owner can read.
+/// Writes `text` to a file that, on Unix, only its owner can read.
 fn write_secret(file: &Path, text: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
-    let mut file = options
-        .mode(0o600)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .open(file)?;
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.write(true).create(true).truncate(true).open(file)?;
     file.write_all(text.as_bytes())
 }
 

@@ -159,7 +159,7 @@ impl Experiment {
             .await;
         let status = sender.and_then(|node| self.deployment.nodes.status(node));
         for (log, leader) in status.iter().flat_map(|report| &report.cluster.logs) {
-            let Some(LeaderInfo { node, term }) = leader else {
+            let Some(LeaderInfo { node, term, .. }) = leader else {
                 continue;
             };
             let entry = self.leaders.entry((log.clone(), *term));

@@ -31,6 +31,11 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
+    /// Returns whether this operating system can inject this fault.
+    pub const fn is_supported(self) -> bool {
+        cfg!(unix) || !matches!(self, Self::Pause | Self::Slow)
+    }
+
     /// Returns whether this fault targets a single node rather than all nodes or the bank.
     pub const fn targets_node(self) -> bool {
         !matches!(self, Self::PowerLoss | Self::SlowBank | Self::BankDown)
@@ -56,6 +61,9 @@ impl Fault {
     /// Creates a fault from a one-based node `number`. Fails if `number` is outside
     /// `1..=node_count`, is missing for a node fault, or is given for any other fault.
     pub fn new(kind: FaultKind, number: Option<usize>, node_count: usize) -> Result<Self, String> {
+        if !kind.is_supported() {
+            return Err("this fault needs the signals of Linux or macOS".to_owned());
+        }
         let node = number.filter(|n| (1..=node_count).contains(n));
         if kind.targets_node() != number.is_some() || node != number {
             return Err(match kind.targets_node() {

@@ -59,7 +59,7 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     cluster.node().publish(GATEWAY, &gateway);
     let reporter = StatusReporter {
         http_address: serve_http(&cluster).await?,
-        cluster,
+        routes: cluster.routes(),
         is_upgraded,
     };
     reporter.run().await?;

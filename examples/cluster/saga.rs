@@ -3,11 +3,9 @@
 
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use greenroom::durable::DurableEntities;
 use greenroom::remote::ReconnectingRef;
-use greenroom::resilience::pipeline::PipelineError;
+use greenroom::resilience::ConfigError;
 use greenroom::resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
 use greenroom::saga::{
     SagaConfig, SagaDefinition, StepConfig, StepContext, StepError, StepGraphError,
@@ -21,11 +19,14 @@ use crate::order::Order;
 pub const SHIPMENTS_KEYSPACE: u8 = 16;
 
 type Inventories = DurableEntities<Inventory>;
-type StepFuture<R> = BoxFuture<'static, Result<R, StepError>>;
+type Step = StepContext<Order>;
+
+/// Returns the key of an inventory, and the amount that an order takes from it.
+type Select = fn(&Order) -> (String, u64);
 
 /// Builds the resilience pipeline for calls to the bank. Its circuit breaker opens at a failure
 /// rate of 50%.
-pub fn bank_pipeline() -> Result<Pipeline, PipelineError> {
+pub fn bank_pipeline() -> Result<Pipeline, ConfigError> {
     // By default, the open duration doubles until 10 trial calls succeed. A node has too few orders
     // for that between two faults, so each outage of the bank would take longer to recover from.
     let breaker = CircuitBreakerConfig::failure_rate(0.5).open_duration(Duration::from_secs(2));
@@ -38,41 +39,6 @@ pub fn bank_pipeline() -> Result<Pipeline, PipelineError> {
         .attempt_timeout(Duration::from_millis(500))
         .idempotent()
         .build()
-}
-
-#[expect(
-    clippy::needless_pass_by_value,
-    reason = "`map_err` passes the error by value"
-)]
-fn unknown_outcome(error: impl ToString) -> StepError {
-    StepError::Unknown(error.to_string())
-}
-
-/// Returns a step that reserves from an inventory. `select` maps the order to its key and the
-/// amount.
-fn reserve_step(
-    inventories: &Inventories,
-    select: fn(&Order) -> (String, u64),
-) -> impl Fn(StepContext<Order>) -> StepFuture<u64> + use<> {
-    let inventories = inventories.clone();
-    move |ctx| {
-        let (key, amount) = select(ctx.input());
-        let step = ctx.idempotency_key().clone();
-        let reservation = inventories.get(&key).reserve(step, amount);
-        async move { Ok(reservation.await?.0?) }.boxed()
-    }
-}
-
-fn release_step(
-    inventories: &Inventories,
-    select: fn(&Order) -> (String, u64),
-) -> impl Fn(StepContext<Order>) -> StepFuture<()> + use<> {
-    let inventories = inventories.clone();
-    move |ctx| {
-        let (key, _) = select(ctx.input());
-        let release = inventories.get(&key).release(ctx.idempotency_key().clone());
-        async move { Ok(release.await?) }.boxed()
-    }
 }
 
 /// Builds the order saga. The old release reserves stock and funds concurrently. The new release
@@ -98,61 +64,48 @@ fn definition(
 ) -> Result<SagaDefinition<Order>, StepGraphError> {
     let funds_dependency = is_upgraded.then_some("stock");
     // A short backoff lets orders resume soon after the bank recovers.
-    let config = SagaConfig {
-        steps: StepConfig {
-            initial_backoff: Duration::from_millis(10),
-            max_attempts: 15,
-            ..StepConfig::default()
-        },
-        ..SagaConfig::default()
-    };
+    let config = SagaConfig::default().steps(
+        StepConfig::default()
+            .initial_backoff(Duration::from_millis(10))
+            .max_attempts(15),
+    );
     let stock = |order: &Order| (article(order.article), order.quantity);
     let funds = |order: &Order| (customer(order.customer), order.cents);
-    let guarded_bank = {
-        let (bank, pipeline) = (bank.clone(), pipeline.clone());
-        async move || {
-            let bank = bank.resolve().await.map_err(unknown_outcome)?;
-            Ok::<_, StepError>(bank.guarded(&pipeline))
+    let reserve = |select: Select| {
+        let inventories = inventories.clone();
+        async move |ctx: Step| {
+            let ((key, amount), step) = (select(ctx.input()), ctx.idempotency_key().clone());
+            Ok(inventories.get(&key).reserve(step, amount).await?.0?)
         }
     };
-    let (pay_bank, resolve_bank) = (guarded_bank.clone(), guarded_bank);
+    let release = |select: Select| {
+        let inventories = inventories.clone();
+        async move |ctx: Step| {
+            let ((key, _), step) = (select(ctx.input()), ctx.idempotency_key().clone());
+            Ok(inventories.get(&key).release(step).await?)
+        }
+    };
+    let (bank, pipeline) = (bank.clone(), pipeline.clone());
+    let guarded_bank = async move || {
+        let bank = bank.resolve().await.map_err(StepError::unknown)?;
+        Ok::<_, StepError>(bank.guarded(&pipeline))
+    };
+    let bank = guarded_bank.clone();
+    let pay = async move |ctx: Step| {
+        let (bank, key) = (bank().await?, ctx.idempotency_key().clone());
+        let paid = bank.pay(key, ctx.input().cents).await;
+        Ok(paid.map_err(StepError::unknown)??)
+    };
+    let resolve = async move |ctx: Step| {
+        let (bank, key) = (guarded_bank().await?, ctx.idempotency_key().clone());
+        Ok(bank.resolve(key).await.map_err(StepError::unknown)??)
+    };
     SagaDefinition::builder("order")
         .config(config)
-        .compensatable(
-            "stock",
-            [],
-            reserve_step(inventories, stock),
-            release_step(inventories, stock),
-        )
-        .compensatable(
-            "funds",
-            funds_dependency,
-            reserve_step(inventories, funds),
-            release_step(inventories, funds),
-        )
-        .pivot(
-            "payment",
-            ["stock", "funds"],
-            move |ctx: StepContext<Order>| {
-                let (bank, key) = (pay_bank.clone(), ctx.idempotency_key().clone());
-                async move {
-                    let bank = bank().await?;
-                    let paid = bank.pay(key, ctx.input().cents).await;
-                    Ok(paid.map_err(unknown_outcome)??)
-                }
-            },
-            move |ctx| {
-                let (bank, key) = (resolve_bank.clone(), ctx.idempotency_key().clone());
-                async move {
-                    Ok(bank()
-                        .await?
-                        .resolve(key)
-                        .await
-                        .map_err(unknown_outcome)??)
-                }
-            },
-        )
-        .retriable("shipment", ["payment"], async |ctx: StepContext<Order>| {
+        .compensatable("stock", [], reserve(stock), release(stock))
+        .compensatable("funds", funds_dependency, reserve(funds), release(funds))
+        .pivot("payment", ["stock", "funds"], pay, resolve)
+        .retriable("shipment", ["payment"], async |ctx| {
             // Persisted atomically with the step's completion, so the record is written exactly
             // once.
             ctx.persist_with_step(SHIPMENTS_KEYSPACE, ctx.input().id, b"shipped".to_vec());

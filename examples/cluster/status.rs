@@ -1,19 +1,39 @@
 //! The status that each node reports to the parent process.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs;
 use std::time::Duration;
 
-use greenroom::cluster::Cluster;
-use greenroom::inspect::ClusterInfo;
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::http::Request;
+use greenroom::replicated_log::LeaderInfo;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, stdin, stdout};
 use tokio::time::interval;
+use tower::ServiceExt as _;
 
-/// A node's view of the cluster, as served at `/cluster`, and details of its process.
+/// The parts of the response to `GET /cluster` that the parent process needs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ClusterView {
+    pub members: BTreeMap<String, String>,
+    pub logs: BTreeMap<String, Option<LeaderInfo>>,
+    shards: BTreeMap<String, Vec<Option<String>>>,
+    sagas: BTreeMap<String, SagasView>,
+    in_doubt: BTreeMap<String, usize>,
+    unresponsive: Vec<String>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct SagasView {
+    in_flight: usize,
+}
+
+/// A node's view of the cluster, and details of its process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeStatus {
-    pub cluster: ClusterInfo,
+    pub cluster: ClusterView,
     /// Resident set size in kB, if the operating system reports it.
     pub rss_kb: Option<u64>,
     /// Whether the node runs the new release of the shop.
@@ -41,7 +61,7 @@ impl NodeStatus {
 
 /// Periodically reports the status of the local node.
 pub struct StatusReporter {
-    pub cluster: Cluster,
+    pub routes: Router,
     pub is_upgraded: bool,
     pub http_address: String,
 }
@@ -54,7 +74,7 @@ impl StatusReporter {
         let report = async {
             loop {
                 ticks.tick().await;
-                let status = self.snapshot().await;
+                let status = self.snapshot().await?;
                 // Skip incomplete snapshots: a component did not respond in time.
                 if !status.cluster.unresponsive.is_empty() {
                     continue;
@@ -77,13 +97,15 @@ impl StatusReporter {
         }
     }
 
-    async fn snapshot(&self) -> NodeStatus {
-        NodeStatus {
-            cluster: self.cluster.inspect().await,
+    async fn snapshot(&self) -> Result<NodeStatus, Box<dyn Error>> {
+        let request = Request::get("/cluster").body(Body::empty())?;
+        let body = self.routes.clone().oneshot(request).await?.into_body();
+        Ok(NodeStatus {
+            cluster: serde_json::from_slice(&to_bytes(body, usize::MAX).await?)?,
             rss_kb: rss_kb(),
             is_upgraded: self.is_upgraded,
             http_address: self.http_address.clone(),
-        }
+        })
     }
 }
 

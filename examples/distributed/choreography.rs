@@ -22,7 +22,7 @@ const SERVICES: [(&str, &str); 3] = [
 /// Every node has the whole definition. Its input is the price in cents.
 fn order(node: &'static str) -> Result<SagaDefinition<u64>, StepGraphError> {
     let act = |action: &'static str| {
-        move |step: StepContext<u64>| async move {
+        async move |step: StepContext<u64>| {
             let is_refused = action == "pay" && *step.input() > 10_000;
             let result = if is_refused { "refused" } else { "done" };
             println!("  {node}: {action} {}: {result}", step.id());

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use greenroom::Failure;
-use greenroom::cache::{CacheConfig, CacheError};
-use greenroom::inspect::Statistics;
+use greenroom::cache::{CacheError, DistributedCacheConfig};
+use greenroom::cluster::Statistics;
 use greenroom_support::processes::{NodeSpec, ProcessCluster, serve_requests};
 use greenroom_support::script::ScenarioRunner;
 use serde::{Deserialize, Serialize};
@@ -65,11 +65,9 @@ async fn select_price(product: String) -> std::result::Result<u32, Failure> {
 async fn run_node(spec: &NodeSpec) -> Result<()> {
     let cluster = greenroom_examples::start_node(spec).await?;
     // No price expires during the example, so every new price is the result of an invalidation.
-    let config = CacheConfig {
-        ttl: Duration::from_secs(3_600),
-        load_timeout: Duration::from_secs(1),
-        ..CacheConfig::default()
-    };
+    let config = DistributedCacheConfig::default()
+        .ttl(Duration::from_secs(3_600))
+        .load_timeout(Duration::from_secs(1));
     let prices = cluster.cache("prices", config, select_price).await?;
     let product = PRODUCT.to_owned();
     serve_requests(async |request| {

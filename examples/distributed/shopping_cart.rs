@@ -15,7 +15,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use greenroom::crdt::{
-    Consistency, MapOp, MvRegister, OrMap, Replicator, ReplicatorConfig, RequestError,
+    CrdtConsistency, MapOp, MvRegister, OrMap, Replicator, ReplicatorConfig, ReplicatorError,
 };
 use greenroom_support::processes::{NodeSpec, ProcessCluster, serve_requests};
 use greenroom_support::script::ScenarioRunner;
@@ -55,8 +55,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 async fn run_node(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let cluster = greenroom_examples::start_node(spec).await?;
-    let mut config = ReplicatorConfig::durable();
-    config.request_timeout = Duration::from_secs(1);
+    let config = ReplicatorConfig::durable().request_timeout(Duration::from_secs(1));
     let carts: Replicator<String, Cart> = cluster.replicator("carts", config).await?;
     serve_requests(async |request| Ok(handle(&carts, request).await?)).await
 }
@@ -64,7 +63,7 @@ async fn run_node(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
 async fn handle(
     carts: &Replicator<String, Cart>,
     request: Request,
-) -> Result<Contents, RequestError> {
+) -> Result<Contents, ReplicatorError> {
     let customer = "ann".to_owned();
     let consistency = match request {
         Request::Set(product, quantity) => {
@@ -72,17 +71,20 @@ async fn handle(
                 0 => MapOp::Remove(product),
                 _ => MapOp::Update(product, quantity),
             };
-            match carts.update(customer.clone(), op, Consistency::Local).await {
+            match carts
+                .update(customer.clone(), op, CrdtConsistency::Local)
+                .await
+            {
                 // After a timeout the update is applied, but may not be on the disk yet.
-                Ok(()) | Err(RequestError::Timeout { .. }) => Consistency::Local,
+                Ok(()) | Err(ReplicatorError::Timeout { .. }) => CrdtConsistency::Local,
                 Err(error) => return Err(error),
             }
         }
-        Request::ReadLocal => Consistency::Local,
-        Request::ReadMajority => Consistency::Majority,
+        Request::ReadLocal => CrdtConsistency::Local,
+        Request::ReadMajority => CrdtConsistency::Majority,
     };
     let cart = match carts.get(customer, consistency).await {
-        Err(RequestError::Timeout { .. }) => return Ok(None),
+        Err(ReplicatorError::Timeout { .. }) => return Ok(None),
         cart => cart?,
     };
     let products = cart

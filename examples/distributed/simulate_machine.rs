@@ -11,6 +11,8 @@
 //! prints the rest. The fixed server, which grants no lease in the first second after it starts,
 //! passes the same seeds.
 //!
+//! Writing a protocol needs the `unstable` feature.
+//!
 //! ```sh
 //! cargo run -p greenroom-examples --example simulate_machine
 //! ```
@@ -24,8 +26,8 @@
 use std::panic::catch_unwind;
 use std::time::Duration;
 
-use greenroom::machine::Machine;
-use greenroom::sim::{
+use greenroom::unstable::machine::Machine;
+use greenroom::unstable::sim::{
     Boot, Coverage, Effect, Fault, FaultMix, Link, Node, NodeId, Received, Schedule, World,
     for_schedules,
 };

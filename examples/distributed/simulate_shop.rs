@@ -34,18 +34,14 @@ enum Release {
 /// Starts the application on a node. A real `main` would call this too.
 async fn setup(cluster: Cluster, bank: Bank, release: Release) -> Result<Sagas<u32>, ClusterError> {
     let system = cluster.system().clone();
-    let saga = SagaDefinition::<u32>::builder("order").retriable("charge", [], move |step| {
-        let (bank, order) = (bank.clone(), *step.input());
+    let saga = SagaDefinition::<u32>::builder("order").retriable("charge", [], async move |step| {
+        let order = *step.input();
         let key = match release {
             Release::Buggy => format!("{:x}", system.random()),
             Release::Fixed => step.idempotency_key().to_string(),
         };
-        async move {
-            let charge = bank
-                .call(move |charges| _ = charges.insert(key, order))
-                .await;
-            charge.map_err(|error| StepError::Unknown(error.to_string()))
-        }
+        let charge = bank.call(move |charges| _ = charges.insert(key, order));
+        charge.await.map_err(StepError::unknown)
     });
     let saga = saga.build().expect("the saga is valid");
     cluster.sagas("orders", saga).await

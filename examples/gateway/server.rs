@@ -9,8 +9,8 @@ use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::serve::ListenerExt;
+use greenroom::resilience::ConfigError;
 use greenroom::resilience::http::{StatusClassifier, rejection_response};
-use greenroom::resilience::pipeline::PipelineError;
 use greenroom::resilience::{BulkheadConfig, Deadline, Pipeline};
 use greenroom::{ShutdownPhase, System};
 use tokio::net::TcpListener;
@@ -34,7 +34,7 @@ pub const MAX_BODY_BYTES: usize = 4 * 1024;
 
 /// Returns the pipeline that decides which requests are served. It has no queue, so a request above
 /// the limit is refused immediately.
-pub fn admission(max_concurrent: usize) -> Result<Pipeline, PipelineError> {
+pub fn admission(max_concurrent: usize) -> Result<Pipeline, ConfigError> {
     Pipeline::builder("admission")
         .timeout(MAX_TIMEOUT)
         .bulkhead(BulkheadConfig::max_concurrent_calls(max_concurrent))

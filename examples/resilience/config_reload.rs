@@ -38,7 +38,7 @@ use std::{fs, io};
 
 use greenroom::resilience::Registry;
 use greenroom::resilience::pipeline::{CallError, Pipeline, Rejected};
-use greenroom::resilience::registry::config::{ConfigChanges, ConfigError};
+use greenroom::resilience::registry::config::{ConfigChanges, ConfigFileError};
 use greenroom_support::script::ScenarioRunner;
 use tokio::time::{sleep, timeout};
 
@@ -112,7 +112,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     );
 
     write_atomically(&path, INVALID_CONFIG)?;
-    let Err(ConfigError::Invalid(diagnostic)) = watcher.changed().await else {
+    let Err(ConfigFileError::Invalid(diagnostic)) = watcher.changed().await else {
         return Err("expected the invalid configuration to be rejected".into());
     };
     println!("invalid edit rejected, configuration unchanged:");

@@ -46,7 +46,7 @@ use axum::http::{Request, StatusCode};
 use axum::routing::get;
 use greenroom::resilience::breaker::{HalfOpen, Window};
 use greenroom::resilience::http::StatusClassifier;
-use greenroom::resilience::pipeline::{CallError, EventKind, Events, Snapshot};
+use greenroom::resilience::pipeline::{CallError, EventKind, PipelineEvents, PipelineSnapshot};
 use greenroom::resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline, RetryConfig};
 use greenroom_support::script::ScenarioRunner;
 use http_body_util::Full;
@@ -288,7 +288,7 @@ impl StatusView {
     /// Prints breaker state transitions until an event matches `predicate`.
     async fn wait_for_event(
         &self,
-        events: &mut Events,
+        events: &mut PipelineEvents,
         predicate: impl Fn(EventKind) -> bool,
     ) -> Result<(), BoxError> {
         loop {
@@ -321,7 +321,7 @@ impl StatusView {
         }
     }
 
-    fn draw(&self, snapshot: &Snapshot) {
+    fn draw(&self, snapshot: &PipelineSnapshot) {
         if let Some(breaker) = &snapshot.breaker {
             let (state, calls) = (breaker.state, breaker.window.calls);
             let percent = breaker.window.failure_rate() * 100.0;

@@ -31,6 +31,7 @@
 //! saga choreography and the bootstrap of a log, is ordinary async code.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 // The code that `#[actor]` generates refers to `::greenroom`.
 extern crate greenroom_actor as greenroom;
@@ -75,8 +76,14 @@ pub mod sharding;
 mod statistics;
 pub mod two_phase;
 
-pub use greenroom_protocols_core::{Epoch, FenceError, FenceGuard, Fenced, Health};
+pub use greenroom_protocols_core::{ConfigError, Epoch, FenceError, FenceGuard, Fenced, Health};
 #[doc(inline)]
 pub use host::{Driver, DriverMsg, Host, QueryFn};
 #[doc(inline)]
 pub use membership::Membership;
+
+/// The crates whose types appear in this crate's API.
+pub mod reexports {
+    #[cfg(feature = "postgres")]
+    pub use ::tokio_postgres;
+}

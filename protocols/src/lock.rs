@@ -1,7 +1,5 @@
 //! Distributed locks with leases and fencing tokens.
 //!
-#![doc = include_str!("../docs/lock.md")]
-//!
 //! # Design
 //!
 //! The table remembers only the oldest waiter that has polled recently, and a release reserves the
@@ -26,6 +24,11 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::replicated_log::{ProposeError, ReplicatedLog, StateMachine};
+
+/// The guide to this module.
+///
+#[doc = include_str!("../docs/lock.md")]
+pub mod guide {}
 
 /// The shortest TTL, below which a lease would expire during its own renewal.
 const MIN_TTL: Duration = Duration::from_millis(100);
@@ -83,6 +86,7 @@ pub struct Waiter {
 
 /// A command of the [`Locks`] state machine. Each can be repeated. A `String` is a lock's name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum LockCommand {
     /// Returns a new [ticket](Waiter::ticket).
     TakeTicket,

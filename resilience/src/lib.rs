@@ -2,12 +2,12 @@
 //!
 //! ```toml
 //! [dependencies]
-//! greenroom-resilience = { path = "../greenroom/resilience" } # The path to your checkout.
+//! greenroom-resilience = "0.1"
 //! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 //! ```
 //!
 //! This crate does not depend on actors. A program that depends on `greenroom` already has it as
-//! `greenroom::resilience`, with the same features, except that `cache` is `local-cache` there.
+//! `greenroom::resilience`, with the same features.
 //!
 //! All policies share these types:
 //!
@@ -35,7 +35,7 @@
 //! - A [hedge] starts another attempt when the first is slow or fails.
 //! - A [fallback] supplies a result when a call fails.
 //! - [Single flight](coalesce) merges concurrent calls for the same key into one.
-//! - A cache stores call results for a limited time (module and feature `cache`).
+//! - A cache stores call results for a limited time (module `cache`, feature `local-cache`).
 //!
 //! A [`Pipeline`] applies policies to any call, and reports their activity through
 //! [events](pipeline::events), metrics and logs. The `chaos` feature adds fault injection. A
@@ -54,8 +54,7 @@
 //! `tokio-postgres` and `deadpool-postgres`).
 //!
 //! All policies use tokio's clock, so tests can pause time. Randomness comes from a
-//! [`rand_core`](https://docs.rs/rand_core) generator that the caller supplies or seeds, so a run
-//! can be reproduced.
+//! [seed](pipeline::PipelineBuilder::seed), so a run can be reproduced.
 //!
 //! # Examples
 //!
@@ -93,6 +92,7 @@
 //! ```
 
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod adaptive;
 pub mod backoff;
@@ -100,7 +100,7 @@ pub mod backoff;
 pub mod blocking {}
 pub mod breaker;
 pub mod bulkhead;
-#[cfg(feature = "cache")]
+#[cfg(feature = "local-cache")]
 pub mod cache;
 #[cfg(feature = "chaos")]
 pub mod chaos;
@@ -111,6 +111,7 @@ pub mod coming_from {}
 mod bucketed_window;
 mod call_effect;
 mod classification;
+mod config_error;
 pub mod deadline;
 pub mod fallback;
 #[cfg(feature = "tonic")]
@@ -121,13 +122,13 @@ pub mod http;
 mod lock_backoff;
 mod lru;
 #[cfg(feature = "parsing")]
-#[doc(hidden)]
-pub mod parsing;
+mod parsing;
 pub mod pipeline;
 #[cfg(any(feature = "sqlx", feature = "tokio-postgres"))]
 pub mod postgres;
 pub mod rate_limit;
 mod ratio;
+pub mod reexports;
 pub mod registry;
 #[cfg(feature = "reqwest")]
 pub mod reqwest;
@@ -140,18 +141,21 @@ pub mod throttle;
 pub mod timeout;
 #[cfg(feature = "tower")]
 pub mod tower;
+#[doc(hidden)]
+pub mod unstable;
 
 pub use adaptive::AdaptiveLimiterConfig;
-pub use backoff::{Backoff, BackoffError, Jitter};
+pub use backoff::{Backoff, Jitter};
 pub use breaker::CircuitBreakerConfig;
 pub use bulkhead::BulkheadConfig;
-#[cfg(feature = "cache")]
+#[cfg(feature = "local-cache")]
 pub use cache::CacheConfig;
 pub use call_effect::Outcome;
 #[cfg(feature = "chaos")]
 pub use chaos::ChaosConfig;
 pub use classification::Classification;
 pub use coalesce::SingleFlightConfig;
+pub use config_error::ConfigError;
 pub use deadline::Deadline;
 pub use hedge::HedgeConfig;
 pub use pipeline::Pipeline;

@@ -8,8 +8,7 @@
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// Number of spins after a failed `try_lock`: the time of a few dozen critical sections, 3 µs on a
-/// Xeon and less on other CPUs.
+/// Number of spins after a failed `try_lock`: the time of a few dozen critical sections.
 const BACKOFF_SPINS: u32 = 80;
 
 /// Acquires `mutex`. Under contention, spins briefly before trying again.

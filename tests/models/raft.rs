@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::machine::Machine;
+use greenroom::unstable::machine::Machine;
 use greenroom_protocols_core::raft::{
     Body, Configuration, Entry, Event, GroupId, ImmediateMessage, Input, MemberKind, Message,
     Output, Payload, PersistedMessage, PersistentState, Raft, RaftConfig, ReplicaId, StorageWrite,
@@ -88,12 +88,10 @@ impl Hash for Node {
 impl Node {
     /// Starts a replica and advances its clock until it may vote.
     fn start(now: Duration, persisted: PersistentState<u8>) -> Self {
-        let config = RaftConfig {
+        let config = RaftConfig::default()
             // Keeps the election timeout far beyond the lease expiry, so that campaigning is a
             // separate action.
-            election_timeout_max: Duration::from_secs(1 << 16),
-            ..RaftConfig::default()
-        };
+            .election_timeout_max(Duration::from_secs(1 << 16));
         let rng = ChaCha8Rng::seed_from_u64(0);
         let raft = Raft::open(now, GroupId(1), persisted.clone(), config, rng);
         let mut node = Self {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::machine::Machine;
+use greenroom::unstable::machine::Machine;
 use greenroom_protocols_core::saga::{
     Input, Output, Saga, SagaConfig, SagaLogRecord, SagaOutcome, SagaPlan, SignalState, StepConfig,
     StepGraph, StepKind, StepOutcome,
@@ -92,13 +92,7 @@ impl State {
 
 impl SagaModel {
     fn open(&self, records: &[SagaLogRecord<()>]) -> Saga<()> {
-        let config = SagaConfig {
-            steps: StepConfig {
-                max_attempts: 1,
-                ..StepConfig::default()
-            },
-            ..SagaConfig::default()
-        };
+        let config = SagaConfig::default().steps(StepConfig::default().max_attempts(1));
         let plan = SagaPlan::new(Arc::clone(&self.definition), &config);
         Saga::open(Duration::ZERO, Arc::new(plan), records.iter().cloned())
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use greenroom::machine::Machine;
+use greenroom::unstable::machine::Machine;
 use greenroom_protocols_core::two_phase::{
     BranchOutcome, Coordinator, CoordinatorInput, CoordinatorLog, CoordinatorOutput, Decision,
     Message, NoVoteReason, Participant, ParticipantInput, ParticipantLog, ParticipantOutput,
@@ -61,12 +61,10 @@ enum Action {
 
 impl TwoPhaseModel {
     fn config(self) -> TwoPhaseConfig {
-        TwoPhaseConfig {
-            presumption: self.presumption,
+        TwoPhaseConfig::default()
+            .presumption(self.presumption)
             // A single timeout is enough to abort the prepare phase.
-            prepare_timeout: TwoPhaseConfig::default().resend_interval,
-            ..TwoPhaseConfig::default()
-        }
+            .prepare_timeout(TwoPhaseConfig::default().resend_interval)
     }
 
     fn restart(self, state: &mut State, index: usize) {

@@ -1,4 +1,4 @@
-//! Bans that clippy cannot express, because they apply only to published crates or to macro input.
+//! Bans that clippy cannot express, because they apply only to some crates or to macro input.
 
 use super::source::Source;
 
@@ -33,6 +33,24 @@ pub(crate) fn check_calls(source: &Source) -> Vec<String> {
         }
     }
     violations
+}
+
+/// Reports the word `unstable` in the examples, the template and the code that they share. The
+/// compiler would accept it, because Cargo unifies the features of the workspace.
+pub(crate) fn check_unstable(source: &Source) -> Vec<String> {
+    let path = &source.path;
+    let is_example = (path.starts_with("examples/") && !source.is_test())
+        || path.starts_with("cli/template/")
+        || path.starts_with("tests/support/");
+    // That one writes its own protocol.
+    if !is_example || path == "examples/distributed/simulate_machine.rs" {
+        return Vec::new();
+    }
+    let is_separator = |it: char| !it.is_alphanumeric() && it != '_';
+    (source.text.lines().zip(1..))
+        .filter(|(text, _)| text.split(is_separator).any(|word| word == "unstable"))
+        .map(|(_, line)| format!("{path}:{line}: examples must not use `unstable`"))
+        .collect()
 }
 
 fn is_published(source: &Source) -> bool {
@@ -77,6 +95,22 @@ mod tests {
                 "{call}"
             );
             assert_eq!(violation_count("examples/a.rs", call), 0, "{call}");
+        }
+    }
+
+    #[test]
+    fn unstable_is_reported_in_examples() {
+        let import = "use greenroom::{System, unstable::sim};";
+        for (path, text, count) in [
+            ("examples/a.rs", import, 1),
+            ("cli/template/src/tests.rs", import, 1),
+            ("tests/support/src/a.rs", import, 1),
+            ("examples/a.rs", "a.sort_unstable();", 0),
+            ("examples/cluster/tests/a.rs", import, 0),
+            ("examples/distributed/simulate_machine.rs", import, 0),
+        ] {
+            let violations = check_unstable(&Source::new(path, text));
+            assert_eq!(violations.len(), count, "{path}: {text}");
         }
     }
 

@@ -7,10 +7,12 @@ use super::source::Source;
 /// The top-level modules of `actor/src`, lowest first. A module may import only from those listed
 /// before it. The crate root (`lib.rs`) is above all of them.
 pub(crate) const LAYERS: &[&str] = &[
+    "reexports",
     "sync",
     "watch_channel",
     "process",
     "id",
+    "config_error",
     "erased_key",
     "fibonacci_hash",
     "failure",
@@ -31,7 +33,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "runtime",
     "pool",
     "system",
-    "entities",
+    "keyed",
     "discovery",
     "inspect",
     "codec",

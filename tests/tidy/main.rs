@@ -6,6 +6,7 @@
 mod banned;
 mod crates;
 mod files;
+mod formats;
 mod layers;
 mod source;
 mod width;
@@ -47,6 +48,11 @@ fn no_banned_calls_are_used() {
 }
 
 #[test]
+fn examples_use_only_the_stable_api() {
+    check(banned::check_unstable);
+}
+
+#[test]
 fn modules_import_only_lower_layers() {
     check(layers::check_imports);
 }
@@ -85,4 +91,9 @@ fn crates_use_only_allowed_dependencies() {
 #[test]
 fn dependency_versions_are_inherited_from_the_workspace() {
     assert_no_violations(&crates::check_versions(&crates::manifests()));
+}
+
+#[test]
+fn stored_and_wire_formats_are_unchanged() {
+    assert_no_violations(&formats::check_declarations(&workspace_sources()));
 }

@@ -2,4 +2,4 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| greenroom::remote::fuzzing::handshake(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| greenroom_actor::remote::fuzzing::handshake(bytes));

@@ -2,4 +2,4 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| greenroom::remote::fuzzing::messages(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| greenroom_actor::remote::fuzzing::messages(bytes));

@@ -5,11 +5,12 @@ use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::parse::Parser;
 use syn::spanned::Spanned;
-use syn::{GenericArgument, ImplItem, ItemImpl, LitStr, Path, PathArguments, Type, Visibility};
+use syn::{ImplItem, ItemImpl, LitStr, Path, Type, Visibility, parse_quote};
 
+use crate::context_calls;
 use crate::error::Errors;
 use crate::model::{Actor, Input, Message, Output};
-use crate::parse::{self, Arguments, types};
+use crate::parse::{self, Arguments, BlockKind, types};
 use crate::stored_as;
 use crate::task::{self, Task};
 
@@ -82,9 +83,16 @@ pub(crate) fn expand(arguments: TokenStream, item: &TokenStream) -> TokenStream 
     };
     let mut errors = Errors::default();
     let arguments = errors.ok_or_record(parse_arguments.parse2(arguments));
+    let has_events = arguments.as_ref().is_some_and(|it| it.event.is_some());
+    context_calls::check(&mut block, has_events);
     let renames = stored_as::take_arguments(&mut block, &mut errors);
     let marked = task::take_attributes(&mut block, &mut errors);
-    let actor = parse::actor(Arguments::default(), &mut block, &mut errors);
+    let actor = parse::actor(
+        BlockKind::Entity,
+        Arguments::default(),
+        &mut block,
+        &mut errors,
+    );
     let generated = arguments.zip(actor).map(|(arguments, mut actor)| {
         check(&mut actor, &mut errors);
         stored_as::apply(renames, &mut actor, &mut errors);
@@ -113,6 +121,12 @@ fn check(actor: &mut Actor, errors: &mut Errors) {
             .any(|it| matches!(it, Input::Reply(_)))
         {
             "the handler of an entity takes no `Reply`: return the reply instead"
+        } else if message
+            .arguments()
+            .any(|it| types::ok_type(&it.ty, "StepError").is_some())
+        {
+            "an outcome has the type `Result<T, TaskError>`: replace `StepError`, which is the \
+             error of one attempt"
         } else if message.method == "subscribe" || message.method == "call_command" {
             "this name conflicts with a method of entity references: rename the method"
         } else {
@@ -143,14 +157,10 @@ fn reply_type(message: &Message) -> (TokenStream, bool) {
         Output::Result | Output::ConvertedResult(_) => return (quote!(()), true),
         Output::Value(ty) => ty,
     };
-    let result = types::last_segment(ty).filter(|segment| segment.ident == "Result");
-    if let Some(PathArguments::AngleBracketed(list)) = result.map(|it| &it.arguments)
-        && let [reply, GenericArgument::Type(error)] = list.args.iter().collect::<Vec<_>>()[..]
-        && types::last_segment(error).is_some_and(|segment| segment.ident == "Failure")
-    {
-        return (quote!(#reply), true);
+    match types::ok_type(ty, "Failure").or_else(|| types::anyhow_ok_type(ty)) {
+        Some(reply) => (quote!(#reply), true),
+        None => (quote!(#ty), false),
     }
-    (quote!(#ty), false)
 }
 
 fn generate(
@@ -159,13 +169,10 @@ fn generate(
     tasks: &[Task],
     trait_items: &[ImplItem],
 ) -> TokenStream {
-    let EntityArguments {
-        name,
-        state,
-        visibility,
-        derive,
-        ..
-    } = arguments;
+    let (name, state, derive) = (&arguments.name, &arguments.state, &arguments.derive);
+    // The macro cannot see the visibility of the type, and only `pub` is valid for all of them.
+    let public = parse_quote!(pub);
+    let visibility = arguments.visibility.as_ref().unwrap_or(&public);
     let (self_type, calls) = (&actor.self_type, &actor.config.trait_name);
     let type_name = calls.to_string();
     let type_name = type_name.strip_suffix("Calls").unwrap_or_default();
@@ -182,17 +189,21 @@ fn generate(
     let variants = all.clone().map(variant);
     let arms = handlers.map(|it| arm(actor, it, &command, &context));
     let arms = arms.chain(tasks.iter().map(|it| it.refusing_arm(&command)));
-    let calls_trait = calls_trait(actor, &command, visibility.as_ref());
+    let calls_trait = calls_trait(actor, &command, visibility);
     let names = all.map(|it| name_arm(it, &command));
-    let (task_items, task_traits) = task::generate(actor, tasks, &command, visibility.as_ref());
+    let (task_items, task_traits) = task::generate(actor, tasks, &command, visibility);
     let reply_types = reply_types(actor, tasks);
     let command_doc = format!("The commands of `{type_name}`.");
     quote_spanned! {actor.span()=>
+        // First, so that the error for an argument of a task precedes those of serde.
+        #task_traits
+
         #[doc = #command_doc]
         #[derive(::greenroom::remote::serde::Serialize, ::greenroom::remote::serde::Deserialize)]
         #[derive(#(#derive),*)]
         #[serde(crate = "::greenroom::remote::serde")]
         #[allow(missing_docs, reason = "the fields are the arguments of the handler")]
+        #[allow(private_interfaces, reason = "an argument may have a private type")]
         #visibility enum #command { #(#variants,)* }
 
         #[automatically_derived]
@@ -220,7 +231,6 @@ fn generate(
         }
 
         #calls_trait
-        #task_traits
     }
 }
 
@@ -247,7 +257,7 @@ fn reply_types(actor: &Actor, tasks: &[Task]) -> TokenStream {
 }
 
 /// Generates the trait that has a method for each handler.
-fn calls_trait(actor: &Actor, command: &Ident, visibility: Option<&Visibility>) -> TokenStream {
+fn calls_trait(actor: &Actor, command: &Ident, visibility: &Visibility) -> TokenStream {
     let (self_type, calls) = (&actor.self_type, &actor.config.trait_name);
     let handlers = actor.messages.iter();
     let methods = handlers.map(|it| call_method(actor, it, command));
@@ -256,6 +266,7 @@ fn calls_trait(actor: &Actor, command: &Ident, visibility: Option<&Visibility>) 
         #[doc = #calls_doc]
         #[allow(dead_code, reason = "a handler may be unused")]
         #[allow(clippy::wrong_self_convention, reason = "the names are those of the handlers")]
+        #[allow(private_bounds, private_interfaces, reason = "the entity may be private")]
         #visibility trait #calls: ::greenroom::durable::CommandTarget<#self_type> { #(#methods)* }
 
         #[automatically_derived]

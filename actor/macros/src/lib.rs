@@ -9,6 +9,7 @@
 
 use proc_macro::TokenStream;
 
+mod context_calls;
 mod entity;
 mod error;
 mod expand;
@@ -33,18 +34,20 @@ pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// | `state = Type` | The stored state. Required. |
 /// | `event = Type` | The events, for which the block defines `apply`. Default: none. |
 /// | `key = Type` | The type of the keys. Default: `String`. |
-/// | `pub`, `derive(Trait, ..)` | The visibility and the derived traits of the generated items. |
+/// | `pub(crate)` | The visibility of the generated items. Default: `pub`. |
+/// | `derive(Trait, ..)` | The traits to derive for the commands. |
 ///
 /// For `impl Cart`, it implements `DurableEntity`, and generates the enum `CartCommand` and the
-/// trait `CartCalls`, which has a method for each handler.
+/// trait `CartCalls`, which has a method for each handler. Import it to call them from another
+/// module.
 ///
 /// A handler takes `&self` or `&mut self`, owned arguments and optionally the `EntityContext`, and
-/// can be async. It returns its reply. If the return type is spelled `ActorResult` or
-/// `Result<T, Failure>`, an error fails the command instead of being the reply. The guide of the
-/// `durable` module has examples.
+/// can be async. It returns its reply. If the return type is spelled `ActorResult`,
+/// `Result<T, Failure>` or `anyhow::Result<T>`, an error fails the command instead of being the
+/// reply. The guide of the `durable` module has examples.
 ///
-/// A `#[task]` method is an `async fn` that takes `&self`, owned arguments and optionally a `Task`,
-/// and returns `Result<T, StepError>`. It runs outside the mailbox and is retried. The trait
+/// A `#[task]` method is an `async fn` that takes `&self`, owned arguments and optionally a final
+/// `Task`, and returns `Result<T, StepError>`. It runs outside the mailbox and is retried.
 /// `CartTasks` has a method that starts each task, and `CartOutcomes` has one for each handler with
 /// an argument of the type `Result<T, TaskError>`: `ctx.run("payment").charge(5).then().charged()`.
 /// The [guide](../durable/index.html#tasks) lists the arguments of `#[task]`.

@@ -4,12 +4,13 @@ use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{
-    Expr, GenericArgument, ImplItem, ItemImpl, Meta, PathArguments, Type, Visibility, parse_quote,
+    Attribute, Expr, ImplItem, ImplItemFn, ItemImpl, Meta, ReceiverKind, Signature, Type,
+    Visibility, parse_quote,
 };
 
 use crate::error::Errors;
 use crate::model::{Actor, Input, Message, Output};
-use crate::parse::types;
+use crate::parse::{self, types};
 
 const ARGUMENTS: [&str; 6] = [
     "timeout",
@@ -39,38 +40,89 @@ pub(crate) fn take_attributes(
     let mut marked = Vec::new();
     for item in &mut block.items {
         let ImplItem::Fn(method) = item else { continue };
-        let Some(attribute) = method
+        let Some(index) = method
             .attrs
-            .iter_mut()
-            .find(|it| it.path().is_ident("task"))
+            .iter()
+            .position(|it| it.path().is_ident("task"))
         else {
             continue;
         };
-        let mut arguments = TaskArguments::new();
-        if !matches!(attribute.meta, Meta::Path(_)) {
-            errors.ok_or_record(attribute.parse_nested_meta(|meta| {
-                let name = meta.path.require_ident()?;
-                if !ARGUMENTS.iter().any(|it| name == it)
-                    || arguments.iter().any(|(it, _)| it == name)
-                {
-                    return Err(meta.error(format!(
-                        "expected each of `{}` at most once",
-                        ARGUMENTS.join("`, `")
-                    )));
-                }
-                arguments.push((name.clone(), meta.value()?.parse()?));
-                Ok(())
-            }));
+        let arguments = parse_arguments(&method.attrs.remove(index), errors);
+        if !check_receiver(&method.sig, errors) {
+            continue;
         }
-        let has = |name| arguments.iter().any(|(it, _)| it == name);
-        if has("max_per_key") && !has("key") {
-            let text = "`max_per_key` needs a key from the task's arguments: add `key = tenant`";
-            errors.push_spanned(&*attribute, text);
+        match method.attrs.iter().find(|it| parse::is_message(it)) {
+            Some(message) => {
+                let text = "a task is not a handler: remove `#[message]`, and start the task from \
+                            a handler with `ctx.run(name)`";
+                errors.push_spanned(message, text);
+            }
+            None => method.attrs.push(parse_quote!(#[message])),
         }
-        *attribute = parse_quote!(#[message]);
         marked.push((method.sig.ident.clone(), arguments));
     }
     marked
+}
+
+/// Returns the valid arguments of `attribute`, and reports the others.
+fn parse_arguments(attribute: &Attribute, errors: &mut Errors) -> TaskArguments {
+    let mut arguments = TaskArguments::new();
+    if matches!(attribute.meta, Meta::Path(_)) {
+        return arguments;
+    }
+    let parsed = attribute.parse_nested_meta(|meta| {
+        let name = meta.path.require_ident()?;
+        if !ARGUMENTS.iter().any(|it| name == it) {
+            let known = ARGUMENTS.join("`, `");
+            let text = format!("unknown argument `{name}`: expected `{known}` or `stored_as`");
+            return Err(meta.error(text));
+        }
+        if arguments.iter().any(|(it, _)| it == name) {
+            return Err(meta.error(format!("`{name}` is specified more than once")));
+        }
+        let value = meta.value()?.parse()?;
+        check_value(name, &value)?;
+        arguments.push((name.clone(), value));
+        Ok(())
+    });
+    let has = |name| arguments.iter().any(|(it, _)| it == name);
+    if errors.ok_or_record(parsed).is_some() && has("max_per_key") && !has("key") {
+        let text = "`max_per_key` needs a key from the task's arguments: add `key = tenant`";
+        errors.push_spanned(attribute, text);
+    }
+    arguments
+}
+
+fn check_value(name: &Ident, value: &Expr) -> syn::Result<()> {
+    let text = match (name.to_string().as_str(), value) {
+        ("timeout", Expr::Lit(_)) => "`timeout` takes a `Duration`: `Duration::from_secs(5)`",
+        ("backoff", Expr::Lit(_) | Expr::Range(_)) => {
+            "`backoff` takes a `Backoff`: `Backoff::constant(delay)` or \
+             `Backoff::exponential(min..=max)`"
+        }
+        ("key", Expr::Lit(_)) => {
+            "a literal gives all tasks the same key: name an argument, as in `key = tenant`"
+        }
+        _ => return Ok(()),
+    };
+    Err(syn::Error::new_spanned(value, text))
+}
+
+/// Reports any receiver but `&self`, and returns whether it is valid.
+fn check_receiver(signature: &Signature, errors: &mut Errors) -> bool {
+    let is_shared = signature.receiver().is_some_and(|it| match &it.kind {
+        ReceiverKind::Reference(_, _, mutability) => mutability.is_none(),
+        ReceiverKind::Typed(_, ty) => {
+            matches!(&**ty, Type::Reference(it) if it.mutability.is_none())
+        }
+        _ => false,
+    });
+    if !is_shared {
+        let text = "a task takes `&self`, because each attempt runs on a new instance: to keep a \
+                    value, return it to the handler of the outcome";
+        errors.push_spanned(&signature.ident, text);
+    }
+    is_shared
 }
 
 /// Removes the `marked` methods from the handlers of `actor`.
@@ -92,7 +144,7 @@ pub(crate) fn extract(
             Output::Value(output) if message.is_async => {
                 let output = output.clone();
                 if let Some(last) = message.inputs.last_mut()
-                    && matches!(last, Input::Argument(it) if is_named(&it.ty, "Task"))
+                    && matches!(last, Input::Argument(it) if types::is_named(&it.ty, "Task"))
                 {
                     *last = Input::Context;
                 }
@@ -110,24 +162,16 @@ pub(crate) fn extract(
     tasks
 }
 
-fn is_named(ty: &Type, name: &str) -> bool {
-    types::last_segment(ty).is_some_and(|segment| segment.ident == name)
+/// Returns whether `method`, which still has its attributes, can follow `then`.
+pub(crate) fn is_outcome_handler(method: &ImplItemFn) -> bool {
+    method.attrs.iter().any(parse::is_message)
+        && parse::typed_inputs(&method.sig).any(|it| types::ok_type(&it.ty, "TaskError").is_some())
 }
 
 /// Returns the name of the argument of type `Result<T, TaskError>`, and `T`.
-fn outcome_of(message: &Message) -> Option<(&Ident, &GenericArgument)> {
-    message.arguments().find_map(|argument| {
-        let result = types::last_segment(&argument.ty).filter(|it| it.ident == "Result")?;
-        let PathArguments::AngleBracketed(list) = &result.arguments else {
-            return None;
-        };
-        match list.args.iter().collect::<Vec<_>>()[..] {
-            [value, GenericArgument::Type(error)] if is_named(error, "TaskError") => {
-                Some((&argument.name, value))
-            }
-            _ => None,
-        }
-    })
+fn outcome_of(message: &Message) -> Option<(&Ident, &Type)> {
+    let mut arguments = message.arguments();
+    arguments.find_map(|it| Some((&it.name, types::ok_type(&it.ty, "TaskError")?)))
 }
 
 impl Task {
@@ -144,6 +188,14 @@ impl Task {
                 ::core::result::Result::Err(::greenroom::Failure::message(#text))
             }
         }
+    }
+
+    /// Generates a constant for each argument, which compiles only if that can be stored.
+    fn argument_checks(&self) -> impl Iterator<Item = TokenStream> {
+        self.message.arguments().map(|argument| {
+            let (cfgs, ty) = (&self.message.cfgs, &argument.ty);
+            quote!(#(#cfgs)* const _: () = <#ty as ::greenroom::durable::TaskArgument>::CHECK;)
+        })
     }
 
     fn kind(&self) -> TokenStream {
@@ -204,7 +256,9 @@ impl Task {
             || quote!(""),
             |(_, it)| quote!(&::std::string::ToString::to_string(&(#it))),
         );
-        let value = quote!(<#output as ::greenroom::durable::TaskResult>::Value);
+        let value = quote_spanned! {output.span().resolved_at(actor.span())=>
+            <#output as ::greenroom::durable::TaskResult>::Value
+        };
         quote_spanned! {actor.span()=>
             #(#docs)* #(#cfgs)*
             fn #method(self #(, #names: #types)*)
@@ -254,7 +308,7 @@ pub(crate) fn generate(
     actor: &Actor,
     tasks: &[Task],
     command: &Ident,
-    visibility: Option<&Visibility>,
+    visibility: &Visibility,
 ) -> (TokenStream, TokenStream) {
     let (mut items, mut traits) = generate_outcomes(actor, command, visibility);
     if tasks.is_empty() {
@@ -281,13 +335,24 @@ pub(crate) fn generate(
         }
     });
     let target = quote!(::greenroom::durable::NewTask<'a, #entity>);
+    traits.extend(tasks.iter().flat_map(Task::argument_checks));
     traits.extend(quote_spanned! {actor.span()=>
         /// Methods that start a task.
         #[allow(dead_code, missing_docs, clippy::wrong_self_convention, reason = "generated")]
+        #[allow(private_bounds, private_interfaces, reason = "the entity may be private")]
         #visibility trait #name<'a>: ::core::convert::Into<#target> { #(#methods)* }
 
-        #[automatically_derived]
-        impl<'a> #name<'a> for #target {}
+        // The compiler shows a custom message only for the bound of a blanket implementation.
+        const _: () = {
+            #[diagnostic::on_unimplemented(
+                message = "only a handler of its entity can start a task, with `ctx.run(name)`"
+            )]
+            trait __NewTask<'a>: ::core::convert::Into<#target> {}
+            impl<'a> __NewTask<'a> for #target {}
+
+            #[automatically_derived]
+            impl<'a, T: __NewTask<'a>> #name<'a> for T {}
+        };
     });
     (items, traits)
 }
@@ -295,7 +360,7 @@ pub(crate) fn generate(
 fn generate_outcomes(
     actor: &Actor,
     command: &Ident,
-    visibility: Option<&Visibility>,
+    visibility: &Visibility,
 ) -> (TokenStream, TokenStream) {
     let handlers = actor
         .messages
@@ -322,6 +387,7 @@ fn generate_outcomes(
     let traits = quote_spanned! {actor.span()=>
         /// Methods that name the handler of an outcome.
         #[allow(dead_code, missing_docs, clippy::wrong_self_convention, reason = "generated")]
+        #[allow(private_bounds, private_interfaces, reason = "the entity may be private")]
         #visibility trait #name<'a, __R>: ::core::convert::Into<#target> { #(#methods)* }
 
         #[automatically_derived]

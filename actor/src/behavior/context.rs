@@ -224,8 +224,8 @@ impl<A: Actor> Context<A> {
     /// timers are canceled, its children are unwatched and stopped, and `stopped` is called with
     /// [`Finished`](crate::StopReason::Finished).
     ///
-    /// Use this for actors that load their state in `started`. [`Entities`](crate::Entities)
-    /// passivates idle entities automatically.
+    /// Use this for actors that load their state in `started`. [`KeyedActors`](crate::KeyedActors)
+    /// passivates idle actors automatically.
     ///
     /// ```
     /// # use greenroom::prelude::*;

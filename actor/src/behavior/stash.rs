@@ -52,7 +52,11 @@ impl<M> Stash<M> {
 }
 
 /// The error returned by [`Context::stash`] when the stash is full. Contains the rejected message.
-pub struct StashFull<M>(pub M);
+#[non_exhaustive]
+pub struct StashFull<M> {
+    /// The message that was not stashed.
+    pub message: M,
+}
 
 impl<M> fmt::Display for StashFull<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -74,8 +78,7 @@ impl<A: Actor> Context<A> {
     /// The stash belongs to the actor, not to the instance. On a restart, stashed messages return
     /// to the front of the mailbox; on termination, they become dead letters. An `ask` whose
     /// message is stashed keeps waiting until its timeout, and returns
-    /// [`NoReply`](crate::AskError::NoReply) if the actor terminates. See the
-    /// [guide](crate::guide::context#stash) for an example.
+    /// [`NoReply`](crate::AskError::NoReply) if the actor terminates.
     ///
     /// The first message that a handler stashes is assumed to be the one that it received. That
     /// message keeps its deadline, remains bound to this instance if it is a task result, and makes
@@ -87,11 +90,58 @@ impl<A: Actor> Context<A> {
     ///
     /// Returns the message in [`StashFull`] if the stash is at capacity. See
     /// [`set_stash_capacity`](Self::set_stash_capacity); the default is 1,024 messages.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use greenroom::{StashFull, prelude::*};
+    ///
+    /// enum DoorMsg {
+    ///     Open,
+    ///     Enter(Reply<&'static str>),
+    /// }
+    ///
+    /// #[derive(Default)]
+    /// struct Door {
+    ///     is_open: bool,
+    /// }
+    ///
+    /// impl Actor for Door {
+    ///     type Msg = DoorMsg;
+    ///
+    ///     async fn handle(&mut self, msg: DoorMsg, ctx: &mut Context<Self>) -> ActorResult {
+    ///         match msg {
+    ///             DoorMsg::Open => {
+    ///                 self.is_open = true;
+    ///                 ctx.unstash_all();
+    ///             }
+    ///             DoorMsg::Enter(reply) if self.is_open => reply.send("welcome"),
+    ///             enter @ DoorMsg::Enter(_) => {
+    ///                 // If the stash is full, the error contains the message.
+    ///                 let stashed = ctx.stash(enter);
+    ///                 if let Err(StashFull { message: DoorMsg::Enter(reply), .. }) = stashed {
+    ///                     reply.send("too many waiting callers");
+    ///                 }
+    ///             }
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let system = System::new("demo");
+    /// let door = system.spawn("door", Door::default).await?;
+    /// let (entered, opened) = tokio::join!(door.ask(DoorMsg::Enter), door.tell(DoorMsg::Open));
+    /// opened?;
+    /// assert_eq!(entered?, "welcome");
+    /// # Ok(()) }
+    /// ```
     #[doc(alias = "postpone", alias = "StashBuffer")]
     pub fn stash(&mut self, message: A::Msg) -> Result<(), StashFull<A::Msg>> {
         let stash = &mut self.extras_mut().stash;
         if stash.messages.len() >= stash.capacity {
-            return Err(StashFull(message));
+            return Err(StashFull { message });
         }
         let position = StashPosition::Stashed(stash.messages.len());
         stash.current_position.get_or_insert(position);

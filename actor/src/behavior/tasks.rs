@@ -35,6 +35,7 @@ const MAX_TASKS: usize = 10_000;
 /// Retry after some of them have finished.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("cannot start task: the actor has reached its limit of {MAX_TASKS} running tasks")]
+#[non_exhaustive]
 pub struct TooManyTasks;
 
 /// The background tasks of one instance. Dropping this value aborts them.

@@ -159,7 +159,14 @@ mod tests {
     fn watches_of_terminated_actors_are_swept() {
         let zero = Duration::ZERO;
         let spawner = TaskSpawner::default();
-        let environment = Environment::new("watches".into(), [0; 32], zero, zero, spawner);
+        let environment = Environment::new(
+            "watches".into(),
+            [0; 32],
+            zero,
+            zero,
+            spawner,
+            Default::default(),
+        );
         let environment = Arc::new(environment);
         let mut watches = Watches::default();
         for _ in 0..100 * MIN_SWEEP_THRESHOLD {

@@ -1,12 +1,10 @@
 //! Serialization of user values that are stored, replicated or sent to another node.
-//!
-#![doc = include_str!("../../docs/codec.md")]
 
 mod de;
-mod entity_key;
 mod error;
 #[cfg(feature = "testkit")]
 mod expectation;
+mod key_text;
 mod lost_fields;
 mod raw_value;
 #[cfg(feature = "testkit")]
@@ -22,20 +20,26 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use de::Deserializer;
-pub use entity_key::{decode_key, encode_key};
 pub use error::CodecError;
 use error::Error;
+pub use key_text::{decode_key, encode_key};
 pub use raw_value::RawValue;
 #[doc(hidden)]
 pub use repeat::is_repeat;
 use ser::{Mode, Serializer};
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/codec.md")]
+pub mod guide {}
 
 /// The maximum nesting of a value. Each collection, struct, enum variant, newtype and `Some` is one
 /// level. The limit bounds the stack that a recursive type needs.
 pub const MAX_DEPTH: usize = 256;
 
 /// The start of the CBOR array `["g1", version, value]`.
-const HEADER: &[u8] = b"\x83\x62g1";
+#[doc(hidden)]
+pub const HEADER: &[u8] = b"\x83\x62g1";
 
 /// The CBOR tag that distinguishes `Some(None)` and `Some(())` from `None`. Other decoders ignore
 /// it (RFC 8949, section 3.4.6).

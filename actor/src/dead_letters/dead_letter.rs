@@ -86,6 +86,7 @@ impl fmt::Display for DeadLetterReason {
 /// The record of a message that was not handled. Subscribe to these records with
 /// [`System::dead_letters`](crate::System::dead_letters).
 #[derive(Clone)]
+#[non_exhaustive]
 pub struct DeadLetter {
     /// The path of the actor that the message was sent to.
     pub target: ActorPath,

@@ -1,6 +1,7 @@
 //! Records dead letters: updates the counters, writes the log and notifies subscribers.
 
 use std::any::{Any, type_name};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,6 +25,8 @@ pub(crate) struct DeadLetterSink {
     subscribers: Mutex<Vec<Subscriber>>,
     subscriber_count: AtomicUsize,
     log_limiter: Mutex<LogLimiter>,
+    /// The names of the message types whose senders recover from a loss.
+    loss_tolerant: Mutex<BTreeSet<&'static str>>,
 }
 
 #[derive(Clone)]
@@ -74,6 +77,10 @@ impl<M: Send + 'static> Payload for Option<M> {
 }
 
 impl DeadLetterSink {
+    pub(crate) fn tolerate_loss(&self, message_type: &'static str) {
+        self.loss_tolerant.lock().insert(message_type);
+    }
+
     /// Counts and logs an unhandled message, and publishes it to the subscribers.
     ///
     /// If there are no subscribers, drops the message and catches any panic in its destructor. The
@@ -108,10 +115,13 @@ impl DeadLetterSink {
         message: &mut dyn Payload,
     ) {
         self.counts[reason.index()].fetch_add(1, Ordering::Relaxed);
-        // Release the lock before logging: a tracing subscriber is user code and may re-enter this
+        // Release the locks before logging: a tracing subscriber is user code and may re-enter this
         // function.
-        let admitted = self.log_limiter.lock().try_acquire(Instant::now());
-        if let Some(suppressed) = admitted {
+        let is_loss_tolerant = self.loss_tolerant.lock().contains(message_type);
+        let admit = || self.log_limiter.lock().try_acquire(Instant::now());
+        if is_loss_tolerant {
+            tracing::debug!(target = %target(), message_type, variant, %reason, "dead letter");
+        } else if let Some(suppressed) = admit() {
             let target = target();
             tracing::warn!(%target, message_type, variant, %reason, suppressed, "dead letter");
         }

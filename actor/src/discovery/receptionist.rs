@@ -54,6 +54,7 @@ impl<M> fmt::Debug for ServiceKey<M> {
 }
 
 /// A snapshot of the actors registered under a [`ServiceKey`].
+#[non_exhaustive]
 pub struct Listing<M> {
     /// The actors, in registration order.
     pub actors: Vec<ActorRef<M>>,

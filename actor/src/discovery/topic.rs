@@ -48,7 +48,7 @@ pub struct PublishReport {
 #[non_exhaustive]
 pub enum TopicError {
     /// The system has reached its limit of 65,536 topics and service keys. Use one topic per
-    /// category of events, not one per entity.
+    /// category of events, not one per actor.
     #[error("cannot create the topic: the limit of 65,536 topics and service keys is reached")]
     TooManyNames,
 }
@@ -282,7 +282,7 @@ impl System {
     ///
     /// Returns [`TopicError::TooManyNames`] if the system already has 65,536 topics and service
     /// keys. Topics live as long as the system, so use one per category of events, not one per
-    /// entity.
+    /// actor.
     ///
     /// # Examples
     ///

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::token::AdminToken;
 use crate::system::System;
 
-/// Names such as entity keys come from clients. With Trusted Types, the browser refuses to parse
+/// The names of keyed actors come from clients. With Trusted Types, the browser refuses to parse
 /// any text of the script as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src data:; form-action 'none'; require-trusted-types-for 'script'";
@@ -22,13 +22,14 @@ struct ErrorBody {
     error: &'static str,
 }
 
+#[cfg(feature = "axum")]
 impl System {
     /// Returns a router that serves a web page at `GET /dashboard`, and the page's files and data
     /// below that path. It can be merged into any router, or nested under any prefix.
     ///
     /// The page shows the supervision tree with each actor's queued messages, message rate and
     /// restarts, and highlights [cycles of asks](crate::Snapshot::ask_cycles). It changes nothing
-    /// and loads nothing from other hosts. It shows the keys of entities only after `token` has
+    /// and loads nothing from other hosts. It shows the keys of actors only after `token` has
     /// been entered, and never if that is `None`. Use HTTPS unless the network is trusted.
     ///
     /// A cluster has a `dashboard` method of its own, which adds its components.

@@ -71,18 +71,18 @@ impl ActorRow {
     }
 }
 
-/// The paths of some actors without the keys of entities, or `None` if keys are shown.
+/// The paths of some actors without their keys, or `None` if keys are shown.
 struct Paths<'a>(Option<BTreeMap<&'a str, String>>);
 
 impl<'a> Paths<'a> {
-    /// Replaces each key with the entity's ID, for those actors whose paths are `needed`.
+    /// Replaces each key with the actor's ID, for those actors whose paths are `needed`.
     fn without_keys(snapshot: &'a Snapshot, needed: &BTreeSet<&str>) -> Self {
         let (mut paths, mut ancestors) = (BTreeMap::new(), Vec::<&ActorInfo>::new());
         for actor in &snapshot.actors {
             ancestors.truncate(actor.tree_depth);
             ancestors.push(actor);
             if needed.contains(actor.path.as_str()) {
-                let segments = ancestors.iter().map(|it| match it.is_entity {
+                let segments = ancestors.iter().map(|it| match it.is_keyed {
                     true => format!("/#{}", it.id.as_u64()),
                     false => format!("/{}", it.path.name()),
                 });
@@ -108,6 +108,7 @@ struct ActorsQuery {
     max_children: Option<usize>,
 }
 
+#[cfg(feature = "axum")]
 impl System {
     /// Returns an axum router that serves the result of [`inspect`](Self::inspect) and the [dead
     /// letter counts](Self::dead_letter_counts) as JSON, for a dashboard or `curl`.
@@ -117,11 +118,11 @@ impl System {
     ///
     /// - `?max_depth=2` omits actors more than 2 levels below the root.
     /// - `?max_children=30` lists only 30 children of each actor, which is useful when there are
-    ///   many entities. It prefers those that wait for a reply, have queued messages, are handling
-    ///   one, have restarted, or have handled the most, in that order.
+    ///   many keyed actors. It prefers those that wait for a reply, have queued messages, are
+    ///   handling one, have restarted, or have handled the most, in that order.
     ///
-    /// An entity is shown as `#ID` instead of by its key. Each request visits every actor, so poll
-    /// at most every few seconds.
+    /// A keyed actor is shown as `#ID` instead of by its key. Each request visits every actor, so
+    /// poll at most every few seconds.
     ///
     /// ```
     /// # use greenroom::System;
@@ -136,7 +137,7 @@ impl System {
         self.actor_routes(false)
     }
 
-    /// Like [`routes`](Self::routes), but shows the keys of entities. Mount it only behind your own
+    /// Like [`routes`](Self::routes), but shows the keys of actors. Mount it only behind your own
     /// authentication.
     pub fn routes_with_keys(&self) -> Router {
         self.actor_routes(true)

@@ -51,6 +51,7 @@ const GAUGES: [(&str, &str); 4] = [
     ),
 ];
 
+#[cfg(feature = "metrics")]
 impl System {
     /// Reports this system's metrics to the installed `metrics` recorder every `period`, until the
     /// system stops. Run it in a separate task.

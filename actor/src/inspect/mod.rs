@@ -12,4 +12,4 @@ mod token;
 
 pub use snapshot::{ActorInfo, Snapshot};
 #[cfg(feature = "axum")]
-pub use token::{AdminToken, InvalidAdminToken};
+pub use token::AdminToken;

@@ -21,8 +21,8 @@ pub struct ActorInfo {
     pub path: ActorPath,
     /// The depth in the supervision tree. The root has depth 0.
     pub tree_depth: usize,
-    /// Whether the actor is an [entity](crate::Entities), so that its name is a key.
-    pub is_entity: bool,
+    /// Whether the actor is [keyed](crate::KeyedActors), so that its name is a key.
+    pub is_keyed: bool,
     /// The actor's current state.
     pub state: ActorState,
     /// Whether the actor is handling a message, even if its handler is suspended.
@@ -53,6 +53,7 @@ pub struct ActorInfo {
 ///
 /// The snapshot is not atomic: actors keep running while they are read one by one.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct Snapshot {
     /// The actors, with parents before their children and siblings in spawn order.
     pub actors: Vec<ActorInfo>,
@@ -176,7 +177,7 @@ fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
         id: header.id,
         path: header.path(),
         tree_depth,
-        is_entity: header.is_entity,
+        is_keyed: header.is_keyed,
         state: if stopping {
             ActorState::Stopping
         } else {

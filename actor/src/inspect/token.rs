@@ -8,12 +8,13 @@ use std::sync::Arc;
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use subtle::ConstantTimeEq;
-use thiserror::Error;
+
+use crate::config_error::ConfigError;
 
 /// 32 random hexadecimal digits have 128 bits. The limit leaves room for a request's other headers.
 const LENGTHS: RangeInclusive<usize> = 32..=1_024;
 
-/// The secret with which an operator sees the keys of entities in the
+/// The secret with which an operator sees the keys of actors in the
 /// [dashboard](crate::System::dashboard). It has 32 to 1,024 ASCII characters and no spaces.
 /// Parsing ignores surrounding whitespace, and `Debug` does not print it.
 ///
@@ -22,17 +23,6 @@ const LENGTHS: RangeInclusive<usize> = 32..=1_024;
 /// ```
 #[derive(Clone)]
 pub struct AdminToken(Arc<str>);
-
-/// The error for a text that is not an [`AdminToken`].
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error(
-    "a token has {} to {} ASCII characters and no spaces; \
-     create a token with `openssl rand -hex 32`",
-    LENGTHS.start(),
-    LENGTHS.end()
-)]
-#[non_exhaustive]
-pub struct InvalidAdminToken;
 
 impl AdminToken {
     /// Returns whether `headers` have `Authorization: Bearer` with this token. The time that this
@@ -49,14 +39,19 @@ impl AdminToken {
 }
 
 impl FromStr for AdminToken {
-    type Err = InvalidAdminToken;
+    type Err = ConfigError;
 
-    fn from_str(text: &str) -> Result<Self, InvalidAdminToken> {
+    fn from_str(text: &str) -> Result<Self, ConfigError> {
         let text = text.trim();
-        match LENGTHS.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
-            true => Ok(Self(text.into())),
-            false => Err(InvalidAdminToken),
+        if LENGTHS.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Ok(Self(text.into()));
         }
+        let (min, max) = LENGTHS.into_inner();
+        let reason = format!(
+            "a token has {min} to {max} ASCII characters and no spaces; create a token with \
+             `openssl rand -hex 32`"
+        );
+        Err(ConfigError::new("token", &reason))
     }
 }
 

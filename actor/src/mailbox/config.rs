@@ -6,8 +6,8 @@ use std::fmt;
 use greenroom_resilience::Criticality;
 use greenroom_resilience::shed::CodelConfig;
 
-use super::error::MailboxConfigError;
 use super::lanes::Lanes;
+use crate::config_error::ConfigError;
 use crate::erased_key::Key;
 use crate::failure::catch_panic;
 
@@ -221,19 +221,9 @@ impl<M> MailboxConfig<M> {
 
     /// Validates the configuration and splits it into the queue's limits and the closures that
     /// senders run.
-    pub(crate) fn build(self) -> Result<MailboxPolicy<M>, MailboxConfigError> {
-        if self.capacity == Some(0) {
-            return Err(MailboxConfigError::ZeroCapacity);
-        }
-        if self.max_bytes == Some(0) {
-            return Err(MailboxConfigError::ZeroBytes);
-        }
-        if self.lane_fn.is_some() && !(2..=8).contains(&self.lanes) {
-            return Err(MailboxConfigError::InvalidLaneCount(self.lanes));
-        }
-        if let Some(shed) = &self.shed {
-            shed.validate()?;
-        }
+    pub(crate) fn build(self) -> Result<MailboxPolicy<M>, ConfigError> {
+        let lanes = self.lane_fn.is_some().then_some(self.lanes);
+        validate_limits(self.capacity, self.max_bytes, lanes, self.shed)?;
         let weights = validate_weights(self.weights, self.lanes)?;
         let reorders = self.lane_fn.is_some() || self.key_fn.is_some();
         let needs_classifier = reorders || self.size_fn.is_some() || self.shed.is_some();
@@ -361,17 +351,37 @@ fn try_classify(
     Some(attrs)
 }
 
-fn validate_weights(
-    weights: Option<Vec<u32>>,
-    lanes: usize,
-) -> Result<Vec<u32>, MailboxConfigError> {
+/// Not a method, so that it is compiled once for all message types.
+fn validate_limits(
+    capacity: Option<usize>,
+    max_bytes: Option<usize>,
+    lanes: Option<usize>,
+    shed: Option<CodelConfig>,
+) -> Result<(), ConfigError> {
+    if capacity == Some(0) {
+        return Err(ConfigError::new("mailbox.capacity", "must be at least 1"));
+    }
+    if max_bytes == Some(0) {
+        return Err(ConfigError::new("mailbox.max_bytes", "must be at least 1"));
+    }
+    if let Some(lanes) = lanes.filter(|lanes| !(2..=8).contains(lanes)) {
+        return Err(ConfigError::new(
+            "mailbox.priority",
+            &format!("requires 2 to 8 lanes, but has {lanes}"),
+        ));
+    }
+    shed.map_or(Ok(()), |shed| shed.validate())
+        .map_err(|error| ConfigError::new("mailbox.shed", error.reason()))
+}
+
+fn validate_weights(weights: Option<Vec<u32>>, lanes: usize) -> Result<Vec<u32>, ConfigError> {
     let weights = weights.unwrap_or_else(|| default_weights(lanes));
     if weights.len() != lanes || weights.contains(&0) {
         let usable = weights.iter().filter(|weight| **weight > 0).count();
-        return Err(MailboxConfigError::InvalidWeights {
-            lanes,
-            weights: usable,
-        });
+        return Err(ConfigError::new(
+            "mailbox.weights",
+            &format!("needs one nonzero weight per lane, but has {usable} for {lanes} lanes"),
+        ));
     }
     Ok(weights)
 }
@@ -379,8 +389,6 @@ fn validate_weights(
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
-
-    use greenroom_resilience::shed::LoadShedderConfigError;
 
     use super::*;
 
@@ -409,30 +417,16 @@ mod tests {
     #[test]
     fn invalid_configs_return_specific_errors() {
         let config = MailboxConfig::<u8>::new;
-        assert_eq!(
-            config().capacity(0).build().err(),
-            Some(MailboxConfigError::ZeroCapacity)
-        );
-        assert_eq!(
-            config().max_bytes(0, |_| 1).build().err(),
-            Some(MailboxConfigError::ZeroBytes)
-        );
-        assert_eq!(
-            config().priority(9, |_| 0).build().err(),
-            Some(MailboxConfigError::InvalidLaneCount(9))
-        );
         let zero_target = CodelConfig::target(Duration::ZERO);
-        assert_eq!(
-            config().shed(zero_target).build().err(),
-            Some(MailboxConfigError::Shed(LoadShedderConfigError::ZeroTarget))
-        );
-        let weights = config().priority(2, |_| 0).weights(&[1, 0]).build().err();
-        assert_eq!(
-            weights,
-            Some(MailboxConfigError::InvalidWeights {
-                lanes: 2,
-                weights: 1
-            })
-        );
+        for (config, key) in [
+            (config().capacity(0), "capacity"),
+            (config().max_bytes(0, |_| 1), "max_bytes"),
+            (config().priority(9, |_| 0), "priority"),
+            (config().shed(zero_target), "shed"),
+            (config().priority(2, |_| 0).weights(&[1, 0]), "weights"),
+        ] {
+            let error = config.build().map(drop).unwrap_err();
+            assert_eq!(error.key(), format!("mailbox.{key}"));
+        }
     }
 }

@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use greenroom_resilience::Criticality;
-use greenroom_resilience::shed::{Codel, CodelConfig};
+use greenroom_resilience::shed::CodelConfig;
+use greenroom_resilience::unstable::Codel;
 use tokio::time::Instant;
 
 use super::config::MessageAttrs;

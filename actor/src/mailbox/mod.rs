@@ -12,7 +12,6 @@ mod admission;
 mod config;
 mod dequeued_count;
 mod envelope;
-mod error;
 mod lanes;
 mod queue;
 mod receive_buffer;
@@ -34,7 +33,6 @@ pub(crate) use dequeued_count::DequeuedCount;
 pub(crate) use envelope::{
     Attachment, Envelope, HandlerStatus, StartDecision, attach_current_span, with_cause,
 };
-pub use error::MailboxConfigError;
 pub(crate) use receive_buffer::Batch;
 pub(crate) use receiver::Received;
 pub(crate) use sender::{Evicted, EvictionReason, RefusalReason, Refused, Reservation, must_yield};

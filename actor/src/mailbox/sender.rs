@@ -5,7 +5,7 @@
 //! A loop of tells that never waits would never yield its thread, and no timeout around it could
 //! fire. That happens if the actor keeps up, or if the mailbox drops, coalesces or is unbounded.
 //! Tells therefore consume tokio's cooperative budget: one in 64 on the fast path, and each one on
-//! the slow path. This costs about 3% of the throughput. An ask waits for its reply anyway, so it
+//! the slow path. This costs a little throughput. An ask waits for its reply anyway, so it
 //! consumes budget only if it is refused.
 //!
 //! Unlike resilience policies, senders do not back off when the lock is contended. The actor would

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use thiserror::Error;
+use crate::config_error::ConfigError;
 
 /// Configuration for resizing a pool automatically, based on mailbox utilization. See
 /// [`SpawnPool::autoscale`](super::SpawnPool::autoscale).
@@ -38,45 +38,6 @@ pub struct Autoscale {
     high_watermark: f64,
     interval: Duration,
     scale_down_after: u32,
-}
-
-/// An invalid [`Autoscale`] configuration. No actor was spawned.
-#[derive(Debug, Clone, Copy, PartialEq, Error)]
-#[non_exhaustive]
-pub enum AutoscaleError {
-    /// `min` is zero or greater than `max`.
-    #[error("autoscale bounds must satisfy 1 <= `min` <= `max`, got {min} and {max}")]
-    InvalidBounds {
-        /// The configured minimum number of workers.
-        min: usize,
-        /// The configured maximum number of workers.
-        max: usize,
-    },
-    /// The initial number of workers is outside `min..=max`.
-    #[error("the initial pool size {workers} must be within the autoscale bounds {min}..={max}")]
-    InitialOutOfBounds {
-        /// The initial number of workers.
-        workers: usize,
-        /// The configured minimum number of workers.
-        min: usize,
-        /// The configured maximum number of workers.
-        max: usize,
-    },
-    /// A watermark is outside `0..=1`, `high` is zero, or `low` is more than half of `high`. In the
-    /// last case, a pool that shrank from two workers to one could immediately grow again.
-    #[error(
-        "autoscale watermarks must satisfy 0 <= `low` <= `high` / 2 and 0 < `high` <= 1, \
-         got {low} and {high}"
-    )]
-    InvalidWatermarks {
-        /// The configured low watermark.
-        low: f64,
-        /// The configured high watermark.
-        high: f64,
-    },
-    /// `interval` is less than 1 ms, or `scale_down_after` is zero.
-    #[error("autoscale `interval` must be at least 1 ms and `scale_down_after` at least 1")]
-    ZeroIntervalOrSamples,
 }
 
 impl Autoscale {
@@ -127,8 +88,10 @@ impl Autoscale {
     ///
     /// # Errors
     ///
-    /// Returns an [`AutoscaleError`] that identifies the invalid setting.
-    pub fn validate(&self) -> Result<(), AutoscaleError> {
+    /// Returns a [`ConfigError`] unless `1 <= min <= max`, `0 <= low <= high / 2`, `0 < high <= 1`,
+    /// `interval` is at least 1 ms and `scale_down_after` is at least 1. With a higher `low`, a
+    /// pool that shrank from two workers to one could immediately grow again.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         let &Self {
             min,
             max,
@@ -138,25 +101,46 @@ impl Autoscale {
             scale_down_after,
         } = self;
         if min == 0 || min > max {
-            return Err(AutoscaleError::InvalidBounds { min, max });
+            return Err(ConfigError::new(
+                "autoscale.min",
+                &format!("must be between 1 and `max` ({max}), but is {min}"),
+            ));
         }
         let watermarks_valid = low >= 0.0 && high > 0.0 && high <= 1.0 && low <= high / 2.0;
         if !watermarks_valid {
-            return Err(AutoscaleError::InvalidWatermarks { low, high });
+            return Err(ConfigError::new(
+                "autoscale.watermarks",
+                &format!(
+                    "must satisfy 0 <= `low` <= `high` / 2 and 0 < `high` <= 1, but are {low} \
+                     and {high}"
+                ),
+            ));
         }
-        if interval < Duration::from_millis(1) || scale_down_after == 0 {
-            return Err(AutoscaleError::ZeroIntervalOrSamples);
+        if interval < Duration::from_millis(1) {
+            return Err(ConfigError::new(
+                "autoscale.interval",
+                "must be at least 1 ms",
+            ));
+        }
+        if scale_down_after == 0 {
+            return Err(ConfigError::new(
+                "autoscale.scale_down_after",
+                "must be at least 1",
+            ));
         }
         Ok(())
     }
 
-    pub(super) fn validate_initial_size(&self, workers: usize) -> Result<(), AutoscaleError> {
+    pub(super) fn validate_initial_size(&self, workers: usize) -> Result<(), ConfigError> {
         self.validate()?;
         let &Self { min, max, .. } = self;
         if (min..=max).contains(&workers) {
             return Ok(());
         }
-        Err(AutoscaleError::InitialOutOfBounds { workers, min, max })
+        Err(ConfigError::new(
+            "workers",
+            &format!("{workers} is outside the autoscale bounds {min}..={max}"),
+        ))
     }
 
     pub(super) const fn sample_interval(&self) -> Duration {
@@ -261,36 +245,23 @@ mod tests {
 
     #[test]
     fn invalid_configs_return_specific_errors() {
-        let validate = |config: Autoscale| config.validate().err();
-        let new_config = Autoscale::new;
-        let bounds = |min, max| Some(AutoscaleError::InvalidBounds { min, max });
-        assert_eq!(validate(new_config(0, 4)), bounds(0, 4));
-        assert_eq!(validate(new_config(5, 4)), bounds(5, 4));
-        for (low, high) in [
-            (0.3, 0.5),
-            (-0.1, 0.5),
-            (0.1, 1.1),
-            (0.0, 0.0),
-            (f64::NAN, 0.5),
+        let valid = Autoscale::new(1, 4);
+        for (config, key) in [
+            (Autoscale::new(0, 4), "autoscale.min"),
+            (Autoscale::new(5, 4), "autoscale.min"),
+            (Autoscale::new(2, 4), "workers"),
+            (valid.watermarks(0.3, 0.5), "autoscale.watermarks"),
+            (valid.watermarks(-0.1, 0.5), "autoscale.watermarks"),
+            (valid.watermarks(0.1, 1.1), "autoscale.watermarks"),
+            (valid.watermarks(0.0, 0.0), "autoscale.watermarks"),
+            (valid.watermarks(f64::NAN, 0.5), "autoscale.watermarks"),
+            (valid.interval(Duration::ZERO), "autoscale.interval"),
+            (valid.scale_down_after(0), "autoscale.scale_down_after"),
         ] {
-            let error = validate(new_config(1, 4).watermarks(low, high));
-            assert!(
-                matches!(error, Some(AutoscaleError::InvalidWatermarks { .. })),
-                "{low} {high}"
-            );
+            let error = config.validate_initial_size(1).unwrap_err();
+            assert_eq!(error.key(), key, "{config:?}");
         }
-        let zero_error = Some(AutoscaleError::ZeroIntervalOrSamples);
-        assert_eq!(
-            validate(new_config(1, 4).interval(Duration::ZERO)),
-            zero_error
-        );
-        assert_eq!(validate(new_config(1, 4).scale_down_after(0)), zero_error);
-        assert_eq!(validate(new_config(1, 1)), None);
-        let out_of_bounds = new_config(2, 4).validate_initial_size(5);
-        assert!(matches!(
-            out_of_bounds,
-            Err(AutoscaleError::InitialOutOfBounds { workers: 5, .. })
-        ));
+        assert_eq!(Autoscale::new(1, 1).validate(), Ok(()));
     }
 
     proptest! {

@@ -43,6 +43,7 @@ pub(super) struct Shared<M> {
 
 /// The result of [`Pool::broadcast`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct BroadcastReport {
     /// The number of workers that accepted the message.
     pub delivered: usize,
@@ -203,7 +204,7 @@ impl<M: Send + 'static> Pool<M> {
     /// ```
     pub async fn resize(&self, workers: usize) -> Result<(), PoolError> {
         if workers == 0 {
-            return Err(PoolError::ZeroWorkers);
+            return Err(PoolError::zero_workers());
         }
         match self
             .supervisor

@@ -7,7 +7,7 @@ mod spawn;
 mod supervisor;
 mod worker_availability;
 
-pub use autoscale::{Autoscale, AutoscaleError};
+pub use autoscale::Autoscale;
 pub use handle::{BroadcastReport, Pool};
 pub use routing::Routing;
 pub(crate) use spawn::spawn_child_pool;

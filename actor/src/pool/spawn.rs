@@ -8,12 +8,13 @@ use std::sync::{Arc, Weak};
 
 use thiserror::Error;
 
-use super::autoscale::{Autoscale, AutoscaleError};
+use super::autoscale::Autoscale;
 use super::handle::{Pool, Shared};
 use super::routing::{Routing, RoutingKind};
 use super::supervisor::PoolSupervisor;
 use super::worker_availability::WorkerAvailability;
 use crate::behavior::{Actor, Context};
+use crate::config_error::ConfigError;
 use crate::failure::Failure;
 use crate::mailbox::MailboxConfig;
 use crate::refs::{AnyActor, AskError, DeadRef, Watcher, WatcherId};
@@ -26,18 +27,22 @@ use crate::tree::AnyCell;
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum PoolError {
-    /// The requested size is zero. Use [`Pool::stop`] to stop all workers.
-    #[error("a pool needs at least one worker")]
-    ZeroWorkers,
     /// A worker or the pool's supervisor could not be spawned.
     #[error("failed to spawn the pool or one of its workers: {0}")]
     Spawn(#[from] SpawnError),
-    /// The autoscaling configuration is invalid.
+    /// The requested size is zero, or the autoscaling configuration is invalid.
     #[error(transparent)]
-    Autoscale(#[from] AutoscaleError),
+    Config(#[from] ConfigError),
     /// The pool's supervisor did not reply. The resize may still take effect.
     #[error("the pool did not respond to the resize request: {0}")]
     NoResponse(#[source] AskError),
+}
+
+impl PoolError {
+    pub(super) fn zero_workers() -> Self {
+        let reason = "must be at least 1; use `Pool::stop` to stop all workers";
+        ConfigError::new("workers", reason).into()
+    }
 }
 
 type MailboxConfigFn<M> = Box<dyn Fn(MailboxConfig<M>) -> MailboxConfig<M> + Send + Sync>;
@@ -139,7 +144,7 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
 
     async fn start(mut self) -> Result<Pool<A::Msg>, PoolError> {
         if *self.spec.workers.get_mut() == 0 {
-            return Err(PoolError::ZeroWorkers);
+            return Err(PoolError::zero_workers());
         }
         if let Some(autoscale) = &self.spec.autoscale {
             autoscale.validate_initial_size(*self.spec.workers.get_mut())?;
@@ -223,6 +228,8 @@ impl<A: Actor> Context<A> {
     /// Like [`pool`](Self::pool), but `factory` is async and can fail, as for
     /// [`spawn_async`](Self::spawn_async). The workers are created one after another.
     ///
+    /// Each instance is created by a clone of `factory`, so keep shared state in an `Arc`.
+    ///
     /// # Errors
     ///
     /// Returns the same errors as `pool`. A worker whose factory fails has failed to start.
@@ -234,7 +241,7 @@ impl<A: Actor> Context<A> {
         &mut self,
         name: impl Into<String>,
         workers: usize,
-        factory: impl Fn() -> Fut + Send + Sync + 'static,
+        factory: impl FnOnce() -> Fut + Clone + Send + Sync + 'static,
     ) -> SpawnPool<'_, B>
     where
         B: Actor,
@@ -242,7 +249,7 @@ impl<A: Actor> Context<A> {
         Fut: Future<Output = Result<B, E>> + Send + 'static,
     {
         let parent = Arc::clone(&self.cell) as _;
-        let factory = move || Instance::pending(factory());
+        let factory = move || Instance::pending(factory.clone()());
         spawn_child_pool(parent, A::supervision, name.into(), workers, factory)
     }
 }

@@ -26,8 +26,7 @@ use crate::signal::StopReason;
 ///
 /// Messages from one sender are handled in send order (per lane, if the mailbox has lanes),
 /// provided that each send is awaited before the next. Concurrent sends that wait for a full
-/// mailbox can be reordered. The [guide](crate::guide::messages) lists all send methods, errors and
-/// outcomes.
+/// mailbox can be reordered. The [guide](crate::guide::messages) describes errors and outcomes.
 #[doc(alias = "Pid", alias = "GrainReference", alias = "Addr")]
 pub struct ActorRef<M> {
     inner: Arc<dyn Deliver<M>>,

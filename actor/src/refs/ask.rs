@@ -166,7 +166,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
 
     /// Ensures that the task is woken for the timeout. The first call only registers with a short
     /// timer that all asks share (a deferred wakeup): most replies arrive before it fires, and a
-    /// separate timer adds about 50% to the cost of an ask.
+    /// separate timer would be a large part of the cost of an ask.
     fn schedule_timeout(&mut self, cx: &mut Context<'_>) {
         // With the default timeout and no deadline, arming the timer slightly late is harmless.
         let has_default_timeout = self.slot.deadline.is_unset();

@@ -233,7 +233,7 @@ pub enum AskError {
     #[error("the ask timed out before the handler started")]
     Expired,
     /// Refused: the message could not be processed for delivery. For example, a closure panicked,
-    /// or the message or its reply is too large to send to another node. The cause is logged.
+    /// or the message is too large to send to another node. The cause is logged.
     #[error("the message could not be processed; see the log of the sending or receiving node")]
     Unprocessable,
     /// Refused: the timeout is zero.

@@ -26,6 +26,7 @@ pub struct ActorService<M, Q, R, F> {
     _marker: PhantomData<fn(Q) -> R>,
 }
 
+#[cfg(feature = "tower")]
 impl<M: Send + 'static> ActorRef<M> {
     /// Returns a [`Service`] that turns each call into an ask. `make_message` builds the message
     /// from the request and its `Reply`.

@@ -1,6 +1,4 @@
 //! References to actors on other nodes (feature `remote`).
-//!
-#![doc = include_str!("../../docs/remote.md")]
 
 mod association;
 mod connection;
@@ -45,6 +43,11 @@ pub use warning_limiter::WarningLimiter;
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
 pub use {messages::reflection::DetachedPeer, transport::memory::MemoryNetwork};
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/remote.md")]
+pub mod guide {}
 
 #[cfg(all(test, not(greenroom_loom)))]
 mod tests;

@@ -56,9 +56,9 @@ pub trait Factory<A>: Send + 'static {
     message = "an actor that was spawned from a value cannot be restarted",
     note = "use `spawn` with a closure that creates each instance"
 )]
-pub trait Reusable<A>: Factory<A> {}
+pub trait SealedReusable<A>: Factory<A> {}
 
-impl<A, F: FnMut() -> A + Send + 'static> Reusable<A> for F {}
+impl<A, F: FnMut() -> A + Send + 'static> SealedReusable<A> for F {}
 
 impl<A, F: FnMut() -> A + Send + 'static> Factory<A> for F {
     fn create(&mut self) -> Instance<A> {
@@ -75,15 +75,15 @@ impl<A, E, F, Fut> Factory<A> for AsyncFactory<F>
 where
     A: Actor,
     E: Into<Failure>,
-    F: FnMut() -> Fut + Send + 'static,
+    F: FnOnce() -> Fut + Clone + Send + 'static,
     Fut: Future<Output = Result<A, E>> + Send + 'static,
 {
     fn create(&mut self) -> Instance<A> {
-        Instance::pending(self.0())
+        Instance::pending(self.0.clone()())
     }
 }
 
-impl<A, F> Reusable<A> for AsyncFactory<F> where Self: Factory<A> {}
+impl<A, F> SealedReusable<A> for AsyncFactory<F> where Self: Factory<A> {}
 
 /// The factory type of the [`Spawn`](crate::Spawn) builder that
 /// [`System::spawn_value`](crate::System::spawn_value) returns.
@@ -104,7 +104,7 @@ impl<A: Actor> Factory<A> for ValueFactory<A> {
     }
 }
 
-/// A factory whose closure returns either kind of [`Instance`], for pools and entities.
+/// A factory whose closure returns either kind of [`Instance`], for pools and keyed actors.
 pub(crate) struct InstanceFn<F>(pub(crate) F);
 
 impl<A, F: FnMut() -> Instance<A> + Send + 'static> Factory<A> for InstanceFn<F> {
@@ -113,4 +113,4 @@ impl<A, F: FnMut() -> Instance<A> + Send + 'static> Factory<A> for InstanceFn<F>
     }
 }
 
-impl<A, F> Reusable<A> for InstanceFn<F> where Self: Factory<A> {}
+impl<A, F> SealedReusable<A> for InstanceFn<F> where Self: Factory<A> {}

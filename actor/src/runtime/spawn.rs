@@ -18,12 +18,13 @@ use tokio::runtime::Handle;
 use tokio::task::coop;
 
 use super::dedicated_thread::run_on_thread;
-use super::factory::{AsyncFactory, Factory, Instance, Reusable, ValueFactory};
+use super::factory::{AsyncFactory, Factory, Instance, SealedReusable, ValueFactory};
 use super::task::{ActorTask, FirstStart};
 use crate::behavior::{Actor, Context, has_started_hook};
+use crate::config_error::ConfigError;
 use crate::environment::Environment;
 use crate::failure::Failure;
-use crate::mailbox::{MailboxConfig, MailboxConfigError, MailboxPolicy};
+use crate::mailbox::{MailboxConfig, MailboxPolicy};
 use crate::refs::{ActorRef, AnyActor, current_actor};
 use crate::supervision::{RestartType, Strategy};
 use crate::tree::{ActorCell, AnyCell, CellHeader, ChildSpec, Children, flag};
@@ -41,7 +42,7 @@ pub enum SpawnError {
     InvalidName(String),
     /// The mailbox configuration is invalid.
     #[error("failed to spawn actor: {0}")]
-    Mailbox(#[from] MailboxConfigError),
+    Config(#[from] ConfigError),
     /// The factory or `started` failed, or the closure that configures the mailbox panicked.
     #[error("actor failed to start: {0}")]
     Failed(#[source] Failure),
@@ -161,7 +162,7 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// Sets when the supervisor restarts the actor. Default: [`RestartType::Transient`].
     pub fn restart(mut self, restart: RestartType) -> Self
     where
-        F: Reusable<A>,
+        F: SealedReusable<A>,
     {
         self.options.spec.restart = restart;
         self
@@ -260,9 +261,9 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         Ok(cell)
     }
 
-    /// Spawns the actor as a passivated entity. Its first message creates an instance.
-    pub(crate) fn spawn_entity(mut self) -> Result<ActorRef<A::Msg>, SpawnError> {
-        self.options.spec.is_entity = true;
+    /// Spawns a keyed actor, which starts passivated. Its first message creates an instance.
+    pub(crate) fn spawn_keyed(mut self) -> Result<ActorRef<A::Msg>, SpawnError> {
+        self.options.spec.is_keyed = true;
         let cell = self.launch(FirstStart::OnFirstMessage)?;
         record_spawn(&cell.header);
         Ok(cell.into_ref())
@@ -292,7 +293,7 @@ impl SpawnOptions {
             restart: RestartType::default(),
             stop_grace: parent.header().environment.stop_grace,
             traced: parent.header().environment.tracer.is_enabled(),
-            is_entity: false,
+            is_keyed: false,
         };
         Self {
             parent,
@@ -390,7 +391,7 @@ where
         restart: RestartType::Temporary,
         stop_grace: environment.stop_grace,
         traced: false,
-        is_entity: false,
+        is_keyed: false,
     };
     let header = CellHeader::new("user".into(), None, Arc::clone(environment), spec);
     *header.links().children.lock() = Some(Box::new(Children::new(strategy)));
@@ -591,7 +592,7 @@ impl<A: Actor> Context<A> {
     where
         B: Actor,
         E: Into<Failure>,
-        F: FnMut() -> Fut + Send + 'static,
+        F: FnOnce() -> Fut + Clone + Send + 'static,
         Fut: Future<Output = Result<B, E>> + Send + 'static,
     {
         let parent = self.cell.to_any_cell();

@@ -40,6 +40,7 @@ pub enum RestartType {
 
 /// The action that a supervisor takes for a failure. See [`Strategy::on_failure`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum OnFailure {
     /// Continue with the same instance. After a panic the instance's state cannot be trusted, so
     /// the child is restarted instead.

@@ -8,7 +8,7 @@ use crate::environment::{Environment, WallClock};
 use crate::process::TaskSpawner;
 use crate::supervision::Strategy;
 use crate::trace::{Propagator, Tracer};
-use crate::watchdog::{Thresholds, Watchdog};
+use crate::watchdog::Thresholds;
 
 /// A builder for a [`System`], created by [`System::builder`].
 ///
@@ -117,8 +117,8 @@ impl SystemBuilder {
         self
     }
 
-    /// Creates a [span](crate::trace) for each message of all actors, entities and sagas. Default:
-    /// disabled, because a span costs more than most handlers.
+    /// Creates a [span](crate::trace) for each message of all actors, durable entities and sagas.
+    /// Default: disabled, because a span costs more than most handlers.
     pub fn trace_messages(mut self) -> Self {
         self.tracer.enable();
         self
@@ -156,10 +156,15 @@ impl SystemBuilder {
             seed
         });
         let (stop_grace, kill_grace) = (self.stop_grace, self.kill_grace);
-        let mut environment =
-            Environment::new(self.name, seed, stop_grace, kill_grace, self.spawner);
+        let mut environment = Environment::new(
+            self.name,
+            seed,
+            stop_grace,
+            kill_grace,
+            self.spawner,
+            self.thresholds,
+        );
         environment.wall_clock = self.wall_clock;
-        environment.watchdog = Watchdog::new(self.thresholds, &environment.timer_driver);
         environment.tracer = self.tracer;
         environment.shutdown_on_fatal_error = self.shutdown_on_fatal_error;
         System::from_environment(&Arc::new(environment), self.strategy)

@@ -46,7 +46,7 @@ impl System {
     /// then runs the `Close` hooks. Each actor drains its mailbox within its own grace period.
     ///
     /// Siblings stop one at a time, so in the worst case their grace periods add up. Pool workers,
-    /// entities and [independent](crate::supervision::Strategy::independent) children stop
+    /// keyed actors and [independent](crate::supervision::Strategy::independent) children stop
     /// concurrently.
     ///
     /// The state of a killed or abandoned actor may be dropped shortly after this method returns.

@@ -173,6 +173,8 @@ impl System {
     /// Like [`spawn`](Self::spawn), but `factory` is async and can fail. Use it for an actor that
     /// owns a file or a connection.
     ///
+    /// Each instance is created by a clone of `factory`, so keep shared state in an `Arc`.
+    ///
     /// The factory's future runs in the actor's task, before `started` and under the same rules. It
     /// has no time limit, and is dropped if the actor is killed or its stop grace period expires.
     /// On a restart, messages stay queued while it runs, and an error or a panic is reported to the
@@ -222,7 +224,7 @@ impl System {
     where
         A: Actor,
         E: Into<Failure>,
-        F: FnMut() -> Fut + Send + 'static,
+        F: FnOnce() -> Fut + Clone + Send + 'static,
         Fut: Future<Output = Result<A, E>> + Send + 'static,
     {
         let parent = Arc::clone(&self.root);
@@ -297,6 +299,8 @@ impl System {
     /// Like [`pool`](Self::pool), but `factory` is async and can fail, as for
     /// [`spawn_async`](Self::spawn_async). The workers are created one after another.
     ///
+    /// Each instance is created by a clone of `factory`, so keep shared state in an `Arc`.
+    ///
     /// # Errors
     ///
     /// Returns the same errors as `pool`. A worker whose factory fails has failed to start.
@@ -308,7 +312,7 @@ impl System {
         &self,
         name: impl Into<String>,
         workers: usize,
-        factory: impl Fn() -> Fut + Send + Sync + 'static,
+        factory: impl FnOnce() -> Fut + Clone + Send + Sync + 'static,
     ) -> SpawnPool<'_, A>
     where
         A: Actor,
@@ -316,7 +320,7 @@ impl System {
         Fut: Future<Output = Result<A, E>> + Send + 'static,
     {
         let parent = Arc::clone(&self.root);
-        let factory = move || Instance::pending(factory());
+        let factory = move || Instance::pending(factory.clone()());
         spawn_child_pool(parent, Strategy::default, name.into(), workers, factory)
     }
 
@@ -361,6 +365,14 @@ impl System {
     #[must_use]
     pub fn dead_letter_counts(&self) -> DeadLetterCounts {
         self.environment().dead_letters.counts()
+    }
+
+    /// Logs the dead letters of type `M` at DEBUG, because their senders recover from the loss.
+    #[doc(hidden)]
+    pub fn tolerate_loss<M>(&self) {
+        self.environment()
+            .dead_letters
+            .tolerate_loss(std::any::type_name::<M>());
     }
 
     pub(crate) fn root(&self) -> &Arc<dyn AnyCell> {

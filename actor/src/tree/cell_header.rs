@@ -49,7 +49,7 @@ pub(crate) mod flag {
     pub(crate) const PASSIVATE: u16 = 1 << 10;
     /// No instance has started since the last one failed.
     pub(crate) const RECOVERING: u16 = 1 << 11;
-    /// The actor is an entity that its set counts as active.
+    /// The actor is keyed, and its set counts it as active.
     pub(crate) const TRACKED: u16 = 1 << 12;
 }
 
@@ -60,8 +60,8 @@ pub(crate) struct ChildSpec {
     pub(crate) stop_grace: Duration,
     /// Whether each message gets a tracing span.
     pub(crate) traced: bool,
-    /// Whether the actor's name is the key of an entity, which is user data.
-    pub(crate) is_entity: bool,
+    /// Whether the actor's name is its key, which is user data.
+    pub(crate) is_keyed: bool,
 }
 
 /// Senders read `traced` for each message, and the actor reads `flags` and writes `stats`. The
@@ -70,8 +70,8 @@ pub(crate) struct ChildSpec {
 pub(crate) struct CellHeader {
     /// Whether each message gets a tracing span.
     pub(crate) traced: bool,
-    /// Whether the actor's name is the key of an entity, which is user data.
-    pub(crate) is_entity: bool,
+    /// Whether the actor's name is its key, which is user data.
+    pub(crate) is_keyed: bool,
     pub(crate) restart: RestartType,
     pub(crate) id: ActorId,
     pub(crate) name: SmolStr,
@@ -183,7 +183,7 @@ impl CellHeader {
             environment,
             restart: spec.restart,
             traced: spec.traced,
-            is_entity: spec.is_entity,
+            is_keyed: spec.is_keyed,
             stats: ActorStats::default(),
             flags: AtomicU16::new(0),
             links,

@@ -101,10 +101,10 @@ async fn actor_tree_is_served_as_json() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dashboard_shows_a_cycle_among_many_entities_and_keys_only_with_the_token() {
+async fn dashboard_shows_a_cycle_among_many_actors_and_keys_only_with_the_token() {
     let system = System::new("shown");
-    let players = system.entities("players", |_: &String| Player).await;
-    let players = players.expect("entities start");
+    let players = system.keyed_actors("players", |_: &String| Player).await;
+    let players = players.expect("actors start");
     let player = |key: &str| players.get(&format!("secret-{key}")).expect("a valid key");
     drop(["1", "2", "3", "4"].map(player));
     for (key, seconds) in [("busy", 0), ("hung", 60), ("restarted", 100)] {

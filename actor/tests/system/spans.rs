@@ -243,15 +243,12 @@ async fn message_span_follows_from_the_sender_span() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn switch_of_the_system_connects_asks_timers_and_tasks_of_entities() {
+async fn switch_of_the_system_connects_asks_timers_and_tasks_of_keyed_actors() {
     let recorder = Recorder::default();
     let _recording = recorder.install();
     let system = System::builder("traced").trace_messages().build();
-    let workers = system.entities("workers", |_: &u32| Worker).await;
-    let worker = workers
-        .expect("entities start")
-        .get(&7)
-        .expect("a valid key");
+    let workers = system.keyed_actors("workers", |_: &u32| Worker).await;
+    let worker = workers.expect("actors start").get(&7).expect("a valid key");
     for message in [Msg::Defer, Msg::Untraced] {
         worker.tell(message).await.expect("tell succeeds");
     }

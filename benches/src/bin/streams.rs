@@ -158,6 +158,6 @@ fn main() -> Result<(), BoxError> {
     let (raw, streams) = (0..rounds).map(|_| round()).unzip();
     let raw = report("raw_tls", items, raw);
     let ratio = report("remote_stream", items, streams) / raw;
-    println!("remote_stream / raw_tls: {ratio:.2} (target: at least 0.50)");
+    println!("remote_stream / raw_tls: {ratio:.2}");
     Ok(())
 }

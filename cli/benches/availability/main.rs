@@ -1,5 +1,5 @@
 //! Measures the failed requests and the time to recover for each fault and backend, under a steady
-//! open-loop load on three nodes. `docs/operations.md` has the command and the results.
+//! open-loop load on three nodes. `docs/capacity.md` has the command.
 
 #![allow(
     dead_code,

@@ -115,10 +115,7 @@ async fn status(State(shop): State<Shop>, Path(id): Path<String>) -> Result<Json
     let cart = shop.carts.get(&id).summary().await?;
     Ok(Json(match cart.order {
         Some(outcome) => SagaState::Finished(outcome),
-        None if cart.checked_out => SagaState::Active(ActiveSaga {
-            id,
-            ..ActiveSaga::default()
-        }),
+        None if cart.checked_out => SagaState::Active(ActiveSaga::new(id)),
         None => return Err((StatusCode::NOT_FOUND, "there is no such order").into()),
     }))
 }

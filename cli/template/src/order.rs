@@ -16,13 +16,13 @@ pub type Step = StepContext<Items>;
 /// Another service. A call can be repeated or late, so each action must take effect once for each
 /// order. A release undoes a reservation if there is one, and refuses one that arrives after it.
 pub trait Warehouse: Clone + Send + Sync + 'static {
-    fn call(self, action: &str, order: Step) -> impl Future<Output = Result<(), StepError>> + Send;
+    fn call(&self, action: &str, step: Step) -> impl Future<Output = Result<(), StepError>> + Send;
 }
 
 pub fn definition(warehouse: impl Warehouse) -> Result<SagaDefinition<Items>, StepGraphError> {
     let call = |action: &'static str| {
         let warehouse = warehouse.clone();
-        move |order| warehouse.clone().call(action, order)
+        async move |step| warehouse.call(action, step).await
     };
     SagaDefinition::builder("order")
         .compensatable("reserve", [], call("reserve"), call("release"))

@@ -21,8 +21,8 @@ pub async fn record(warehouse: &FakeWarehouse, action: &str, order: &str) -> Res
 }
 
 impl Warehouse for FakeWarehouse {
-    async fn call(self, action: &str, order: Step) -> Result<(), StepError> {
-        record(&self, action, order.id()).await
+    async fn call(&self, action: &str, order: Step) -> Result<(), StepError> {
+        record(self, action, order.id()).await
     }
 }
 

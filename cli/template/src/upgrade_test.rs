@@ -27,8 +27,8 @@ mod previous {
 }
 
 impl previous::order::Warehouse for FakeWarehouse {
-    async fn call(self, action: &str, order: previous::order::Step) -> Result<(), StepError> {
-        record(&self, action, order.id()).await
+    async fn call(&self, action: &str, order: previous::order::Step) -> Result<(), StepError> {
+        record(self, action, order.id()).await
     }
 }
 

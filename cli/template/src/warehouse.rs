@@ -45,7 +45,7 @@ struct Body<'a> {
 }
 
 impl Warehouse for HttpWarehouse {
-    async fn call(self, action: &str, step: Step) -> Result<(), StepError> {
+    async fn call(&self, action: &str, step: Step) -> Result<(), StepError> {
         let (order, items) = (step.id(), step.input());
         // A release has the key of the reservation that it undoes.
         let key = step.idempotency_key().to_string();

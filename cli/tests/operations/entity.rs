@@ -43,10 +43,7 @@ impl Account {
 async fn entities_are_repaired_through_a_node_that_does_not_know_the_type() {
     let [first, second] = in_process::start_two(|builder| builder).await;
     let cli = in_process::cli(&first);
-    let config = DurableConfig {
-        passivate_after: Duration::from_millis(20),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default().passivate_after(Duration::from_millis(20));
     let accounts = second.durable_with(config, |_| Account).await.unwrap();
     let deposit =
         |key: &str, cents, times| accounts.get(key).deposit(cents, times).timeout(DEADLINE);

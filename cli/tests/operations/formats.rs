@@ -1,18 +1,26 @@
-//! Stored data of the current format, which must stay readable, and of earlier ones, which must be
-//! refused.
+//! The data of each released format must stay readable, and that of a newer one must be refused.
 //!
-//! Never change an archive in `formats/`. After a change of a stored format, add new ones with
-//! `GREENROOM_GOLDEN=write`.
+//! Never change an archive in `formats/`. `GREENROOM_GOLDEN=write` creates those that are missing.
 
-use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
+use std::{env, fs};
 
-use greenroom_support::postgres;
+use greenroom_support::{etcd, postgres};
 use rustix::process::Signal;
 
-use crate::rig::{Rig, assert_contains, eventually, send};
+use crate::recovery::lose_disk;
+use crate::rig::{Cli, Rig, assert_contains, eventually, send};
+
+const REFUSAL: &str = "format that this release cannot read";
+
+/// Where a cluster stores its data, apart from the data directory.
+#[derive(Default)]
+struct Servers {
+    postgres: Option<postgres::Server>,
+    etcd: Option<etcd::Server>,
+}
 
 fn run(rig: &Rig, program: &str, arguments: &[&str]) {
     let mut command = Command::new(program);
@@ -21,15 +29,36 @@ fn run(rig: &Rig, program: &str, arguments: &[&str]) {
     assert!(output.status.success(), "{output:?}");
 }
 
-fn rig(postgres: Option<&postgres::Server>) -> Rig {
-    let mut rig = Rig::new(1, 1);
-    let url = postgres.map(|server| ("postgres.url", server.connection_string()));
-    rig.settings.extend(url);
+fn path(rig: &Rig, file: &str) -> String {
+    rig.dir.path().join(file).display().to_string()
+}
+
+fn rig(servers: &Servers) -> Rig {
+    let mut rig = Rig::new(1, usize::from(servers.etcd.is_none()));
+    if let Some(server) = &servers.postgres {
+        rig.settings
+            .insert("postgres.url", server.connection_string());
+    }
+    if let Some(server) = &servers.etcd {
+        rig.settings
+            .insert("etcd.endpoints", server.url().to_owned());
+    }
     rig
 }
 
-async fn write(archive: &str, postgres: Option<&postgres::Server>) {
-    let mut rig = rig(postgres);
+/// Returns the command with the configuration of the stopped node.
+fn offline(rig: &Rig) -> Cli {
+    let shard_count = &rig.settings["sharding.shard_count"];
+    let voters = &rig.settings["cluster.voters"];
+    Cli::default()
+        .env("GREENROOM__CLUSTER__VOTERS", voters)
+        .env("GREENROOM__NODE__NAME", "n1")
+        .env("GREENROOM__NODE__DATA_DIR", &path(rig, "n1"))
+        .env("GREENROOM__SHARDING__SHARD_COUNT", shard_count)
+}
+
+async fn write(archive: &str, servers: &Servers) {
+    let mut rig = rig(servers);
     rig.start(&["n1"]).await;
     for key in ["first", "second"] {
         rig.increment("n1", "visits", key).await;
@@ -40,98 +69,131 @@ async fn write(archive: &str, postgres: Option<&postgres::Server>) {
         let put = async || send(rig.client.put(&url).body("hello")).await.0 == 200;
         eventually("it is stored", put).await;
     }
-    assert!(rig.stop("n1", Signal::TERM).await);
-    let mut arguments = vec![
-        "--owner=0",
-        "--group=0",
-        "--numeric-owner",
-        "-czf",
-        archive,
-        "n1",
-    ];
-    if let Some(server) = postgres {
-        run(
-            &rig,
-            "pg_dump",
-            &["--file=dump.sql", &server.connection_string()],
-        );
-        arguments.push("dump.sql");
+    if servers.postgres.is_none() {
+        let save = format!("backup save {}", path(&rig, "backup"));
+        rig.cli("n1").ok(&save).await;
     }
+    assert!(rig.stop("n1", Signal::TERM).await);
+    if let Some(server) = &servers.postgres {
+        let url = server.connection_string();
+        run(&rig, "pg_dump", &["--file=dump.sql", &url]);
+    } else {
+        let export = format!("export {}", path(&rig, "export"));
+        offline(&rig).ok(&export).await;
+    }
+    if let Some(server) = &servers.etcd {
+        server.etcdctl(&["snapshot", "save", &path(&rig, "etcd.db")]);
+    }
+    // Request IDs expire after a day, so the reader's clock starts an hour after this one.
+    let log = fs::metadata(path(&rig, "n1.log")).expect("the node has a log");
+    let start_time = (log.mtime() + 3_600).to_string();
+    fs::write(path(&rig, "start_time"), start_time).expect("write the time");
+    fs::remove_file(path(&rig, "n1.log")).expect("remove the log");
+    let arguments = ["--owner=0", "--group=0", "-czf", archive, "."];
     run(&rig, "tar", &arguments);
 }
 
-fn restore(archive: &str, postgres: Option<&postgres::Server>) -> Rig {
-    let mut rig = rig(postgres);
-    run(&rig, "tar", &["-xzf", archive]);
-    // Request IDs expire after a day, so the node starts an hour after the archive was written.
-    let data = fs::metadata(rig.data_dir("n1")).expect("the archive has a data directory");
-    let start_time = data.mtime() + 3_600;
-    rig.env.insert("START_TIME", start_time.to_string());
-    if let Some(server) = postgres {
+/// Puts the data of the archive `name` into a new rig and into `servers`.
+async fn restore(name: &str, servers: &Servers) -> Rig {
+    let package = env!("CARGO_MANIFEST_DIR");
+    let archive = format!("{package}/tests/operations/formats/{name}.tar.gz");
+    if env::var("GREENROOM_GOLDEN").is_ok_and(|it| it == "write") && !Path::new(&archive).exists() {
+        write(&archive, servers).await;
+    }
+    let mut rig = rig(servers);
+    run(&rig, "tar", &["-xzf", &archive]);
+    let start_time = fs::read_to_string(path(&rig, "start_time")).expect("the archive has a time");
+    rig.env.insert("START_TIME", start_time);
+    if let Some(server) = &servers.postgres {
         server.psql("DROP SCHEMA IF EXISTS greenroom_greenroom CASCADE");
-        let restore = [
-            "--set=ON_ERROR_STOP=1",
-            "--file=dump.sql",
-            &server.connection_string(),
-        ];
-        run(&rig, "psql", &restore);
+        let url = server.connection_string();
+        let arguments = ["--set=ON_ERROR_STOP=1", "--file=dump.sql", &url];
+        run(&rig, "psql", &arguments);
+    }
+    if let Some(server) = &servers.etcd {
+        server.restore(&rig.dir.path().join("etcd.db"));
     }
     rig
 }
 
-async fn refuse(archive: &str, postgres: Option<&postgres::Server>) {
-    let mut rig = restore(archive, postgres);
-    let copy = "CREATE TABLE before AS TABLE greenroom_greenroom.greenroom_records";
-    postgres.inspect(|server| server.psql(copy));
-    rig.spawn("n1");
-    assert_contains(
-        &rig.failure("n1").await,
-        &["format that this release cannot read"],
-    );
-    let compare = "DO $$ BEGIN
-        ASSERT (SELECT array_agg(it::text ORDER BY it::text) FROM before it) =
-            (SELECT array_agg(it::text ORDER BY it::text)
-             FROM greenroom_greenroom.greenroom_records it);
-        DROP TABLE before;
-    END $$";
-    postgres.inspect(|server| server.psql(compare));
-}
-
-async fn read(archive: &str, postgres: Option<&postgres::Server>) {
-    let mut rig = restore(archive, postgres);
+async fn read(rig: &mut Rig, source: &str) {
     rig.start(&["n1"]).await;
-    assert_eq!(rig.increment("n1", "visits", "first").await, 1, "{archive}");
-    assert_eq!(rig.increment("n1", "visits", "third").await, 3, "{archive}");
-    assert_eq!(rig.get("n1", "/kv/greeting").await.1, "hello", "{archive}");
+    assert_eq!(rig.increment("n1", "visits", "first").await, 1, "{source}");
+    assert_eq!(rig.increment("n1", "visits", "third").await, 3, "{source}");
+    assert_eq!(rig.get("n1", "/kv/greeting").await.1, "hello", "{source}");
     let url = format!("http://{}/counters/visits/timer", rig.nodes["n1"].http);
-    assert_eq!(send(rig.client.delete(url)).await.1, "true", "{archive}");
-}
-
-/// Reads the archives `formats/KIND-N.tar.gz`, numbered from 1.
-async fn check(kind: &str, postgres: Option<&postgres::Server>) {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/operations/formats");
-    let archive = |number: u32| directory.join(format!("{kind}-{number}.tar.gz"));
-    let text = |path: PathBuf| path.display().to_string();
-    let mut count = (1..).take_while(|number| archive(*number).exists()).count() as u32;
-    if std::env::var_os("GREENROOM_GOLDEN").is_some_and(|it| it == "write") {
-        fs::create_dir_all(&directory).expect("create the directory");
-        count += 1;
-        write(&text(archive(count)), postgres).await;
-    }
-    assert!(count > 0, "there is no archive in {}", directory.display());
-    for number in 1..count {
-        refuse(&text(archive(number)), postgres).await;
-    }
-    read(&text(archive(count)), postgres).await;
+    assert_eq!(send(rig.client.delete(url)).await.1, "true", "{source}");
+    assert!(rig.stop("n1", Signal::TERM).await);
 }
 
 #[tokio::test]
-async fn data_directories_are_read_or_refused_by_their_format() {
-    check("embedded", None).await;
+async fn data_directory_backup_and_export_are_read_unless_they_are_newer() {
+    let mut rig = restore("embedded-1", &Servers::default()).await;
+    read(&mut rig, "data directory").await;
+
+    rig.settings.insert("cluster.id", "1".to_owned());
+    let cli = offline(&rig).env("GREENROOM__CLUSTER__ID", "1");
+    let directory = path(&rig, "n1");
+    let restore = format!("backup restore --node n1 --cluster-id 1 --data-dir {directory}");
+    for (file, command) in [("backup", restore.as_str()), ("export", "import")] {
+        let (file, newer) = (path(&rig, file), path(&rig, "newer"));
+        let mut bytes = fs::read(&file).unwrap();
+        // The version follows the eight magic bytes.
+        bytes[8] = u8::MAX;
+        fs::write(&newer, bytes).unwrap();
+        lose_disk(&rig, "n1");
+        cli.fails(&format!("{command} {newer}"), &["that wrote it"])
+            .await;
+        cli.ok(&format!("{command} {file}")).await;
+        read(&mut rig, &file).await;
+    }
 }
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn databases_are_read_or_refused_by_their_format() {
-    check("postgres", Some(&postgres::Server::start().unwrap())).await;
+async fn database_is_read_unless_it_is_newer() {
+    let servers = Servers {
+        postgres: Some(postgres::Server::start().unwrap()),
+        etcd: None,
+    };
+    let mut rig = restore("postgres-1", &servers).await;
+    read(&mut rig, "database").await;
+
+    let server = servers.postgres.as_ref().unwrap();
+    server.psql(
+        "ALTER FUNCTION greenroom_greenroom.greenroom_read_v1 RENAME TO greenroom_read_v99;
+        CREATE TABLE before AS TABLE greenroom_greenroom.greenroom_records",
+    );
+    rig.spawn("n1");
+    // As for other faults of a database, the node keeps running, but does not become ready.
+    let is_refused = async || rig.log("n1").matches(REFUSAL).count() >= 3;
+    eventually("the node reports the format repeatedly", is_refused).await;
+    assert_eq!(rig.get("n1", "/readyz").await.0, 503);
+    server.psql(
+        "DO $$ BEGIN
+            ASSERT (SELECT array_agg(it::text ORDER BY it::text) FROM before it) =
+                (SELECT array_agg(it::text ORDER BY it::text)
+                 FROM greenroom_greenroom.greenroom_records it);
+        END $$",
+    );
+}
+
+#[tokio::test]
+#[ignore = "requires etcd and PostgreSQL"]
+async fn etcd_keys_are_read_unless_they_are_newer() {
+    let servers = Servers {
+        postgres: Some(postgres::Server::start().unwrap()),
+        etcd: Some(etcd::Server::start()),
+    };
+    let mut rig = restore("etcd-1", &servers).await;
+    read(&mut rig, "etcd").await;
+
+    let server = servers.etcd.as_ref().unwrap();
+    let key = "/greenroom/greenroom/settings";
+    let settings = || server.etcdctl(&["get", "--print-value-only", key]);
+    let newer = settings().replace("format=1", "format=99");
+    server.etcdctl(&["put", key, newer.trim_end()]);
+    rig.spawn("n1");
+    assert_contains(&rig.failure("n1").await, &[REFUSAL]);
+    assert_eq!(settings(), newer);
 }

@@ -2,7 +2,7 @@
 
 use greenroom::System;
 use greenroom::cluster::{Cluster, ClusterBuilder};
-use greenroom::journal::MemoryStorage;
+use greenroom::unstable::journal::MemoryStorage;
 
 use crate::rig::{Cli, TOKEN, eventually};
 

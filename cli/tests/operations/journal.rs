@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::pipe;
 
-use greenroom::journal::{FileStorage, JournalStore, WriteBatch};
 use greenroom::remote::Node;
-use greenroom::replicated_log::{KeyValue, KvCommand, MemberKind, NodeName, ReplicatedLog};
+use greenroom::remote::NodeName;
+use greenroom::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
+use greenroom::unstable::journal::{FileStorage, JournalStore, WriteBatch};
+use greenroom::unstable::replicated_log::MemberKind;
 use greenroom::{System, codec};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};

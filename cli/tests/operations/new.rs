@@ -1,4 +1,4 @@
-//! `greenroom new`, and its service in each configuration. `.ci/run new_service` builds a
+//! `greenroom new`, and its service in each configuration. `.ci/run package` builds a
 //! generated one; these tests run the same sources as the example `shop`.
 
 use std::fs;
@@ -180,7 +180,7 @@ async fn order_across_a_crash(
     }
     let cli = node.cli(project);
     let timeline = cli.ok("sagas show orders ann").await;
-    assert_contains(&timeline, &["paid received its signal", "saga completed"]);
+    assert_contains(&timeline, &["step \"paid\" received", "saga completed"]);
     assert_contains(&cli.ok("history carts ann").await, &["Added", "CheckedOut"]);
     node
 }

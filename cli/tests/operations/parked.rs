@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use greenroom::durable::{DurableConfig, ParkedMessage};
+use greenroom::durable::DurableConfig;
 use greenroom::prelude::*;
+use greenroom::unstable::durable::ParkedMessage;
 
 use crate::in_process;
 use crate::rig::{Cli, DEADLINE, assert_contains, eventually};
@@ -80,11 +81,9 @@ async fn parked_messages_are_controlled_through_a_node_without_entities() {
     let [first, second] = in_process::start_two(|builder| builder).await;
     let (cli, is_open) = (in_process::cli(&first), Arc::<AtomicBool>::default());
     assert!(list(&cli).await.is_empty());
-    let config = DurableConfig {
-        max_attempts: 2,
-        retry_delays: Duration::from_millis(1)..=Duration::from_millis(1),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default()
+        .max_attempts(2)
+        .retry_delays(Duration::from_millis(1)..=Duration::from_millis(1));
     let shared = Arc::clone(&is_open);
     let accounts = second.durable_with(config, move |_| Account {
         is_open: Arc::clone(&shared),
@@ -124,10 +123,7 @@ async fn parked_messages_are_controlled_through_a_node_without_entities() {
 async fn filters_and_all_select_messages_on_every_page() {
     let [first, second] = in_process::start_two(|builder| builder).await;
     let (cli, is_open) = (in_process::cli(&first), Arc::<AtomicBool>::default());
-    let config = DurableConfig {
-        max_attempts: 1,
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default().max_attempts(1);
     let shared = Arc::clone(&is_open);
     let accounts = second.durable_with(config, move |_| Account {
         is_open: Arc::clone(&shared),

@@ -12,15 +12,12 @@ use crate::rig::{assert_contains, eventually};
 /// A saga whose step is retried until it is cancelled, and whose compensation needs a repair.
 fn trip(is_repaired: Arc<AtomicBool>) -> SagaDefinition<u32> {
     let down = || StepError::Unknown("the hotel is down".to_owned());
-    let config = SagaConfig {
-        steps: StepConfig {
-            initial_backoff: Duration::from_millis(10),
-            max_attempts: u32::MAX,
-            max_compensation_attempts: 1,
-            ..StepConfig::default()
-        },
-        ..SagaConfig::default()
-    };
+    let config = SagaConfig::default().steps(
+        StepConfig::default()
+            .initial_backoff(Duration::from_millis(10))
+            .max_attempts(u32::MAX)
+            .max_compensation_attempts(1),
+    );
     let trip = SagaDefinition::builder("trip")
         .config(config)
         .compensatable(
@@ -63,16 +60,16 @@ async fn sagas_are_controlled_through_a_node_that_does_not_run_them() {
 
     cli.ok("sagas cancel trips ann/1&2").await;
     eventually("the saga is stuck", async || {
-        lists("cannot compensate hotel").await
+        lists("step \"hotel\" cannot be compensated").await
     })
     .await;
     let status = trips.status("ann/1&2").await.unwrap();
     assert!(matches!(status, Some(SagaState::Active(it)) if it.is_compensating));
     let timeline = cli.ok("sagas show trips ann/1&2").await;
     let parts = [
-        "hotel started",
+        "step \"hotel\" started",
         "aborted: the saga was cancelled",
-        "stuck: cannot compensate hotel",
+        "stuck: step \"hotel\" cannot be compensated",
     ];
     assert_contains(&timeline, &parts);
     cli.fails("sagas show trips eve", &["there is no saga \"eve\""])

@@ -5,10 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use greenroom::Failure;
-use greenroom::two_phase::{
-    ParticipantKey, ParticipantLog, ParticipantRecord, ResourceManager, TransactionId,
-    TwoPhaseConfig, Vote,
-};
+use greenroom::two_phase::{ParticipantKey, ResourceManager, TransactionId, TwoPhaseConfig};
+use greenroom::unstable::two_phase::{ParticipantLog, ParticipantRecord, Vote};
 
 use crate::in_process;
 use crate::rig::{Cli, assert_contains, eventually};
@@ -55,11 +53,9 @@ impl ResourceManager for Resource {
 /// recorded as committed, and about one whose coordinator is unknown.
 async fn in_doubt() -> (Cli, Arc<Resource>, [TransactionId; 2]) {
     // Participants never ask for a decision, so they stay in doubt.
-    let config = TwoPhaseConfig {
-        resend_interval: Duration::from_hours(1),
-        prepare_timeout: Duration::from_hours(2),
-        ..TwoPhaseConfig::default()
-    };
+    let config = TwoPhaseConfig::default()
+        .resend_interval(Duration::from_hours(1))
+        .prepare_timeout(Duration::from_hours(2));
     let [first, second] = in_process::start_two(|node| node.two_phase(config.clone())).await;
     let [north, south, west] = ["north", "south", "west"].map(ParticipantKey::<()>::from_static);
     let (coordinator, resource) = (

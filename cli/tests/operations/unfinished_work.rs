@@ -6,11 +6,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use greenroom::cluster::Cluster;
 use greenroom::durable::{Schedule, Tick};
-use greenroom::journal::WriteBatch;
 use greenroom::prelude::*;
 use greenroom::saga::{
     IdempotencyKey, SagaConfig, SagaDefinition, Sagas, StepConfig, StepContext, StepError,
 };
+use greenroom::unstable::journal::WriteBatch;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::timeout;
 
@@ -70,13 +70,7 @@ async fn start(dir: &Path, name: &str, id: u8) -> Shop {
             ready(succeeds.then_some(()).ok_or(down))
         }
     };
-    let config = SagaConfig {
-        steps: StepConfig {
-            max_attempts: u32::MAX,
-            ..StepConfig::default()
-        },
-        ..SagaConfig::default()
-    };
+    let config = SagaConfig::default().steps(StepConfig::default().max_attempts(u32::MAX));
     let order = SagaDefinition::builder("order").config(config);
     let order = order
         .retriable("pack", [], step(true))

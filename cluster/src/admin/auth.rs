@@ -68,7 +68,7 @@ pub(crate) fn load_token(config: &AdminConfig) -> Result<Option<AdminToken>, Clu
     let token = token.parse::<AdminToken>();
     token
         .map(Some)
-        .map_err(|error| ClusterError::config(key, error.to_string()))
+        .map_err(|error| ClusterError::config(key, error.reason()))
 }
 
 impl Access {

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use super::error::ApiError;
 use super::verify;
-use crate::backup::{BackupInfo, Error, Store};
+use crate::backup::{BackupInfo, ClusterBackupError, Store};
 use crate::cluster::Cluster;
 
 /// The response header of a backup that says what the backup lacks.
@@ -23,7 +23,10 @@ pub const BACKUP_WARNING_HEADER: &str = "greenroom-warning";
 const CHUNK_SIZE: usize = 256 << 10;
 
 /// The output of a backup, and the task that writes it. The task fails once the output is dropped.
-type Transfer = (DuplexStream, JoinHandle<Result<BackupInfo, Error>>);
+type Transfer = (
+    DuplexStream,
+    JoinHandle<Result<BackupInfo, ClusterBackupError>>,
+);
 
 pub(super) async fn replicated(State(cluster): State<Cluster>) -> Result<Response, ApiError> {
     let warning = cluster.backend().backup_warning();
@@ -45,7 +48,10 @@ async fn respond(cluster: Cluster, store: Store) -> Result<Response, ApiError> {
     let (writer, reader) = duplex(CHUNK_SIZE);
     let task = tokio::spawn(async move {
         let result = cluster.backup(store, writer).await;
-        if matches!(result, Err(Error::Backup(BackupError::Journal(_)))) {
+        if matches!(
+            result,
+            Err(ClusterBackupError::Backup(BackupError::Journal(_)))
+        ) {
             // If a table is damaged, this makes its replica repair it.
             verify::spawn(&cluster);
         }
@@ -54,7 +60,7 @@ async fn respond(cluster: Cluster, store: Store) -> Result<Response, ApiError> {
     let mut chunks = Box::pin(stream::try_unfold((reader, task), next_chunk));
     // Most errors occur before the first byte, while they can still be the response.
     let first = match chunks.next().await {
-        Some(Err(error @ Error::Refused(_))) => return Err(ApiError::refused(error)),
+        Some(Err(error @ ClusterBackupError::Refused(_))) => return Err(ApiError::refused(error)),
         Some(Err(error)) => return Err(ApiError::unavailable(error)),
         first => first,
     };
@@ -62,7 +68,9 @@ async fn respond(cluster: Cluster, store: Store) -> Result<Response, ApiError> {
     Ok(([(CONTENT_TYPE, "application/octet-stream")], body).into_response())
 }
 
-async fn next_chunk((mut reader, task): Transfer) -> Result<Option<(Bytes, Transfer)>, Error> {
+async fn next_chunk(
+    (mut reader, task): Transfer,
+) -> Result<Option<(Bytes, Transfer)>, ClusterBackupError> {
     let mut chunk = BytesMut::with_capacity(CHUNK_SIZE);
     if reader.read_buf(&mut chunk).await.map_err(BackupError::Io)? > 0 {
         return Ok(Some((chunk.freeze(), (reader, task))));

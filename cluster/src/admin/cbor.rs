@@ -2,13 +2,10 @@
 
 use std::fmt::Write;
 
-use greenroom::codec::MAX_DEPTH;
+use greenroom::codec::{HEADER, MAX_DEPTH};
 use minicbor::Decoder;
 use minicbor::data::{IanaTag, Type};
 use serde_json::{Map, Value, json};
-
-/// The start of a record of Greenroom's codec, which is the CBOR array `["g1", version, value]`.
-const HEADER: &[u8] = b"\x83\x62g1";
 
 /// The deepest nesting that is converted. One level of the codec is at most two of CBOR.
 const MAX_LEVELS: usize = 2 * MAX_DEPTH;
@@ -24,7 +21,7 @@ const MIN_STRING_LEN: usize = 3;
 ///
 /// ```
 /// let record = greenroom::codec::encode(2, &[7, 8])?;
-/// let json = greenroom::cluster::admin::record_to_json(&record);
+/// let json = greenroom::unstable::admin::record_to_json(&record);
 /// assert_eq!(json["value"].to_string(), "[7,8]");
 /// # Ok::<(), greenroom::codec::CodecError>(())
 /// ```

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::routes;
 use crate::cluster::Cluster;
 
+#[cfg(feature = "axum")]
 impl Cluster {
     /// Returns a router that serves a web page at `GET /dashboard`, and the page's files and data
     /// below that path. It can be merged into any router, or nested under any prefix.

@@ -35,7 +35,7 @@ pub(super) struct Command {
 pub(super) async fn runtime(cluster: &Cluster) -> Result<EntityRuntime, ApiError> {
     cluster.entity_runtime().await.map_err(|error| match error {
         // The backend has no store for entities, so a repeat would fail too.
-        ClusterError::Config { .. } => ApiError::refused(error),
+        ClusterError::Config(_) => ApiError::refused(error),
         _ => ApiError::unavailable(error),
     })
 }

@@ -72,7 +72,7 @@ impl<'a> Peers<'a> {
     ) -> Result<(StatusCode, Bytes), ApiError> {
         let Some(address) = self.addresses.get(node) else {
             return Err(ApiError::not_found(format!(
-                "no running node is named {node:?}; list the members to see their names"
+                "no running node is named {node:?}; `greenroom members` shows if it is down"
             )));
         };
         let limit = match method == Method::GET {

@@ -32,7 +32,7 @@ pub struct NodeStatus {
     pub not_ready: Vec<String>,
     /// Whether the node is being drained, or has been.
     pub is_draining: bool,
-    /// Whether the node hosts entities, and would accept more shards.
+    /// Whether the node hosts sharded actors, entities or sagas, and would accept more shards.
     pub accepts_shards: bool,
     /// The number of shards that the node owns.
     pub shards: usize,
@@ -149,7 +149,7 @@ pub struct SagaTimeline {
 pub struct TimelineEvent {
     /// In milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// What has happened, such as `reserve completed`.
+    /// What has happened, such as `step "reserve" completed`.
     pub text: String,
 }
 

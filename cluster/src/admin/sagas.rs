@@ -128,27 +128,29 @@ fn seconds_between(from: SystemTime, until: SystemTime) -> u128 {
     (duration.as_millis() + 500) / 1_000
 }
 
-/// Quotes the step, whose name often reads as if the wait were over, such as "paid".
+/// Marks `step` as a name. One such as "paid" would otherwise read as something that has happened.
+fn describe_step(step: &str, what: &str) -> String {
+    format!("step {step:?} {what}")
+}
+
 fn describe_wait(WaitingStep { step, until, .. }: &WaitingStep, from: SystemTime) -> String {
     let seconds = seconds_between(from, *until);
-    format!("step {step:?} waits for up to {seconds} s")
+    describe_step(step, &format!("waits for up to {seconds} s"))
 }
 
 fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) {
     if let Some(reason) = &saga.suspended {
         return ("suspended", reason.clone());
     }
-    let failing = saga.failing.iter();
-    let failing =
-        failing.map(|it| format!("{} failed {} times: {}", it.step, it.attempts, it.error));
-    let waiting = saga.waiting.iter();
-    let waiting = waiting.map(|it| describe_wait(it, now));
-    let mut details: Vec<_> = failing.chain(waiting).collect();
+    let stuck = saga.failed_compensations.iter();
+    let stuck = stuck.map(|step| describe_step(step, "cannot be compensated"));
+    let failing = saga.failing.iter().map(|it| {
+        let what = format!("failed {} times: {}", it.attempts, it.error);
+        describe_step(&it.step, &what)
+    });
+    let waiting = saga.waiting.iter().map(|it| describe_wait(it, now));
+    let details: Vec<_> = stuck.chain(failing).chain(waiting).collect();
     let state = if !saga.failed_compensations.is_empty() {
-        details.insert(
-            0,
-            format!("cannot compensate {}", saga.failed_compensations.join(", ")),
-        );
         "stuck"
     } else if saga.is_compensating {
         "compensating"
@@ -169,15 +171,19 @@ const fn describe_outcome(outcome: SagaOutcome) -> &'static str {
     }
 }
 
-fn describe_event(HistoryEvent { timestamp, kind }: HistoryEvent) -> TimelineEvent {
+fn describe_event(
+    HistoryEvent {
+        timestamp, kind, ..
+    }: HistoryEvent,
+) -> TimelineEvent {
     use HistoryEventKind as Kind;
     let text = match kind {
-        Kind::StepStarted(step) => format!("{step} started"),
-        Kind::StepCompleted(step) => format!("{step} completed"),
-        Kind::StepCompensated(step) => format!("{step} was refused or compensated"),
+        Kind::StepStarted(step) => describe_step(&step, "started"),
+        Kind::StepCompleted(step) => describe_step(&step, "completed"),
+        Kind::StepCompensated(step) => describe_step(&step, "was refused or compensated"),
         Kind::WaitStarted(it) => describe_wait(&it, timestamp),
-        Kind::Signaled(step) => format!("{step} received its signal"),
-        Kind::WaitElapsed(step) => format!("{step} ran out of time"),
+        Kind::Signaled(step) => describe_step(&step, "received its signal"),
+        Kind::WaitElapsed(step) => describe_step(&step, "reached the end of its wait"),
         Kind::AbortRequested(reason) => format!("aborted: {reason}"),
         Kind::CompensationStarted => "compensation started".to_owned(),
         Kind::Finished(outcome) => format!("saga {}", describe_outcome(outcome)),
@@ -265,7 +271,28 @@ pub(super) async fn control_local(
 mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
+    use serde_json::{from_value, json};
+
     use super::*;
+
+    #[test]
+    fn events_mark_the_step_as_a_name() {
+        use HistoryEventKind as Kind;
+        let paid = || "paid".to_owned();
+        let wait = json!({ "step": paid(), "until": UNIX_EPOCH + Duration::from_secs(895) });
+        for kind in [
+            Kind::StepStarted(paid()),
+            Kind::StepCompleted(paid()),
+            Kind::StepCompensated(paid()),
+            Kind::WaitStarted(from_value(wait).unwrap()),
+            Kind::Signaled(paid()),
+            Kind::WaitElapsed(paid()),
+        ] {
+            let event = from_value(json!({ "timestamp": UNIX_EPOCH, "kind": kind })).unwrap();
+            let text = describe_event(event).text;
+            assert!(text.starts_with("step \"paid\" "), "{text}");
+        }
+    }
 
     #[test]
     fn wait_that_is_recorded_late_shows_its_whole_timeout() {

@@ -72,6 +72,7 @@ pub(crate) async fn start(
     Ok(())
 }
 
+#[cfg(feature = "axum")]
 impl Cluster {
     /// Returns the address of the [admin API](crate::admin), or `None` unless `admin.listen` is
     /// set. Use it to find the port if that key has port 0.

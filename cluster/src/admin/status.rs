@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::extract::State;
 use futures::future::{join_all, join3};
-use greenroom_protocols::replicated_log::{LeaderInfo, MemberKind, Status};
+use greenroom_protocols::replicated_log::{LeaderInfo, MemberKind, RaftStatus};
 use tokio::time::timeout;
 
 use super::peers::Peers;
@@ -87,7 +87,7 @@ impl LogStatus {
         }
     }
 
-    pub(super) fn from_raft(status: &Status) -> Self {
+    pub(super) fn from_raft(status: &RaftStatus) -> Self {
         let mut members = BTreeMap::new();
         // A joint configuration lists the new roles first.
         for (replica, kind) in status.members.members() {

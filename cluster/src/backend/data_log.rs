@@ -23,7 +23,8 @@ use futures::future::{Either, select};
 use greenroom::Failure;
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::replicated_log::{
-    LogProxy, MemberKind, NodeName, RaftHandle, ReplicatedLog, StateMachine, Status, has_replica,
+    LogProxy, MemberKind, NodeName, RaftHandle, RaftStatus, ReplicatedLog, StateMachine,
+    has_replica,
 };
 use greenroom_protocols::sharding::{MemberId, ShardMap};
 use tokio::time::{sleep, timeout};
@@ -134,7 +135,7 @@ impl<A: StateMachine> DataLog<A> {
 
     /// Starts the replica if this node is a voter, and updates the proxy. Returns the status of the
     /// shard log, and that of the replica.
-    async fn follow_role(&mut self) -> Result<(Status, Option<Status>), Failure> {
+    async fn follow_role(&mut self) -> Result<(RaftStatus, Option<RaftStatus>), Failure> {
         loop {
             let shards = status(&self.shards).await;
             let voters = voters(&shards);
@@ -178,7 +179,7 @@ impl<A: StateMachine> DataLog<A> {
     }
 
     /// Returns the status of the shard log, if a quorum confirms its members.
-    async fn confirmed_shards(&self) -> Option<Status> {
+    async fn confirmed_shards(&self) -> Option<RaftStatus> {
         self.shards.read(|_| ()).await.ok()?;
         Some(status(&self.shards).await).filter(|shards| shards.are_members_committed)
     }
@@ -200,7 +201,7 @@ impl<A: StateMachine> DataLog<A> {
 
     /// Returns whether the data log has committed members without the replica with status `own`,
     /// and will not add it.
-    async fn was_removed(&self, shards: &Status, own: &Status) -> Option<bool> {
+    async fn was_removed(&self, shards: &RaftStatus, own: &RaftStatus) -> Option<bool> {
         if own.is_awaiting_join && is_voter(shards) {
             return Some(false);
         }
@@ -231,7 +232,7 @@ fn raft<A: StateMachine>(log: &ReplicatedLog<A>) -> &RaftHandle {
 }
 
 /// Waits for the status of `log`. A replica that has failed ends the node, with its own error.
-async fn status<A: StateMachine>(log: &ReplicatedLog<A>) -> Status {
+async fn status<A: StateMachine>(log: &ReplicatedLog<A>) -> RaftStatus {
     loop {
         match raft(log).status().await {
             Ok(status) => return status,
@@ -241,7 +242,7 @@ async fn status<A: StateMachine>(log: &ReplicatedLog<A>) -> Status {
 }
 
 /// Returns the nodes that vote in a log, or will once they have caught up.
-fn voters(status: &Status) -> BTreeSet<NodeName> {
+fn voters(status: &RaftStatus) -> BTreeSet<NodeName> {
     let members = status.members.members();
     let voters = members.filter(|(_, kind)| *kind != MemberKind::Learner);
     voters.map(|(replica, _)| replica.node.clone()).collect()
@@ -249,7 +250,7 @@ fn voters(status: &Status) -> BTreeSet<NodeName> {
 
 /// Returns whether the local replica is among the [`voters`]. Its node may be listed with the
 /// replica of a lost disk.
-fn is_voter(status: &Status) -> bool {
+fn is_voter(status: &RaftStatus) -> bool {
     let kind = status.members.kind_of(&status.id);
     kind.is_some_and(|kind| kind != MemberKind::Learner)
 }

@@ -342,7 +342,7 @@ impl Candidate {
             self.status.lease.revoke();
         }
         let leader = holder.map(str::to_owned);
-        let leader = leader.map(|node| LeaderInfo { node, term });
+        let leader = leader.map(|node| LeaderInfo::new(node, term));
         let expires_at = since + self.duration_of(&lease);
         *self.status.leader.lock() = leader.map(|leader| (leader, expires_at));
         self.observed = Some((lease, since));

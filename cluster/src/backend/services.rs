@@ -16,7 +16,7 @@ use greenroom_protocols::durable::store::ReplicatedEntityStore;
 use greenroom_protocols::host::Retry;
 use greenroom_protocols::lock::Locks;
 use greenroom_protocols::replicated_log::{
-    LogProxy, MemberKind, ProposeError, ReplicatedLog, StateMachine, Status,
+    LogProxy, MemberKind, ProposeError, RaftStatus, ReplicatedLog, StateMachine,
 };
 use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding, ShardingConfig};
 use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
@@ -157,13 +157,13 @@ impl Providers {
         split_detector::start(local, membership, &shards).await?;
         let check = check_shard_count(local.clone(), shards.clone(), sharding.shard_count);
         local.tasks.spawn("shard count check", check);
-        // The node must not receive shards until it has entities to host in them.
+        // The node must not receive shards until it has actors to host in them.
         let region = Sharding::builder(&local.node, "greenroom")
             .config(sharding)
             .weight(0);
         let region = async { Ok(region.coordinator_log(&shards).start(&local.system).await?) };
         let sharding = registry.start("sharding", region).await?;
-        registry.inspect(|inspector| inspector.sharding("entities", &sharding));
+        registry.inspect(|inspector| inspector.sharding("region", &sharding));
         let (system, log) = (local.system.clone(), decisions.clone());
         let failover = async move { run_coordinator_failover(&system, &log, two_phase).await };
         local.tasks.spawn("coordinator failover", failover);
@@ -178,7 +178,7 @@ impl Providers {
 
 /// Fails a node that joins with another number of shards. It would never get a lease.
 async fn check_shard_count(local: LocalNode, shards: ShardLog, own: u32) {
-    let count = |map: &ShardMap<MemberId>| Some(map.owners(map.entity_types().next()?).len());
+    let count = |map: &ShardMap<MemberId>| Some(map.owners(map.actor_types().next()?).len());
     let retry = Retry::fixed(Duration::from_secs(1), &local.system);
     if let Ok(Some(count)) = retry.run(|| shards.read(count), |_| true).await
         && count != own as usize
@@ -229,7 +229,7 @@ async fn check_optional_log(name: String, log: Arc<dyn AnyLog>, limit: Duration)
 
 /// Returns why a replica does not have its role yet. It serves reads before it votes, and a rolling
 /// restart that stopped another voter in between could lose the quorum.
-fn check_role(status: &Status) -> Option<&'static str> {
+fn check_role(status: &RaftStatus) -> Option<&'static str> {
     // While a promotion is in progress, the joint configuration lists the replica with both kinds.
     let staging = (&status.id, MemberKind::Staging);
     if status.members.members().any(|member| member == staging) {

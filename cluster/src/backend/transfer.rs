@@ -232,6 +232,10 @@ fn open_destination(config: &Config, path: &Path) -> Result<FileStorage, Failure
     match FileStorage::open_read_only(path) {
         Ok(mut storage) => {
             if is_unfinished(&mut storage) {
+                if cfg!(windows) {
+                    // It cannot rename a directory with open files.
+                    drop(storage);
+                }
                 // Moved at once, because a part of it could look complete.
                 let removed = tempfile::tempdir_in(&config.data_dir)?;
                 fs::rename(path, removed.path().join(REPLICATED_DIR))?;

@@ -1,4 +1,4 @@
-//! [`Error`].
+//! [`ClusterBackupError`].
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use greenroom_protocols::backup::BackupError;
 /// An error from a backup, a restore, an export or an import, or from forcing a new cluster.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum Error {
+pub enum ClusterBackupError {
     /// The request does not fit the node or the data. Contains the reason and the remedy. Nothing
     /// was changed.
     #[error("{0}")]
@@ -38,7 +38,7 @@ pub enum Error {
     },
 }
 
-impl Error {
+impl ClusterBackupError {
     pub(super) fn file(path: &Path, failure: impl Into<Failure>) -> Self {
         Self::File {
             path: path.to_owned(),

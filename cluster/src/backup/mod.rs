@@ -1,15 +1,18 @@
 //! Online backups, and disaster recovery from a backup or from one surviving node.
-//!
-#![doc = include_str!("../../docs/backup.md")]
 
 mod error;
 mod offline;
 mod online;
 
-pub use error::Error;
+pub use error::ClusterBackupError;
 #[doc(inline)]
 pub use greenroom_protocols::backup::transfer::{Transfer, TransferProgress, TransferredType};
 #[doc(no_inline)]
 pub use greenroom_protocols::backup::{BackupInfo, RecoveredLog, verify};
 pub use offline::{Recovery, force_new_cluster, restore};
 pub use online::Store;
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/backup.md")]
+pub mod guide {}

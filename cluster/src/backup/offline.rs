@@ -13,7 +13,7 @@ use greenroom_protocols::replicated_log::{NodeName, has_stored_replica};
 use serde::Serialize;
 use tokio::task::spawn_blocking;
 
-use super::error::Error;
+use super::error::ClusterBackupError;
 use crate::backend::storage::{self, LOCAL_DIR, REPLICATED_DIR};
 use crate::backend::stored_data_logs;
 
@@ -40,9 +40,10 @@ pub struct Recovery {
 ///
 /// # Errors
 ///
-/// Returns [`Error::Backup`] if the backup is damaged or `cluster_id` is too low for it,
-/// [`Error::Refused`] if the backup lacks the logs of a voter or `data_dir` already has the storage
-/// to restore, and [`Error::File`] if it is not writable. Existing files are never changed.
+/// Returns [`ClusterBackupError::Backup`] if the backup is damaged or `cluster_id` is too low for
+/// it, [`ClusterBackupError::Refused`] if the backup lacks the logs of a voter or `data_dir`
+/// already has the storage to restore, and [`ClusterBackupError::File`] if it is not writable.
+/// Existing files are never changed.
 ///
 /// # Cancel safety
 ///
@@ -52,7 +53,7 @@ pub async fn restore(
     data_dir: impl AsRef<Path>,
     node: &NodeName,
     cluster_id: u8,
-) -> Result<Recovery, Error> {
+) -> Result<Recovery, ClusterBackupError> {
     restore_boxed(Box::new(backup), data_dir.as_ref(), node, cluster_id).await
 }
 
@@ -61,9 +62,10 @@ fn restore_boxed<'a>(
     data_dir: &'a Path,
     node: &'a NodeName,
     cluster_id: u8,
-) -> BoxFuture<'a, Result<Recovery, Error>> {
+) -> BoxFuture<'a, Result<Recovery, ClusterBackupError>> {
     Box::pin(async move {
-        storage::create_data_dir(data_dir).map_err(|error| Error::file(data_dir, error))?;
+        storage::create_data_dir(data_dir)
+            .map_err(|error| ClusterBackupError::file(data_dir, error))?;
         let partial = data_dir.join(PARTIAL_DIR);
         remove_if_present(&partial)?;
         let restore = Restore::new(cluster_id, node.clone());
@@ -100,9 +102,9 @@ fn restore_boxed<'a>(
 ///
 /// # Errors
 ///
-/// Returns [`Error::Refused`] if `data_dir` has no logs, or the node is running or was not a voter,
-/// and [`Error::Backup`] if `cluster_id` is too low or a log is damaged. The data is then
-/// unchanged.
+/// Returns [`ClusterBackupError::Refused`] if `data_dir` has no logs, or the node is running or was
+/// not a voter, and [`ClusterBackupError::Backup`] if `cluster_id` is too low or a log is damaged.
+/// The data is then unchanged.
 ///
 /// # Cancel safety
 ///
@@ -110,18 +112,18 @@ fn restore_boxed<'a>(
 pub async fn force_new_cluster(
     data_dir: impl AsRef<Path>,
     cluster_id: u8,
-) -> Result<Recovery, Error> {
+) -> Result<Recovery, ClusterBackupError> {
     force_new_cluster_boxed(data_dir.as_ref(), cluster_id).await
 }
 
 fn force_new_cluster_boxed(
     data_dir: &Path,
     cluster_id: u8,
-) -> BoxFuture<'_, Result<Recovery, Error>> {
+) -> BoxFuture<'_, Result<Recovery, ClusterBackupError>> {
     Box::pin(async move {
         let file = data_dir.join(REPLICATED_DIR);
         if !file.exists() {
-            return Err(Error::Refused(format!(
+            return Err(ClusterBackupError::Refused(format!(
                 "{} does not exist; give the survivor's `node.data_dir`. A cluster on etcd has no \
                  such directory: recover it with `etcd --force-new-cluster`",
                 file.display()
@@ -141,12 +143,12 @@ fn force_new_cluster_boxed(
 }
 
 /// Refuses a `storage` from which a cluster would continue without its entities or sagas.
-fn check_data_logs(storage: &mut FileStorage, subject: &str) -> Result<(), Error> {
-    let unreadable = |error| Error::Refused(format!("cannot read {subject}: {error}"));
+fn check_data_logs(storage: &mut FileStorage, subject: &str) -> Result<(), ClusterBackupError> {
+    let unreadable = |error| ClusterBackupError::Refused(format!("cannot read {subject}: {error}"));
     let journals = list_journals(storage).map_err(unreadable)?;
     for log in stored_data_logs(&journals).iter().map(|log| log.name()) {
         if !has_stored_replica(storage, log).map_err(BackupError::from)? {
-            return Err(Error::Refused(format!(
+            return Err(ClusterBackupError::Refused(format!(
                 "{subject} lacks the log {log:?}, which only voters store; use a voter, or a \
                  backup of one"
             )));
@@ -155,24 +157,29 @@ fn check_data_logs(storage: &mut FileStorage, subject: &str) -> Result<(), Error
     Ok(())
 }
 
+type RecoveryResult = Result<Vec<RecoveredLog>, ClusterBackupError>;
+
 /// Runs `run` on the storage in `path`, and then records the new owner of that storage.
 async fn recover(
     path: &Path,
     node: Option<&NodeName>,
     cluster_id: u8,
-    run: impl FnOnce(&mut FileStorage) -> Result<Vec<RecoveredLog>, Error> + Send + 'static,
-) -> Result<Vec<RecoveredLog>, Error> {
+    run: impl FnOnce(&mut FileStorage) -> RecoveryResult + Send + 'static,
+) -> RecoveryResult {
     let file = path.to_owned();
     let task = spawn_blocking(move || {
         let mut storage = FileStorage::open(&file).map_err(|error| match error {
-            _ if storage::is_locked(&error) => {
-                Error::Refused(format!("{} is in use; stop its node first", file.display()))
-            }
-            error => Error::file(&file, error),
+            _ if storage::is_locked(&error) => ClusterBackupError::Refused(format!(
+                "{} is in use; stop its node first",
+                file.display()
+            )),
+            error => ClusterBackupError::file(&file, error),
         })?;
-        Ok::<_, Error>((run(&mut storage)?, storage))
+        Ok::<_, ClusterBackupError>((run(&mut storage)?, storage))
     });
-    let (logs, storage) = task.await.map_err(|error| Error::file(path, error))??;
+    let (logs, storage) = task
+        .await
+        .map_err(|error| ClusterBackupError::file(path, error))??;
     let system = System::new("recovery");
     let reassign = async {
         let store = JournalStore::open(&system, "journals", storage).await?;
@@ -183,29 +190,31 @@ async fn recover(
     let closed = system.shutdown().await.map_err(Failure::from);
     reassigned
         .and(closed)
-        .map_err(|error| Error::file(path, error))?;
+        .map_err(|error| ClusterBackupError::file(path, error))?;
     Ok(logs)
 }
 
 /// Durably renames `partial` to `file`, which must not exist. Both are in `directory`.
-fn rename_durably(partial: &Path, file: &Path, directory: &Path) -> Result<(), Error> {
+fn rename_durably(partial: &Path, file: &Path, directory: &Path) -> Result<(), ClusterBackupError> {
     if file.exists() {
-        return Err(Error::Refused(format!(
+        return Err(ClusterBackupError::Refused(format!(
             "{} already exists; stop the node and move that directory aside",
             file.display()
         )));
     }
-    fs::rename(partial, file).map_err(|error| Error::file(file, error))?;
+    fs::rename(partial, file).map_err(|error| ClusterBackupError::file(file, error))?;
     if cfg!(unix) {
         let synced = File::open(directory).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| Error::file(directory, error))?;
+        synced.map_err(|error| ClusterBackupError::file(directory, error))?;
     }
     Ok(())
 }
 
-fn remove_if_present(path: &Path) -> Result<(), Error> {
+fn remove_if_present(path: &Path) -> Result<(), ClusterBackupError> {
     match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::file(path, error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(ClusterBackupError::file(path, error))
+        }
         _ => Ok(()),
     }
 }

@@ -4,7 +4,7 @@ use greenroom_protocols::backup::{self, BackupInfo};
 use greenroom_protocols::journal::JournalStore;
 use tokio::io::AsyncWrite;
 
-use super::error::Error;
+use super::error::ClusterBackupError;
 use crate::cluster::Cluster;
 
 /// The part of a node's data that a backup contains.
@@ -17,23 +17,28 @@ pub enum Store {
 }
 
 impl Cluster {
-    /// Streams a [backup](crate::backup) of `store` to `writer`, while the node keeps serving. It
-    /// has every write that was acknowledged before the call.
+    /// Streams a [backup](crate::backup::guide) of `store` to `writer`, while the node keeps
+    /// serving. It has every write that was acknowledged before the call.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Refused`] if the node is still starting, if `store` is
+    /// Returns [`ClusterBackupError::Refused`] if the node is still starting, if `store` is
     /// [`Replicated`](Store::Replicated) and the node is not a voter, or if the data is in etcd or
-    /// PostgreSQL. Returns [`Error::Backup`] if a log has no leader for 5 s or `writer` fails.
+    /// PostgreSQL. Returns [`ClusterBackupError::Backup`] if a log has no leader for 5 s or
+    /// `writer` fails.
     ///
     /// # Cancel safety
     ///
     /// If cancelled, the node is not affected, and the incomplete output fails verification.
-    pub async fn backup(&self, store: Store, writer: impl AsyncWrite) -> Result<BackupInfo, Error> {
+    pub async fn backup(
+        &self,
+        store: Store,
+        writer: impl AsyncWrite,
+    ) -> Result<BackupInfo, ClusterBackupError> {
         Ok(backup::write(self.store_to_back_up(store)?, writer).await?)
     }
 
-    fn store_to_back_up(&self, store: Store) -> Result<&JournalStore, Error> {
+    fn store_to_back_up(&self, store: Store) -> Result<&JournalStore, ClusterBackupError> {
         let backend = self.backend();
         let has_started = backend.has_services() && self.registry().starting().is_empty();
         let store = match (store, backend.replicated_store()) {
@@ -47,6 +52,6 @@ impl Cluster {
             ),
             (Store::Replicated, store) => store,
         };
-        store.map_err(|reason| Error::Refused(reason.to_owned()))
+        store.map_err(|reason| ClusterBackupError::Refused(reason.to_owned()))
     }
 }

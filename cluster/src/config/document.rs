@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use greenroom_resilience::parsing;
+use greenroom_resilience::unstable::parsing;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 

@@ -83,7 +83,7 @@ impl PostgresConfig {
         #[cfg(feature = "postgres")]
         if let Some(databases) = &self.databases {
             ShardRange::check_list(databases.iter().map(|it| it.1), shard_count)
-                .map_err(|error| ClusterError::config(self.key(), error.to_string()))?;
+                .map_err(|error| ClusterError::config(self.key(), error.reason()))?;
         }
         #[cfg(not(feature = "postgres"))]
         let _ = shard_count;
@@ -106,7 +106,8 @@ pub(super) fn url(_: &str) -> Result<Postgres, String> {
 
 #[cfg(feature = "postgres")]
 fn shards(text: &str) -> Result<ShardRange, String> {
-    text.parse::<ShardRange>().map_err(|it| it.to_string())
+    text.parse::<ShardRange>()
+        .map_err(|it| it.reason().to_owned())
 }
 
 #[cfg(not(feature = "postgres"))]

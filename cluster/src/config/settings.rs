@@ -133,7 +133,7 @@ impl Config {
             return refuse("node.name", reason.to_owned());
         }
         if let Err(error) = self.raft.validate() {
-            return refuse("raft", error.to_string());
+            return Err(ClusterError::in_section("raft", &error));
         }
         let sharding = &self.sharding;
         for (key, duration) in [
@@ -176,7 +176,7 @@ impl TlsConfig {
                 let identity = identity.spiffe_id(template);
                 identity
                     .map(Some)
-                    .map_err(|error| refuse(error.to_string()))
+                    .map_err(|error| refuse(error.reason().to_owned()))
             }
             (None, Some(_)) => Err(refuse(
                 "needs TLS; set `tls.certificate`, `tls.key` and `tls.ca`".to_owned(),

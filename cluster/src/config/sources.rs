@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::iter::once;
 
-use greenroom_resilience::parsing::{MAX_NESTING, excessive_nesting, rename_types};
+use greenroom_resilience::unstable::parsing::{MAX_NESTING, excessive_nesting, rename_types};
 use serde::Deserialize;
 use serde::de::value::MapDeserializer;
 use toml::de::{DeTable, Deserializer};
@@ -32,10 +32,13 @@ impl Origins {
     /// Adds to an error about a key or a section the places that set it. Such an error can only be
     /// found once all sources have been applied.
     pub(crate) fn explain(&self, error: ClusterError) -> ClusterError {
-        let ClusterError::Config { key, reason } = &error else {
+        let ClusterError::Config(refused) = &error else {
             return error;
         };
-        let origins = self.0.iter().filter(|(known, _)| is_within(known, key));
+        let (key, reason) = (refused.key(), refused.reason());
+        // The timeouts of Raft limit each other, so any of them can be the one to correct.
+        let scope = if is_within(key, "raft") { "raft" } else { key };
+        let origins = self.0.iter().filter(|(known, _)| is_within(known, scope));
         let mut origins: Vec<_> = origins.map(|(_, origin)| &**origin).collect();
         if origins.is_empty() {
             let section = key.split('.').next().and_then(|name| self.0.get(name));

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::{ActorRef, AdminToken, AskError};
 use greenroom_protocols::replicated_log::{
-    MemberKind, NodeName, ProposeError, ReplicaId, ReplicatedLog, StateMachine, Status,
+    MemberKind, NodeName, ProposeError, RaftStatus, ReplicaId, ReplicatedLog, StateMachine,
 };
 use greenroom_protocols::two_phase::{
     Decision, InDoubt, Participant, ResourceManager, TransactionId,
@@ -30,7 +30,7 @@ pub(crate) struct AdminState {
 }
 
 pub(crate) trait AnyReplica: Send + Sync {
-    fn status(&self) -> BoxFuture<'_, Result<Status, ProposeError>>;
+    fn status(&self) -> BoxFuture<'_, Result<RaftStatus, ProposeError>>;
 
     fn transfer_leader(&self, to: ReplicaId) -> BoxFuture<'_, Result<(), ProposeError>>;
 
@@ -71,7 +71,7 @@ impl AdminState {
 }
 
 impl<A: StateMachine> AnyReplica for ReplicatedLog<A> {
-    fn status(&self) -> BoxFuture<'_, Result<Status, ProposeError>> {
+    fn status(&self) -> BoxFuture<'_, Result<RaftStatus, ProposeError>> {
         let raft = self.raft_handle().expect("only Raft logs are added");
         raft.status().boxed()
     }

@@ -65,7 +65,7 @@ pub(crate) struct HealthStatus {
     /// How often the node has become impaired or isolated.
     pub(crate) impairments: u64,
     pub(crate) is_drained: bool,
-    pub(crate) hosts_entities: bool,
+    pub(crate) hosts_shards: bool,
     /// Whether the release lacks the code for stored work. The node then takes only the shards that
     /// no healthy node can, so that an operator can still reach that work.
     pub(crate) strands_work: bool,
@@ -90,7 +90,7 @@ impl HealthStatus {
     }
 
     pub(crate) const fn takes_shards(&self) -> bool {
-        self.hosts_entities && !self.is_drained
+        self.hosts_shards && !self.is_drained
     }
 }
 

@@ -9,12 +9,13 @@ use tokio::time::sleep;
 
 use crate::cluster::Cluster;
 
+#[cfg(feature = "metrics")]
 impl Cluster {
     /// Reports the metrics of this node to the installed `metrics` recorder every `period`, until
     /// the system stops. They cover the actors, the [registered](Self::register_pipeline) pipelines
     /// and all components, including those that start later. Run it in one task per node.
     ///
-    /// `docs/operations.md` in the repository lists the metrics, and `deploy/alerts.yml` has alert
+    /// `docs/metrics.md` in the repository lists the metrics, and `deploy/alerts.yml` has alert
     /// rules for them. A `period` below 1 ms is rounded up to 1 ms.
     ///
     /// ```

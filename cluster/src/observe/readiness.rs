@@ -27,12 +27,12 @@ impl Cluster {
     /// component that is still starting, and can make a linearizable read from each of its logs. A
     /// node that joins as a voter must have been promoted in each of them; a learner does not wait
     /// for that, but must reach the stores of entities and sagas through a voter. If the node has
-    /// entities, it needs a shard lease, and a running node that it reaches must take their shards.
-    /// No write of theirs may have waited longer than `health.max_write_age`, 3 s by default. With
-    /// PostgreSQL, at least one of the databases must meet that limit, respond and be writable. A
-    /// node that is [impaired](crate#health-and-inspection) is not ready while another is healthy.
-    /// Nor is one that starts without the code for stored data or pending work, unless that is
-    /// [retired](Self::retire).
+    /// sharded actors or entities, it needs a lease, and a running node that it reaches must take
+    /// their shards. No write of theirs may have waited longer than `health.max_write_age`, 3 s
+    /// by default. With PostgreSQL, at least one of the databases must meet that limit, respond
+    /// and be writable. A node that is [impaired](crate::guide#health-and-inspection) is not ready
+    /// while another is healthy. Nor is one that starts without the code for stored data or pending
+    /// work, unless that is [retired](Self::retire).
     ///
     /// # Errors
     ///
@@ -89,7 +89,7 @@ impl Cluster {
         let mut problems = status.problems;
         problems.retain(|_| status.checked.yields_to(best));
         problems.extend(status.broken_links);
-        if sharding.is_some_and(|it| !it.has_lease() && !it.entity_types().is_empty()) {
+        if sharding.is_some_and(|it| !it.has_lease() && !it.actor_types().is_empty()) {
             problems.push(NO_LEASE.to_owned());
         }
         let runtime = self.started_entity_runtime();

@@ -1,6 +1,4 @@
 //! Runs an application on a simulated cluster (feature `testkit`).
-//!
-#![doc = include_str!("../../docs/simulation.md")]
 
 mod fault;
 mod handler_events;
@@ -19,3 +17,8 @@ pub use schema::Schema;
 pub use service::{ExternalService, ServiceError};
 pub use simulated_cluster::SimulatedCluster;
 pub use simulation::Simulation;
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/simulation.md")]
+pub mod guide {}

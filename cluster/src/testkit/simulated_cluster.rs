@@ -26,7 +26,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// The nodes of one run of a [`Simulation`](super::Simulation). `T` is what the setup function
 /// returns on each node. The nodes are numbered from 0, and are named `n0`, `n1` and so on.
 ///
-/// The [guide](super) has examples.
+/// The [guide](super::guide) has examples.
 pub struct SimulatedCluster<T> {
     pub(super) run: Rc<Run>,
     pub(super) handles: PhantomData<T>,
@@ -121,10 +121,13 @@ impl<T: 'static> SimulatedCluster<T> {
 
     /// Returns the disks of `node`: that of its replicas, and that of its local journals.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Panics
     ///
     /// Panics if there is no such node.
     #[must_use]
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn disks(&self, node: usize) -> [MemoryDisk; 2] {
         self.run.nodes.host(node).disks.clone()
     }
@@ -214,9 +217,11 @@ impl<T: 'static> SimulatedCluster<T> {
 
     /// Like [`inject_random_faults`](Self::inject_random_faults), but draws the faults from `mix`.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// ```
     /// use std::time::Duration;
-    /// use greenroom::sim::FaultMix;
+    /// use greenroom::unstable::sim::FaultMix;
     /// use greenroom::testkit::{ClusterFault, SimulatedCluster};
     ///
     /// # async fn demo(sim: &SimulatedCluster<()>) {
@@ -233,6 +238,7 @@ impl<T: 'static> SimulatedCluster<T> {
     /// # Cancel safety
     ///
     /// Dropping the future leaves the current faults active.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn inject_mix(&self, mix: &FaultMix<ClusterFault>) {
         self.run.inject_mix(mix).await;
     }
@@ -268,7 +274,7 @@ impl<T: 'static> SimulatedCluster<T> {
     }
 
     /// Heals all faults, and waits until the cluster has [finished its
-    /// work](super#built-in-checks). It also runs before and after the test.
+    /// work](super::guide#built-in-checks). It also runs before and after the test.
     ///
     /// # Panics
     ///

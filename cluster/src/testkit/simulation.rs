@@ -38,7 +38,7 @@ The usual causes, and what to use instead:
 type Test<'a> = dyn Fn(Rc<Run>) -> LocalBoxFuture<'a, ()> + 'a;
 
 /// A deterministic test of an application, which runs real [`Cluster`]s on a simulated network,
-/// disk and clock. See the [guide](super).
+/// disk and clock. See the [guide](super::guide).
 ///
 /// The method is that of FoundationDB (Zhou et al., SIGMOD 2021, section 4).
 ///
@@ -195,8 +195,8 @@ impl<T: 'static> Simulation<T> {
     ///
     /// # Panics
     ///
-    /// Panics with a [report](super#reading-a-failure) if `test` panics, a
-    /// [built-in check](super#built-in-checks) fails, or two runs of one seed differ.
+    /// Panics with a [report](super::guide#reading-a-failure) if `test` panics, a
+    /// [built-in check](super::guide#built-in-checks) fails, or two runs of one seed differ.
     #[track_caller]
     #[expect(clippy::needless_pass_by_value, reason = "callers pass a closure")]
     pub fn run(&self, seeds: Range<u64>, test: impl AsyncFn(&SimulatedCluster<T>)) {

@@ -86,10 +86,7 @@ macro_rules! release {
 
             pub(super) async fn setup(cluster: Cluster) -> Result<Bank, Failure> {
                 let accounts = cluster.durable(|_| Account).await?;
-                let config = SagaConfig {
-                    deadline: Some(SECOND),
-                    ..SagaConfig::default()
-                };
+                let config = SagaConfig::default().deadline(SECOND);
                 let transfer = SagaDefinition::builder("transfer")
                     .config(config)
                     .compensatable_on(

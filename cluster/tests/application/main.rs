@@ -115,7 +115,8 @@ impl Clients {
     fn step<F: Future<Output = StepResult> + Send + 'static>(
         &self,
         step: fn(Self, StepContext<u32>) -> F,
-    ) -> impl Fn(StepContext<u32>) -> BoxFuture<'static, Result<(), StepError>> + use<F> {
+    ) -> impl Fn(StepContext<u32>) -> BoxFuture<'static, Result<(), StepError>> + Clone + use<F>
+    {
         let clients = self.clone();
         move |context| {
             let step = step(clients.clone(), context);
@@ -235,14 +236,9 @@ fn timer_fires_after_a_day() {
 fn saga_is_compensated_after_a_week() {
     let week = Duration::from_hours(7 * 24);
     let setup = async move |cluster: Cluster| {
-        let config = SagaConfig {
-            steps: StepConfig {
-                max_attempts: u32::MAX,
-                ..StepConfig::default()
-            },
-            deadline: Some(week),
-            ..SagaConfig::default()
-        };
+        let config = SagaConfig::default()
+            .steps(StepConfig::default().max_attempts(u32::MAX))
+            .deadline(week);
         let wait = async |_| Err::<(), _>(StepError::Unknown("not approved yet".to_owned()));
         let loan = SagaDefinition::<()>::builder("loan").config(config);
         let loan = loan.compensatable("approve", [], wait, async |_| Ok(()));

@@ -12,7 +12,7 @@ use greenroom::Failure;
 use greenroom::testkit::ClusterFault::{Crash, Partition, Pause};
 use greenroom::testkit::SimulatedCluster;
 use greenroom_cluster::Cluster;
-use greenroom_protocols::cache::{CacheConfig, CacheError, DistributedCache, LoadError};
+use greenroom_protocols::cache::{CacheError, DistributedCache, DistributedCacheConfig, LoadError};
 use greenroom_protocols::inspect::Statistics;
 use greenroom_resilience::Deadline;
 use parking_lot::Mutex;
@@ -70,15 +70,13 @@ impl Database {
     }
 
     async fn cache(&self, cluster: &Cluster) -> Products {
-        let config = CacheConfig {
-            ttl: TTL,
-            max_bytes: 50_000,
-            max_value_bytes: 10_000,
-            max_loads: 100,
-            retained_invalidations: 200,
-            shard_count: 64,
-            ..CacheConfig::default()
-        };
+        let config = DistributedCacheConfig::default()
+            .ttl(TTL)
+            .max_bytes(50_000)
+            .max_value_bytes(10_000)
+            .max_loads(100)
+            .retained_invalidations(200)
+            .shard_count(64);
         let database = self.clone();
         let cache = cluster.cache("products", config, move |key| database.clone().select(key));
         cache.await.expect("start the cache")
@@ -236,12 +234,10 @@ fn stalled_membership_does_not_remove_the_node() {
 #[tokio::test(start_paused = true)]
 async fn largest_values_are_served_and_replicated() {
     const SIZE: usize = (3 << 20) - 16;
-    let config = CacheConfig {
-        max_bytes: u64::MAX,
-        max_value_bytes: 3 << 20,
-        shard_count: 1,
-        ..CacheConfig::default()
-    };
+    let config = DistributedCacheConfig::default()
+        .max_bytes(u64::MAX)
+        .max_value_bytes(3 << 20)
+        .shard_count(1);
     let nodes = Deployment::default().start_all(&VOTERS).await;
     let mut caches = Vec::new();
     for node in &nodes {
@@ -333,7 +329,7 @@ fn batched_gets_fail_over_in_time_and_deadlines_still_apply() {
         };
         let versions = join_all((0..20).map(|_| version(&other)));
         assert_eq!(join(versions, hurried).await.0, [0; 20]);
-        let limit = CacheConfig::default().request_timeout();
+        let limit = DistributedCacheConfig::default().request_timeout();
         assert!(started_at.elapsed() < limit + Duration::from_secs(1));
         assert_eq!(metric(&other, "failovers_total").await, 20);
         sim.heal(&Partition(vec![primary]));
@@ -479,7 +475,7 @@ async fn limits_are_enforced_without_a_quorum() {
 
     let reported = &node.inspect().await.statistics["caches"]["products"];
     let reported: BTreeSet<_> = reported.iter().map(|sample| &*sample.name).collect();
-    let words = include_str!("../../../docs/operations.md").split('`');
+    let words = include_str!("../../../docs/metrics.md").split('`');
     let documented = words.filter(|word| word.starts_with("greenroom_cache_"));
     assert_eq!(reported, documented.collect());
 
@@ -501,20 +497,15 @@ async fn mistakes_are_reported() {
     // The third node does not start the cache, and must not hold up the others.
     let nodes = Deployment::default().start_all(&VOTERS).await;
     let start = async |name, config| nodes[1].cache(name, config, async |id: u64| Ok(id)).await;
-    let invalid = CacheConfig {
-        max_bytes: 1_000,
-        ..CacheConfig::default()
-    };
+    let invalid = DistributedCacheConfig::default().max_bytes(1_000);
     let error = start("products", invalid).await.unwrap_err().to_string();
     assert_contains(
         &error,
-        &["cache \"products\"", "`max_bytes` must be at least"],
+        &["cache \"products\"", "`max_bytes`: must be at least"],
     );
-    let config = CacheConfig {
-        replication_factor: 1,
-        shard_count: 64,
-        ..CacheConfig::default()
-    };
+    let config = DistributedCacheConfig::default()
+        .replication_factor(1)
+        .shard_count(64);
     let numbers = start("products", config).await.unwrap();
     let error = start("products", config).await.unwrap_err().to_string();
     assert_contains(&error, &["already started"]);

@@ -1,4 +1,4 @@
-//! The chat room of Orleans's samples: a sharded entity that keeps its subscribers in memory.
+//! The chat room of Orleans's samples: a sharded actor that keeps its subscribers in memory.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -70,7 +70,8 @@ impl Client {
             node: node.clone(),
             guests: Vec::new(),
         };
-        let rooms = cluster.entities_with("rooms", room, |it| it.passivate_after(idle_timeout));
+        let rooms =
+            cluster.sharded_actors_with("rooms", room, |it| it.passivate_after(idle_timeout));
         let rooms = rooms.await.expect("start the rooms");
         let guest = cluster.system().spawn("guest", Guest::default).await;
         Self {

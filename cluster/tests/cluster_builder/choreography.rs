@@ -122,10 +122,7 @@ async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
                 async { Ok(path) }
             }
         };
-        let config = greenroom::saga::SagaConfig {
-            retention: Duration::from_secs(60),
-            ..Default::default()
-        };
+        let config = greenroom::saga::SagaConfig::default().retention(Duration::from_secs(60));
         let order = SagaDefinition::builder("order")
             .config(config)
             .retriable("reserve", [], step(""))

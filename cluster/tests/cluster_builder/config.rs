@@ -92,7 +92,7 @@ const BAD_TOML: &[(&str, &[&str])] = &[
     ),
     (
         "raft.election_timeout_min = '2s'",
-        &["`raft`", "`election_timeout_max` (1s) must"],
+        &["`raft.election_timeout_max`: 1s must", "line 1"],
     ),
     (
         "sharding.weight = -1",
@@ -386,10 +386,7 @@ async fn nodes_connect_over_tcp_with_certificates_from_files() {
 async fn errors_found_at_the_start_name_the_source_that_set_the_key_last() {
     let toml = "[node]\nname = 'n1'\n[sharding]\nshard_count = 0";
     let variable = [("GREENROOM__SHARDING__SHARD_COUNT", "5000")];
-    let sharding = ShardingConfig {
-        shard_count: 0,
-        ..ShardingConfig::default()
-    };
+    let sharding = ShardingConfig::default().shard_count(0);
     let timeouts = "[raft]\nheartbeat_interval = '1s'\nelection_timeout_min = '2s'";
     for (builder, origin) in [
         (builder().toml(toml), "the TOML text, line 4"),

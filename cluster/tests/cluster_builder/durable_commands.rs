@@ -234,11 +234,9 @@ fn assert_failed<T: std::fmt::Debug>(result: Result<T, CommandError>, reason: &s
 fn state_survives_passivation_and_a_restart() {
     // Without a snapshot, exactly at one, and beyond two with more events than a load's first page.
     const JOURNALS: [(&str, u64); 4] = [("a", 3), ("b", 20), ("c", 41), ("d", 58)];
-    let config = DurableConfig {
-        snapshot_interval: 20,
-        passivate_after: ms(500),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default()
+        .snapshot_interval(20)
+        .passivate_after(ms(500));
     hosts(1, config).run(0..1, async |sim| {
         let node = sim.node(0).await;
         let counter = node.counters.get("a");
@@ -381,10 +379,7 @@ fn order_of_a_hash_map_does_not_make_a_repeat_conflict() {
 
 #[test]
 fn request_is_forgotten_after_the_retention() {
-    let config = DurableConfig {
-        request_retention: Duration::from_secs(600),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default().request_retention(Duration::from_secs(600));
     hosts(1, config).run(0..1, async |sim| {
         let counter = sim.node(0).await.counters.get("a");
         assert_eq!(counter.add(1).request_id("r1").await, Ok(1));
@@ -548,13 +543,13 @@ fn call_to_a_type_that_nobody_hosts_names_the_type() {
 fn zero_setting_is_refused_and_leaves_the_name_free() {
     bare_node().run(0..1, async |sim| {
         let test = async |cluster: &Cluster| {
-            let config = DurableConfig {
-                snapshot_interval: 0,
-                ..DurableConfig::default()
-            };
+            let config = DurableConfig::default().snapshot_interval(0);
             let refused = cluster.durable_with::<Journal>(config, |_| Journal(Site::FIRST));
             let text = refused.await.expect_err("a zero setting").to_string();
-            assert!(text.contains("`snapshot_interval` must not be 0"), "{text}");
+            assert!(
+                text.contains("`snapshot_interval`: must not be 0"),
+                "{text}"
+            );
             let journals = cluster.durable::<Journal>(|_| Journal(Site::FIRST)).await;
             let journal = journals.expect("the type starts").get("a");
             assert_eq!(journal.record(1).await, Ok(1));
@@ -565,10 +560,7 @@ fn zero_setting_is_refused_and_leaves_the_name_free() {
 
 #[test]
 fn subscriber_sees_each_event_once_across_passivation_and_a_kill() {
-    let config = DurableConfig {
-        passivate_after: ms(400),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default().passivate_after(ms(400));
     hosts(3, config).run(0..1, async |sim| {
         // The shards must have stopped moving.
         sleep(ms(2_000)).await;
@@ -615,11 +607,9 @@ fn subscriber_sees_each_event_once_across_passivation_and_a_kill() {
 
 #[test]
 fn subscriber_whose_next_event_is_deleted_gets_the_state() {
-    let config = DurableConfig {
-        snapshot_interval: 4,
-        event_retention: Some(ms(100)),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default()
+        .snapshot_interval(4)
+        .event_retention(ms(100));
     hosts(1, config).run(0..1, async |sim| {
         let journal = sim.node(0).await.journals.get("a");
         let (mut far, mut near) = (journal.subscribe(), journal.subscribe());

@@ -125,10 +125,7 @@ fn keys_of_the_entities_that_have_a_state_are_listed_by_page() {
 
 #[test]
 fn deletion_leaves_nothing_but_the_number_of_the_last_event() {
-    let config = DurableConfig {
-        snapshot_interval: 4,
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default().snapshot_interval(4);
     // The paused projection keeps the events in the store, where nothing may reveal them.
     ledgers(1, config, &["audit"]).run(0..1, async |sim| {
         let node = begin(sim).await;
@@ -216,11 +213,9 @@ fn deleted_events_are_erased_once_all_projections_have_handled_them() {
 }
 
 fn retention() -> DurableConfig {
-    DurableConfig {
-        snapshot_interval: 10,
-        event_retention: Some(10 * MINUTE),
-        ..DurableConfig::default()
-    }
+    DurableConfig::default()
+        .snapshot_interval(10)
+        .event_retention(10 * MINUTE)
 }
 
 #[test]
@@ -253,10 +248,10 @@ fn retention_deletes_the_events_in_a_snapshot_after_its_time() {
 
 #[test]
 fn events_that_an_earlier_retention_has_left_are_deleted_after_the_next_snapshot() {
-    let config = |event_retention| DurableConfig {
-        event_retention,
-        snapshot_interval: 10,
-        ..DurableConfig::default()
+    let config = |event_retention| {
+        DurableConfig::default()
+            .event_retention(event_retention)
+            .snapshot_interval(10)
     };
     for (first, second) in [(HOUR, None), (HOUR * 8_760, Some(HOUR))] {
         ledgers(1, config(Some(first)), &[]).run(0..1, async |sim| {

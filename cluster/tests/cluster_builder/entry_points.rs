@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use greenroom::cluster::backup::{force_new_cluster, restore};
 use greenroom::crdt::GCounter;
+use greenroom::durable::Projection;
 use greenroom::prelude::*;
 use greenroom::remote::Node;
 use greenroom::replicated_log::KeyValue;
@@ -55,11 +56,12 @@ async fn call_all(cluster: Cluster) {
     call_common(&cluster, any(), any()).await;
     call_components(&cluster).await;
     call_recovery(&cluster).await;
+    pass_closures_that_own_a_client(&cluster, any());
 }
 
 async fn call_components(cluster: &Cluster) {
-    drop(cluster.entities("idle", |_: &u32, _| Idle).await);
-    drop(cluster.entity_client::<u32, IdleMsg>("idle").await);
+    drop(cluster.sharded_actors("idle", |_: &u32, _| Idle).await);
+    drop(cluster.sharded_client::<u32, IdleMsg>("idle").await);
     drop(cluster.singleton("idle", |_| Idle).await);
     drop(cluster.durable_client::<Counter>().await);
     drop(cluster.project::<Counter>(any()).await);
@@ -78,6 +80,23 @@ async fn call_components(cluster: &Cluster) {
             .await,
     );
     drop(cluster.rate_limiter("limiter", any()).await);
+}
+
+fn pass_closures_that_own_a_client(cluster: &Cluster, client: &Arc<str>) {
+    async fn call<T>(_client: &str) -> Result<T, Failure> {
+        any()
+    }
+    let [feed, cache, pool, keyed] = [(); 4].map(|()| Arc::clone(client));
+    let system = cluster.system();
+    drop(Projection::<Counter>::at_least_once(
+        "feed",
+        async move |_| call(&feed).await,
+    ));
+    drop(cluster.cache("cache", any(), async move |_: u64| {
+        call::<u64>(&cache).await
+    }));
+    drop(system.pool_async("pool", 1, async move || call::<Idle>(&pool).await));
+    drop(system.keyed_actors_async("keyed", async move |_: u64| call::<Idle>(&keyed).await));
 }
 
 async fn call_recovery(cluster: &Cluster) {

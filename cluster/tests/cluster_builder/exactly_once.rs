@@ -531,7 +531,7 @@ fn late_attempt_of_a_discarded_message_has_no_effect() {
 #[test]
 fn handler_of_a_call_is_cancelled_at_its_timeout() {
     simulation(1, transfer).run(0..1, async |sim| {
-        let (app, limit) = (sim.node(0).await, DurableConfig::default().call_timeout);
+        let (app, limit) = (sim.node(0).await, Duration::from_secs(30));
         let (ann, start) = (app.accounts.get("ann"), Instant::now());
         ann.add_later(5).await.unwrap();
         let reason = "the handler of `Hang` has exceeded `call_timeout` (30s)";
@@ -584,11 +584,9 @@ type Projected = (Accounts, DurableEntities<Total>, Cluster);
 
 fn projection(nodes: usize) -> Simulation<Projected> {
     let setup = async |cluster: Cluster| {
-        let config = DurableConfig {
-            max_attempts: 3,
-            retry_delays: ms(10)..=ms(20),
-            ..DurableConfig::default()
-        };
+        let config = DurableConfig::default()
+            .max_attempts(3)
+            .retry_delays(ms(10)..=ms(20));
         let totals = cluster.durable(|_| Total).await?;
         let accounts = cluster.durable_with(config, |_| Account).await?;
         let projection = Projection::to_entities("total", |it: FeedItem<Account>, outbox| {

@@ -1,10 +1,10 @@
-//! How soon entities answer again after a crash, with the default timeouts, in virtual time.
+//! How soon actors answer again after a crash, with the default timeouts, in virtual time.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use greenroom::Entities;
+use greenroom::KeyedActors;
 use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::{Crash, Pause};
 use greenroom::testkit::SimulatedCluster;
@@ -21,7 +21,7 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Where an entity runs, and how many calls it has handled since it was activated.
+/// Where an actor runs, and how many calls it has handled since it was activated.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Activation {
     node: String,
@@ -42,14 +42,14 @@ impl Witness {
 
 struct Member {
     cluster: Cluster,
-    witnesses: Entities<u32, WitnessMsg>,
+    witnesses: KeyedActors<u32, WitnessMsg>,
     counters: Counters,
 }
 
 impl Member {
     async fn start(cluster: Cluster) -> Self {
         let name = cluster.node().name().to_owned();
-        let witnesses = cluster.entities("witnesses", move |_: &u32, lease: ShardLease| {
+        let witnesses = cluster.sharded_actors("witnesses", move |_: &u32, lease: ShardLease| {
             Witness(Activation {
                 node: name.clone(),
                 epoch: lease.epoch().map(|epoch| epoch.number()),
@@ -81,7 +81,7 @@ impl Member {
     }
 }
 
-/// Activates the entities. Returns the five nodes, with that of the shard coordinator first.
+/// Activates the actors. Returns the five nodes, with that of the shard coordinator first.
 async fn start(sim: &SimulatedCluster<Member>) -> Vec<Rc<Member>> {
     let mut members = join_all((0..5).map(|node| sim.node(node))).await;
     // The faults hit different phases of the renewal cycle.
@@ -95,14 +95,14 @@ async fn start(sim: &SimulatedCluster<Member>) -> Vec<Rc<Member>> {
     members
 }
 
-/// Kills the member at index `victim`, and checks that all entities answer within `limit`.
+/// Kills the member at index `victim`, and checks that all actors answer within `limit`.
 /// Each split vote adds up to one election timeout, during which leases can expire.
 fn check_failover(victim: usize, limit: Duration) {
     simulation(5, Member::start).run(2..3, async |sim| {
         let members = start(sim).await;
         let (client, victim) = (&members[1], members[victim].cluster.node().name());
         let before = client.activations().await;
-        assert!(before.iter().any(|entity| entity.node == victim));
+        assert!(before.iter().any(|actor| actor.node == victim));
         let term = async || client.cluster.inspect().await.replicas["greenroom.shards"].term;
         let (first_term, killed_at) = (term().await, Instant::now());
         sim.inject(Crash(number(victim)));
@@ -131,17 +131,17 @@ fn check_failover(victim: usize, limit: Duration) {
 }
 
 #[test]
-fn entities_of_a_killed_follower_answer_within_1700_ms() {
+fn actors_of_a_killed_follower_answer_within_1700_ms() {
     check_failover(4, ms(1_700));
 }
 
 #[test]
-fn entities_of_a_killed_leader_answer_one_election_later() {
+fn actors_of_a_killed_leader_answer_one_election_later() {
     check_failover(0, ms(2_700));
 }
 
 #[test]
-fn node_that_stalls_for_a_second_keeps_its_entities() {
+fn node_that_stalls_for_a_second_keeps_its_actors() {
     simulation(5, Member::start).run(0..1, async |sim| {
         let members = start(sim).await;
         for (round, stalled) in (1..).zip(&members[1..]) {
@@ -149,7 +149,7 @@ fn node_that_stalls_for_a_second_keeps_its_entities() {
             sim.inject_for(pause, ms(1_000)).await;
             sleep(ms(2_040)).await;
             let activations = members[1].activations().await;
-            let is_kept = |entity: &Activation| entity.calls == round;
+            let is_kept = |actor: &Activation| actor.calls == round;
             assert!(activations.iter().all(is_kept), "{activations:?}");
         }
     });

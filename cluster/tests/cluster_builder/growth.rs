@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use greenroom::cluster::ClusterBuilder;
-use greenroom::journal::MemoryStorage;
 use greenroom::prelude::*;
+use greenroom::unstable::journal::MemoryStorage;
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{

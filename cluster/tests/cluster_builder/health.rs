@@ -145,7 +145,7 @@ async fn node_is_not_ready_while_no_node_hosts_its_entities() {
     sleep(Duration::from_secs(10)).await;
     assert_eq!(
         node.readiness().await.unwrap_err().reasons,
-        [r#"no shard has an owner for the entities "counters""#]
+        [r#"no shard has an owner for the type "counters""#]
     );
 }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use greenroom::Entities;
+use greenroom::KeyedActors;
 use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::Crash;
 use greenroom::testkit::SimulatedCluster;
@@ -29,15 +29,15 @@ impl Idle {
     }
 }
 
-type Nodes = SimulatedCluster<Entities<u32, IdleMsg>>;
+type Nodes = SimulatedCluster<KeyedActors<u32, IdleMsg>>;
 
-/// Calls every entity from every running node, and returns whether all have answered. The
+/// Calls every actor from every running node, and returns whether all have answered. The
 /// simulation checks that none is active twice.
 async fn call_all(sim: &Nodes) -> bool {
     let call = async |(node, key): (usize, u32)| {
-        let activate = async |entities: &Entities<u32, IdleMsg>| {
-            let entity = entities.get(&key).expect("the key is valid");
-            entity.activate().timeout(STEP).await.is_ok()
+        let activate = async |actors: &KeyedActors<u32, IdleMsg>| {
+            let actor = actors.get(&key).expect("the key is valid");
+            actor.activate().timeout(STEP).await.is_ok()
         };
         sim.call(node, activate).await != Some(false)
     };
@@ -58,13 +58,13 @@ async fn leader(sim: &Nodes) -> usize {
 }
 
 #[test]
-fn entities_are_active_once_and_failover_follows_the_new_lease() {
+fn actors_are_active_once_and_failover_follows_the_new_lease() {
     // The lease duration with which nodes start.
     let duration = Rc::new(Cell::new(LONG));
     let next_duration = Rc::clone(&duration);
     let nodes = simulation(4, async |cluster: Cluster| {
-        let entities = cluster.entities("idle", |_: &u32, _| Idle).await;
-        entities.expect("start the entities")
+        let actors = cluster.sharded_actors("idle", |_: &u32, _| Idle).await;
+        actors.expect("start the actors")
     });
     let nodes = nodes
         .configure(three_slow_voters)
@@ -78,7 +78,7 @@ fn entities_are_active_once_and_failover_follows_the_new_lease() {
         let learner = sim.cluster(LEARNER).await;
         let uses_learner =
             async || learner.inspect().await.local_shards["idle"] > 0 && call_all(sim).await;
-        eventually("the learner hosts entities", uses_learner).await;
+        eventually("the learner hosts actors", uses_learner).await;
 
         // The next coordinator has the short duration, while the learner holds a long lease.
         duration.set(SHORT);
@@ -94,7 +94,7 @@ fn entities_are_active_once_and_failover_follows_the_new_lease() {
         // Once the long leases have expired, no coordinator waits for them again.
         sim.inject(Crash(LEARNER));
         sim.settle().await;
-        eventually("all entities answer", async || call_all(sim).await).await;
+        eventually("all actors answer", async || call_all(sim).await).await;
         sim.inject(Crash(leader(sim).await));
         let killed_at = Instant::now();
         eventually("all answer again", async || call_all(sim).await).await;

@@ -10,7 +10,7 @@ use greenroom::prelude::*;
 use greenroom::sharding::ShardLease;
 use greenroom::testkit::ClusterFault::OneWayPartition;
 use greenroom::testkit::Simulation;
-use greenroom::{Entities, FenceGuard};
+use greenroom::{FenceGuard, KeyedActors};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -27,7 +27,7 @@ struct StoredAccount {
 /// Fenced storage that outlives every node.
 type Bank = Arc<Mutex<BTreeMap<u32, StoredAccount>>>;
 
-type Accounts = Entities<u32, AccountMsg>;
+type Accounts = KeyedActors<u32, AccountMsg>;
 
 struct Account {
     id: u32,
@@ -67,7 +67,7 @@ impl Account {
 }
 
 async fn start_accounts(cluster: Cluster, bank: Bank) -> Result<Accounts, Failure> {
-    let accounts = cluster.entities("accounts", move |id: &u32, lease| Account {
+    let accounts = cluster.sharded_actors("accounts", move |id: &u32, lease| Account {
         id: *id,
         lease,
         bank: Arc::clone(&bank),

@@ -54,7 +54,8 @@ impl Services {
         &self,
         node: &str,
         action: &'static str,
-    ) -> impl Fn(StepContext<u64>) -> BoxFuture<'static, Result<(), StepError>> + use<> {
+    ) -> impl Fn(StepContext<u64>) -> BoxFuture<'static, Result<(), StepError>> + Clone + use<>
+    {
         let (services, node) = (self.clone(), node.to_owned());
         move |step| {
             let (order, services) = (*step.input(), services.clone());
@@ -85,18 +86,15 @@ impl Services {
     /// Returns the saga. The second release has one more step.
     pub(crate) fn definition(&self, node: &str, release: u32) -> SagaDefinition<u64> {
         let step = |action| self.step(node, action);
-        let defaults = SagaConfig::default();
-        let config = SagaConfig {
-            retention: self.retention.unwrap_or(defaults.retention),
-            steps: StepConfig {
-                max_attempts: u32::MAX,
-                max_compensation_attempts: 2,
-                initial_backoff: Duration::from_millis(2),
-                max_backoff: Duration::from_secs(2),
-                ..StepConfig::default()
-            },
-            ..defaults
-        };
+        let config = SagaConfig::default()
+            .retention(self.retention.unwrap_or(Duration::from_hours(24)))
+            .steps(
+                StepConfig::default()
+                    .max_attempts(u32::MAX)
+                    .max_compensation_attempts(2)
+                    .initial_backoff(Duration::from_millis(2))
+                    .max_backoff(Duration::from_secs(2)),
+            );
         let order = SagaDefinition::builder("order")
             .config(config)
             .compensatable("reserve", [], step("reserve"), step("release"))

@@ -35,7 +35,7 @@ impl Stock {
 }
 
 /// Starts one node with sagas whose only step is `step`.
-async fn sagas<F>(step: impl Fn(u64) -> F + Send + Sync + 'static) -> (Cluster, Sagas<u64>)
+async fn sagas<F>(step: impl Fn(u64) -> F + Clone + Send + Sync + 'static) -> (Cluster, Sagas<u64>)
 where
     F: Future<Output = Result<(), StepError>> + Send + 'static,
 {
@@ -97,10 +97,7 @@ async fn offer<F: Future<Output: Send> + Send + 'static>(
 }
 
 fn fixed_limit(limit: usize) -> AdmissionConfig {
-    AdmissionConfig {
-        concurrency: limit..=limit,
-        ..AdmissionConfig::default()
-    }
+    AdmissionConfig::default().concurrency(limit..=limit)
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,10 +180,7 @@ async fn calls_past_their_deadline_count_until_their_sagas_finish() {
 async fn retry_hint_is_bounded_for_any_target_wait() {
     for target_wait in [Duration::MAX, Duration::ZERO] {
         let (_node, orders) = sagas_that_take(8 * SECOND).await;
-        let config = AdmissionConfig {
-            target_wait,
-            ..fixed_limit(1)
-        };
+        let config = fixed_limit(1).target_wait(target_wait);
         orders.set_admission(&config).unwrap();
         let (_, second) = tokio::join!(run(&orders, 1), run(&orders, 2));
         let Err(SagaError::Overloaded { retry_after }) = second else {
@@ -248,22 +242,19 @@ async fn limit_rises_for_steps_that_are_slow_but_not_overloaded() {
 async fn invalid_admission_config_changes_nothing() {
     let (_node, orders) = sagas_that_take(SECOND).await;
     let error = orders.set_admission(&fixed_limit(0)).unwrap_err();
-    assert_contains(&error.to_string(), &["invalid admission config"]);
-    let config = AdmissionConfig {
-        max_wait: Duration::ZERO,
-        ..fixed_limit(1)
-    };
-    orders.set_admission(&config).unwrap_err();
+    assert_eq!(error.key(), "concurrency");
+    let config = fixed_limit(1).max_wait(Duration::ZERO);
+    assert_eq!(orders.set_admission(&config).unwrap_err().key(), "max_wait");
     assert_eq!(orders.admission().limit, 16);
 }
 
 /// A queue that drops only expired messages would handle each ask just as its caller times out.
 #[tokio::test(start_paused = true)]
-async fn overloaded_entity_answers_in_time() {
+async fn overloaded_sharded_actor_answers_in_time() {
     let nodes = Deployment::default().start_all(&VOTERS).await;
     let stocks = nodes
         .iter()
-        .map(|node| node.entities("stock", |_: &u32, _| Stock));
+        .map(|node| node.sharded_actors("stock", |_: &u32, _| Stock));
     let stocks: Vec<_> = join_all(stocks)
         .await
         .into_iter()

@@ -342,9 +342,9 @@ async fn invalid_or_changed_configuration_is_refused() {
         (valid().client("n2", spare), "listed twice"),
         (valid().client("n9", key("n2").public_key()), "listed twice"),
         (valid().client("", spare), "member \"\""),
-        (valid().checkpoint_interval(0), "checkpoint interval"),
-        (valid().max_command_size(usize::MAX), "size limit"),
-        (valid().request_timeout(Duration::MAX), "1 hour"),
+        (valid().checkpoint_interval(0), "`checkpoint_interval`"),
+        (valid().max_command_size(usize::MAX), "`max_command_size`"),
+        (valid().request_timeout(Duration::MAX), "`request_timeout`"),
         (config("n2"), "does not match the public key of \"n1\""),
     ] {
         let error = node.pbft::<Sum>("group", config).await.unwrap_err();

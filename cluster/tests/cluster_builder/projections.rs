@@ -388,11 +388,9 @@ async fn follow_script(sim: &Sim, key: u32, count: u64) {
 fn projection_misses_and_reorders_nothing_under_random_faults() {
     const KEYS: u32 = 8;
     const COMMANDS: u64 = 34;
-    let config = DurableConfig {
-        snapshot_interval: 4,
-        event_retention: Some(ms(20)),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default()
+        .snapshot_interval(4)
+        .event_retention(ms(20));
     ledgers(3, config, &["audit"]).run(0..1, async |sim| {
         // The handler is slow, so that deletions become due for events that it has yet to get.
         begin(sim).await.world.lock().work = ms(100);

@@ -3,16 +3,16 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use greenroom::Entities;
-use greenroom::backup::{BackupError, Contents, Restore, token_floor};
-use greenroom::cluster::backup::{Error, Store};
-use greenroom::journal::MemoryStorage;
+use greenroom::KeyedActors;
+use greenroom::cluster::backup::{ClusterBackupError, Store};
 use greenroom::lock::{LockCommand, Locks};
 use greenroom::prelude::*;
 use greenroom::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
 use greenroom::sharding::ShardLease;
 use greenroom::testkit::ClusterFault::Partition;
 use greenroom::testkit::SimulatedCluster;
+use greenroom::unstable::backup::{BackupError, Contents, Restore, token_floor};
+use greenroom::unstable::journal::MemoryStorage;
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{
@@ -37,13 +37,13 @@ struct Member {
     cluster: Cluster,
     kv: ReplicatedLog<KeyValue>,
     tickets: ReplicatedLog<Locks>,
-    tenants: Entities<u32, TenantMsg>,
+    tenants: KeyedActors<u32, TenantMsg>,
     counters: Counters,
 }
 
 impl Member {
     async fn start(cluster: Cluster) -> Self {
-        let tenants = cluster.entities("tenants", |_: &u32, lease| Tenant(lease));
+        let tenants = cluster.sharded_actors("tenants", |_: &u32, lease| Tenant(lease));
         let tenants = tenants.await.expect("start the tenants");
         let kv = cluster.log("kv").await.expect("start the log");
         let tickets = cluster.log("tickets").await.expect("start the log");
@@ -81,7 +81,7 @@ impl Member {
         Self::start_alone(&mut deployment, "new", id).await
     }
 
-    async fn backup(&self) -> Result<Vec<u8>, Error> {
+    async fn backup(&self) -> Result<Vec<u8>, ClusterBackupError> {
         let mut bytes = Vec::new();
         self.cluster.backup(Store::Replicated, &mut bytes).await?;
         Ok(bytes)
@@ -161,7 +161,9 @@ fn backup_of_a_lagging_follower_has_every_acknowledged_write() {
         let error = follower.backup().await.err();
         let is_refused = matches!(
             error,
-            Some(Error::Backup(BackupError::LogUnavailable { .. }))
+            Some(ClusterBackupError::Backup(
+                BackupError::LogUnavailable { .. }
+            ))
         );
         assert!(is_refused, "{error:?}");
 

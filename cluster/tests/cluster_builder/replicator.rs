@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
+use greenroom::System;
 use greenroom::remote::{NodeBuilder, ReconnectingRef, RemoteMessage};
 use greenroom::testkit::ClusterFault::{Crash, Partition};
 use greenroom::testkit::{SimulatedCluster, TestCluster, run_cluster};
-use greenroom::{System, codec};
+use greenroom::unstable::codec;
 use greenroom_cluster::Cluster;
-use greenroom_protocols::crdt::Consistency::{All, Local, Majority};
+use greenroom_protocols::crdt::CrdtConsistency::{All, Local, Majority};
 use greenroom_protocols::crdt::{
     Crdt, GCounter, GSet, LwwRegister, MapOp, MvRegister, OrMap, OrSet, PnCounter, Replicator,
-    ReplicatorConfig, RequestError, SetOp, Writer,
+    ReplicatorConfig, ReplicatorError, SetOp, Writer,
 };
 use greenroom_protocols::inspect::Statistics;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
@@ -109,8 +110,7 @@ impl Serialize for Element {
 
 #[test]
 fn add_to_a_large_set_sends_writes_and_reads_a_tiny_part_of_it() {
-    let mut config = ReplicatorConfig::durable();
-    config.max_update_bytes = 2 << 20;
+    let config = ReplicatorConfig::durable().max_update_bytes(2 << 20);
     simulate::<OrSet<Element>>(1, config, async |sim| {
         let (set, add) = (sim.node(0).await, |value| SetOp::Add(Element(value)));
         let fill = SetOp::AddAll((0..100_000).map(Element).collect());
@@ -146,7 +146,7 @@ fn minority_accepts_only_local_requests_and_merges_after_the_partition() {
         sim.inject(Partition(vec![2]));
         let is_down = async || n2.unreachable_nodes().await.unwrap().len() == 2;
         eventually("the minority is the only member", is_down).await;
-        let timeout = |responded, required| RequestError::Timeout {
+        let timeout = |responded, required| ReplicatorError::Timeout {
             responded,
             required,
         };
@@ -251,7 +251,7 @@ fn only_the_side_with_most_voters_has_a_majority_after_restarts() {
             simulation.restart("n3").await;
             let n3 = counters.on("n3");
             let error = n3.update(KEY, 1, Majority).await.unwrap_err();
-            let is_refused = matches!(error, RequestError::VotersUnknown(_));
+            let is_refused = matches!(error, ReplicatorError::VotersUnknown(_));
             assert_eq!(is_refused, voters.contains("expected"), "{voters}: {error}");
             n3.update(KEY, 1, Local).await.unwrap();
         });
@@ -260,8 +260,7 @@ fn only_the_side_with_most_voters_has_a_majority_after_restarts() {
 
 #[test]
 fn node_that_lost_its_state_does_not_reuse_its_slot() {
-    let mut config = ReplicatorConfig::default();
-    config.prune_after = Duration::from_secs(20);
+    let config = ReplicatorConfig::default().prune_after(Duration::from_secs(20));
     simulate::<GCounter>(3, config, async |sim| {
         sim.node(0).await.update(KEY, 5, All).await.unwrap();
         sim.inject(Partition(vec![0]));
@@ -282,8 +281,7 @@ fn node_that_lost_its_state_does_not_reuse_its_slot() {
 
 #[test]
 fn absent_node_is_pruned_only_after_removal_and_can_still_return() {
-    let mut config = ReplicatorConfig::default();
-    config.prune_after = Duration::from_secs(5);
+    let config = ReplicatorConfig::default().prune_after(Duration::from_secs(5));
     simulate::<GCounter>(4, config, async |sim| {
         let (n0, n2) = tokio::join!(sim.node(0), sim.node(2));
         n2.update(KEY, 5, All).await.unwrap();
@@ -317,7 +315,7 @@ fn value_larger_than_a_message_reaches_a_restarted_node() {
             .await
             .update(KEY, "g".repeat(1 << 20), Local)
             .await;
-        assert!(matches!(oversized, Err(RequestError::TooLarge { .. })));
+        assert!(matches!(oversized, Err(ReplicatorError::TooLarge { .. })));
         sim.inject_for(Crash(1), Duration::ZERO).await;
         wait_until_connected(sim).await;
         assert_eq!(
@@ -332,8 +330,7 @@ async fn durable_values_survive_a_restart_and_refuse_another_type() {
     let (mut deployment, config) = (Deployment::default(), ReplicatorConfig::durable);
     // One of three voters, so there is no Raft quorum.
     let node = deployment.start("n1").await;
-    let mut frequent_checkpoints = config();
-    frequent_checkpoints.chunk_bytes = 100;
+    let frequent_checkpoints = config().chunk_bytes(100);
     let names = node.replicator::<u8, OrSet<String>>("names", frequent_checkpoints);
     let names = names.await.unwrap();
     for index in 0..20 {
@@ -346,8 +343,8 @@ async fn durable_values_survive_a_restart_and_refuse_another_type() {
     let mut changes = names.subscribe(KEY).await.unwrap();
     assert!(node.inspect().await.statistics["replicators"].contains_key("names"));
     stop(&node).await;
-    assert_eq!(changes.changed().await, Err(RequestError::Unavailable));
-    assert_eq!(names.keys(Local).await, Err(RequestError::Unavailable));
+    assert_eq!(changes.changed().await, Err(ReplicatorError::Unavailable));
+    assert_eq!(names.keys(Local).await, Err(ReplicatorError::Unavailable));
 
     let node = deployment.start("n1").await;
     let other = node.replicator::<u8, GCounter>("names", config()).await;
@@ -369,15 +366,17 @@ async fn nodes_with_other_types_or_limits_reject_the_data() {
     let other_kind = nodes[1].replicator::<u8, GCounter>("a", config()).await;
     let other_element = nodes[2].replicator::<u8, GSet<u64>>("a", config()).await;
     let (other_kind, other_element) = (other_kind.unwrap(), other_element.unwrap());
-    let mut small = config();
-    (small.max_update_bytes, small.max_log_bytes) = (100, 100);
-    (small.chunk_bytes, small.max_transfer_bytes) = (100, 600);
+    let small = config()
+        .max_update_bytes(100)
+        .max_log_bytes(100)
+        .chunk_bytes(100)
+        .max_transfer_bytes(600);
     let small = nodes[1].replicator::<u8, GSet<String>>("b", small).await;
     let large = nodes[0].replicator::<u8, GSet<String>>("b", config()).await;
     let small = small.unwrap();
     for writer in [writer.unwrap(), large.unwrap()] {
         let result = writer.update(KEY, "x".repeat(1000), Majority).await;
-        assert!(matches!(result, Err(RequestError::Timeout { .. })));
+        assert!(matches!(result, Err(ReplicatorError::Timeout { .. })));
     }
     let have_rejected = async || {
         metric(&other_kind, "errors_total").await > 0
@@ -408,7 +407,7 @@ async fn members_count_before_they_start_the_replicator() {
     let (responded, required) = (1, 3);
     assert_eq!(
         result,
-        Err(RequestError::Timeout {
+        Err(ReplicatorError::Timeout {
             responded,
             required
         })
@@ -417,9 +416,11 @@ async fn members_count_before_they_start_the_replicator() {
 
 #[tokio::test(start_paused = true)]
 async fn graceful_leave_removes_a_node_unless_it_is_an_initial_node() {
-    let (nodes, mut config) = (start_members().await, ReplicatorConfig::default());
-    config.initial_nodes = vec!["n1".parse().unwrap(), "n2".parse().unwrap()];
-    config.prune_after = Duration::from_secs(5);
+    let nodes = start_members().await;
+    let initial_nodes = ["n1", "n2"].map(|name| name.parse().unwrap());
+    let config = ReplicatorConfig::default()
+        .initial_nodes(initial_nodes.clone())
+        .prune_after(Duration::from_secs(5));
     let mut counters = Vec::<Replicator<u8, GCounter>>::new();
     for node in &nodes {
         counters.push(node.replicator("data", config.clone()).await.unwrap());
@@ -433,10 +434,7 @@ async fn graceful_leave_removes_a_node_unless_it_is_an_initial_node() {
 
     stop(&nodes[1]).await;
     sleep(Duration::from_secs(30)).await;
-    assert_eq!(
-        n1.unreachable_nodes().await.unwrap(),
-        config.initial_nodes[1..]
-    );
+    assert_eq!(n1.unreachable_nodes().await.unwrap(), initial_nodes[1..]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -447,15 +445,15 @@ async fn excess_quorum_requests_are_refused_while_local_ones_succeed() {
     let writes = join_all((0..4100).map(|_| counters.update(KEY, 1, Majority)));
     let while_full = async {
         sleep(Duration::from_secs(2)).await;
-        assert_eq!(counters.keys(All).await, Err(RequestError::Overloaded));
+        assert_eq!(counters.keys(All).await, Err(ReplicatorError::Overloaded));
         counters.update(KEY, 1, Local).await.unwrap();
     };
     let (mut results, ()) = futures::future::join(writes, while_full).await;
-    results.retain(|result| *result == Err(RequestError::Overloaded));
+    results.retain(|result| *result == Err(ReplicatorError::Overloaded));
     assert_eq!(results.len(), 4);
     assert_eq!(counters.get(KEY, Local).await.unwrap().value(), 4097);
     let result = counters.keys(All).await;
-    assert!(matches!(result, Err(RequestError::Timeout { .. })));
+    assert!(matches!(result, Err(ReplicatorError::Timeout { .. })));
 }
 
 /// Arbitrary bytes under the name of the replicator's message.
@@ -499,8 +497,7 @@ struct Unreadable {
 #[tokio::test(start_paused = true)]
 async fn mistakes_are_refused_and_change_nothing() {
     let node = start(Deployment::default().builder("n1")).await;
-    let mut config = ReplicatorConfig::default();
-    config.chunk_bytes = 4 << 20;
+    let config = ReplicatorConfig::default().chunk_bytes(4 << 20);
     let invalid = node.replicator::<u8, GCounter>("data", config).await;
     assert_contains(&invalid.unwrap_err().to_string(), &["chunk_bytes", "2 MiB"]);
 
@@ -510,7 +507,7 @@ async fn mistakes_are_refused_and_change_nothing() {
     let duplicate = node.replicator::<u8, GCounter>("data", config()).await;
     assert_contains(&duplicate.unwrap_err().to_string(), &["already started"]);
     let result = registers.update(KEY, Unreadable { field: 1 }, Local).await;
-    assert!(matches!(result, Err(RequestError::Invalid(_))));
+    assert!(matches!(result, Err(ReplicatorError::Invalid(_))));
     let read = registers.read(KEY, Local, |register| register.value().unwrap().field);
     assert!(AssertUnwindSafe(read).catch_unwind().await.is_err());
     assert_eq!(registers.keys(Local).await, Ok(Vec::<u8>::new()));

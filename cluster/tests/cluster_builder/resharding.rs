@@ -6,15 +6,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::join_all;
 use greenroom::Failure;
-use greenroom::backup::transfer::{Export, Import};
 use greenroom::durable::{
     Change, DurableConfig, FeedItem, Projection, ProjectionAction, Schedule, StepError, Task,
     TaskError,
 };
-use greenroom::journal::{MemoryDisk, MemoryStorage};
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaName, SagaSignal, Sagas};
 use greenroom::testkit::{self, for_seeds};
+use greenroom::unstable::backup::transfer::{Export, Import};
+use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
@@ -171,12 +171,10 @@ impl Stored {
         let orders = cluster
             .sagas(ORDERS, order.build().expect("a valid definition"))
             .await;
-        let config = DurableConfig {
-            snapshot_interval: 3,
-            event_retention: self.retention,
-            max_attempts: 3,
-            ..DurableConfig::default()
-        };
+        let config = DurableConfig::default()
+            .snapshot_interval(3)
+            .event_retention(self.retention)
+            .max_attempts(3);
         let [first, second] = [world.clone(), world.clone()];
         let mirrors = cluster.durable(move |_| Mirror(first.clone())).await;
         let workers = cluster

@@ -115,10 +115,7 @@ fn burst_of_timers_parks_none() {
 fn pages_of_parked_timers_have_each_one_once() {
     one_node(async |_| ()).run(0..1, async |sim| {
         let cluster = sim.cluster(0).await;
-        let config = DurableConfig {
-            max_attempts: 1,
-            ..DurableConfig::default()
-        };
+        let config = DurableConfig::default().max_attempts(1);
         let _customers = sign_up_all(&cluster, config).await;
         sleep(10 * SECOND).await;
         let runtime = cluster.entity_runtime().await.unwrap();
@@ -201,10 +198,7 @@ fn steps_and_compensations_wait_for_retry_after_and_return_spread_out() {
 #[test]
 fn endless_retry_after_holds_up_neither_the_deadline_nor_a_cancellation() {
     let setup = async |cluster: Cluster| {
-        let config = SagaConfig {
-            deadline: Some(60 * SECOND),
-            ..SagaConfig::default()
-        };
+        let config = SagaConfig::default().deadline(60 * SECOND);
         let calls = Calls::default();
         let shared = Arc::clone(&calls);
         let reserve = move |step| ready(throttle(&shared, &step, Duration::MAX));

@@ -11,7 +11,7 @@ use greenroom::prelude::*;
 use greenroom::resilience::Deadline;
 use greenroom::testkit::ClusterFault::{Delay, Partition, Stop};
 use greenroom::testkit::{SimulatedCluster, Simulation};
-use greenroom::{Entities, SpawnEntities};
+use greenroom::{KeyedActors, SpawnKeyedActors};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +21,7 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-type Workers = Entities<u32, WorkerMsg>;
+type Workers = KeyedActors<u32, WorkerMsg>;
 
 /// What the workers of all nodes have done.
 #[derive(Default)]
@@ -98,13 +98,13 @@ impl Member {
     }
 
     async fn statistic(&self, name: &str) -> u64 {
-        let samples = &self.cluster.inspect().await.statistics["entities"]["workers"];
+        let samples = &self.cluster.inspect().await.statistics["shards"]["workers"];
         let sample = samples.iter().find(|sample| sample.name == name);
         sample.expect("the metric exists").value
     }
 }
 
-type Options = fn(SpawnEntities<'_, u32, Worker>) -> SpawnEntities<'_, u32, Worker>;
+type Options = fn(SpawnKeyedActors<'_, u32, Worker>) -> SpawnKeyedActors<'_, u32, Worker>;
 
 /// Returns a setup function. The nodes that `hosts` rejects only send to the workers.
 fn setup(
@@ -122,8 +122,12 @@ fn setup(
             ledger: Arc::clone(&shared),
         };
         let workers = match hosts(number(&node)) {
-            true => cluster.entities_with("workers", factory, options).await,
-            false => cluster.entity_client("workers").await,
+            true => {
+                cluster
+                    .sharded_actors_with("workers", factory, options)
+                    .await
+            }
+            false => cluster.sharded_client("workers").await,
         };
         let workers = workers.expect("the workers start");
         ledger.lock().workers.insert(node, workers.clone());
@@ -159,7 +163,7 @@ async fn shut_down(sim: &SimulatedCluster<Member>, node: usize) -> Duration {
 }
 
 #[test]
-fn entities_that_ask_each_other_keep_working_during_a_handoff() {
+fn actors_that_ask_each_other_keep_working_during_a_handoff() {
     // With few shards, most asks are within a moving shard or between two of them.
     for shards in [3, 6, 64] {
         workers(3, shards, |it| it).run(0..2, async |sim| {
@@ -183,7 +187,7 @@ fn entities_that_ask_each_other_keep_working_during_a_handoff() {
 }
 
 #[test]
-fn backlog_moves_with_its_entity_and_a_slow_handler_delays_no_other() {
+fn backlog_moves_with_its_actor_and_a_slow_handler_delays_no_other() {
     workers(3, 3, |it| it).run(0..2, async |sim| {
         let client = settled(sim).await;
         let slow = client.key_on(1).await;
@@ -310,7 +314,7 @@ fn handler_runs_under_the_deadline_of_its_ask_on_any_node() {
 }
 
 #[test]
-fn options_apply_and_references_outlive_their_entity() {
+fn options_apply_and_references_outlive_their_actor() {
     let options: Options = |it| it.passivate_after(ms(1_000)).max_active(10);
     workers(3, 8, options).run(0..1, async |sim| {
         let client = settled(sim).await;
@@ -339,7 +343,7 @@ fn options_apply_and_references_outlive_their_entity() {
 }
 
 #[test]
-fn flooded_entity_applies_backpressure_and_leaves_room_for_the_others() {
+fn flooded_actor_applies_backpressure_and_leaves_room_for_the_others() {
     let simulation = workers(1, 1, |it| it.mailbox(|it| it.capacity(4)));
     let simulation = simulation.configure(|_, builder| builder.toml("sharding.buffer_size = 20"));
     simulation.run(0..1, async |sim| {
@@ -376,7 +380,7 @@ fn queued_messages_outlive_a_lapse_of_the_lease() {
     workers(3, 3, |it| it).run(0..1, async |sim| {
         let client = settled(sim).await;
         let worker = client.worker(client.key_on(0).await);
-        // Only the message that is being handled is lost with the entity.
+        // Only the message that is being handled is lost with the actor.
         let endless = worker.step(0, 0, ms(60_000));
         endless.await.expect("the step is accepted");
         for seq in 0..10 {
@@ -398,7 +402,7 @@ fn queued_messages_outlive_a_lapse_of_the_lease() {
 }
 
 #[test]
-fn overlapping_slow_handlers_do_not_delay_a_fast_entity() {
+fn overlapping_slow_handlers_do_not_delay_a_fast_actor() {
     workers(3, 3, |it| it).run(0..1, async |sim| {
         let client = settled(sim).await;
         let mut keys = Vec::new();
@@ -475,10 +479,12 @@ impl TryFrom<MeterMsg> for old::MeterMsg {
 fn releases_with_different_message_versions_share_a_type() {
     let setup = async |cluster: Cluster| {
         if cluster.node().name() != "n0" {
-            let meters = cluster.entities("meters", |_: &u32, _| Meter).await;
+            let meters = cluster.sharded_actors("meters", |_: &u32, _| Meter).await;
             return Either::Right(meters.expect("the meters start"));
         }
-        let meters = cluster.entities("meters", |_: &u32, _| old::Meter).await;
+        let meters = cluster
+            .sharded_actors("meters", |_: &u32, _| old::Meter)
+            .await;
         Either::Left(meters.expect("the meters start"))
     };
     simulation(3, setup).run(0..1, async |sim| {

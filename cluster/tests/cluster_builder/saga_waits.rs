@@ -183,10 +183,7 @@ fn signal_or_its_timeout_wins_under_random_faults() {
 
 #[test]
 fn waiting_sagas_leave_memory_and_wake_up_within_the_limit() {
-    let config = SagaConfig {
-        max_running: 16,
-        ..SagaConfig::default()
-    };
+    let config = SagaConfig::default().max_running(16);
     simulate(1, (config, DAY), async |sim, calls| {
         let orders = sim.node(0).await;
         for number in 0..200 {
@@ -227,10 +224,7 @@ fn waiting_sagas_leave_memory_and_wake_up_within_the_limit() {
 
 #[test]
 fn deadline_ends_a_wait_and_does_not_limit_the_compensation() {
-    let config = SagaConfig {
-        deadline: Some(DAY),
-        ..SagaConfig::default()
-    };
+    let config = SagaConfig::default().deadline(DAY);
     simulate(1, (config, 7 * DAY), async |sim, calls| {
         let orders = sim.node(0).await;
         orders.start("a", 0).await.unwrap();
@@ -245,11 +239,9 @@ fn deadline_ends_a_wait_and_does_not_limit_the_compensation() {
 fn saga_sleeps_continues_without_an_optional_signal_and_has_settings_per_step() {
     let setup = async |cluster: Cluster| {
         let hang = async |_| std::future::pending::<Result<(), StepError>>().await;
-        let impatient = StepConfig {
-            attempt_timeout: SECOND,
-            max_attempts: 2,
-            ..StepConfig::default()
-        };
+        let impatient = StepConfig::default()
+            .attempt_timeout(SECOND)
+            .max_attempts(2);
         let call = move |step: StepContext<bool>| async move {
             if *step.input() {
                 hang(step).await
@@ -305,10 +297,7 @@ fn saga_that_wakes_without_its_definition_is_suspended_until_that_returns() {
     let (noted, is_old) = (Arc::clone(&calls), Arc::clone(&is_rolled_back));
     let setup = async move |cluster: Cluster| {
         // Each partition has room for one saga.
-        let config = SagaConfig {
-            max_running: 1,
-            ..SagaConfig::default()
-        };
+        let config = SagaConfig::default().max_running(1);
         let old = SagaDefinition::builder("order").config(config.clone());
         let is_old = *is_old.lock();
         let order = match is_old {
@@ -348,10 +337,7 @@ fn saga_keeps_the_deadline_with_which_it_started() {
     let (calls, deadline) = (Calls::default(), Arc::new(Mutex::new(None)));
     let (noted, current) = (Arc::clone(&calls), Arc::clone(&deadline));
     let setup = async move |cluster: Cluster| {
-        let config = SagaConfig {
-            deadline: *current.lock(),
-            ..SagaConfig::default()
-        };
+        let config = SagaConfig::default().deadline(*current.lock());
         cluster
             .sagas("orders", order(&noted, config, DAY))
             .await

@@ -113,6 +113,44 @@ fn every_order_runs_once_under_random_faults() {
     assert!(moved.get() > 0, "no saga was taken over");
 }
 
+/// A simulated write takes 1 ms to become durable and 1 ms to be acknowledged, so a crash in each
+/// millisecond falls before and after each write.
+#[test]
+fn order_survives_a_crash_at_any_write() {
+    let services = Services::default();
+    let shared = services.clone();
+    let simulation = Simulation::new(1, async move |cluster: Cluster| {
+        cluster.sagas("orders", shared.definition("n0", 1)).await
+    });
+    let config = "sharding = { shard_count = 1, lease_duration = '1s' }";
+    let simulation = simulation.configure(move |_, builder| builder.toml(config));
+    simulation.repeat_every(0).run(0..1, async |sim| {
+        services.attempts.lock().clear();
+        // Waits for the shard, so that the first order starts at once.
+        sim.retry(async |orders| orders.in_flight().await).await;
+        let mut started = Vec::new();
+        for millis in 0.. {
+            let mut was_interrupted = false;
+            // The first completes, and the second is compensated.
+            for (order, last_action) in [(4 * millis, "ship"), (4 * millis + 3, "release")] {
+                let run = async |orders: &Sagas<u64>| run_order(orders, order).await;
+                let first = timeout(Duration::from_millis(millis), sim.call(0, &run)).await;
+                was_interrupted |= first.is_err();
+                sim.inject_for(Crash(0), SECOND / 10).await;
+                assert_eq!(sim.retry(run).await, expected_outcome(order));
+                assert!(services.attempted(last_action).contains(&order));
+                started.push(order);
+            }
+            if !was_interrupted {
+                break;
+            }
+        }
+        assert!(started.len() > 12, "too few crashes: {started:?}");
+        check_shipments(&*sim.node(0).await, started).await;
+        services.check();
+    });
+}
+
 #[test]
 fn sagas_leave_a_node_that_is_paused_killed_or_stopped() {
     simulate(5, 1, Services::default, async |sim, services| {

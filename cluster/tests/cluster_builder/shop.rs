@@ -9,10 +9,10 @@ use axum::http::Request;
 use futures::future::join_all;
 use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::durable::Schedule;
-use greenroom::journal::{MemoryDisk, MemoryStorage};
 use greenroom::prelude::*;
-use greenroom::sim::FaultMix;
 use greenroom::testkit::{ClusterFault, MemoryNetwork, Simulation};
+use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
+use greenroom::unstable::sim::FaultMix;
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt;
 
@@ -98,7 +98,7 @@ pub(crate) fn number(name: &str) -> usize {
 /// Returns faults of the network between three nodes, which leave their processes running.
 pub(crate) fn network_faults(within: Duration) -> FaultMix<ClusterFault> {
     let link = |fault: fn(usize, usize) -> ClusterFault| {
-        move |sampler: &mut greenroom::sim::FaultSampler| {
+        move |sampler: &mut greenroom::unstable::sim::FaultSampler| {
             let from = sampler.node().index();
             fault(from, (from + sampler.integer(1..3) as usize) % 3)
         }

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use greenroom::durable::Schedule;
-use greenroom::journal::WriteBatch;
 use greenroom::prelude::*;
 use greenroom::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
 use greenroom::saga::{SagaDefinition, StepError};
-use greenroom::sim::FaultMix;
 use greenroom::testkit::ClusterFault::*;
 use greenroom::testkit::{ExternalService, ServiceError, SimulatedCluster, Simulation};
+use greenroom::unstable::journal::WriteBatch;
+use greenroom::unstable::sim::FaultMix;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::shop::{Counter, CounterCalls as _, add, assert_contains, counters};
@@ -529,7 +529,10 @@ fn unfinished_work_is_listed() {
 fn lost_write_is_reported() {
     let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
     let report = report(Simulation::new(1, setup), async |sim| {
-        let (backup, [disk, _]) = (greenroom::journal::MemoryDisk::default(), sim.disks(0));
+        let (backup, [disk, _]) = (
+            greenroom::unstable::journal::MemoryDisk::default(),
+            sim.disks(0),
+        );
         backup.copy_from(&disk);
         add(&*sim.node(0).await, "a", 1).await;
         sim.inject(Crash(0));

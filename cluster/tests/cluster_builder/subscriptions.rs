@@ -198,10 +198,7 @@ fn thousands_of_subscribers_displace_no_command() {
 
 #[test]
 fn subscribers_at_different_positions_leave_room_in_the_mailbox() {
-    let config = DurableConfig {
-        mailbox_capacity: 8,
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default().mailbox_capacity(8);
     let setup = async move |cluster: Cluster| host(&cluster, config.clone()).await;
     let small = simulation(3, setup).configure(|_, it| it.toml("sharding.buffer_size = 8"));
     small.run(0..1, async |sim| {

@@ -1,15 +1,16 @@
-//! The set of accounts: one entity per account name, and a relay that delivers pending transfers.
+//! The set of accounts: one keyed actor per account name, and a relay that delivers pending
+//! transfers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::Entities;
+use greenroom::KeyedActors;
 use greenroom::prelude::*;
 
 use crate::account::{AccountActor, AccountMsg};
 use crate::store::{AccountName, Store, Transfer};
 
-/// Configuration of the account entities.
+/// Configuration of the account actors.
 pub struct AccountsConfig {
     pub store: Arc<dyn Store>,
     /// The idle time after which an account is removed from memory.
@@ -20,7 +21,7 @@ pub struct AccountsConfig {
 
 /// A handle for sending requests to accounts by name.
 #[derive(Clone)]
-pub struct Accounts(Entities<AccountName, AccountMsg>);
+pub struct Accounts(KeyedActors<AccountName, AccountMsg>);
 
 impl Accounts {
     pub async fn start(system: &System, config: AccountsConfig) -> Result<Self, SpawnError> {
@@ -29,14 +30,14 @@ impl Accounts {
             mailbox_capacity: mailbox,
             ..
         } = config;
-        let entity_store = Arc::clone(&store);
-        let entities = system
-            .entities("accounts", move |name: &AccountName| {
-                AccountActor::new(name.clone(), Arc::clone(&entity_store))
+        let actor_store = Arc::clone(&store);
+        let actors = system
+            .keyed_actors("accounts", move |name: &AccountName| {
+                AccountActor::new(name.clone(), Arc::clone(&actor_store))
             })
             .passivate_after(config.passivate_after)
             .mailbox(move |m| m.capacity(mailbox).overflow(Overflow::Reject));
-        let accounts = Self(entities.await?);
+        let accounts = Self(actors.await?);
         let relay_accounts = accounts.clone();
         let factory = move || TransferRelay {
             accounts: relay_accounts.clone(),

@@ -2,15 +2,16 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::time::Duration;
 
-use greenroom::journal::JournalStore;
 use greenroom::postgres::Postgres;
 use greenroom::prelude::*;
 use greenroom::two_phase::{
     Participant, ParticipantKey, PostgresResource, SqlOperation, TableOperation, TableTransaction,
-    TransactionalTable, TwoPhaseConfig,
+    TransactionalTable,
 };
 use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
 use tokio_postgres::{Client, NoTls};
 
 /// An operation that adds a signed number of cents to the participant's only account.
@@ -52,18 +53,16 @@ pub enum Accounts {
 
 impl Accounts {
     pub async fn open_file(
-        system: &System,
+        cluster: &Cluster,
         key: &ParticipantKey<AdjustBalance>,
-        journal_store: &JournalStore,
     ) -> Result<Self, Box<dyn Error>> {
-        let table = Arc::new(TransactionalTable::new(journal_store.journal(key.name())));
-        let config = TwoPhaseConfig::default();
-        let participant = key.open(system, Arc::clone(&table), config).await?;
+        let table = Arc::new(TransactionalTable::new(cluster.journal(key.name())));
+        let participant = cluster.participant(key, Arc::clone(&table)).await?;
         Ok(Self::File(table, participant))
     }
 
     pub async fn open_postgres(
-        system: &System,
+        cluster: &Cluster,
         key: &ParticipantKey<AdjustBalance>,
         server: &str,
     ) -> Result<Self, Box<dyn Error>> {
@@ -82,10 +81,20 @@ impl Accounts {
             client.batch_execute(schema).await?;
         }
         let database = Arc::new(PostgresResource::new(&Postgres::new(&address)?));
-        let participant = key
-            .open(system, database, TwoPhaseConfig::default())
-            .await?;
+        let participant = cluster.participant(key, database).await?;
         Ok(Self::Postgres(client, participant))
+    }
+
+    /// Waits until the participant has voted for a transaction whose outcome it does not know.
+    pub async fn wait_until_in_doubt(&self) -> Result<(), AskError> {
+        let in_doubt = async || match self {
+            Self::File(_, participant) => participant.in_doubt().await,
+            Self::Postgres(_, participant) => participant.in_doubt().await,
+        };
+        while in_doubt().await?.is_empty() {
+            sleep(Duration::from_millis(5)).await;
+        }
+        Ok(())
     }
 
     /// Waits until no transaction is in doubt, then returns the balance.

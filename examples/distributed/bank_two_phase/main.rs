@@ -1,25 +1,21 @@
 //! Two-phase commit of a transfer between two databases. The coordinator's process is killed before
-//! and after each of its writes, and the total balance never changes.
+//! and after its decision, and the total balance never changes.
 //!
 //! ```sh
 //! cargo run --release -p greenroom-examples --example bank_two_phase
-//! cargo run --release -p greenroom-examples --example bank_two_phase -- --kill 3
 //! ```
 //!
-//! The example starts a PostgreSQL server with two databases. It uses two files instead if
+//! The example starts a PostgreSQL server with two databases. It uses local files instead if
 //! PostgreSQL is not installed or `--files` is given. A worker process transfers 7 cents from
-//! `north` to `south` and receives SIGKILL before or after one of the coordinator's disk writes.
-//! The next worker process recovers the transaction:
+//! `north` to `south` and receives SIGKILL. The next worker process recovers the transaction:
 //!
 //! ```text
 //! using two PostgreSQL databases
-//! initial balances          north  1000   south  1000   total 2000
-//! killed before write 1     north  1000   south  1000   total 2000
-//! ...
-//! killed after write 2      north   993   south  1007   total 2000
-//! ...
-//! not killed                north   ...
-//! tested 6 crash points; the total balance never changed
+//! initial balances            north  1000   south  1000
+//! killed before the decision  north  1000   south  1000
+//! killed after the decision   north   993   south  1007
+//! not killed                  north   986   south  1014
+//! the total balance never changed
 //! ```
 
 mod accounts;
@@ -29,29 +25,19 @@ use std::error::Error;
 
 use clap::Parser;
 use greenroom_support::postgres::Server;
-use greenroom_support::processes::{current_job, describe_crash_point};
+use greenroom_support::processes::current_job;
 use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
-use worker::{Balances, Job};
+use worker::CrashPoint::{AfterDecision, BeforeDecision};
+use worker::{Cents, Job};
 
 /// Kills a two-phase commit coordinator at each crash point and checks the recovery.
 #[derive(Parser)]
 struct Args {
-    /// Use two files even if PostgreSQL is installed.
+    /// Use local files even if PostgreSQL is installed.
     #[arg(long)]
     files: bool,
-    /// Test only this crash point: 0 is before the first write, 1 is after it, and so on.
-    #[arg(long, value_name = "POINT")]
-    kill: Option<u64>,
     #[command(flatten)]
     scenario: ScenarioArgs,
-}
-
-const CENTS: i64 = 7;
-
-fn print_balances(label: &str, balances: &Balances) {
-    let Balances { north, south } = balances;
-    let total = north + south;
-    println!("{label:<24}  north {north:>5}   south {south:>5}   total {total}");
 }
 
 #[tokio::main]
@@ -74,54 +60,32 @@ async fn scenario(args: &Args) -> Result<(), Box<dyn Error>> {
         "{}",
         match server {
             Some(_) => "using two PostgreSQL databases",
-            None => "using two files",
+            None => "using local files",
         }
     );
-    let job = Job {
+    let job = |change, crash_point| Job {
         dir: dir.path().to_owned(),
         postgres: server.as_ref().map(Server::connection_string),
-        deposit: 0,
-        transfer: 0,
-        crash_point: None,
+        change,
+        crash_point,
     };
-    let initial = Job {
-        deposit: 1_000,
-        ..job.clone()
-    }
-    .run()
-    .await?;
-    let mut before = initial.balances.ok_or("the setup process was killed")?;
-    print_balances("initial balances", &before);
-    for point in args.kill.unwrap_or_default().. {
-        let transfer = Job {
-            transfer: CENTS,
-            crash_point: Some(point),
-            ..job.clone()
-        };
-        let output = transfer.run().await?;
+    let add = |north, south, crash_point| job(Some(Cents { north, south }), crash_point);
+    let transfer = |crash_point| add(-7, 7, Some(crash_point));
+    for (title, worker, moved) in [
+        ("initial balances", add(1_000, 1_000, None), 0),
+        ("killed before the decision", transfer(BeforeDecision), 0),
+        ("killed after the decision", transfer(AfterDecision), 7),
+        ("not killed", add(-7, 7, None), 14),
+    ] {
+        worker.run().await?;
         // The next process recovers any transaction that is in doubt.
-        let after = job
-            .run()
-            .await?
-            .balances
-            .ok_or("the recovery process was killed unexpectedly")?;
-        let moved = after.south - before.south;
-        if after.north + after.south != 2_000 || ![0, CENTS].contains(&moved) {
-            return Err(format!("the transfer was not atomic: {before:?} became {after:?}").into());
+        let balances = job(None, None).run().await?;
+        let Cents { north, south } = balances.ok_or("the recovery process was killed")?;
+        println!("{title:<26}  north {north:>5}   south {south:>5}");
+        if (north, south) != (1_000 - moved, 1_000 + moved) {
+            return Err(format!("expected that {moved} cents have moved in total").into());
         }
-        if output.is_acknowledged && moved != CENTS {
-            return Err("an acknowledged transfer was lost".into());
-        }
-        if output.balances.is_some() {
-            print_balances("not killed", &after);
-            println!("tested {point} crash points; the total balance never changed");
-            return Ok(());
-        }
-        print_balances(&format!("killed {}", describe_crash_point(point)), &after);
-        if args.kill.is_some() {
-            return Ok(());
-        }
-        before = after;
     }
+    println!("the total balance never changed");
     Ok(())
 }

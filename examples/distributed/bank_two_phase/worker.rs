@@ -3,112 +3,92 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-use greenroom::journal::{FileStorage, JournalStore};
 use greenroom::prelude::*;
-use greenroom::two_phase::{Coordinator, ParticipantKey, TwoPhaseConfig};
-use greenroom_support::processes::{CrashingStorage, run_job};
+use greenroom::two_phase::{ParticipantKey, Presumption, TwoPhaseConfig};
+use greenroom_support::processes::{kill_self, run_job};
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::{Accounts, AdjustBalance};
 
+const NORTH: ParticipantKey<AdjustBalance> = ParticipantKey::from_static("north");
+const SOUTH: ParticipantKey<AdjustBalance> = ParticipantKey::from_static("south");
+
 /// The work for one worker process.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct Job {
     pub dir: PathBuf,
     /// The PostgreSQL connection string, or `None` to use files.
     pub postgres: Option<String>,
-    /// Cents to deposit into each account.
-    pub deposit: i64,
-    /// Cents to transfer from `north` to `south`.
-    pub transfer: i64,
-    /// The crash point at which the process is killed, if any.
-    pub crash_point: Option<u64>,
+    /// What one transaction adds to the balances, or `None` to only recover.
+    pub change: Option<Cents>,
+    pub crash_point: Option<CrashPoint>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Balances {
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CrashPoint {
+    /// `north` has prepared its change and holds its locks, and `south` has not voted.
+    BeforeDecision,
+    /// The coordinator has stored its decision, which the participants may not have applied.
+    AfterDecision,
+}
+
+/// An amount for each account.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Cents {
     pub north: i64,
     pub south: i64,
 }
 
-/// The results that a worker process printed.
-pub struct JobOutput {
-    /// Whether the transfer was acknowledged as committed.
-    pub is_acknowledged: bool,
-    /// The final balances, or `None` if the process was killed.
-    pub balances: Option<Balances>,
-}
-
 impl Job {
-    /// Runs this job in a child process.
-    pub async fn run(&self) -> Result<JobOutput, Box<dyn Error>> {
-        let lines = run_job(self).await?.stdout_lines;
-        Ok(JobOutput {
-            is_acknowledged: lines.iter().any(|line| line == "committed"),
-            balances: lines
-                .iter()
-                .find_map(|line| serde_json::from_str(line).ok()),
-        })
-    }
-}
-
-const NORTH: ParticipantKey<AdjustBalance> = ParticipantKey::from_static("north");
-const SOUTH: ParticipantKey<AdjustBalance> = ParticipantKey::from_static("south");
-
-async fn open_accounts(
-    system: &System,
-    job: &Job,
-    key: &ParticipantKey<AdjustBalance>,
-) -> Result<Accounts, Box<dyn Error>> {
-    let name = key.name();
-    match &job.postgres {
-        Some(server) => Accounts::open_postgres(system, key, server).await,
-        None => {
-            let storage = FileStorage::open(job.dir.join(name))?;
-            let journal_store =
-                JournalStore::open(system, format!("{name}-journals"), storage).await?;
-            Accounts::open_file(system, key, &journal_store).await
-        }
+    /// Runs this job in a child process. Returns the balances, or `None` if it was killed.
+    pub async fn run(&self) -> Result<Option<Cents>, Box<dyn Error>> {
+        let line = run_job(self).await?;
+        Ok(line.as_deref().map(serde_json::from_str).transpose()?)
     }
 }
 
 pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
     let system = System::new("bank");
-    let north = open_accounts(&system, job, &NORTH).await?;
-    let south = open_accounts(&system, job, &SOUTH).await?;
-    let storage = CrashingStorage::open(&job.dir.join("bank"), job.crash_point)?;
-    let journal_store = JournalStore::open(&system, "journals", storage).await?;
-    let coordinator = Coordinator::open(
-        &system,
-        "bank",
-        journal_store.journal("bank"),
-        TwoPhaseConfig::default(),
-    )
-    .await?;
-    if job.deposit > 0 {
-        let deposit = AdjustBalance(job.deposit);
+    // In this variant, `commit` returns without waiting until the participants have applied it.
+    let config = TwoPhaseConfig::default().presumption(Presumption::Commit);
+    let cluster = Cluster::builder().data_dir(&job.dir).two_phase(config);
+    let cluster = cluster.start(&system).await?;
+    let coordinator = cluster.coordinator().await?;
+    let open = async |key: &ParticipantKey<AdjustBalance>| match &job.postgres {
+        Some(server) => Accounts::open_postgres(&cluster, key, server).await,
+        None => Accounts::open_file(&cluster, key).await,
+    };
+    let commit = async {
+        let Some(change) = job.change else {
+            return Ok(());
+        };
         coordinator
             .begin()
-            .enlist(&NORTH, &deposit)
-            .enlist(&SOUTH, &deposit)
+            .enlist(&NORTH, &AdjustBalance(change.north))
+            .enlist(&SOUTH, &AdjustBalance(change.south))
             .commit()
-            .await?;
+            .await
+    };
+
+    let north = open(&NORTH).await?;
+    if job.crash_point == Some(CrashPoint::BeforeDecision) {
+        // `south` has not started, so the coordinator keeps waiting for its vote.
+        tokio::select! {
+            biased;
+            result = commit => return Err(format!("decided too early: {result:?}").into()),
+            result = north.wait_until_in_doubt() => result?,
+        }
+        kill_self();
     }
-    if job.transfer > 0 {
-        let transfer = coordinator
-            .begin()
-            .enlist(&NORTH, &AdjustBalance(-job.transfer));
-        transfer
-            .enlist(&SOUTH, &AdjustBalance(job.transfer))
-            .commit()
-            .await?;
-        println!("committed");
+    let south = open(&SOUTH).await?;
+    commit.await?;
+    if job.crash_point == Some(CrashPoint::AfterDecision) {
+        kill_self();
     }
-    let balances = Balances {
+    let balances = Cents {
         north: north.balance().await?,
         south: south.balance().await?,
     };
     println!("{}", serde_json::to_string(&balances)?);
-    system.shutdown().await?;
-    Ok(())
+    Ok(system.shutdown().await?)
 }

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-use greenroom::inspect::Statistics;
+use greenroom::cluster::Statistics;
 use greenroom::pbft::{PbftConfig, SigningKey};
 use greenroom::replicated_log::StateMachine;
 use greenroom_support::processes::{NodeSpec, serve_requests};

@@ -5,9 +5,8 @@
 //! ```
 //!
 //! One node is partitioned, and clients send some of their reads to it. Each scenario runs at two
-//! levels, and a checker examines what the clients saw. At the weaker level, the partitioned node
-//! answers and the checker finds the anomaly. At the stronger one, the node refuses, the client
-//! retries on another node, and the checker finds none.
+//! levels. At the weaker level, the partitioned node answers, and the clients see the anomaly. At
+//! the stronger one, the node refuses, and the client retries on another node.
 
 mod node;
 
@@ -18,7 +17,6 @@ use Log::{Posts, Replies};
 use Step::{Read, ReadPartitioned, Write};
 use greenroom::consistency::Consistency::{self, Causal, Eventual, Linearizable, Sequential};
 use greenroom::consistency::SessionToken;
-use greenroom::sim::check::{self, History, KeyValue, RegisterOp, RegisterRet, Violation};
 use greenroom_support::processes::{NodeSpec, ProcessCluster};
 use greenroom_support::script::ScenarioRunner;
 use node::{Log, Request, Response};
@@ -35,9 +33,6 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(50);
 
 type Nodes = ProcessCluster<Response>;
 
-/// A history in which each log has one key, which is either missing or written.
-type LogHistory = History<KeyValue<Log, ()>>;
-
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Write,
@@ -45,11 +40,11 @@ enum Step {
     ReadPartitioned,
 }
 
+/// Its anomaly has occurred if each `Read` finds the write, and no `ReadPartitioned` does.
 struct Scenario {
     anomaly: &'static str,
     allowed_by: Consistency,
     excluded_by: Consistency,
-    checker: fn(&LogHistory) -> Result<(), Violation>,
     /// The client, the step and the log of each call.
     steps: &'static [(usize, Step, Log)],
 }
@@ -60,7 +55,6 @@ const SCENARIOS: [Scenario; 5] = [
         anomaly: "two clients each miss the other's write to another log",
         allowed_by: Causal,
         excluded_by: Sequential,
-        checker: check::sequential,
         steps: &[
             (0, Write, Posts),
             (1, Write, Replies),
@@ -72,21 +66,18 @@ const SCENARIOS: [Scenario; 5] = [
         anomaly: "a client misses a write that another has completed",
         allowed_by: Sequential,
         excluded_by: Linearizable,
-        checker: check::linearizable,
         steps: &[(0, Write, Posts), (1, ReadPartitioned, Posts)],
     },
     Scenario {
         anomaly: "a client misses its own write",
         allowed_by: Eventual,
         excluded_by: Causal,
-        checker: check::read_your_writes,
         steps: &[(0, Write, Posts), (0, ReadPartitioned, Posts)],
     },
     Scenario {
         anomaly: "a post disappears after a client has read it",
         allowed_by: Eventual,
         excluded_by: Causal,
-        checker: check::monotonic_reads,
         steps: &[
             (0, Write, Posts),
             (1, Read, Posts),
@@ -97,7 +88,6 @@ const SCENARIOS: [Scenario; 5] = [
         anomaly: "a client sees a reply without its post",
         allowed_by: Eventual,
         excluded_by: Causal,
-        checker: check::causal,
         steps: &[
             (0, Write, Posts),
             (1, Read, Posts),
@@ -137,38 +127,30 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 async fn check_scenario(nodes: &mut Nodes, scenario: &Scenario) -> Result<(), Box<dyn Error>> {
     println!("\n{}", scenario.anomaly);
-    let history = run(nodes, scenario, scenario.allowed_by).await?;
-    let Err(violation) = (scenario.checker)(&history) else {
+    if !run(nodes, scenario, scenario.allowed_by).await? {
         return Err(format!("expected the anomaly at {:?}", scenario.allowed_by).into());
-    };
-    let summary = violation.to_string();
-    let summary = summary.lines().next().unwrap_or_default();
-    println!("    checker: {}", summary.trim_end_matches(':'));
-    let history = run(nodes, scenario, scenario.excluded_by).await?;
-    (scenario.checker)(&history)?;
-    println!("    checker: no violation");
+    }
+    if run(nodes, scenario, scenario.excluded_by).await? {
+        return Err(format!("the anomaly occurred at {:?}", scenario.excluded_by).into());
+    }
     Ok(())
 }
 
-/// Runs the steps of `scenario` with new sessions and a new key, and reads at `level`.
+/// Runs the steps of `scenario` with new sessions and a new key, and reads at `level`. Returns
+/// whether the anomaly occurred.
 async fn run(
     nodes: &mut Nodes,
     scenario: &Scenario,
     level: Consistency,
-) -> Result<LogHistory, Box<dyn Error>> {
+) -> Result<bool, Box<dyn Error>> {
     println!("  {level:?}");
-    let (mut history, started_at) = (LogHistory::new(), Instant::now());
+    let mut is_anomaly = true;
     let (mut tokens, key) = (<[SessionToken; 3]>::default(), key(scenario, level));
     for &(client, step, log) in scenario.steps {
         // Ensures that only the partitioned node lags, whichever node is the leader.
         catch_up(nodes, CONNECTED).await?;
         let mut request = read(log, &key, level, LONG_TIMEOUT);
         request.token = tokens[client].clone();
-        let op = match step {
-            Write => RegisterOp::Write(()),
-            Read | ReadPartitioned => RegisterOp::Read,
-        };
-        let id = history.invoke_by(client, started_at.elapsed(), (log, op));
         let (mut response, mut note) = (None, "");
         if let ReadPartitioned = step {
             if level == scenario.excluded_by {
@@ -185,16 +167,19 @@ async fn run(
             Some(response) => response,
             None => call_until(nodes, CONNECTED, &request, |_| true).await?,
         };
-        let (ret, verb) = match (step, exists) {
-            (Write, _) => (RegisterRet::Written, "writes to"),
-            (_, true) => (RegisterRet::Value(Some(())), "finds the write in"),
-            (_, false) => (RegisterRet::Value(None), "finds nothing in"),
+        is_anomaly &= match step {
+            Write | Read => exists,
+            ReadPartitioned => !exists,
         };
-        history.ok(started_at.elapsed(), id, ret);
+        let verb = match (step, exists) {
+            (Write, _) => "writes to",
+            (_, true) => "finds the write in",
+            (_, false) => "finds nothing in",
+        };
         tokens[client] = token;
         println!("    client {client} {verb} {log:?}{note}");
     }
-    Ok(history)
+    Ok(is_anomaly)
 }
 
 fn key(scenario: &Scenario, level: Consistency) -> String {

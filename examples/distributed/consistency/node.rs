@@ -8,7 +8,7 @@ use greenroom::replicated_log::{KeyValue, KvCommand};
 use greenroom_support::processes::{NodeSpec, serve_requests};
 use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub enum Log {
     Posts,
     Replies,

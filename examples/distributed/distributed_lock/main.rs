@@ -55,6 +55,10 @@ async fn compare_with_and_without_fencing() -> Result<(), Box<dyn Error>> {
     let system = System::new("store");
     let node = Node::builder("store", "127.0.0.1:0").start(&system).await?;
     let mut cluster = ProcessCluster::start(3).await?;
+    // The first start of a cluster needs all voters, so none may pause yet.
+    for writer in 0..3 {
+        cluster.response(writer).await?;
+    }
     for (title, is_fenced, expected) in [
         ("without fencing", false, "yesterday's prices"),
         ("with fencing", true, "today's prices"),

@@ -3,10 +3,10 @@
 use std::error::Error;
 use std::time::Duration;
 
-use greenroom::lock::{self, LockLease, Locks};
+use greenroom::lock::LockLease;
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_support::processes::{NodeSpec, pause_self, start_replica};
+use greenroom_support::processes::{NodeSpec, pause_self};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
@@ -26,14 +26,16 @@ pub struct WriteRequest {
 }
 
 pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let (_system, node, locks) = start_replica::<Locks>(node_args).await?;
+    let cluster = greenroom_examples::start_node(node_args).await?;
+    let lock = cluster.lock("prices").await?;
+    report("has started");
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let request: WriteRequest = serde_json::from_str(&line)?;
-        let store = lookup_store(&node, &request.store_address).await?;
+        let store = lookup_store(cluster.node(), &request.store_address).await?;
         let write = async |lease| write(&store, &request, &lease).await;
         // Losing the lock during the write is expected in this example.
-        let _ = lock::with_lock(&locks, "prices", LOCK_TTL, write).await;
+        let _ = lock.run(LOCK_TTL, write).await;
     }
     Ok(())
 }

@@ -24,13 +24,11 @@ pub struct MemberView {
 
 /// Returns timings for a live demo. With the defaults, everything takes five times as long.
 fn gossip_config() -> GossipConfig {
-    GossipConfig {
-        probe_interval: Duration::from_millis(200),
-        probe_timeout: Duration::from_millis(100),
-        gossip_interval: Duration::from_millis(50),
-        reconnect_interval: Duration::from_secs(2),
-        ..GossipConfig::default()
-    }
+    GossipConfig::default()
+        .probe_interval(Duration::from_millis(200))
+        .probe_timeout(Duration::from_millis(100))
+        .gossip_interval(Duration::from_millis(50))
+        .reconnect_interval(Duration::from_secs(2))
 }
 
 pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
@@ -65,20 +63,13 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
 }
 
 async fn member_views(membership: &Membership) -> Result<Members, Box<dyn Error>> {
-    let query = membership.query(|gossip, _| {
-        let views = gossip.members().map(|member| {
-            let name = &member.id.name;
-            let view = MemberView {
-                generation: member.id.generation.number(),
-                message: member
-                    .metadata
-                    .get("message")
-                    .unwrap_or_default()
-                    .to_owned(),
-            };
-            (name.to_string(), view)
-        });
-        views.collect()
+    let views = membership.members().await?.into_iter().map(|member| {
+        let message = member.metadata.get("message").unwrap_or_default();
+        let view = MemberView {
+            generation: member.id.generation.number(),
+            message: message.to_owned(),
+        };
+        (member.id.name.to_string(), view)
     });
-    Ok(query.await?)
+    Ok(views.collect())
 }

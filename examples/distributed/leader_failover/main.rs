@@ -66,41 +66,38 @@ fn max_count(cluster: &ProcessCluster<NodeStatus>) -> u64 {
 }
 
 async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
-    let (mut epoch, mut leader_index) = cluster.wait_until(WAIT_TIMEOUT, leader).await?;
-    println!("node-{} is the leader", leader_index + 1);
+    let (_, first_leader) = cluster.wait_until(WAIT_TIMEOUT, leader).await?;
+    println!("node-{} is the leader", first_leader + 1);
     let mut acknowledged = 0;
     for (key, fault) in [('k', "killed"), ('p', "paused"), ('c', "isolated")] {
-        wait_for_progress(cluster).await?;
+        let (epoch, old_leader) = wait_for_progress(cluster).await?;
         // A kill resets the node's counter, so add its last reported value to the total now.
         acknowledged += cluster
-            .status(leader_index)
+            .status(old_leader)
             .filter(|_| key == 'k')
             .map_or(0, |status| status.acknowledged);
-        cluster.toggle_fault(leader_index, key).await?;
-        let old_leader = leader_index;
-        let elapsed = wait_for_new_leader(cluster, &mut epoch, &mut leader_index).await?;
+        cluster.toggle_fault(old_leader, key).await?;
+        let (new_leader, elapsed) = wait_for_new_leader(cluster, epoch).await?;
         println!(
             "node-{} was {fault}: node-{} elected after {elapsed:.2} s",
             old_leader + 1,
-            leader_index + 1
+            new_leader + 1
         );
         cluster.toggle_fault(old_leader, key).await?;
     }
 
-    wait_for_progress(cluster).await?;
-
     // This process acts as the fenced resource: it tracks the highest epoch that it has seen.
-    let stale_leader = leader_index;
+    let (epoch, stale_leader) = wait_for_progress(cluster).await?;
     cluster.send_line(stale_leader, "pause").await?;
-    let elapsed = wait_for_new_leader(cluster, &mut epoch, &mut leader_index).await?;
+    let (new_leader, elapsed) = wait_for_new_leader(cluster, epoch).await?;
     println!(
         "node-{} paused while holding a fencing token: node-{} elected after {elapsed:.2} s",
         stale_leader + 1,
-        leader_index + 1
+        new_leader + 1
     );
     let token_of =
         |cluster: &ProcessCluster<NodeStatus>, node| cluster.status(node)?.fencing_token.clone();
-    let new_token = token_of(cluster, leader_index).ok_or("the new leader has stepped down")?;
+    let new_token = token_of(cluster, new_leader).ok_or("the new leader has stepped down")?;
     let mut guard = FenceGuard::new(*new_token.epoch().scope(), 0);
     guard.admit(new_token)?;
     cluster.set_paused(stale_leader, false)?;
@@ -137,24 +134,25 @@ async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn E
     Ok(())
 }
 
-async fn wait_for_progress(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
-    let before = max_count(cluster);
+/// Waits for 100 more increments, and returns the epoch and index of the leader.
+async fn wait_for_progress(
+    cluster: &mut ProcessCluster<NodeStatus>,
+) -> Result<(u64, usize), Box<dyn Error>> {
+    let goal = max_count(cluster) + 100;
     let has_progressed =
-        |nodes: &ProcessCluster<NodeStatus>| (max_count(nodes) > before + 100).then_some(());
+        |nodes: &ProcessCluster<NodeStatus>| leader(nodes).filter(|_| max_count(nodes) > goal);
     cluster.wait_until(WAIT_TIMEOUT, has_progressed).await
 }
 
-/// Waits for a leader with a higher epoch, updates `epoch` and `leader_index`, and returns the
-/// elapsed time in seconds.
+/// Waits for a leader after `epoch`, and returns its index and the elapsed time in seconds.
 async fn wait_for_new_leader(
     cluster: &mut ProcessCluster<NodeStatus>,
-    epoch: &mut u64,
-    leader_index: &mut usize,
-) -> Result<f64, Box<dyn Error>> {
+    epoch: u64,
+) -> Result<(usize, f64), Box<dyn Error>> {
     let start = Instant::now();
     let newer_leader = |nodes: &ProcessCluster<NodeStatus>| {
-        leader(nodes).filter(|(new_epoch, _)| new_epoch > epoch)
+        leader(nodes).filter(|(new_epoch, _)| *new_epoch > epoch)
     };
-    (*epoch, *leader_index) = cluster.wait_until(WAIT_TIMEOUT, newer_leader).await?;
-    Ok(start.elapsed().as_secs_f64())
+    let (_, index) = cluster.wait_until(WAIT_TIMEOUT, newer_leader).await?;
+    Ok((index, start.elapsed().as_secs_f64()))
 }

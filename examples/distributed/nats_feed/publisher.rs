@@ -56,7 +56,7 @@ pub(crate) async fn create_stream(jetstream: &Context, source: &str) -> Result<S
 pub(crate) fn projection<E: DurableEntity>(jetstream: &Context, source: &str) -> Projection<E> {
     let prefix = format!("{source}.{}", utf8_percent_encode(E::NAME, ESCAPED));
     let jetstream = jetstream.clone();
-    let handler = move |item: FeedItem<E>| publish(jetstream.clone(), prefix.clone(), item);
+    let handler = move |item: FeedItem<E>| publish(jetstream, prefix, item);
     Projection::at_least_once("nats", handler).timeout(PUBLISH_TIMEOUT)
 }
 

@@ -21,7 +21,7 @@ pub struct Client {
 }
 
 /// The maximum number of attempts per request, across all nodes.
-const MAX_ATTEMPTS: usize = 60;
+const MAX_ATTEMPTS: usize = 150;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Client {

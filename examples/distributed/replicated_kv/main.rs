@@ -24,7 +24,7 @@ use std::io::Write;
 use clap::Parser;
 use client::Client;
 use greenroom::replicated_log::{KvActor, KvCommand};
-use greenroom_support::processes::{NodeSpec, ProcessCluster, start_replica};
+use greenroom_support::processes::{NodeSpec, ProcessCluster};
 use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
@@ -78,9 +78,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 /// Runs one replica of the store.
 async fn run_node(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let (system, node, log) = start_replica(node_args).await?;
+    let cluster = greenroom_examples::start_node(node_args).await?;
+    let (system, log) = (cluster.system(), cluster.log("store").await?);
     let store = system.spawn("store", move || KvActor::new(log.clone()));
-    node.publish("store", &store.await?);
+    cluster.node().publish("store", &store.await?);
     system.terminated().await;
     Ok(())
 }

@@ -17,7 +17,7 @@
 //!   payment                           ███████████                          refused
 //! ```
 //!
-//! It then kills the orchestrator with SIGKILL before and after each of its disk writes, and a new
+//! It then kills the orchestrator with SIGKILL before and after each call to a service, and a new
 //! process recovers the saga.
 
 mod chart;
@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 
 use clap::Parser;
-use greenroom_support::processes::{current_job, describe_crash_point};
+use greenroom_support::processes::{current_job, run_job};
 use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
 use orchestrator::Job;
 use service::{Fault, ServiceNode};
@@ -48,41 +48,29 @@ const SERVICES: [&str; 4] = ["hotel", "flight", "car", "payment"];
 
 type Faults = BTreeMap<String, Fault>;
 
-/// Books a trip in a child process. If the process reaches `crash_point`, it is killed and a second
-/// process recovers the saga. Returns whether the first process was killed.
+/// Books a trip in a child process. If there is a `crash_point`, the process is killed there, and a
+/// second one recovers the saga.
 async fn book(
     title: &str,
     faults: &Faults,
-    crash_point: Option<u64>,
-) -> Result<bool, Box<dyn Error>> {
+    crash_point: Option<&str>,
+) -> Result<(), Box<dyn Error>> {
     let dir = tempfile::tempdir()?;
     let mut nodes = Vec::new();
     for name in SERVICES {
         nodes.push(ServiceNode::start(name, faults.get(name).copied()).await?);
     }
-    let job = Job {
+    let job = |crash_point: Option<&str>| Job {
         dir: dir.path().to_owned(),
         services: nodes.iter().map(ServiceNode::name_and_address).collect(),
-        crash_point,
+        crash_point: crash_point.map(str::to_owned),
     };
-    let first_outcome = job.run().await?;
-    let outcome = match &first_outcome {
-        Some(outcome) => outcome.clone(),
-        None => {
-            let recovery_job = Job {
-                crash_point: None,
-                ..job
-            };
-            recovery_job
-                .run()
-                .await?
-                .ok_or("the recovery process was killed unexpectedly")?
-        }
-    };
-    let was_killed = first_outcome.is_none();
-    if was_killed || crash_point.is_none() {
-        println!("{title}: {outcome}");
+    if crash_point.is_some() && run_job(&job(crash_point)).await?.is_some() {
+        return Err(format!("{title}: the crash point was not reached").into());
     }
+    let outcome = run_job(&job(None)).await?;
+    let outcome = outcome.ok_or("the orchestrator was killed unexpectedly")?;
+    println!("{title}: {outcome}");
     let timelines: Vec<_> = nodes.iter().map(ServiceNode::timeline).collect();
     if crash_point.is_none() {
         chart::print(&timelines);
@@ -90,7 +78,7 @@ async fn book(
     for timeline in &timelines {
         timeline.check(outcome == "completed")?;
     }
-    Ok(was_killed)
+    Ok(())
 }
 
 #[tokio::main]
@@ -109,23 +97,19 @@ async fn main() -> Result<(), Box<dyn Error>> {
 async fn scenario(args: &Args) -> Result<(), Box<dyn Error>> {
     if !args.faults.is_empty() {
         let faults = args.faults.iter().cloned().collect();
-        return book("trip", &faults, None).await.map(drop);
+        return book("trip", &faults, None).await;
     }
     book("trip", &Faults::new(), None).await?;
     let refused = Faults::from([("payment".to_owned(), Fault::Refuse)]);
     book("trip with refused payment", &refused, None).await?;
-    for (title, faults) in [
-        ("trip", &Faults::new()),
-        ("trip with refused payment", &refused),
+    for (action, services, faults) in [
+        ("reserve", &SERVICES[..], &Faults::new()),
+        ("cancel", &["flight", "car", "hotel"], &refused),
     ] {
-        for point in 0.. {
-            let title = format!(
-                "{title}, orchestrator killed {}",
-                describe_crash_point(point)
-            );
-            if !book(&title, faults, Some(point)).await? {
-                println!("tested {point} crash points");
-                break;
+        for service in services {
+            for when in ["before", "after"] {
+                let point = format!("{when} {service}.{action}");
+                book(&format!("killed {point}"), faults, Some(&point)).await?;
             }
         }
     }

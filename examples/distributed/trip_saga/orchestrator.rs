@@ -4,80 +4,89 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::PathBuf;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
-use greenroom::journal::FileStorage;
 use greenroom::prelude::*;
-use greenroom::saga::{IdempotencyKey, SagaDefinition, StepContext, StepError};
-use greenroom_support::processes::{CrashingStorage, run_job};
+use greenroom::saga::{ReceiverError, SagaDefinition, StepContext, StepError};
+use greenroom_support::processes::kill_self;
 use serde::{Deserialize, Serialize};
 
 use crate::service::{ServiceCalls as _, ServiceMsg};
 
 /// The work for one orchestrator process.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct Job {
     pub dir: PathBuf,
     /// The address of each service, by name.
     pub services: BTreeMap<String, String>,
-    /// The crash point at which the process is killed, if any.
-    pub crash_point: Option<u64>,
+    /// When the process is killed, such as `before hotel.reserve`.
+    pub crash_point: Option<String>,
 }
 
-impl Job {
-    /// Runs this job in a child process. Returns the saga's outcome, or `None` if the process was
-    /// killed.
-    pub async fn run(&self) -> Result<Option<String>, Box<dyn Error>> {
-        let output = run_job(self).await?;
-        Ok(output
-            .stdout_lines
-            .into_iter()
-            .next()
-            .filter(|_| !output.was_killed))
+type Step = StepContext<()>;
+
+/// Calls one service, and kills the process at its crash point.
+#[derive(Clone)]
+struct Client {
+    name: &'static str,
+    service: ActorRef<ServiceMsg>,
+    crash_point: Option<String>,
+}
+
+impl Client {
+    async fn call<T>(
+        &self,
+        action: &str,
+        request: impl IntoFuture<Output = Result<Result<T, ReceiverError>, AskError>>,
+    ) -> Result<T, StepError> {
+        let pass = |when: &str| {
+            if self.crash_point == Some(format!("{when} {}.{action}", self.name)) {
+                kill_self();
+            }
+        };
+        pass("before");
+        let reply = request.await;
+        pass("after");
+        Ok(reply??)
     }
-}
-
-type ServiceRef = ActorRef<ServiceMsg>;
-type StepFuture<R> = BoxFuture<'static, Result<R, StepError>>;
-
-/// Creates a saga action that calls `ask` with `service` and the step's idempotency key.
-fn step<A, R, F>(
-    service: &ServiceRef,
-    ask: A,
-) -> impl Fn(StepContext<()>) -> StepFuture<R> + use<A, R, F>
-where
-    A: Fn(ServiceRef, IdempotencyKey) -> F,
-    F: Future<Output = Result<R, StepError>> + Send + 'static,
-{
-    let service = service.clone();
-    move |ctx| ask(service.clone(), ctx.idempotency_key().clone()).boxed()
 }
 
 pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
     let system = System::new("trips");
-    let storage = CrashingStorage::open(&job.dir.join("replicated"), job.crash_point)?;
-    let count_crash_points = storage.pause();
     let cluster = Cluster::builder()
-        .storage(storage, FileStorage::open(job.dir.join("local"))?)
+        .data_dir(&job.dir)
         // After a crash, the next process waits until the lease of this one has expired.
         .toml("sharding = { shard_count = 1, lease_duration = '500ms' }");
     let cluster = cluster.start(&system).await?;
-    let node = cluster.node();
-    let lookup = async |name: &str| -> Result<ServiceRef, Box<dyn Error>> {
-        Ok(node
-            .connect(&job.services[name])
-            .await?
-            .lookup("service")
-            .await?)
+    let lookup = async |name: &'static str| -> Result<Client, Box<dyn Error>> {
+        let peer = cluster.node().connect(&job.services[name]).await?;
+        Ok(Client {
+            name,
+            service: peer.lookup("service").await?,
+            crash_point: job.crash_point.clone(),
+        })
     };
     let (hotel, flight) = (lookup("hotel").await?, lookup("flight").await?);
     let (car, payment) = (lookup("car").await?, lookup("payment").await?);
-    let reserve =
-        |service: &ServiceRef| step(service, async |actor, key| Ok(actor.reserve(key).await??));
-    let cancel =
-        |service: &ServiceRef| step(service, async |actor, key| Ok(actor.cancel(key).await??));
-    let resolve =
-        |service: &ServiceRef| step(service, async |actor, key| Ok(actor.resolve(key).await??));
+    let reserve = |client: &Client| {
+        let client = client.clone();
+        async move |step: Step| {
+            let key = step.idempotency_key().clone();
+            client.call("reserve", client.service.reserve(key)).await
+        }
+    };
+    let cancel = |client: &Client| {
+        let client = client.clone();
+        async move |step: Step| {
+            let key = step.idempotency_key().clone();
+            client.call("cancel", client.service.cancel(key)).await
+        }
+    };
+    let resolve = |client: &Client| {
+        let client = client.clone();
+        async move |step: Step| {
+            let key = step.idempotency_key().clone();
+            client.call("resolve", client.service.resolve(key)).await
+        }
+    };
     let trip = SagaDefinition::builder("trip")
         .compensatable("hotel", [], reserve(&hotel), cancel(&hotel))
         .compensatable("flight", ["hotel"], reserve(&flight), cancel(&flight))
@@ -92,7 +101,6 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
     let trips = cluster.sagas("trips", trip).await?;
     // Returns once all partitions have started.
     trips.in_flight().await?;
-    count_crash_points();
     match trips.run("ann's trip", ()).await? {
         Ok(_) => println!("completed"),
         Err(aborted) => println!("compensated, because {aborted}"),

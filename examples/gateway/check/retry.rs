@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Error, Result};
-use greenroom::resilience::pipeline::{CallOptions, PipelineError};
+use greenroom::resilience::ConfigError;
+use greenroom::resilience::pipeline::CallOptions;
 use greenroom::resilience::{Pipeline, RetryConfig};
 use reqwest_middleware::ClientBuilder;
 use serde_json::json;
@@ -13,7 +14,7 @@ use super::client::{Call, Client, Protocol, graphql_query, read_reply};
 use crate::grpc::proto::inventory_client::InventoryClient;
 use crate::grpc::proto::{ItemRequest, Stock};
 
-pub fn pipeline() -> Result<Pipeline, PipelineError> {
+pub fn pipeline() -> Result<Pipeline, ConfigError> {
     let backoff = Duration::from_millis(200)..=Duration::from_secs(2);
     Pipeline::builder("inventory")
         .timeout(Duration::from_secs(20))

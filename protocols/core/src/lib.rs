@@ -31,6 +31,7 @@
 mod backoff;
 pub mod cache;
 mod clocks;
+mod config_error;
 pub mod crdt;
 mod epoch;
 mod fence;
@@ -50,7 +51,8 @@ pub mod two_phase;
 
 pub use backoff::exponential_backoff;
 pub use clocks::{Causality, ClockSkewError, HybridClock, HybridTime, LamportClock, VectorClock};
+pub use config_error::ConfigError;
 pub use epoch::Epoch;
 pub use fence::{FenceError, FenceGuard, Fenced};
 pub use health::{Health, HealthTracker};
-pub use quorum::{InvalidQuorum, Quorum};
+pub use quorum::Quorum;

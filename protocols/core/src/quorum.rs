@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use thiserror::Error;
+use crate::config_error::ConfigError;
 
 /// A set of members and the rule for which subsets of them form a quorum.
 ///
@@ -17,55 +17,19 @@ pub struct Quorum<N> {
     size: usize,
 }
 
-/// The error returned when the members and the quorum size do not form a valid [`Quorum`].
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum InvalidQuorum {
-    /// The member set is empty.
-    #[error("invalid quorum: the member set is empty")]
-    Empty,
-    /// The size is not a majority, so two disjoint quorums could exist.
-    #[error("quorum size {size} is not a majority of {members} members: use at least {min_size}")]
-    TooSmall {
-        /// The requested quorum size.
-        size: usize,
-        /// The number of members that the quorum is drawn from.
-        members: usize,
-        /// The smallest valid quorum size.
-        min_size: usize,
-    },
-    /// The requested quorum size exceeds the number of members, so it could never be reached.
-    #[error("quorum size {size} exceeds the member count of {members}")]
-    TooLarge {
-        /// The requested quorum size.
-        size: usize,
-        /// The number of members that the quorum is drawn from.
-        members: usize,
-    },
-    /// The tiebreaker is not in the member set.
-    #[error("invalid quorum: the tiebreaker is not a member")]
-    TiebreakerNotAMember,
-}
-
-impl InvalidQuorum {
-    /// Checks that quorums of `size` exist among `members` nodes and that any two intersect.
-    pub(crate) const fn validate(size: usize, members: usize) -> Result<(), Self> {
-        let min_size = members / 2 + 1;
-        if members == 0 {
-            return Err(Self::Empty);
-        }
-        if size < min_size {
-            return Err(Self::TooSmall {
-                size,
-                members,
-                min_size,
-            });
-        }
-        if size > members {
-            return Err(Self::TooLarge { size, members });
-        }
-        Ok(())
-    }
+/// Checks that quorums of `size` exist among `members` nodes and that any two intersect.
+pub(crate) fn validate_size(size: usize, members: usize) -> Result<(), ConfigError> {
+    let min_size = members / 2 + 1;
+    let reason = if members == 0 {
+        "the member set is empty".to_owned()
+    } else if size < min_size {
+        format!("{size} is not a majority of {members} members: use at least {min_size}")
+    } else if size > members {
+        format!("{size} exceeds the member count of {members}")
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError::new("quorum", "quorum_size", &reason))
 }
 
 impl<N: Ord> Quorum<N> {
@@ -77,13 +41,13 @@ impl<N: Ord> Quorum<N> {
     /// let quorum = Quorum::majority(["a", "b", "c"])?;
     /// assert!(quorum.is_reached(&["a", "c"]));
     /// assert!(!quorum.is_reached(&["a", "a", "d"])); // Duplicates and non-members do not count.
-    /// # Ok::<(), greenroom_protocols_core::InvalidQuorum>(())
+    /// # Ok::<(), greenroom_protocols_core::ConfigError>(())
     /// ```
     ///
     /// # Errors
     ///
-    /// Returns [`InvalidQuorum::Empty`] if `members` is empty.
-    pub fn majority(members: impl IntoIterator<Item = N>) -> Result<Self, InvalidQuorum> {
+    /// Returns [`ConfigError`] if `members` is empty.
+    pub fn majority(members: impl IntoIterator<Item = N>) -> Result<Self, ConfigError> {
         let members: BTreeSet<N> = members.into_iter().collect();
         let size = members.len() / 2 + 1;
         Self::new(members, size)
@@ -94,8 +58,8 @@ impl<N: Ord> Quorum<N> {
     ///
     /// # Errors
     ///
-    /// Returns [`InvalidQuorum`] if `size` is not a majority of `members` or exceeds their number.
-    pub fn fixed(members: impl IntoIterator<Item = N>, size: usize) -> Result<Self, InvalidQuorum> {
+    /// Returns [`ConfigError`] if `size` is not a majority of `members` or exceeds their number.
+    pub fn fixed(members: impl IntoIterator<Item = N>, size: usize) -> Result<Self, ConfigError> {
         Self::new(members.into_iter().collect(), size)
     }
 
@@ -108,26 +72,26 @@ impl<N: Ord> Quorum<N> {
     /// let quorum = Quorum::with_tiebreaker(["a", "b", "c", "d"], "a")?;
     /// assert!(quorum.is_reached(&["a", "b"]));
     /// assert!(!quorum.is_reached(&["c", "d"]));
-    /// # Ok::<(), greenroom_protocols_core::InvalidQuorum>(())
+    /// # Ok::<(), greenroom_protocols_core::ConfigError>(())
     /// ```
     ///
     /// # Errors
     ///
-    /// Returns [`InvalidQuorum`] if `members` is empty or does not contain `tiebreaker`.
+    /// Returns [`ConfigError`] if `members` is empty or does not contain `tiebreaker`.
     pub fn with_tiebreaker(
         members: impl IntoIterator<Item = N>,
         tiebreaker: N,
-    ) -> Result<Self, InvalidQuorum> {
+    ) -> Result<Self, ConfigError> {
         let mut quorum = Self::majority(members)?;
         if !quorum.members.contains(&tiebreaker) {
-            return Err(InvalidQuorum::TiebreakerNotAMember);
+            return Err(ConfigError::new("quorum", "tiebreaker", "must be a member"));
         }
         quorum.tiebreaker = Some(tiebreaker);
         Ok(quorum)
     }
 
-    fn new(members: BTreeSet<N>, size: usize) -> Result<Self, InvalidQuorum> {
-        InvalidQuorum::validate(size, members.len())?;
+    fn new(members: BTreeSet<N>, size: usize) -> Result<Self, ConfigError> {
+        validate_size(size, members.len())?;
         Ok(Self {
             members,
             tiebreaker: None,
@@ -193,23 +157,23 @@ mod tests {
 
     #[test]
     fn invalid_quorum_errors_report_the_sizes() {
-        let error_message =
-            |quorum: Result<Quorum<u8>, InvalidQuorum>| quorum.unwrap_err().to_string();
-        assert_eq!(
-            error_message(Quorum::majority([])),
-            "invalid quorum: the member set is empty"
-        );
-        assert_eq!(
-            error_message(Quorum::fixed(0..4, 2)),
-            "quorum size 2 is not a majority of 4 members: use at least 3"
-        );
-        assert_eq!(
-            error_message(Quorum::fixed(0..4, 5)),
-            "quorum size 5 exceeds the member count of 4"
-        );
-        assert_eq!(
-            error_message(Quorum::with_tiebreaker(0..4, 7)),
-            "invalid quorum: the tiebreaker is not a member"
-        );
+        for (quorum, key, reason) in [
+            (Quorum::majority([]), "quorum_size", "member set is empty"),
+            (
+                Quorum::fixed(0..4, 2),
+                "quorum_size",
+                "4 members: use at least 3",
+            ),
+            (
+                Quorum::fixed(0..4, 5),
+                "quorum_size",
+                "5 exceeds the member count of 4",
+            ),
+            (Quorum::with_tiebreaker(0..4, 7), "tiebreaker", "a member"),
+        ] {
+            let error = quorum.unwrap_err();
+            assert_eq!(error.key(), key);
+            assert!(error.reason().contains(reason), "{error}");
+        }
     }
 }

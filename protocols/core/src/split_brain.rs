@@ -21,7 +21,7 @@
 //!
 //! let strategy = SplitBrainStrategy::keep_referee("ann");
 //! assert_eq!(strategy.decide(&members, minority), SplitBrainDecision::Survive);
-//! # Ok::<(), greenroom_protocols_core::InvalidQuorum>(())
+//! # Ok::<(), greenroom_protocols_core::ConfigError>(())
 //! ```
 //!
 //! All strategies assume that reachability is transitive: two nodes that reach a third also reach
@@ -30,7 +30,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::quorum::{InvalidQuorum, Quorum};
+use crate::config_error::ConfigError;
+use crate::quorum::{Quorum, validate_size};
 
 /// A strategy that decides whether one side of a network partition keeps running. All nodes must
 /// use the same strategy.
@@ -86,9 +87,9 @@ impl<N: Ord + Clone> SplitBrainStrategy<N> {
     ///
     /// # Errors
     ///
-    /// Returns [`InvalidQuorum`] if `quorum_size` is not a majority of `max_members` or exceeds it.
-    pub fn static_quorum(quorum_size: usize, max_members: usize) -> Result<Self, InvalidQuorum> {
-        InvalidQuorum::validate(quorum_size, max_members)?;
+    /// Returns [`ConfigError`] if `quorum_size` is not a majority of `max_members` or exceeds it.
+    pub fn static_quorum(quorum_size: usize, max_members: usize) -> Result<Self, ConfigError> {
+        validate_size(quorum_size, max_members)?;
         Ok(Self(StrategyKind::StaticQuorum {
             quorum_size,
             max_members,
@@ -110,6 +111,7 @@ impl<N: Ord + Clone> SplitBrainStrategy<N> {
     /// Returns the decision for one side of a partition. `members` is the membership before the
     /// partition, and `reachable` contains the nodes on this side, including the local node.
     #[must_use]
+    #[doc(hidden)]
     pub fn decide<'a>(
         &self,
         members: impl IntoIterator<Item = &'a N>,
@@ -221,7 +223,8 @@ mod tests {
         let error = SplitBrainStrategy::<u8>::static_quorum(3, 6)
             .unwrap_err()
             .to_string();
-        let expected = "quorum size 3 is not a majority of 6 members: use at least 4";
+        let expected = "invalid quorum configuration: `quorum_size`: 3 is not a majority of 6 \
+                        members: use at least 4";
         assert_eq!(error, expected);
     }
 

@@ -11,8 +11,8 @@ use super::error::BackupError;
 use super::frames::{FrameReader, MAX_RECORD_BYTES, encode_frame};
 use crate::journal::{OWNER_KEYSPACE, RecordKey, WriteOp};
 
-const MAGIC: &[u8; 8] = b"GRBACKUP";
-pub(super) const VERSION: u32 = 2;
+const MAGIC: &[u8; 8] = b"GROOMBAK";
+pub(super) const VERSION: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
 enum Frame<'a> {

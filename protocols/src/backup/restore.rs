@@ -201,8 +201,8 @@ impl Restore {
 /// first. Local journals are not changed. It blocks the calling thread, and writes atomically.
 ///
 /// ```no_run
-/// use greenroom::backup;
-/// use greenroom::journal::FileStorage;
+/// use greenroom::unstable::backup;
+/// use greenroom::unstable::journal::FileStorage;
 ///
 /// let mut storage = FileStorage::open("journals")?;
 /// for log in backup::force_new_cluster(1, &mut storage)? {

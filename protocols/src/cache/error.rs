@@ -2,7 +2,8 @@
 
 use greenroom::SpawnError;
 use greenroom::codec::CodecError;
-use greenroom_protocols_core::cache::{CacheConfig, CacheConfigError, LoadError};
+use greenroom_protocols_core::ConfigError;
+use greenroom_protocols_core::cache::{DistributedCacheConfig, LoadError};
 use thiserror::Error;
 
 /// The error returned by a [`DistributedCache`](super::DistributedCache).
@@ -11,14 +12,14 @@ use thiserror::Error;
 pub enum CacheError {
     /// The configuration is invalid. The cache was not started.
     #[error(transparent)]
-    Config(#[from] CacheConfigError),
+    Config(#[from] ConfigError),
     /// The name is in use, or the system is shutting down. The cache was not started.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
     /// The text of the key has this many bytes, which is too long. The call had no effect.
     #[error(
         "the key has {0} bytes, but the limit is {limit}; use a hash of it instead",
-        limit = CacheConfig::MAX_KEY_BYTES
+        limit = DistributedCacheConfig::MAX_KEY_BYTES
     )]
     KeyTooLong(usize),
     /// The text of the key does not parse back to it, or the cached value does not match this

@@ -13,7 +13,7 @@ use greenroom::codec::{self, CodecError};
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, Failure};
 use greenroom_machine::NodeName;
-use greenroom_protocols_core::cache::{CacheConfig, Input, LoadError};
+use greenroom_protocols_core::cache::{DistributedCacheConfig, Input, LoadError};
 use greenroom_resilience::Deadline;
 use parking_lot::RwLock;
 use serde::Serialize;
@@ -30,12 +30,12 @@ use crate::membership::{Membership, PeerGroup, local_member_id};
 use crate::statistics::{Sample, Statistics, samples};
 
 /// The schema version of all values. They are not durable, so they are never migrated.
-const VERSION: u32 = 0;
+const VERSION: u32 = 1;
 
 type DriverRef = ActorRef<DriverMsg<CacheHost>>;
 
 /// A handle to a distributed cache with keys `K` and values `V`. Cheap to clone. The cache runs
-/// until its system shuts down. The [module](super) has an example and the guarantees.
+/// until its system shuts down. The [guide](super::guide) has an example and the guarantees.
 pub struct DistributedCache<K, V> {
     shared: Arc<Shared>,
     driver: DriverRef,
@@ -50,6 +50,8 @@ where
     /// Makes this node a host of the cache `name`, without waiting for other hosts. `loader` reads
     /// the value of a key from the source of truth, and must do the same on all nodes.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Errors
     ///
     /// Returns [`CacheError::Config`] or [`CacheError::Spawn`].
@@ -57,18 +59,21 @@ where
     /// # Cancel safety
     ///
     /// If cancelled, the cache may still start.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn start<F>(
         membership: &Membership,
         name: &str,
-        config: CacheConfig,
-        loader: impl Fn(K) -> F + Send + Sync + 'static,
+        config: DistributedCacheConfig,
+        loader: impl FnOnce(K) -> F + Clone + Send + Sync + 'static,
     ) -> Result<Self, CacheError>
     where
         F: Future<Output = Result<V, Failure>> + Send + 'static,
     {
         let limit = config.max_value_bytes;
         let loader: Loader = Arc::new(move |key: &str| match codec::decode_key(key) {
-            Ok(key) => loader(key).map(move |value| encode(value, limit)).boxed(),
+            Ok(key) => loader.clone()(key)
+                .map(move |value| encode(value, limit))
+                .boxed(),
             Err(error) => ready(Err(LoadError::Codec(error.to_string()))).boxed(),
         });
         let (shared, driver) = spawn(membership, name, config, loader).await?;
@@ -81,8 +86,8 @@ where
 
     /// Returns the value of `key`, which its owner loads if necessary.
     ///
-    /// Waits for each owner for at most [`CacheConfig::request_timeout`], and loads the value on
-    /// this node if none answers.
+    /// Waits for each owner for at most [`DistributedCacheConfig::request_timeout`], and loads the
+    /// value on this node if none answers.
     ///
     /// # Errors
     ///
@@ -102,11 +107,12 @@ where
 
     /// Removes `key` from all hosts, and keeps the loads in progress from storing it. Call it
     /// after changing the source of truth. Waits for the confirmation of every host that this node
-    /// knows, for at most [`CacheConfig::invalidation_timeout`]. A node that has just started knows
-    /// no other [`hosts`](Self::hosts) yet, and reaches them only if it keeps running.
+    /// knows, for at most [`DistributedCacheConfig::invalidation_timeout`]. A node that has just
+    /// started knows no other [`hosts`](Self::hosts) yet, and reaches them only if it keeps
+    /// running.
     ///
-    /// At most [`CacheConfig::retained_invalidations`] calls run at a time on one node. Further
-    /// calls first wait for their turn.
+    /// At most [`DistributedCacheConfig::retained_invalidations`] calls run at a time on one node.
+    /// Further calls first wait for their turn.
     ///
     /// # Errors
     ///
@@ -150,7 +156,7 @@ where
 fn encode_key<K: Display + FromStr + PartialEq>(key: &K) -> Result<String, CacheError> {
     let key = codec::encode_key(key)?;
     match key.len() {
-        0..=CacheConfig::MAX_KEY_BYTES => Ok(key),
+        0..=DistributedCacheConfig::MAX_KEY_BYTES => Ok(key),
         length => Err(CacheError::KeyTooLong(length)),
     }
 }
@@ -169,7 +175,7 @@ fn encode<V: Serialize + DeserializeOwned>(value: Result<V, Failure>, limit: usi
 fn spawn<'a>(
     membership: &'a Membership,
     name: &'a str,
-    config: CacheConfig,
+    config: DistributedCacheConfig,
     loader: Loader,
 ) -> BoxFuture<'a, Result<(Arc<Shared>, DriverRef), CacheError>> {
     Box::pin(async move {

@@ -9,7 +9,7 @@ use greenroom::remote::RemoteMessage;
 use greenroom::{ActorResult, Context, Failure, Reply};
 use greenroom_machine::{Machine, NodeName};
 use greenroom_protocols_core::cache::{
-    CacheConfig, CacheNode, Input, LoadError, Message, Output, Placement, Store,
+    CacheNode, DistributedCacheConfig, Input, LoadError, Message, Output, Placement, Store,
 };
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -60,7 +60,7 @@ impl RemoteMessage for Packet {
 pub(super) struct Shared {
     pub(super) name: String,
     pub(super) node: NodeName,
-    pub(super) config: CacheConfig,
+    pub(super) config: DistributedCacheConfig,
     pub(super) started_at: Instant,
     pub(super) store: SharedStore,
     pub(super) placement: RwLock<Arc<Placement<NodeName>>>,
@@ -174,7 +174,7 @@ impl Host for CacheHost {
     ) -> Result<Option<<Node as Machine>::Input>, Failure> {
         match message {
             HostMsg::Request(Request::Get(key, reply))
-                if key.len() > CacheConfig::MAX_KEY_BYTES =>
+                if key.len() > DistributedCacheConfig::MAX_KEY_BYTES =>
             {
                 let error = CacheError::KeyTooLong(key.len());
                 reply.send(Err(LoadError::Codec(error.to_string())));

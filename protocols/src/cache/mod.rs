@@ -1,6 +1,4 @@
 //! A distributed read-through cache with replication, invalidation and bounded staleness.
-//!
-#![doc = include_str!("../../docs/cache.md")]
 
 mod batcher;
 mod error;
@@ -9,7 +7,12 @@ mod host;
 mod store;
 
 #[doc(inline)]
-pub use greenroom_protocols_core::cache::{CacheConfig, CacheConfigError, LoadError};
+pub use greenroom_protocols_core::cache::{DistributedCacheConfig, LoadError};
 
 pub use error::CacheError;
 pub use handle::DistributedCache;
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/cache.md")]
+pub mod guide {}

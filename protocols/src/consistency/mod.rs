@@ -1,6 +1,4 @@
 //! Reads of replicated logs at four consistency levels, with session tokens.
-//!
-#![doc = include_str!("../../docs/consistency.md")]
 
 mod error;
 mod frontier;
@@ -14,3 +12,8 @@ pub use handle::{Consistency, ConsistentLog};
 pub use log_set::LogSet;
 pub use token::SessionToken;
 pub use tracked::{Tracked, TrackedCommand, TrackedResponse};
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/consistency.md")]
+pub mod guide {}

@@ -8,6 +8,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::error::ConsistencyError;
 use super::frontier::{Frontier, MAX_LOGS, Position, Positions};
 
+/// The start of the text, with the version of its format.
+const FORMAT_PREFIX: &str = "v1~";
+
 /// The longest name of a log, as for the components of a cluster.
 const MAX_NAME_LEN: usize = 30;
 
@@ -53,7 +56,8 @@ pub(super) fn is_valid_name(name: &str) -> bool {
 /// Writes `v1~LAST_LOG`, and then `~LOG.ID.SEQUENCE` for each position.
 impl fmt::Display for SessionToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "v1~{}", self.last_log.as_deref().unwrap_or_default())?;
+        f.write_str(FORMAT_PREFIX)?;
+        f.write_str(self.last_log.as_deref().unwrap_or_default())?;
         for (log, Position { log_id, sequence }) in &self.positions {
             write!(f, "~{log}.{log_id:x}.{sequence:x}")?;
         }
@@ -69,7 +73,7 @@ impl FromStr for SessionToken {
         if text.len() > Self::MAX_LEN {
             return Err(malformed("it is too long"));
         }
-        let Some(text) = text.strip_prefix("v1~") else {
+        let Some(text) = text.strip_prefix(FORMAT_PREFIX) else {
             return Err(malformed("it does not start with `v1~`"));
         };
         let mut fields = text.split('~');

@@ -8,9 +8,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures::future::BoxFuture;
 use greenroom::supervision::RestartType;
 use greenroom_machine::{Machine, NodeGeneration, NodeName};
-use greenroom_protocols_core::crdt::ReplicaId;
+use greenroom_protocols_core::crdt::CrdtReplicaId;
 use greenroom_protocols_core::crdt::replicator::{
-    Codec, Consistency, Input, Replicator, ReplicatorConfig, RequestError,
+    Codec, CrdtConsistency, Input, Replicator, ReplicatorConfig, ReplicatorError,
 };
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -57,7 +57,7 @@ impl AnyReplicator {
             let previous = id.generation.number().saturating_sub(1);
             let generation = NodeGeneration::new(now, previous, id.generation.nonce());
             let actor_name = format!("replicator-{}-{name}", id.name);
-            let replica = ReplicaId::new(id.name, generation);
+            let replica = CrdtReplicaId::new(id.name, generation);
             let mut machine = Replicator::new(replica, now, config.clone(), codec)?;
             let journal = match (config.is_durable, journal) {
                 (false, _) => None,
@@ -100,27 +100,27 @@ impl AnyReplicator {
     pub(super) fn subscribe(
         &self,
         key: AnyKey,
-    ) -> BoxFuture<'_, Result<mpsc::Receiver<()>, RequestError>> {
+    ) -> BoxFuture<'_, Result<mpsc::Receiver<()>, ReplicatorError>> {
         Box::pin(async move {
             let (sender, receiver) = mpsc::channel(1);
             let subscribe = DriverMsg::Host(Command::Subscribe(key, sender));
             let sent = self.driver.tell(subscribe).await;
-            sent.map_err(|_| RequestError::Unavailable)?;
+            sent.map_err(|_| ReplicatorError::Unavailable)?;
             Ok(receiver)
         })
     }
 
-    pub(super) fn remove_node(&self, node: NodeName) -> BoxFuture<'_, Result<(), RequestError>> {
+    pub(super) fn remove_node(&self, node: NodeName) -> BoxFuture<'_, Result<(), ReplicatorError>> {
         Box::pin(async move {
             let removed = self.voters.remove(node.clone()).await;
-            removed.map_err(RequestError::VotersUnknown)?;
+            removed.map_err(ReplicatorError::VotersUnknown)?;
             let sent = self.driver.tell(DriverMsg::Input(Input::Remove(node)));
-            sent.await.map_err(|_| RequestError::Unavailable)
+            sent.await.map_err(|_| ReplicatorError::Unavailable)
         })
     }
 
     /// Passes the current voters to the state machine.
-    async fn refresh_voters(&self) -> Result<(), RequestError> {
+    async fn refresh_voters(&self) -> Result<(), ReplicatorError> {
         let limit = self.request_timeout;
         let voters = timeout(limit, self.voters.voters())
             .await
@@ -129,54 +129,54 @@ impl AnyReplicator {
                     "none was found within {limit:?}; see the readiness of this node"
                 ))
             });
-        let voters = Input::Voters(voters.map_err(RequestError::VotersUnknown)?);
+        let voters = Input::Voters(voters.map_err(ReplicatorError::VotersUnknown)?);
         let sent = self.driver.tell(DriverMsg::Input(voters));
         let sent = sent.timeout(self.ask_timeout).await;
-        sent.map_err(|_| RequestError::Unavailable)
+        sent.map_err(|_| ReplicatorError::Unavailable)
     }
 
     pub(super) fn request(
         &self,
         update: Option<(AnyKey, AnyOp)>,
-        consistency: Consistency,
-    ) -> BoxFuture<'_, Result<(), RequestError>> {
+        consistency: CrdtConsistency,
+    ) -> BoxFuture<'_, Result<(), ReplicatorError>> {
         Box::pin(async move {
-            if consistency != Consistency::Local {
+            if consistency != CrdtConsistency::Local {
                 self.refresh_voters().await?;
             }
             let request = |reply| DriverMsg::Host(Command::Request(update, consistency, reply));
             let result = self.driver.ask(request).timeout(self.ask_timeout).await;
-            result.map_err(|_| RequestError::Unavailable)?
+            result.map_err(|_| ReplicatorError::Unavailable)?
         })
     }
 
     pub(super) async fn query<R: Send + 'static>(
         &self,
-        consistency: Consistency,
+        consistency: CrdtConsistency,
         query: impl FnOnce(&Replicator<AnyKey, AnyValue>) -> R + Send + 'static,
-    ) -> Result<R, RequestError> {
+    ) -> Result<R, ReplicatorError> {
         let result = self.query_boxed(consistency, Box::new(|machine| Box::new(query(machine))));
         Ok(*result.await?.downcast().expect("the query returns an `R`"))
     }
 
     fn query_boxed(
         &self,
-        consistency: Consistency,
+        consistency: CrdtConsistency,
         query: AnyQuery,
-    ) -> BoxFuture<'_, Result<Box<dyn Any + Send>, RequestError>> {
+    ) -> BoxFuture<'_, Result<Box<dyn Any + Send>, ReplicatorError>> {
         Box::pin(async move {
-            if consistency != Consistency::Local {
+            if consistency != CrdtConsistency::Local {
                 self.request(None, consistency).await?;
             }
             let query = DriverMsg::<ReplicatorHost>::query(|machine, _| query(machine));
             let result = self.driver.ask(query).timeout(self.ask_timeout).await;
-            result.map_err(|_| RequestError::Unavailable)
+            result.map_err(|_| ReplicatorError::Unavailable)
         })
     }
 
     pub(super) fn samples(&self) -> BoxFuture<'_, Option<Vec<Sample>>> {
         Box::pin(async move {
-            let state = self.query(Consistency::Local, |machine| {
+            let state = self.query(CrdtConsistency::Local, |machine| {
                 let unreachable = machine.unreachable_nodes().count();
                 (machine.stats(), machine.keys().len(), unreachable)
             });

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use greenroom::codec;
 use greenroom_protocols_core::crdt::replicator::{self, Codec, Record};
-use greenroom_protocols_core::crdt::{Crdt, Data, Overflow, Pruned, ReplicaId, Writer};
+use greenroom_protocols_core::crdt::{CounterOverflow, Crdt, CrdtReplicaId, Data, Pruned, Writer};
 
 /// The schema version of the records.
 const VERSION: u32 = 1;
@@ -71,7 +71,8 @@ impl PartialEq for AnyKey {
 impl Eq for AnyKey {}
 
 /// Returns the delta of an operation on a value.
-pub(super) type AnyOp = Box<dyn FnOnce(&AnyValue, &Writer) -> Result<AnyValue, Overflow> + Send>;
+pub(super) type AnyOp =
+    Box<dyn FnOnce(&AnyValue, &Writer) -> Result<AnyValue, CounterOverflow> + Send>;
 
 pub(super) fn erase_op<T: Crdt>(op: T::Op) -> AnyOp {
     Box::new(|value, writer| value.get::<T>().delta(op, writer).map(AnyValue::new))
@@ -86,7 +87,7 @@ trait AnyCrdt: Any + Send + Sync {
 
     fn merge_into(&self, target: &mut AnyValue) -> bool;
 
-    fn replicas(&self) -> Vec<(ReplicaId, bool)>;
+    fn replicas(&self) -> Vec<(CrdtReplicaId, bool)>;
 
     fn prune(&mut self, pruned: &Pruned);
 }
@@ -101,7 +102,7 @@ impl<T: Crdt> AnyCrdt for T {
         target.downcast_mut::<T>().expect(ONE_TYPE).merge(self)
     }
 
-    fn replicas(&self) -> Vec<(ReplicaId, bool)> {
+    fn replicas(&self) -> Vec<(CrdtReplicaId, bool)> {
         Crdt::replicas(self)
     }
 
@@ -139,7 +140,7 @@ impl Clone for AnyValue {
 impl replicator::Value for AnyValue {
     type Op = AnyOp;
 
-    fn delta(&self, op: AnyOp, writer: &Writer) -> Result<Self, Overflow> {
+    fn delta(&self, op: AnyOp, writer: &Writer) -> Result<Self, CounterOverflow> {
         op(self, writer)
     }
 
@@ -147,7 +148,7 @@ impl replicator::Value for AnyValue {
         other.0.as_ref().is_some_and(|other| other.merge_into(self))
     }
 
-    fn replicas(&self) -> Vec<(ReplicaId, bool)> {
+    fn replicas(&self) -> Vec<(CrdtReplicaId, bool)> {
         self.0.as_deref().map(AnyCrdt::replicas).unwrap_or_default()
     }
 

@@ -1,7 +1,7 @@
 //! [`StartError`]: the errors of starting a replicator.
 
 use greenroom::SpawnError;
-use greenroom_protocols_core::crdt::replicator::InvalidConfig;
+use greenroom_protocols_core::ConfigError;
 use thiserror::Error;
 
 use crate::journal::JournalError;
@@ -13,7 +13,7 @@ use crate::membership::NotAMember;
 pub enum StartError {
     /// The configuration is invalid.
     #[error(transparent)]
-    Config(#[from] InvalidConfig),
+    Config(#[from] ConfigError),
     /// The configuration is durable, but no journal was given.
     #[error("a durable replicator needs a journal")]
     NoJournal,

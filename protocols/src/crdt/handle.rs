@@ -6,7 +6,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use greenroom_machine::NodeName;
-use greenroom_protocols_core::crdt::replicator::{Consistency, ReplicatorConfig, RequestError};
+use greenroom_protocols_core::crdt::replicator::{
+    CrdtConsistency, ReplicatorConfig, ReplicatorError,
+};
 use greenroom_protocols_core::crdt::{Crdt, Data};
 use tokio::sync::mpsc;
 
@@ -19,7 +21,7 @@ use crate::membership::Membership;
 use crate::statistics::{Sample, Statistics};
 
 /// A map from keys `K` to CRDTs `T` that is replicated to every node. Cheap to clone. It runs until
-/// its system shuts down. See the [module](super) for an example and the guarantees.
+/// its system shuts down. See the [guide](super::guide) for an example and the guarantees.
 #[doc(alias = "DistributedData")]
 pub struct Replicator<K: Data + Ord, T: Crdt> {
     inner: AnyReplicator,
@@ -28,28 +30,30 @@ pub struct Replicator<K: Data + Ord, T: Crdt> {
 
 /// Notifications of the changes of one key, from [`Replicator::subscribe`]. Drop it to unsubscribe.
 #[derive(Debug)]
-pub struct Subscription(mpsc::Receiver<()>);
+pub struct CrdtSubscription(mpsc::Receiver<()>);
 
-impl Subscription {
+impl CrdtSubscription {
     /// Waits until the state of the key on this node has changed since the last call, or since the
     /// subscription began. Several changes can result in one notification, and a change can leave
     /// the visible value as it was.
     ///
     /// # Errors
     ///
-    /// Returns [`RequestError::Unavailable`] if the replicator has stopped.
+    /// Returns [`ReplicatorError::Unavailable`] if the replicator has stopped.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe: no notification is lost.
-    pub async fn changed(&mut self) -> Result<(), RequestError> {
-        self.0.recv().await.ok_or(RequestError::Unavailable)
+    pub async fn changed(&mut self) -> Result<(), ReplicatorError> {
+        self.0.recv().await.ok_or(ReplicatorError::Unavailable)
     }
 }
 
 impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     /// Starts this node's replica of `name`. Start it on every member, with the same types.
     /// `journal` is required if the configuration is durable, and is otherwise ignored.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
     ///
     /// # Errors
     ///
@@ -59,6 +63,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     /// # Cancel safety
     ///
     /// If cancelled, the replicator is not started.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn start(
         membership: &Membership,
         name: &str,
@@ -70,8 +75,10 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         start.await.map(Self::new)
     }
 
-    /// Like [`start`](Self::start), but takes the [voters](super#voters) from `voters`. It does not
-    /// wait until they are known.
+    /// Like [`start`](Self::start), but takes the [voters](super::guide#voters) from `voters`. It
+    /// does not wait until they are known.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
     ///
     /// # Errors
     ///
@@ -80,6 +87,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     /// # Cancel safety
     ///
     /// If cancelled, the replicator is not started.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn start_with_voters(
         membership: &Membership,
         name: &str,
@@ -97,7 +105,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     ///
     /// # Errors
     ///
-    /// Each variant of [`RequestError`] states whether the update was applied.
+    /// Each variant of [`ReplicatorError`] states whether the update was applied.
     ///
     /// # Cancel safety
     ///
@@ -106,8 +114,8 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         &self,
         key: K,
         op: T::Op,
-        consistency: Consistency,
-    ) -> Result<(), RequestError> {
+        consistency: CrdtConsistency,
+    ) -> Result<(), ReplicatorError> {
         let update = (AnyKey::new(key), erase_op::<T>(op));
         self.inner.request(Some(update), consistency).await
     }
@@ -117,12 +125,12 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     ///
     /// # Errors
     ///
-    /// Returns [`RequestError`] if too few nodes respond or the replicator is unavailable.
+    /// Returns [`ReplicatorError`] if too few nodes respond or the replicator is unavailable.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe: it changes no value.
-    pub async fn get(&self, key: K, consistency: Consistency) -> Result<T, RequestError> {
+    pub async fn get(&self, key: K, consistency: CrdtConsistency) -> Result<T, ReplicatorError> {
         self.read(key, consistency, T::clone).await
     }
 
@@ -139,9 +147,9 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     pub async fn read<R: Send + 'static>(
         &self,
         key: K,
-        consistency: Consistency,
+        consistency: CrdtConsistency,
         read: impl FnOnce(&T) -> R + Send + 'static,
-    ) -> Result<R, RequestError> {
+    ) -> Result<R, ReplicatorError> {
         let result = self.inner.query(consistency, move |machine| {
             let value = machine
                 .get(&AnyKey::new(key))
@@ -161,7 +169,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     /// # Cancel safety
     ///
     /// Cancel safe: it changes no value.
-    pub async fn keys(&self, consistency: Consistency) -> Result<Vec<K>, RequestError> {
+    pub async fn keys(&self, consistency: CrdtConsistency) -> Result<Vec<K>, ReplicatorError> {
         self.inner
             .query(consistency, |machine| {
                 machine.keys().map(AnyKey::get::<K>).cloned().collect()
@@ -174,16 +182,16 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     ///
     /// # Errors
     ///
-    /// Returns [`RequestError::Unavailable`] if the replicator has stopped.
+    /// Returns [`ReplicatorError::Unavailable`] if the replicator has stopped.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe: it changes no value.
-    pub async fn subscribe(&self, key: K) -> Result<Subscription, RequestError> {
+    pub async fn subscribe(&self, key: K) -> Result<CrdtSubscription, ReplicatorError> {
         self.inner
             .subscribe(AnyKey::new(key))
             .await
-            .map(Subscription)
+            .map(CrdtSubscription)
     }
 
     /// Returns the nodes that count toward quorums but are not members of the cluster. Requests to
@@ -191,13 +199,13 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     ///
     /// # Errors
     ///
-    /// Returns [`RequestError::Unavailable`] if the replicator has stopped.
+    /// Returns [`ReplicatorError::Unavailable`] if the replicator has stopped.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe: it has no side effects.
-    pub async fn unreachable_nodes(&self) -> Result<Vec<NodeName>, RequestError> {
-        let nodes = self.inner.query(Consistency::Local, |machine| {
+    pub async fn unreachable_nodes(&self) -> Result<Vec<NodeName>, ReplicatorError> {
+        let nodes = self.inner.query(CrdtConsistency::Local, |machine| {
             machine.unreachable_nodes().cloned().collect()
         });
         nodes.await
@@ -205,18 +213,28 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
 
     /// Declares that `node` is gone for good, so that quorums and pruning no longer wait for it.
     /// The removal is replicated. It does nothing if `node` is this node or is unknown. See
-    /// [pruning](super#pruning) for what happens if the node returns, and [voters](super#voters)
-    /// for how to replace one of those.
+    /// [pruning](super::guide#pruning) and [voters](super::guide#voters).
+    ///
+    /// Except on etcd, a removed voter is still a voter until it is replaced. A removal is
+    /// forgotten after `prune_after`. From then on, a node that starts with the removed node among
+    /// its initial nodes, or that was absent since before the removal, makes it count again. So
+    /// delete it from `initial_nodes`, and repeat the call if it reappears.
+    ///
+    /// If the node returns within `prune_after`, all its updates are kept. Later, it continues
+    /// under a new identity. Its increments, and its adds to an `OrSet`, an `MvRegister` or an
+    /// `OrMap`, can then be lost if they had reached no remaining node, but its other updates are
+    /// kept. All nodes still converge, no increment is counted twice, and no removed element comes
+    /// back. The record of what was pruned does not grow with that history.
     ///
     /// # Errors
     ///
-    /// Returns [`RequestError::Unavailable`] if the replicator has stopped, and
-    /// [`RequestError::VotersUnknown`] if the [`VoterSource`] fails. It is safe to retry.
+    /// Returns [`ReplicatorError::Unavailable`] if the replicator has stopped, and
+    /// [`ReplicatorError::VotersUnknown`] if the [`VoterSource`] fails. It is safe to retry.
     ///
     /// # Cancel safety
     ///
     /// If cancelled, the node may be removed only from the voters. Call it again.
-    pub async fn remove_node(&self, node: NodeName) -> Result<(), RequestError> {
+    pub async fn remove_node(&self, node: NodeName) -> Result<(), ReplicatorError> {
         self.inner.remove_node(node).await
     }
 

@@ -8,7 +8,7 @@ use greenroom::remote::RemoteMessage;
 use greenroom::{ActorRef, ActorResult, Context, Failure, Reply};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::crdt::replicator::{
-    Consistency, Input, Output, Replicator, RequestError,
+    CrdtConsistency, Input, Output, Replicator, ReplicatorError,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -37,8 +37,8 @@ pub(super) enum Command {
     /// A write if it has a key and an operation, or else a read.
     Request(
         Option<(AnyKey, AnyOp)>,
-        Consistency,
-        Reply<Result<(), RequestError>>,
+        CrdtConsistency,
+        Reply<Result<(), ReplicatorError>>,
     ),
     Subscribe(AnyKey, mpsc::Sender<()>),
     Packet(Packet),
@@ -61,7 +61,7 @@ pub(super) struct ReplicatorHost {
     journal: Option<Journal>,
     traffic: Arc<Traffic>,
     last_request: u64,
-    replies: BTreeMap<u64, Reply<Result<(), RequestError>>>,
+    replies: BTreeMap<u64, Reply<Result<(), ReplicatorError>>>,
     subscribers: BTreeMap<AnyKey, Vec<mpsc::Sender<()>>>,
     /// The number of subscriptions that can be added before the dropped ones are removed.
     subscriptions_until_sweep: usize,

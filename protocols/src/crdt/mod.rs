@@ -1,6 +1,4 @@
 //! Conflict-free replicated data types (CRDTs), which every node can update without coordination.
-//!
-#![doc = include_str!("../../docs/crdt.md")]
 
 mod any_replicator;
 mod any_value;
@@ -12,12 +10,18 @@ mod voter_source;
 pub use error::StartError;
 #[doc(inline)]
 pub use greenroom_protocols_core::crdt::replicator::{
-    Consistency, InvalidConfig, ReplicatorConfig, RequestError,
+    CrdtConsistency, ReplicatorConfig, ReplicatorError,
 };
 #[doc(inline)]
 pub use greenroom_protocols_core::crdt::{
-    Causal, Crdt, Data, GCounter, GSet, LwwRegister, MapOp, MapStore, MapValue, MvRegister, OrMap,
-    OrSet, Overflow, PnCounter, Pruned, RegisterStore, ReplicaId, SetOp, SetStore, Writer,
+    Causal, CounterOverflow, Crdt, CrdtReplicaId, Data, DotStore, GCounter, GSet, LwwRegister,
+    MapOp, MapStore, MapValue, MvRegister, OrMap, OrSet, PnCounter, Pruned, RegisterStore, SetOp,
+    SetStore, Writer,
 };
-pub use handle::{Replicator, Subscription};
+pub use handle::{CrdtSubscription, Replicator};
 pub use voter_source::VoterSource;
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/crdt.md")]
+pub mod guide {}

@@ -6,7 +6,7 @@ use std::future::ready;
 use futures::future::BoxFuture;
 use greenroom_machine::NodeName;
 
-/// The source of the [voters](super#voters) of a replicator, for
+/// The source of the [voters](super::guide#voters) of a replicator, for
 /// [`Replicator::start_with_voters`](super::Replicator::start_with_voters). All nodes must agree on
 /// the voters, so they cannot come from the membership.
 pub trait VoterSource: Send + Sync + 'static {
@@ -16,7 +16,7 @@ pub trait VoterSource: Send + Sync + 'static {
     fn voters(&self) -> BoxFuture<'_, Result<BTreeSet<NodeName>, String>>;
 
     /// Returns whether `node`, which has left the cluster gracefully, is expected to return.
-    /// Otherwise it is [removed](super#pruning). Default: `false`.
+    /// Otherwise it is [removed](super::guide#pruning). Default: `false`.
     fn expects_back(&self, node: &NodeName) -> bool {
         let _ = node;
         false

@@ -10,9 +10,10 @@ use greenroom_resilience::{Backoff, Jitter, Outcome};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// A [task](super#tasks), as its attempts and the handler of its outcome see it.
+/// A [task](super::guide#tasks), as its attempts and the handler of its outcome see it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(alias = "activity")]
+#[non_exhaustive]
 pub struct Task {
     /// The name that the entity has given it.
     pub name: String,
@@ -20,11 +21,26 @@ pub struct Task {
     pub idempotency_key: String,
     /// The number of the attempt, from 1. One that a crash or a move has interrupted is repeated
     /// with the same number.
+    ///
+    /// That repeat begins at once. The number and the time of the next attempt are stored.
     pub attempt: u32,
+}
+
+impl Task {
+    /// Creates the first attempt of a task, for a test that calls the task's function directly.
+    #[must_use]
+    pub fn new(name: &str, idempotency_key: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            idempotency_key: idempotency_key.to_owned(),
+            attempt: 1,
+        }
+    }
 }
 
 /// The reason why a task, a message or a saga has no result for the entity that has started it.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum TaskError {
     /// It has no effect: the task or the recipient has refused, or the saga was compensated.
     #[error("refused: {0}")]
@@ -47,6 +63,7 @@ pub enum TaskError {
 /// Whether and how a task has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum TaskState {
     /// It waits or runs.
     Pending,
@@ -120,9 +137,10 @@ impl TaskKind {
     }
 }
 
-/// An error from one attempt of a [task](crate::durable#tasks) or of a step of a
-/// [saga](crate::saga).
+/// An error from one attempt of a [task](crate::durable::guide#tasks) or of a step of a
+/// [saga](crate::saga::guide).
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[non_exhaustive]
 pub enum StepError {
     /// The step did not take effect and never will, for example because of insufficient funds.
     #[error("step refused: {0}")]
@@ -212,8 +230,8 @@ impl<E: fmt::Display> From<CallError<E>> for StepError {
     fn from(error: CallError<E>) -> Self {
         match error {
             CallError::Inner(error, Outcome::Done) => Self::refused(error),
-            CallError::Inner(error, _) => Self::unknown(error),
             CallError::Rejected(rejected, _) => rejected.into(),
+            error => Self::unknown(error),
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use greenroom_protocols_core::ConfigError;
+
 /// The settings of one durable entity type on one node. Nodes can differ.
 ///
 /// If the store has several [partitions](super::store::EntityStore::partition_of), `max_backlog`
@@ -12,77 +14,33 @@ use std::time::Duration;
 /// ```
 /// # use std::time::Duration;
 /// # use greenroom::durable::DurableConfig;
-/// let config = DurableConfig {
-///     request_retention: Duration::from_secs(3_600),
-///     ..DurableConfig::default()
-/// };
+/// let config = DurableConfig::default().request_retention(Duration::from_secs(3_600));
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use]
+#[non_exhaustive]
 pub struct DurableConfig {
-    /// The idle time after which an entity is removed from memory. Default: 2 min.
-    pub passivate_after: Duration,
-    /// The most entities in memory. Default: 100,000.
-    pub max_active: usize,
-    /// The most requests in the mailbox of an entity. Further ones wait in the buffer of its shard.
-    /// Default: 1,024.
-    pub mailbox_capacity: usize,
-    /// The number of events between two snapshots. Default: 100.
-    pub snapshot_interval: u64,
-    /// For how long events are [kept](super#history) after a snapshot has included them. They are
-    /// also kept until all projections have handled them. With a retention, a state cannot be
-    /// [rebuilt](super#rebuilding-a-state). Default: `None`, or forever.
+    pub(crate) passivate_after: Duration,
+    pub(crate) max_active: usize,
+    pub(crate) mailbox_capacity: usize,
+    pub(crate) snapshot_interval: u64,
+    #[doc(hidden)]
     pub event_retention: Option<Duration>,
-    /// For how long the reply to a caller's own [request ID](super::Call::request_id) is kept, by
-    /// the wall clock. The record of a message or a saga step is kept for at least as long, and
-    /// until its sender has finished with it. Default: 24 h.
-    pub request_retention: Duration,
-    /// The most stored request IDs of which the active entities keep a hash, at about 8 bytes each.
-    /// With those, a new ID needs no lookup in the store. Default: 10,000,000.
-    pub max_cached_request_ids: usize,
-    /// The most bytes of recent events that are kept in memory until the projections have handled
-    /// them. They read the others from the store. Default: 16 MiB.
-    pub projection_buffer_size: usize,
-    /// The time after which the handler of a call is cancelled, so that its entity can continue.
-    /// The call then fails, and nothing is stored. It is also the handler's deadline, unless the
-    /// caller's is earlier. Default: 30 s, like `delivery_timeout`.
-    pub call_timeout: Duration,
-    /// The most timers of one entity. Default: 100.
-    pub max_timers: usize,
-    /// The most pending [tasks](super#tasks) of one entity, which keeps their names in memory.
-    /// Beyond that, a command that starts one is refused as overloaded. Default: 1,000.
-    pub max_tasks: usize,
-    /// The most attempts of each kind of task on this node. Default: 1,024.
-    pub max_running_tasks: usize,
-    /// The most keys of each kind of task for which tasks wait on this node. Beyond that, a command
-    /// that starts a task with another key is refused as overloaded. Default: 100,000.
-    pub max_task_keys: usize,
-    /// For how long a task that has ended is still [listed](super::EntityRuntime::tasks_of),
-    /// without its arguments and its result. Zero stores nothing. Default: 24 h.
-    pub task_retention: Duration,
-    /// The most undelivered messages. One sender can have a tenth of them, and half of those for
-    /// one recipient. Beyond that, a command that sends a message is refused as overloaded. The
-    /// handler of a message is refused only at twice the limits. Messages count once they are
-    /// durable. It also limits the due timers in memory. Default: 500,000.
-    ///
-    /// Parked messages, and those behind them, count separately, and so do parked timers. Only at
-    /// four times the limit do they stop the others.
-    pub max_backlog: usize,
-    /// The most messages that are on their way to one recipient. Default: 32.
-    pub max_in_flight: usize,
-    /// The most recipients of one type to which messages and timers are on their way. That many
-    /// slow ones hold up the others. Default: 1,024.
-    pub max_concurrent_recipients: usize,
-    /// The time after which the handler of one of this type's messages or timers is cancelled,
-    /// which counts as a failure. It is also the handler's deadline. Default: 30 s.
-    pub delivery_timeout: Duration,
-    /// The number of failures of a message after which it is parked. A recipient that is
-    /// unavailable causes none, and one whose own backlog stays full causes one per 20 s.
-    /// Default: 15, which take about 5 min.
-    pub max_attempts: u32,
-    /// The first and the longest delay after a failure of a message. Each delay doubles the
-    /// previous one, and then varies at random by up to half in either direction, so that messages
-    /// that failed together are not retried together. Default: 100 ms to 1 min.
-    pub retry_delays: RangeInclusive<Duration>,
+    pub(crate) request_retention: Duration,
+    pub(crate) max_cached_request_ids: usize,
+    pub(crate) projection_buffer_size: usize,
+    pub(crate) call_timeout: Duration,
+    pub(crate) max_timers: usize,
+    pub(crate) max_tasks: usize,
+    pub(crate) max_running_tasks: usize,
+    pub(crate) max_task_keys: usize,
+    pub(crate) task_retention: Duration,
+    pub(crate) max_backlog: usize,
+    pub(crate) max_in_flight: usize,
+    pub(crate) max_concurrent_recipients: usize,
+    pub(crate) delivery_timeout: Duration,
+    pub(crate) max_attempts: u32,
+    pub(crate) retry_delays: RangeInclusive<Duration>,
 }
 
 impl Default for DurableConfig {
@@ -113,8 +71,164 @@ impl Default for DurableConfig {
 }
 
 impl DurableConfig {
-    /// Returns the name of a setting that is zero but must not be.
-    pub(super) fn zero_setting(&self) -> Option<&'static str> {
+    /// Sets the idle time after which an entity is removed from memory. Default: 2 min.
+    pub const fn passivate_after(mut self, duration: Duration) -> Self {
+        self.passivate_after = duration;
+        self
+    }
+
+    /// Sets the most entities in memory. Default: 100,000.
+    pub const fn max_active(mut self, count: usize) -> Self {
+        self.max_active = count;
+        self
+    }
+
+    /// Sets the most requests in the mailbox of an entity. Further ones wait in the buffer of its
+    /// shard. Default: 1,024.
+    pub const fn mailbox_capacity(mut self, count: usize) -> Self {
+        self.mailbox_capacity = count;
+        self
+    }
+
+    /// Sets the number of events between two snapshots. Default: 100.
+    pub const fn snapshot_interval(mut self, count: u64) -> Self {
+        self.snapshot_interval = count;
+        self
+    }
+
+    /// Sets for how long events are [kept](super::guide#history) after a snapshot has included
+    /// them. They are also kept until all projections have handled them. With a retention, a state
+    /// cannot be [rebuilt](super::guide#rebuilding-a-state). Default: `None`, or forever.
+    pub fn event_retention(mut self, duration: impl Into<Option<Duration>>) -> Self {
+        self.event_retention = duration.into();
+        self
+    }
+
+    /// Sets for how long the reply to a caller's own [request ID](super::Call::request_id) is kept,
+    /// by the wall clock. The record of a message or a saga step is kept for at least as long, and
+    /// until its sender has finished with it. Default: 24 h.
+    pub const fn request_retention(mut self, duration: Duration) -> Self {
+        self.request_retention = duration;
+        self
+    }
+
+    /// Sets the most stored request IDs of which the active entities keep a hash, at about 8 bytes
+    /// each. With those, a new ID needs no lookup in the store. Default: 10,000,000.
+    pub const fn max_cached_request_ids(mut self, count: usize) -> Self {
+        self.max_cached_request_ids = count;
+        self
+    }
+
+    /// Sets the most bytes of recent events that are kept in memory until the projections have
+    /// handled them. They read the others from the store. Default: 16 MiB.
+    pub const fn projection_buffer_size(mut self, bytes: usize) -> Self {
+        self.projection_buffer_size = bytes;
+        self
+    }
+
+    /// Sets the time after which the handler of a call is cancelled, so that its entity can
+    /// continue. The call then fails, and nothing is stored. It is also the handler's deadline,
+    /// unless the caller's is earlier. Default: 30 s, like `delivery_timeout`.
+    pub const fn call_timeout(mut self, timeout: Duration) -> Self {
+        self.call_timeout = timeout;
+        self
+    }
+
+    /// Sets the most timers of one entity. Default: 100.
+    pub const fn max_timers(mut self, count: usize) -> Self {
+        self.max_timers = count;
+        self
+    }
+
+    /// Sets the most pending [tasks](super::guide#tasks) of one entity, which keeps their names in
+    /// memory. Beyond that, a command that starts one is refused as overloaded. Default: 1,000.
+    pub const fn max_tasks(mut self, count: usize) -> Self {
+        self.max_tasks = count;
+        self
+    }
+
+    /// Sets the most attempts of each kind of task on this node. Default: 1,024.
+    pub const fn max_running_tasks(mut self, count: usize) -> Self {
+        self.max_running_tasks = count;
+        self
+    }
+
+    /// Sets the most keys of each kind of task for which tasks wait on this node. Beyond that, a
+    /// command that starts a task with another key is refused as overloaded. Default: 100,000.
+    pub const fn max_task_keys(mut self, count: usize) -> Self {
+        self.max_task_keys = count;
+        self
+    }
+
+    /// Sets for how long a task that has ended is still [listed](super::EntityRuntime::tasks_of),
+    /// without its arguments and its result. Zero stores nothing. Default: 24 h.
+    pub const fn task_retention(mut self, duration: Duration) -> Self {
+        self.task_retention = duration;
+        self
+    }
+
+    /// Sets the most undelivered messages. One sender can have a tenth of them, and half of those
+    /// for one recipient. Beyond that, a command that sends a message is refused as overloaded. The
+    /// handler of a message is refused only at twice the limits. Messages count once they are
+    /// durable. It also limits the due timers in memory. Default: 500,000.
+    ///
+    /// Parked messages, and those behind them, count separately, and so do parked timers. Only at
+    /// four times the limit do they stop the others.
+    ///
+    /// A message whose handler sends further ones waits for room. If entities wait for each other
+    /// in a cycle, it is parked after about 10 minutes: raise the limit, and retry it. Waiting for
+    /// room that an outage has filled does not count toward that.
+    pub const fn max_backlog(mut self, count: usize) -> Self {
+        self.max_backlog = count;
+        self
+    }
+
+    /// Sets the most messages that are on their way to one recipient. Default: 32.
+    ///
+    /// Senders take turns, so a busy one does not starve a quiet one.
+    pub const fn max_in_flight(mut self, count: usize) -> Self {
+        self.max_in_flight = count;
+        self
+    }
+
+    /// Sets the most recipients of one type to which messages and timers are on their way. That
+    /// many slow ones hold up the others. Default: 1,024.
+    pub const fn max_concurrent_recipients(mut self, count: usize) -> Self {
+        self.max_concurrent_recipients = count;
+        self
+    }
+
+    /// Sets the time after which the handler of one of this type's messages or timers is cancelled,
+    /// which counts as a failure. It is also the handler's deadline. Default: 30 s.
+    pub const fn delivery_timeout(mut self, timeout: Duration) -> Self {
+        self.delivery_timeout = timeout;
+        self
+    }
+
+    /// Sets the number of failures of a message after which it is parked. A recipient that is
+    /// unavailable causes none, and one whose own backlog stays full causes one per 20 s. Default:
+    /// 15, which take about 5 min.
+    ///
+    /// The count and the time of the next attempt are stored.
+    pub const fn max_attempts(mut self, count: u32) -> Self {
+        self.max_attempts = count;
+        self
+    }
+
+    /// Sets the first and the longest delay after a failure of a message. Each delay doubles the
+    /// previous one, and then varies at random by up to half in either direction, so that messages
+    /// that failed together are not retried together. Default: 100 ms to 1 min.
+    pub const fn retry_delays(mut self, delays: RangeInclusive<Duration>) -> Self {
+        self.retry_delays = delays;
+        self
+    }
+
+    /// Checks the settings, as the start of an entity type does.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first setting that is zero but must not be.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         let settings = [
             ("max_active", self.max_active == 0),
             ("mailbox_capacity", self.mailbox_capacity == 0),
@@ -138,8 +252,9 @@ impl DurableConfig {
                     .is_zero(),
             ),
         ];
-        settings
-            .into_iter()
-            .find_map(|(name, is_zero)| is_zero.then_some(name))
+        match settings.into_iter().find(|(_, is_zero)| *is_zero) {
+            Some((key, _)) => Err(ConfigError::new("entity", key, "must not be 0")),
+            None => Ok(()),
+        }
     }
 }

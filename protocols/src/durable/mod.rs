@@ -1,6 +1,4 @@
 //! Durable entities: state, messages and timers that change in one atomic commit per command.
-//!
-#![doc = include_str!("../../docs/durable.md")]
 
 mod attempt;
 mod capability;
@@ -35,7 +33,8 @@ pub use config::DurableConfig;
 pub use entity::context::{EntityContext, Outgoing};
 #[doc(hidden)]
 pub use entity::definition::{
-    AttemptFuture, DetectRejection, EncodedOutcome, Output, Probe, TaskResult,
+    AttemptFuture, DetectRejection, EncodedOutcome, HandlerReply, Output, Probe, TaskArgument,
+    TaskResult,
 };
 pub use entity::definition::{CommandTarget, DurableEntity, NoEvents};
 #[doc(hidden)]
@@ -54,6 +53,11 @@ pub use projection::{
 pub use runtime::EntityRuntime;
 pub use sagas::SagaName;
 pub use schedule::{InvalidSchedule, Schedule, Tick};
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/durable.md")]
+pub mod guide {}
 
 // What exports and imports build on.
 pub(crate) use reshard::Resharder;

@@ -13,6 +13,10 @@ const MAX_MISSED: u64 = 1_000;
 
 /// When a durable timer fires, by the wall clock of the entity's node. The resolution is 1 ms.
 ///
+/// The node notices a step of its clock within 1 s. A step forward is like downtime. A step
+/// backward delays the timers, and repeats no tick. A node whose clock is further than
+/// `max_clock_offset` (5 s) from that of most nodes warns, and uses their time.
+///
 /// ```
 /// # use std::time::Duration;
 /// use greenroom::durable::Schedule;

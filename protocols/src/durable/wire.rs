@@ -135,7 +135,7 @@ pub(super) enum Control {
 }
 
 impl RemoteMessage for Request {
-    const NAME: &'static str = "greenroom/entity@3";
+    const NAME: &'static str = "greenroom/entity@1";
     const IS_LOSS_TOLERANT: bool = true;
 }
 

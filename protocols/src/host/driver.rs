@@ -146,8 +146,8 @@ impl<H: Host> DriverMsg<H> {
 /// use greenroom::prelude::*;
 /// use greenroom::supervision::RestartType;
 /// use greenroom::testkit;
-/// use greenroom::machine::Machine;
-/// use greenroom::machine::{DriverMsg, Driver, Host};
+/// use greenroom::unstable::machine::Machine;
+/// use greenroom::unstable::machine::{DriverMsg, Driver, Host};
 ///
 /// /// A lamp that switches itself off after 90 s.
 /// #[derive(Default)]

@@ -48,9 +48,9 @@ pub struct ClusterInfo {
     pub logs: BTreeMap<String, Option<LeaderInfo>>,
     /// The local replica of each log that runs on the built-in Raft.
     pub replicas: BTreeMap<String, ReplicaInfo>,
-    /// The node that owns each shard of each entity type, or `None` if this node knows none.
+    /// The node that owns each shard of each actor type, or `None` if this node knows none.
     pub shards: BTreeMap<String, Vec<Option<String>>>,
-    /// The number of shards that this node owns of each entity type.
+    /// The number of shards that this node owns of each actor type.
     pub local_shards: BTreeMap<String, usize>,
     /// The node that is elected to run each cluster singleton, or `None` if no leader is known.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -58,7 +58,6 @@ pub struct ClusterInfo {
     /// The sagas that this node runs, by name.
     pub sagas: BTreeMap<String, SagasInfo>,
     /// The outcomes of the transactions of each two-phase commit coordinator.
-    #[serde(default)]
     pub transactions: BTreeMap<String, TransactionsInfo>,
     /// The number of in-doubt transactions (prepared, but awaiting the decision) of each two-phase
     /// commit participant.
@@ -80,7 +79,6 @@ pub struct ClusterInfo {
 impl ClusterInfo {
     fn add_samples(&mut self, kind: &str, name: String, samples: Vec<Sample>) {
         let components = self.statistics.entry(kind.to_owned()).or_default();
-        // Sharding and the durable entities both report on an entity type.
         components.entry(name).or_default().extend(samples);
     }
 }
@@ -189,13 +187,13 @@ impl Inspector {
         })
     }
 
-    /// Reports the owners of each entity type's shards in [`ClusterInfo::shards`], the number of
+    /// Reports the owners of each actor type's shards in [`ClusterInfo::shards`], the number of
     /// local ones in [`ClusterInfo::local_shards`], and the buffers in [`ClusterInfo::statistics`].
     #[must_use]
     pub fn sharding(self, name: &str, sharding: &Sharding) -> Self {
         let query = |sharding: Sharding| async move { Some(sharding) };
         self.with_collector("shards", name, sharding, query, |info, _, sharding| {
-            for name in sharding.entity_types() {
+            for name in sharding.actor_types() {
                 let owners = sharding.owners(&name).into_iter();
                 let owners = owners.map(|owner| Some(owner?.name().to_owned()));
                 let local = sharding.local_shard_count(&name);
@@ -211,7 +209,7 @@ impl Inspector {
                     /// Shards that this node is handing off.
                     "greenroom_shards_moving" => stats.moving,
                 };
-                info.add_samples("entities", name, samples);
+                info.add_samples("shards", name, samples);
             }
         })
     }
@@ -361,7 +359,7 @@ impl Inspector {
     ///
     /// ```
     /// # use greenroom::System;
-    /// # use greenroom::inspect::Inspector;
+    /// # use greenroom::unstable::inspect::Inspector;
     /// # fn routes(system: &System, inspector: &Inspector) -> axum::Router {
     /// axum::Router::new().nest("/admin", system.routes().merge(inspector.routes()))
     /// # }

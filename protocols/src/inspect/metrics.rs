@@ -12,12 +12,13 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::{ClusterInfo, Inspector, ReplicaInfo, Sample};
 use crate::statistics::samples;
 
+#[cfg(feature = "metrics")]
 impl Inspector {
     /// Reports the state of the registered components to the installed `metrics` recorder every
     /// `period`, until `system` stops. Run it in one separate task, next to
     /// `System::report_metrics`. Pipelines report their own metrics.
     ///
-    /// `docs/operations.md` in the repository lists the metrics, and `deploy/alerts.yml` has alert
+    /// `docs/metrics.md` in the repository lists the metrics, and `deploy/alerts.yml` has alert
     /// rules for them. Every metric has the label `system`. The values of other labels are fixed,
     /// or are the names under which components were registered.
     ///
@@ -36,7 +37,7 @@ impl Inspector {
     ///
     /// use greenroom::System;
     /// use greenroom::remote::Node;
-    /// use greenroom::inspect::Inspector;
+    /// use greenroom::unstable::inspect::Inspector;
     ///
     /// # fn report(system: System, node: &Node) {
     /// let inspector = Inspector::default().node(node);
@@ -250,7 +251,7 @@ fn report_shards(labels: &Labels, info: &ClusterInfo) {
     for (name, owners) in &info.shards {
         let labels = labels.with("name", name);
         labels.report(samples! {
-            /// Shards of the entity type.
+            /// Shards of the actor type.
             "greenroom_shards" => owners.len(),
             /// Shards for which this node knows no owner.
             "greenroom_shards_unassigned" => owners.iter().filter(|owner| owner.is_none()).count(),

@@ -11,7 +11,7 @@
 //! use greenroom::System;
 //! use greenroom::remote::Node;
 //! use greenroom::membership::Membership;
-//! use greenroom::inspect::Inspector;
+//! use greenroom::unstable::inspect::Inspector;
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -22,7 +22,7 @@ fn put(key: RecordKey, record: &str) -> WriteOp {
 /// Panics if the storage violates the contract of [`Storage`].
 ///
 /// ```
-/// use greenroom::journal::{MemoryDisk, MemoryStorage, run_conformance_suite};
+/// use greenroom::unstable::journal::{MemoryDisk, MemoryStorage, run_conformance_suite};
 ///
 /// let disk = MemoryDisk::default();
 /// run_conformance_suite(|| MemoryStorage::with_disk(&disk));

@@ -13,7 +13,7 @@ use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 /// disk outlives a process. Clones share the same data.
 ///
 /// ```
-/// use greenroom::journal::{MemoryDisk, MemoryStorage};
+/// use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 ///
 /// let disk = MemoryDisk::default();
 /// let storage = MemoryStorage::with_disk(&disk);
@@ -65,7 +65,7 @@ impl MemoryDisk {
     /// Replaces all records with those of `source`, to simulate a copy of a disk.
     ///
     /// ```
-    /// # use greenroom::journal::MemoryDisk;
+    /// # use greenroom::unstable::journal::MemoryDisk;
     /// let (disk, backup) = (MemoryDisk::default(), MemoryDisk::default());
     /// backup.copy_from(&disk);
     /// ```

@@ -16,7 +16,7 @@ use tokio_postgres::{Client, Row};
 use super::record_format::verify_and_strip_trailer;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::OWNER_KEYSPACE;
-use crate::postgres_client::{Pool, Postgres, PostgresError, Transaction, retry};
+use crate::postgres_client::{Postgres, PostgresError, PostgresPool, PostgresTransaction, retry};
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_journal (
@@ -74,11 +74,11 @@ const REGISTER: &str =
     "INSERT INTO greenroom_journal_shards VALUES ($1, $2) ON CONFLICT DO NOTHING";
 
 /// A [`Storage`] that holds journals in the table `greenroom_journal`. Nodes can share a database
-/// if they use different journal names. See [`postgres`](crate::postgres) for outages, fencing and
-/// an example.
+/// if they use different journal names. See [`postgres`](crate::postgres::guide) for outages,
+/// fencing and an example.
 #[derive(Debug)]
 pub struct PostgresStorage {
-    pool: Arc<Pool>,
+    pool: Arc<PostgresPool>,
     reconnect_timeout: Duration,
     cluster_id: u8,
     /// 0 until the first write, if the pool is lazy.
@@ -117,13 +117,13 @@ impl PostgresStorage {
 
     fn open_boxed(postgres: &Postgres) -> BoxFuture<'_, Result<Self, PostgresError>> {
         Box::pin(async move {
-            let mut storage = Self::new(postgres, Pool::open(postgres, 1, "10s").await?);
+            let mut storage = Self::new(postgres, PostgresPool::open(postgres, 1, "10s").await?);
             storage.create_tables().await?;
             Ok(storage)
         })
     }
 
-    fn new(postgres: &Postgres, mut pool: Pool) -> Self {
+    fn new(postgres: &Postgres, mut pool: PostgresPool) -> Self {
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
         Self {
             pool: Arc::new(pool),
@@ -181,7 +181,7 @@ impl PostgresStorage {
     /// `transaction` ends.
     async fn check_shard(
         &self,
-        transaction: &Transaction,
+        transaction: &PostgresTransaction,
         locks: bool,
     ) -> Result<(), PostgresError> {
         let unfenced = self.pool.unfenced_shards(transaction, locks).await?;

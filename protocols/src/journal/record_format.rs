@@ -15,6 +15,7 @@ const CHECKSUM_SEED: u32 = u32::from_be_bytes(*b"grj1");
 /// A record that failed its integrity check when it was read.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("integrity check failed in journal {journal:?}: {key} {kind}")]
+#[non_exhaustive]
 pub struct CorruptRecord {
     /// The name of the journal.
     pub journal: String,

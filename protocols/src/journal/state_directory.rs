@@ -54,6 +54,10 @@ impl StateDirectory {
         let renamed = path.with_file_name(name);
         let remove = |()| with_descriptor(|| fs::remove_dir_all(&renamed));
         match fs::rename(path, &renamed).and_then(remove) {
+            // Windows cannot rename a directory while a reader has one of its files open.
+            Err(error) if cfg!(windows) && error.kind() == io::ErrorKind::PermissionDenied => {
+                Ok(false)
+            }
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(true),
         }

@@ -141,8 +141,9 @@ pub trait Storage: Send + 'static {
     }
 
     /// Returns a local directory that is as durable as the records, and that only this storage
-    /// uses. Replicas create it, and keep [large states](crate::replicated_log#states-on-disk)
-    /// there. Default: `None`, so that each snapshot is copied into the journal.
+    /// uses. Replicas create it, and keep [large
+    /// states](crate::replicated_log::guide#states-on-disk) there. Default: `None`, so that each
+    /// snapshot is copied into the journal.
     fn directory(&self) -> Option<PathBuf> {
         None
     }

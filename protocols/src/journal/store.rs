@@ -302,6 +302,8 @@ impl Journal {
     /// Claims the journal for `owner`, a description such as `table "north"`. Logs, sagas, tables
     /// and coordinators call this when they open.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// The owner is recorded in keyspace 255, so no other owner can claim the journal, even after a
     /// restart. The same owner can claim it again once the returned handle and its clones are
     /// dropped.
@@ -313,6 +315,7 @@ impl Journal {
     /// # Cancel safety
     ///
     /// If cancelled, the claim is released, but the owner may have been recorded.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn claim(&self, owner: &str) -> Result<Self, JournalError> {
         self.claim_and_write(owner, WriteBatch::default()).await
     }
@@ -370,6 +373,8 @@ impl Journal {
 
     /// Writes `batch` atomically, and waits until it is durable.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Errors
     ///
     /// After a [`JournalError`], the batch may or may not have been applied.
@@ -377,12 +382,15 @@ impl Journal {
     /// # Cancel safety
     ///
     /// If cancelled, the batch may or may not be applied.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn write(&self, batch: WriteBatch) -> Result<(), JournalError> {
         self.submit(batch).await?.await
     }
 
     /// Enqueues `batch` and returns a future that completes when it is durable. Batches are applied
     /// in submission order. This method waits only while the write queue is full.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
     ///
     /// # Errors
     ///
@@ -391,6 +399,7 @@ impl Journal {
     /// # Cancel safety
     ///
     /// If cancelled, nothing is written.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn submit(&self, batch: WriteBatch) -> Result<PendingWrite, JournalError> {
         let (tx, rx) = oneshot::channel();
         let write = WriterMsg::Write(batch.into_ops(self.id), WriteWaiter::Task(tx));
@@ -472,6 +481,8 @@ impl Journal {
     /// order. To read the rest, call it again starting after the last returned index, until the
     /// result is empty.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Errors
     ///
     /// Returns [`JournalError`] if the storage fails, the journal is closed, or a record is
@@ -480,6 +491,7 @@ impl Journal {
     /// # Cancel safety
     ///
     /// Cancel safe: it has no side effects.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn read(
         &self,
         keyspace: u8,
@@ -507,6 +519,8 @@ impl Journal {
 
     /// Reads all records in `keyspace`, in ascending index order.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Errors
     ///
     /// Same as [`read`](Self::read).
@@ -514,6 +528,7 @@ impl Journal {
     /// # Cancel safety
     ///
     /// Cancel safe: it has no side effects.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn read_all(&self, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
         let mut records = self.read(keyspace, ..).await?;
         while let Some((last, _)) = records.last() {

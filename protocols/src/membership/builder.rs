@@ -9,7 +9,8 @@ use greenroom::remote::Node;
 use greenroom::supervision::RestartType;
 use greenroom::{ShutdownPhase, SpawnError, System, TopicError};
 use greenroom_machine::Machine;
-use greenroom_protocols_core::gossip::{Gossip, GossipConfig, GossipConfigError, Input, Metadata};
+use greenroom_protocols_core::ConfigError;
+use greenroom_protocols_core::gossip::{Gossip, GossipConfig, Input, Metadata};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use thiserror::Error;
@@ -42,7 +43,7 @@ pub struct MembershipBuilder {
 pub enum MembershipError {
     /// The gossip configuration is invalid.
     #[error(transparent)]
-    Config(#[from] GossipConfigError),
+    Config(#[from] ConfigError),
     /// The node listens on an unspecified address, such as `0.0.0.0`, and has no advertised
     /// address.
     #[error("cannot advertise the unspecified address {0} to peers; set `advertise_address`")]

@@ -9,15 +9,13 @@ use greenroom::Topic;
 use greenroom::prelude::*;
 use greenroom::remote::{ConnectError, Node};
 use greenroom::supervision::RestartType;
-use greenroom_protocols_core::gossip::{
-    Event as GossipEvent, Gossip, Input, MemberId, MemberState, Message, Output,
-};
+use greenroom_protocols_core::gossip::{Gossip, Input, MemberId, MemberState, Message, Output};
 use tokio::sync::Notify;
 
 use super::peer_sender::{
     GossipPacket, PUBLISHED_NAME, PeerSender, PeerSenderMsg, SendQueue, published_name_at,
 };
-use super::{Event, Member};
+use super::{Member, MembershipEvent};
 use crate::event_publisher::EventPublisher;
 use crate::host::{Driver, DriverMsg, Host};
 
@@ -32,11 +30,11 @@ const LEAVE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 pub(super) struct GossipHost {
     node: Node,
     address: String,
-    topic: Topic<Event>,
+    topic: Topic<MembershipEvent>,
     changed: Arc<Notify>,
     /// The number of members after the last step.
     member_count: usize,
-    publisher: Option<ActorRef<Event>>,
+    publisher: Option<ActorRef<MembershipEvent>>,
     senders: BTreeMap<String, (ActorRef<PeerSenderMsg>, SendQueue)>,
     /// The number of [`PeerSender`] actors spawned so far, used to give each a unique name.
     senders_spawned: u64,
@@ -53,7 +51,7 @@ impl GossipHost {
     pub(super) fn new(
         node: &Node,
         address: &str,
-        topic: &Topic<Event>,
+        topic: &Topic<MembershipEvent>,
         changed: &Arc<Notify>,
     ) -> Self {
         Self {
@@ -137,13 +135,13 @@ impl GossipHost {
     }
 
     /// Logs one line for each member whose state has changed.
-    fn log_event(&self, event: &Event) {
+    fn log_event(&self, event: &MembershipEvent) {
         let (members, change) = match event {
-            GossipEvent::Joined(member) => (slice::from_ref(member), "joined"),
-            GossipEvent::Suspect(member) => (slice::from_ref(member), "suspected"),
-            GossipEvent::Refuted(member) => (slice::from_ref(member), "refuted a suspicion"),
-            GossipEvent::Down(members) => (members.as_slice(), "down"),
-            GossipEvent::Left(member) => (slice::from_ref(member), "left"),
+            MembershipEvent::Joined(member) => (slice::from_ref(member), "joined"),
+            MembershipEvent::Suspect(member) => (slice::from_ref(member), "suspected"),
+            MembershipEvent::Refuted(member) => (slice::from_ref(member), "refuted a suspicion"),
+            MembershipEvent::Down(members) => (members.as_slice(), "down"),
+            MembershipEvent::Left(member) => (slice::from_ref(member), "left"),
             _ => return,
         };
         for member in members {
@@ -154,19 +152,19 @@ impl GossipHost {
         }
     }
 
-    fn handle_event(&self, event: Event, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+    fn handle_event(&self, event: MembershipEvent, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         self.log_event(&event);
         match &event {
-            GossipEvent::Down(members) => {
+            MembershipEvent::Down(members) => {
                 for MemberId { name, generation } in members.iter().map(|member| &member.id) {
                     self.node.mark_down(name.as_str(), *generation);
                 }
             }
-            GossipEvent::Left(member) => self.schedule_mark_down(member.id.clone(), ctx)?,
-            GossipEvent::NameConflict(member) => {
+            MembershipEvent::Left(member) => self.schedule_mark_down(member.id.clone(), ctx)?,
+            MembershipEvent::NameConflict(member) => {
                 return self.probe_name_conflict(Arc::clone(member), ctx);
             }
-            GossipEvent::LeaveCompleted => ctx.stop(),
+            MembershipEvent::LeaveCompleted => ctx.stop(),
             _ => {}
         }
         self.changed.notify_waiters();
@@ -222,7 +220,7 @@ impl Host for GossipHost {
             member.id.name, member.address, self.address
         ));
         if let Some(publisher) = &self.publisher {
-            let _ = publisher.try_tell(GossipEvent::NameConflict(member));
+            let _ = publisher.try_tell(MembershipEvent::NameConflict(member));
         }
         ctx.system().fail(failure);
         ctx.stop();

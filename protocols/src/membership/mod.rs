@@ -1,6 +1,4 @@
 //! Cluster membership and failure detection by SWIM gossip.
-//!
-#![doc = include_str!("../../docs/membership.md")]
 
 mod builder;
 mod gossip_io;
@@ -19,11 +17,11 @@ use std::time::Duration;
 use greenroom::remote::Node;
 use greenroom::{ActorRef, System, Topic};
 use greenroom_machine::NodeName;
-use greenroom_protocols_core::gossip::{self, Gossip, Input};
 pub use greenroom_protocols_core::gossip::{
-    BroadcastPayload, BroadcastTooLarge, GossipConfig, GossipConfigError, MemberId, MemberState,
-    Metadata, MetadataTooLarge, Stats,
+    BroadcastPayload, BroadcastTooLarge, GossipConfig, GossipStats, Member, MemberId, MemberState,
+    MembershipEvent, Metadata, MetadataTooLarge,
 };
+use greenroom_protocols_core::gossip::{Gossip, Input};
 #[doc(inline)]
 pub use greenroom_protocols_core::split_brain::{SplitBrainDecision, SplitBrainStrategy};
 #[doc(inline)]
@@ -41,16 +39,16 @@ use gossip_io::GossipHost;
 
 use crate::host::DriverMsg;
 
-/// A cluster member: its name and generation, its advertised address and its metadata.
-pub type Member = gossip::Member<String>;
-
-/// A membership change or another gossip event.
-pub type Event = gossip::Event<String>;
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/membership.md")]
+pub mod guide {}
 
 /// The error returned when this node is no longer a member: it has left, another node has taken its
 /// name, or its system is shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("this node is no longer a member of the cluster")]
+#[non_exhaustive]
 pub struct NotAMember;
 
 /// A handle to a node's cluster membership. Cheap to clone. The node remains a member until it
@@ -59,14 +57,14 @@ pub struct NotAMember;
 /// When gossip declares a member down, the remoting layer marks it down too: references to its
 /// actors terminate, and their watchers are notified. Set
 /// [`down_after`](greenroom::remote::NodeBuilder::down_after) to `Duration::MAX`, or the remoting
-/// layer also marks peers down by its own timeout. The [module](self) has an example.
+/// layer also marks peers down by its own timeout. The [guide] has an example.
 #[derive(Clone)]
 #[doc(alias = "Cluster", alias = "SWIM")]
 pub struct Membership {
     pub(crate) system: System,
     pub(crate) node: Node,
     driver: ActorRef<DriverMsg<GossipHost>>,
-    events: Topic<Event>,
+    events: Topic<MembershipEvent>,
     /// Notified when the members may have changed, and when the driver has stopped.
     pub(crate) changed: Arc<Notify>,
 }
@@ -109,6 +107,8 @@ impl Membership {
     /// Runs `query` on the gossip state machine and returns its result. The second argument of
     /// `query` is the current time on the state machine's clock.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Errors
     ///
     /// Returns [`NotAMember`] if this node has left.
@@ -116,6 +116,7 @@ impl Membership {
     /// # Cancel safety
     ///
     /// If cancelled, `query` may still run.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn query<R: Send + 'static>(
         &self,
         query: impl FnOnce(&Gossip<String>, Duration) -> R + Send + 'static,
@@ -130,7 +131,7 @@ impl Membership {
     /// subscribes. If a slow subscriber causes a backlog of about a thousand events, all
     /// subscribers miss the further ones.
     #[must_use]
-    pub fn events(&self) -> Topic<Event> {
+    pub fn events(&self) -> Topic<MembershipEvent> {
         self.events.clone()
     }
 
@@ -165,7 +166,7 @@ impl Membership {
     }
 
     /// Gossips `payload` to all other members. Each receives it once, as
-    /// [`Event::BroadcastReceived`](gossip::Event::BroadcastReceived). It spreads as fast as a
+    /// [`MembershipEvent::BroadcastReceived`]. It spreads as fast as a
     /// membership update, unless broadcasts exceed the piggyback capacity of gossip messages.
     ///
     /// # Errors

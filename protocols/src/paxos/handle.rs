@@ -34,7 +34,7 @@ pub const MAX_VALUE_SIZE: usize = 64 << 10;
 const VERSION: u32 = 1;
 
 /// A handle to this node's part of a write-once register with a value of type `V`. Cheap to clone.
-/// The register runs until its system shuts down. The [module](super) has an example.
+/// The register runs until its system shuts down. The [guide](super::guide) has an example.
 pub struct PaxosRegister<V> {
     driver: ActorRef<DriverMsg<PaxosHost>>,
     shared: Arc<Shared>,
@@ -44,6 +44,8 @@ pub struct PaxosRegister<V> {
 impl<V: Serialize + DeserializeOwned> PaxosRegister<V> {
     /// Starts the register `name` on the node of `membership`, with its state in `journal`. It does
     /// not wait for other nodes.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
     ///
     /// `voters` become the acceptors of a new register, and are asked about an existing one. This
     /// node need not be one of them.
@@ -55,6 +57,7 @@ impl<V: Serialize + DeserializeOwned> PaxosRegister<V> {
     /// # Cancel safety
     ///
     /// If cancelled, the register is not started.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn start(
         membership: &Membership,
         name: &str,

@@ -1,6 +1,4 @@
 //! A write-once register: consensus on one value by single-decree Paxos.
-//!
-#![doc = include_str!("../../docs/paxos.md")]
 
 mod error;
 mod handle;
@@ -8,3 +6,8 @@ mod host;
 
 pub use error::{PaxosError, StartError};
 pub use handle::{MAX_VALUE_SIZE, PaxosRegister};
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/paxos.md")]
+pub mod guide {}

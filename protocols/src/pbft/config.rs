@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use greenroom_machine::NodeName;
+use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::pbft::{Config, MemberId};
 
-use super::error::StartError;
 use super::keys::{GroupKeys, PublicKey, SigningKey, sha256};
 
 /// The members and settings of a [`Pbft`](super::Pbft) group.
@@ -76,6 +76,8 @@ impl PbftConfig {
     /// Sets how long a command may wait before the replicas replace the primary. It must be at
     /// least twice the retransmit interval, and should exceed the time to take a snapshot.
     /// Default: 2 s.
+    ///
+    /// It doubles with each consecutive failed view, to at most 128 s with the default.
     pub const fn view_change_timeout(mut self, timeout: Duration) -> Self {
         self.protocol.view_change_timeout = timeout;
         self
@@ -93,7 +95,7 @@ impl PbftConfig {
         cluster: &str,
         name: &str,
         node: &str,
-    ) -> Result<Group, StartError> {
+    ) -> Result<Group, ConfigError> {
         self.replicas.sort();
         self.clients.sort();
         let members = [self.replicas.as_slice(), &self.clients].concat();
@@ -103,8 +105,11 @@ impl PbftConfig {
         protocol.validate()?;
 
         let (mut nodes, mut keys) = (Vec::<NodeName>::new(), BTreeSet::new());
-        for (member, key) in &members {
-            let invalid = |reason| StartError::Config(format!("member {member:?}: {reason}"));
+        for (index, (member, key)) in members.iter().enumerate() {
+            let is_replica = index < self.replicas.len();
+            let setter = if is_replica { "replica" } else { "client" };
+            let invalid =
+                |reason| ConfigError::new("PBFT", setter, &format!("member {member:?}: {reason}"));
             let member = member.parse::<NodeName>();
             let member = member.map_err(|error| invalid(error.to_string()))?;
             if nodes.contains(&member) || !keys.insert(key) {
@@ -114,11 +119,11 @@ impl PbftConfig {
         }
         let Some(index) = members.iter().position(|(member, _)| member == node) else {
             let reason = format!("node {node:?} is not a member; add it as a replica or a client");
-            return Err(StartError::Config(reason));
+            return Err(ConfigError::new("PBFT", "replica", &reason));
         };
         if members[index].1 != self.key.public_key() {
             let reason = format!("the signing key does not match the public key of {node:?}");
-            return Err(StartError::Config(reason));
+            return Err(ConfigError::new("PBFT", "key", &reason));
         }
         let sizes = (protocol.max_operation_size, protocol.chunk_size);
         let settings = (protocol.replicas, protocol.checkpoint_interval, sizes);

@@ -2,7 +2,7 @@
 
 use greenroom::SpawnError;
 use greenroom::codec::CodecError;
-use greenroom_protocols_core::pbft::InvalidConfig;
+use greenroom_protocols_core::ConfigError;
 use thiserror::Error;
 
 use crate::journal::JournalError;
@@ -61,8 +61,8 @@ pub enum PbftError {
 #[non_exhaustive]
 pub enum StartError {
     /// The [`PbftConfig`](super::PbftConfig) is invalid. Nothing was written.
-    #[error("invalid PBFT configuration: {0}")]
-    Config(String),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
     /// The initial state cannot be encoded and decoded.
     #[error("cannot take a snapshot of the initial state: {0}")]
     InitialState(#[source] CodecError),
@@ -81,10 +81,4 @@ pub enum StartError {
     /// The actor did not start, most likely because this node already runs a member of the group.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
-}
-
-impl From<InvalidConfig> for StartError {
-    fn from(error: InvalidConfig) -> Self {
-        Self::Config(error.to_string())
-    }
 }

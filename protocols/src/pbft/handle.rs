@@ -12,7 +12,8 @@ use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, AskError, SpawnError, System, codec};
 use greenroom_machine::Machine;
 use greenroom_protocols_core::pbft::{
-    Client, Config, Crypto, Digest, Event, InvokeError, MemberId, Output, Record, Replica, Status,
+    Client, Config, Crypto, Digest, Event, InvokeError, MemberId, Output, PbftStatus, Record,
+    Replica,
 };
 
 use super::config::{Group, PbftConfig};
@@ -32,8 +33,8 @@ const IDENTITY_KEYSPACE: u8 = 128;
 /// How much longer than the request timeout a caller waits for a member that is busy.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// A handle to this node's member of a [PBFT group](super). Cheap to clone. The member runs until
-/// its system shuts down.
+/// A handle to this node's member of a [PBFT group](super::guide). Cheap to clone. The member runs
+/// until its system shuts down.
 pub struct Pbft<A: StateMachine> {
     actor: ActorRef<DriverMsg<MemberHost>>,
     counters: Arc<Counters>,
@@ -46,6 +47,8 @@ impl<A: StateMachine> Pbft<A> {
     /// Starts this node's member of the group `name` in the cluster `cluster_name`, and recovers it
     /// from `journal`. Does not wait for other nodes. Signatures are valid only for these names.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Errors
     ///
     /// Returns [`StartError`] if `config` is invalid or has changed, or the journal is unusable.
@@ -53,6 +56,7 @@ impl<A: StateMachine> Pbft<A> {
     /// # Cancel safety
     ///
     /// If cancelled, the member may have started.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn start(
         membership: &Membership,
         cluster_name: &str,
@@ -150,7 +154,7 @@ impl<A: StateMachine> Pbft<A> {
     /// # Cancel safety
     ///
     /// Cancel safe: it has no side effects.
-    pub async fn status(&self) -> Result<Status, PbftError> {
+    pub async fn status(&self) -> Result<PbftStatus, PbftError> {
         self.query(Replica::status).await
     }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
+use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::pbft::{Crypto, Digest, MemberId, Signature};
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 /// The secret Ed25519 key with which a node signs its messages. Cheap to clone.
 #[derive(Clone)]
@@ -16,14 +16,6 @@ pub struct SigningKey(Arc<Ed25519KeyPair>);
 /// The public half of a [`SigningKey`], as the 32 bytes of RFC 8032.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PublicKey(pub [u8; 32]);
-
-/// An error from reading a [`SigningKey`].
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error(
-    "cannot read the signing key ({0}); create one with `openssl genpkey -algorithm ed25519 \
-     -outform DER`"
-)]
-pub struct InvalidKey(String);
 
 impl SigningKey {
     /// Derives a key from `seed`, which must be random and secret.
@@ -39,10 +31,16 @@ impl SigningKey {
     /// # Errors
     ///
     /// Fails if `der` is not an unencrypted Ed25519 key.
-    pub fn from_pkcs8(der: &[u8]) -> Result<Self, InvalidKey> {
+    pub fn from_pkcs8(der: &[u8]) -> Result<Self, ConfigError> {
         match Ed25519KeyPair::from_pkcs8(der) {
             Ok(pair) => Ok(Self(Arc::new(pair))),
-            Err(error) => Err(InvalidKey(error.to_string())),
+            Err(error) => {
+                let reason = format!(
+                    "cannot read the signing key ({error}); create one with `openssl genpkey \
+                     -algorithm ed25519 -outform DER`"
+                );
+                Err(ConfigError::new("PBFT", "key", &reason))
+            }
         }
     }
 

@@ -1,6 +1,4 @@
 //! State machine replication that tolerates Byzantine faults, with PBFT.
-//!
-#![doc = include_str!("../../docs/pbft.md")]
 
 mod config;
 mod error;
@@ -12,6 +10,11 @@ mod service;
 pub use config::PbftConfig;
 pub use error::{PbftError, StartError};
 #[doc(inline)]
-pub use greenroom_protocols_core::pbft::Status;
+pub use greenroom_protocols_core::pbft::PbftStatus;
 pub use handle::Pbft;
-pub use keys::{InvalidKey, PublicKey, SigningKey};
+pub use keys::{PublicKey, SigningKey};
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/pbft.md")]
+pub mod guide {}

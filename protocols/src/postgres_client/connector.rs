@@ -164,7 +164,7 @@ impl Connector {
 
 fn is_full(error: &PostgresError) -> bool {
     let too_many = &tokio_postgres::error::SqlState::TOO_MANY_CONNECTIONS;
-    matches!(error, PostgresError::Request(error) if error.code() == Some(too_many))
+    error.code() == Some(too_many)
 }
 
 fn host_name(config: &Config, host: usize) -> String {

@@ -1,4 +1,4 @@
-//! Connections to PostgreSQL. [`postgres`](crate::postgres) exports them, with the guide.
+//! Connections to PostgreSQL. [`postgres`](crate::postgres::guide) exports them, with the guide.
 
 mod connection;
 mod connector;
@@ -17,15 +17,16 @@ use futures::FutureExt;
 use greenroom::Failure;
 use thiserror::Error;
 use tokio_postgres::Config;
+use tokio_postgres::error::SqlState;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::error_chain::format_chain;
 use connector::CurrentHost;
 use password::PasswordSource;
 use placement::Placement;
-pub use pool::{Pool, Transaction};
 pub(crate) use pool::{PooledConnection, retry};
-pub use shard_range::{InvalidShardRange, ShardRange};
+pub use pool::{PostgresPool, PostgresTransaction};
+pub use shard_range::ShardRange;
 
 /// The schema of the table that holds the fencing state of each journal and each two-phase commit
 /// participant, and the number of writes of each event or entity store.
@@ -34,8 +35,8 @@ pub(crate) const OWNERS_SCHEMA_SQL: &str = "
         name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
     )";
 
-/// The address, credentials and TLS settings of a database. The [module](crate::postgres) has an
-/// example.
+/// The address, credentials and TLS settings of a database. The [guide](crate::postgres::guide) has
+/// an example.
 #[derive(Clone)]
 pub struct Postgres {
     config: Config,
@@ -66,8 +67,9 @@ pub enum PostgresError {
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
     /// Connecting to the database or executing an SQL statement failed.
-    #[error("PostgreSQL request failed: {}", format_chain(.0))]
-    Request(#[from] tokio_postgres::Error),
+    /// [`client_error`](Self::client_error) returns the cause.
+    #[error("PostgreSQL request failed: {}", format_chain(.0.as_ref()))]
+    Request(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The server did not respond in time, or is a standby that may be behind.
     #[error("PostgreSQL is unavailable: {0}")]
     Unavailable(String),
@@ -105,7 +107,26 @@ pub enum PostgresError {
     },
 }
 
+impl From<tokio_postgres::Error> for PostgresError {
+    fn from(error: tokio_postgres::Error) -> Self {
+        Self::Request(Box::new(error))
+    }
+}
+
 impl PostgresError {
+    /// Returns the error of the client library, if this is a failed [`Request`](Self::Request).
+    #[must_use]
+    pub fn client_error(&self) -> Option<&tokio_postgres::Error> {
+        match self {
+            Self::Request(error) => error.downcast_ref(),
+            _ => None,
+        }
+    }
+
+    fn code(&self) -> Option<&SqlState> {
+        self.client_error()?.code()
+    }
+
     pub(crate) fn config(reason: impl Into<String>) -> Self {
         Self::Config {
             reason: reason.into(),
@@ -137,7 +158,7 @@ impl PostgresError {
             Self::Config { .. } | Self::DataLost(_) => false,
             Self::Mismatch(_) | Self::Moved(_) => false,
             Self::Database { source, .. } => source.is_transient(),
-            Self::Request(error) => error.code().is_none_or(|state| {
+            Self::Request(_) => self.code().is_none_or(|state| {
                 TRANSIENT
                     .iter()
                     .any(|prefix| state.code().starts_with(prefix))
@@ -150,6 +171,18 @@ impl PostgresError {
 impl Postgres {
     /// Parses a `postgres://` URL or a `key=value` connection string, and reads the files that it
     /// names. Does not connect.
+    ///
+    /// Apart from TLS and `password_file`, the parameters are those of [`tokio_postgres::Config`].
+    /// Unlike in libpq:
+    ///
+    /// - Certificate files are read once. Restart the process after you replace them.
+    /// - `prefer` does not fall back to plain text if the handshake or the login fails.
+    /// - With `sslrootcert`, the server's certificate must be X.509 version 3 (otherwise
+    ///   `UnsupportedCertVersion`) and must not be a CA (otherwise `CaUsedAsEndEntity`). Create a
+    ///   self-signed one with `-addext basicConstraints=CA:FALSE`. Without `sslrootcert`, version 1
+    ///   works over TLS 1.3.
+    /// - `target_session_attrs=primary` is treated as `read-write`.
+    /// - `PG*` environment variables and `.pgpass` are not read.
     ///
     /// # Errors
     ///
@@ -192,8 +225,8 @@ impl Postgres {
     /// tokens such as those of AWS IAM. It overrides `password` and `password_file` in the URL.
     ///
     /// An error, or a password that the server refuses, counts as an
-    /// [outage](crate::postgres#outages). The call is cancelled after twice the `connect_timeout`,
-    /// which is 10 s by default.
+    /// [outage](crate::postgres::guide#outages). The call is cancelled after twice the
+    /// `connect_timeout`, which is 10 s by default.
     ///
     /// ```
     /// # use greenroom::postgres::{Postgres, PostgresError};
@@ -205,12 +238,14 @@ impl Postgres {
     #[must_use]
     pub fn password_with<F>(
         mut self,
-        password: impl Fn(String) -> F + Send + Sync + 'static,
+        password: impl FnOnce(String) -> F + Clone + Send + Sync + 'static,
     ) -> Self
     where
         F: Future<Output = Result<String, Failure>> + Send + 'static,
     {
-        self.password = Some(Arc::new(move |host| password(host.to_owned()).boxed()));
+        self.password = Some(Arc::new(move |host| {
+            password.clone()(host.to_owned()).boxed()
+        }));
         self
     }
 

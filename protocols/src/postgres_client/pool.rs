@@ -20,8 +20,8 @@ use super::placement::{Placement, Record, check_schema_privilege};
 use super::{Postgres, PostgresError};
 use crate::host::{Retry, WarningLimiter};
 
-/// How long a [detached](Pool::detach_attempts) attempt waits for its turn. It bounds how many
-/// can be waiting.
+/// How long a [detached](PostgresPool::detach_attempts) attempt waits for its turn. It bounds how
+/// many can be waiting.
 const DETACHED_WAIT: Duration = Duration::from_secs(10);
 
 /// A connection that returns to its pool when it is dropped.
@@ -33,7 +33,7 @@ pub(crate) type PooledConnection = Object<Connector>;
 /// To work behind a transaction pooler, use only unnamed statements (`query_typed`) and
 /// `SET LOCAL`.
 #[derive(Debug)]
-pub struct Pool {
+pub struct PostgresPool {
     connections: deadpool::managed::Pool<Connector>,
     /// Whether an attempt to connect continues if its caller is cancelled.
     is_detached: bool,
@@ -46,7 +46,7 @@ pub struct Pool {
     placement: Option<Arc<Placement>>,
 }
 
-impl Pool {
+impl PostgresPool {
     /// Creates a pool of up to `size` connections, and connects once to check the database.
     /// `lock_timeout`, such as `"10s"`, applies unless the role or the server has one. One of
     /// several [`Databases`](crate::postgres::Databases) is checked before its first use instead.
@@ -190,14 +190,14 @@ impl Pool {
     /// # Cancel safety
     ///
     /// If cancelled, the connection is closed.
-    pub async fn begin(&self) -> Result<Transaction, PostgresError> {
+    pub async fn begin(&self) -> Result<PostgresTransaction, PostgresError> {
         self.verify().await?;
         self.begin_unverified().await
     }
 
-    async fn begin_unverified(&self) -> Result<Transaction, PostgresError> {
+    async fn begin_unverified(&self) -> Result<PostgresTransaction, PostgresError> {
         let sql = [self.begin_sql().await?, &self.on_begin_sql].concat();
-        let transaction = Transaction(Some(self.connect().await?));
+        let transaction = PostgresTransaction(Some(self.connect().await?));
         transaction.batch_execute(&sql).await?;
         Ok(transaction)
     }
@@ -212,7 +212,7 @@ impl Pool {
     ) -> Result<Row, PostgresError> {
         let connect = || async { Ok((self.begin_sql().await?, self.get().await?)) };
         let (begin, connection) = retry(reconnect_timeout, connect).await?;
-        let transaction = Transaction(Some(connection));
+        let transaction = PostgresTransaction(Some(connection));
         // After an error, `COMMIT` rolls back.
         let ((), row, ()) = try_join3(
             transaction.batch_execute(&[begin, &self.on_begin_sql].concat()),
@@ -232,7 +232,7 @@ impl Pool {
         parameters: &[(&(dyn ToSql + Sync), Type)],
         reconnect_timeout: Duration,
     ) -> Result<Row, PostgresError> {
-        let transaction = Transaction(Some(retry(reconnect_timeout, || self.get()).await?));
+        let transaction = PostgresTransaction(Some(retry(reconnect_timeout, || self.get()).await?));
         // The row arrives before the commit, whose result is at the end of the response.
         let mut rows = transaction.query_typed(sql, parameters).await?;
         transaction.release()?;
@@ -249,7 +249,7 @@ impl Pool {
     /// move can fence them until it ends. Takes one statement, or none unless the pool is lazy.
     pub(crate) async fn unfenced_shards(
         &self,
-        transaction: &Transaction,
+        transaction: &PostgresTransaction,
         locks: bool,
     ) -> Result<Range<u32>, PostgresError> {
         let Some(placement) = &self.placement else {
@@ -320,9 +320,9 @@ impl Pool {
 
 /// An open transaction. Dropping it closes the connection, which rolls it back.
 #[derive(Debug)]
-pub struct Transaction(Option<PooledConnection>);
+pub struct PostgresTransaction(Option<PooledConnection>);
 
-impl Transaction {
+impl PostgresTransaction {
     /// Runs `COMMIT`, `ROLLBACK` or `PREPARE TRANSACTION`, and returns the connection to the pool.
     ///
     /// # Errors
@@ -352,7 +352,7 @@ impl Transaction {
     }
 }
 
-impl Deref for Transaction {
+impl Deref for PostgresTransaction {
     type Target = Client;
 
     fn deref(&self) -> &Client {
@@ -360,7 +360,7 @@ impl Deref for Transaction {
     }
 }
 
-impl Drop for Transaction {
+impl Drop for PostgresTransaction {
     fn drop(&mut self) {
         drop(self.0.take().map(Object::take));
     }

@@ -4,12 +4,12 @@ use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
-use thiserror::Error;
+use greenroom_protocols_core::ConfigError;
 
 /// One or more consecutive shards. As text, it is the first and the last one, such as `0-85`.
 ///
 /// ```
-/// # use greenroom::postgres::ShardRange;
+/// # use greenroom::unstable::postgres::ShardRange;
 /// let shards: ShardRange = "0-85".parse()?;
 /// assert!(shards.contains(85) && !shards.contains(86));
 /// # Ok::<_, Box<dyn std::error::Error>>(())
@@ -20,11 +20,6 @@ pub struct ShardRange {
     /// Exclusive, and greater than `start`.
     pub(crate) end: u32,
 }
-
-/// The error of parsing or checking [`ShardRange`]s.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct InvalidShardRange(String);
 
 impl ShardRange {
     /// Returns the shards from `first` to `last`, inclusive, or `None` if `last` is less than
@@ -59,11 +54,12 @@ impl ShardRange {
     pub fn check_list(
         ranges: impl IntoIterator<Item = Self>,
         shard_count: u32,
-    ) -> Result<(), InvalidShardRange> {
+    ) -> Result<(), ConfigError> {
         let invalid = |problem: String| {
-            Err(InvalidShardRange(format!(
+            let reason = format!(
                 "{problem}; list each of the {shard_count} shards once, in ascending order from 0"
-            )))
+            );
+            Err(ConfigError::new("PostgreSQL", "shards", &reason))
         };
         let mut next = 0;
         for range in ranges {
@@ -80,14 +76,14 @@ impl ShardRange {
 }
 
 impl FromStr for ShardRange {
-    type Err = InvalidShardRange;
+    type Err = ConfigError;
 
-    fn from_str(text: &str) -> Result<Self, InvalidShardRange> {
+    fn from_str(text: &str) -> Result<Self, ConfigError> {
         let (first, last) = text.split_once('-').unwrap_or((text, text));
         let parse = || Self::new(first.trim().parse().ok()?, last.trim().parse().ok()?);
         // The text is not quoted, because it could be a misplaced URL.
         let expected = "expected the first and the last shard, such as \"0-85\"";
-        parse().ok_or_else(|| InvalidShardRange(expected.to_owned()))
+        parse().ok_or_else(|| ConfigError::new("PostgreSQL", "shards", expected))
     }
 }
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, ShutdownPhase, SpawnError};
+use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::rate_limit::{
-    GlobalRateLimitConfig, GlobalRateLimitConfigError, Input, LEASE_DURATION, RENEW_INTERVAL,
-    RateLimitNode,
+    GlobalRateLimitConfig, Input, LEASE_DURATION, RENEW_INTERVAL, RateLimitNode,
 };
 use greenroom_resilience::rate_limit::LeasedRateLimiter;
 use thiserror::Error;
@@ -21,7 +21,7 @@ use crate::membership::{Membership, NotAMember, local_member_id, member_names};
 use crate::statistics::{Sample, Statistics, samples};
 
 /// A handle to this node's part in a cluster-wide rate limit. Cheap to clone. The limiter runs
-/// until its system shuts down, even without a handle. The [module](super) has an example.
+/// until its system shuts down, even without a handle. The [guide](super::guide) has an example.
 #[derive(Clone)]
 pub struct GlobalRateLimiter {
     local: LeasedRateLimiter,
@@ -35,7 +35,7 @@ pub struct GlobalRateLimiter {
 pub enum GlobalRateLimiterError {
     /// The configuration is invalid.
     #[error(transparent)]
-    Config(#[from] GlobalRateLimitConfigError),
+    Config(#[from] ConfigError),
     /// This node has left the cluster.
     #[error(transparent)]
     NotAMember(#[from] NotAMember),
@@ -49,6 +49,8 @@ impl GlobalRateLimiter {
     /// limiter of the same name. Does not wait for other nodes: the first batch of permits is
     /// available on return.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Errors
     ///
     /// Returns [`GlobalRateLimiterError`] if `config` or `name` is invalid, this node has already
@@ -57,6 +59,7 @@ impl GlobalRateLimiter {
     /// # Cancel safety
     ///
     /// If cancelled, the limiter may still start, and then `name` stays in use.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn start(
         membership: &Membership,
         name: &str,
@@ -104,8 +107,7 @@ impl GlobalRateLimiter {
 
     /// Returns the limiter that holds this node's permits. Pass it to
     /// [`leased_rate_limit`](greenroom_resilience::pipeline::PipelineBuilder::leased_rate_limit),
-    /// or call its [`try_acquire`](LeasedRateLimiter::try_acquire). Do not call its `supply` or
-    /// `take_usage`, which would add or lose permits.
+    /// or call its [`try_acquire`](LeasedRateLimiter::try_acquire).
     #[must_use]
     pub const fn local(&self) -> &LeasedRateLimiter {
         &self.local

@@ -74,8 +74,8 @@ pub enum ProposeError {
         /// The maximum number of sessions.
         limit: u64,
     },
-    /// A file of the local replica is [damaged](super#damaged-files). The text names it. The read
-    /// had no effect; read from another replica, or retry once this one is repaired.
+    /// A file of the local replica is [damaged](super::guide#damaged-files). The text names it. The
+    /// read had no effect; read from another replica, or retry once this one is repaired.
     #[error("{0}")]
     Damaged(String),
 }
@@ -120,7 +120,7 @@ pub enum StartError {
         /// The reason why the journal's contents do not belong to the replica being started.
         reason: String,
         /// The decoding error, if a record could not be decoded.
-        source: Option<postcard::Error>,
+        source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
     /// Records or files that the replica had persisted are missing or damaged. If the other voters
     /// are a majority, it can rejoin the log with an empty journal. Otherwise, restore a backup.
@@ -168,7 +168,7 @@ impl StartError {
     pub(super) fn undecodable_record(error: postcard::Error) -> Self {
         Self::JournalMismatch {
             reason: error.to_string(),
-            source: Some(error),
+            source: Some(error.into()),
         }
     }
 }

@@ -62,6 +62,9 @@ pub(crate) struct Retried<R> {
 
 impl<A: StateMachine> ReplicatedLog<A> {
     /// Returns a builder for the replica of the log `name` on `node`.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn builder(node: &Node, name: &str) -> ReplicatedLogBuilder<A> {
         ReplicatedLogBuilder::new(node, name)
     }
@@ -78,7 +81,10 @@ impl<A: StateMachine> ReplicatedLog<A> {
 
     /// Returns the operations specific to the built-in Raft, or `None` if the log is in an
     /// [external](super::external) store.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
     #[must_use]
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn raft_handle(&self) -> Option<&RaftHandle> {
         let backend: &dyn Any = &*self.0;
         backend.downcast_ref()
@@ -226,6 +232,8 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// Atomically reconfigures the log to consist of `members`. Current members that are not listed
     /// are removed.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// This cannot add a node. A new node joins automatically when it starts, and becomes a voter
     /// once it has caught up. Call this on the [leader](Self::wait_for_leadership); other replicas
     /// reject it.
@@ -238,6 +246,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// # Cancel safety
     ///
     /// If cancelled, the change may or may not take effect.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn change_membership(
         &self,
         members: BTreeMap<NodeName, MemberKind>,

@@ -40,7 +40,8 @@ const MAX_BATCH_LEN: usize = 24;
 /// ```
 /// use greenroom::System;
 /// use greenroom::remote::Node;
-/// use greenroom::replicated_log::{KeyValue, RaftConfig, ReplicatedLog, SharedHeartbeats};
+/// use greenroom::replicated_log::{KeyValue, RaftConfig, ReplicatedLog};
+/// use greenroom::unstable::replicated_log::SharedHeartbeats;
 ///
 /// # async fn demo(system: System, node: Node) -> Result<(), greenroom::SpawnError> {
 /// let heartbeats = SharedHeartbeats::start(&system, &node, &RaftConfig::default()).await?;
@@ -70,7 +71,7 @@ struct Replica {
 pub(super) struct Batch(Opaque<Vec<Message<Bytes>>>);
 
 impl RemoteMessage for Batch {
-    const NAME: &'static str = "greenroom/heartbeats@3";
+    const NAME: &'static str = "greenroom/heartbeats@1";
     const IS_LOSS_TOLERANT: bool = true;
 }
 

@@ -47,6 +47,7 @@ pub struct Versioned {
 
 /// A write to one key of a [`KeyValue`] store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum KvCommand {
     /// Sets the value of a key.
     Put(String, #[serde(with = "serde_bytes")] Vec<u8>),
@@ -61,6 +62,7 @@ pub enum KvCommand {
 /// version, or 0 if the key is absent. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[error("compare-and-swap failed: the key's current version is {0}, not the expected one")]
+#[non_exhaustive]
 pub struct VersionConflict(pub u64);
 
 impl KeyValue {

@@ -16,11 +16,20 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// The leader of a replicated log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct LeaderInfo {
     /// The name of the leader's node.
     pub node: String,
     /// The leader's term. Terms increase with each election, and each has at most one leader.
     pub term: u64,
+}
+
+impl LeaderInfo {
+    /// Describes `node` as the leader in `term`.
+    #[must_use]
+    pub const fn new(node: String, term: u64) -> Self {
+        Self { node, term }
+    }
 }
 
 /// A handle to one term of this node's leadership. While its lease is valid, no other node can be

@@ -29,7 +29,10 @@ pub struct LeaderElection {
 
 impl<A: StateMachine> ReplicatedLog<A> {
     /// Returns a handle to the election of this log's leader.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
     #[must_use]
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn election(&self) -> LeaderElection {
         let log = self.clone();
         let leader = move || {

@@ -1,6 +1,4 @@
 //! State machine replication and leader election with Raft.
-//!
-#![doc = include_str!("../../docs/replicated_log.md")]
 
 mod any_backend;
 mod any_state;
@@ -11,6 +9,7 @@ mod discard;
 pub(crate) mod dump;
 mod entry_loader;
 mod error;
+mod event;
 mod event_logging;
 pub mod external;
 mod handle;
@@ -53,11 +52,12 @@ mod verification;
 pub use builder::ReplicatedLogBuilder;
 pub(crate) use damage::Damage;
 pub use error::{ProposeError, StartError};
+pub use event::RaftEvent;
 #[doc(inline)]
 pub use greenroom_machine::NodeName;
 #[doc(inline)]
 pub use greenroom_protocols_core::raft::{
-    Configuration, ConfigurationError, Event, GroupId, MemberKind, RaftConfig, ReplicaId,
+    Configuration, ConfigurationError, GroupId, MemberKind, RaftConfig, ReplicaId,
 };
 pub use handle::ReplicatedLog;
 pub use heartbeats::SharedHeartbeats;
@@ -68,7 +68,7 @@ pub(crate) use leader_tasks::KillOnDrop;
 pub use leader_tasks::LeaderElection;
 pub use proxy::LogProxy;
 pub(crate) use proxy::Query;
-pub use raft_handle::{RaftHandle, Status};
+pub use raft_handle::{RaftHandle, RaftStatus};
 pub(crate) use recovery::StoppedReplica;
 pub use sessions::{Session, SessionRequest, SessionResponse, Sessions};
 pub(crate) use snapshot_backup::SnapshotBackup;
@@ -77,6 +77,11 @@ pub(crate) use snapshot_file::SnapshotFile;
 pub(crate) use snapshot_format::canonical_record;
 pub use snapshot_format::{SnapshotReader, SnapshotWriter};
 pub use state_machine::StateMachine;
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/replicated_log.md")]
+pub mod guide {}
 #[cfg(feature = "pbft")]
 pub(crate) use state_machine::{
     catch_codec_panic, decode_command, decode_state, encode_canonical_state,

@@ -14,7 +14,7 @@ use greenroom::codec::CodecError;
 use greenroom::{ActorRef, AskError, Outcome, Reply, System, Topic};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::Health;
-use greenroom_protocols_core::raft::{Configuration, Event, GroupId, Input, MemberKind, ReplicaId};
+use greenroom_protocols_core::raft::{Configuration, GroupId, Input, MemberKind, ReplicaId};
 use greenroom_resilience::Deadline;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -22,6 +22,7 @@ use tokio::time::sleep;
 use super::any_backend::{AnyBackend, POLL_INTERVAL};
 use super::any_state::{AnyRead, AnyValue};
 use super::error::ProposeError;
+use super::event::RaftEvent;
 use super::leader_lease::{LeaderInfo, LeaderLease};
 use super::replica_clients::check_size;
 use super::replica_io::{ReplicaHost, ReplicaMsg};
@@ -37,7 +38,7 @@ pub struct RaftHandle {
     pub(super) group: GroupId,
     /// The owner for which the journal is claimed.
     pub(super) owner: String,
-    pub(super) events: Topic<Event>,
+    pub(super) events: Topic<RaftEvent>,
     pub(super) lease: Arc<LeaderLease>,
     pub(super) halted: Arc<OnceLock<CodecError>>,
     pub(super) changed: Arc<Notify>,
@@ -47,7 +48,7 @@ pub struct RaftHandle {
 /// The Raft state of one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Status {
+pub struct RaftStatus {
     /// The ID of this replica. A node that has lost its journal has a new one.
     pub id: ReplicaId,
     /// The current membership of the log.
@@ -82,7 +83,7 @@ impl RaftHandle {
 
     /// Returns the topic of this replica's Raft events.
     #[must_use]
-    pub fn events(&self) -> Topic<Event> {
+    pub fn events(&self) -> Topic<RaftEvent> {
         self.events.clone()
     }
 
@@ -119,15 +120,15 @@ impl RaftHandle {
     /// # Cancel safety
     ///
     /// Cancel safe: it has no side effects.
-    pub async fn status(&self) -> Result<Status, ProposeError> {
+    pub async fn status(&self) -> Result<RaftStatus, ProposeError> {
         self.status_boxed().await
     }
 
-    fn status_boxed(&self) -> BoxFuture<'_, Result<Status, ProposeError>> {
+    fn status_boxed(&self) -> BoxFuture<'_, Result<RaftStatus, ProposeError>> {
         Box::pin(async move {
             let status = DriverMsg::query(|raft: &SharedRaft, now| {
                 let raft = raft.lock();
-                Status {
+                RaftStatus {
                     id: raft.id().clone(),
                     members: raft.configuration().clone(),
                     are_members_committed: raft.is_configuration_committed(),
@@ -144,8 +145,8 @@ impl RaftHandle {
         })
     }
 
-    /// Reads all [files](super#damaged-files) of this replica's state and of its snapshot, as fast
-    /// as the disk allows, and returns their size in bytes. Damage starts a repair.
+    /// Reads all [files](super::guide#damaged-files) of this replica's state and of its snapshot,
+    /// as fast as the disk allows, and returns their size in bytes. Damage starts a repair.
     ///
     /// # Errors
     ///

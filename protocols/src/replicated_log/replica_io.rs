@@ -23,6 +23,7 @@ use super::any_state::{AnyState, StateType};
 use super::damage::Damage;
 use super::entry_loader::EntryLoader;
 use super::error::{ProposeError, StartError};
+use super::event::RaftEvent;
 use super::event_logging::ReplicaLogger;
 use super::heartbeats::SharedHeartbeats;
 use super::journal::{MIN_EVICTED_SIZE, ReplicaJournal};
@@ -124,7 +125,7 @@ pub(super) struct ReplicaHost {
     pub(super) state_type: StateType,
     /// `None` while a background task takes or restores a snapshot.
     pub(super) state_machine: Option<Box<dyn AnyState>>,
-    pub(super) events: Topic<Event>,
+    pub(super) events: Topic<RaftEvent>,
     pub(super) lease: Arc<LeaderLease>,
     pub(super) halted: Arc<OnceLock<CodecError>>,
     pub(super) core: Arc<ReplicaCore>,
@@ -151,7 +152,7 @@ pub(super) struct ReplicaHost {
     pub(super) replacement: StaleJournalDetector,
     /// `None` if learners stay members while they are not running.
     pub(super) learners: Option<LearnerExpiry>,
-    pub(super) publisher: Option<ActorRef<Event>>,
+    pub(super) publisher: Option<ActorRef<RaftEvent>>,
     pub(super) logger: ReplicaLogger,
     pub(super) stats: ReplicaStats,
     #[cfg(feature = "testkit")]
@@ -469,10 +470,11 @@ impl ReplicaHost {
             if let raft::FatalError::JournalRolledBack(index) = reason {
                 self.journal.mark_rolled_back(index).await?;
             }
-            self.events.publish(event).await;
+            let halted = RaftEvent::Halted(reason.to_string());
+            self.events.publish(halted).await;
             return Err(reason.into());
         }
-        if let Some(publisher) = &self.publisher {
+        if let (Some(publisher), Some(event)) = (&self.publisher, RaftEvent::from_machine(event)) {
             // If about a thousand events are already queued, this one becomes a dead letter.
             let _ = publisher.try_tell(event);
         }

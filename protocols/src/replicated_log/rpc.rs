@@ -53,7 +53,7 @@ impl ReplicaRpc {
 }
 
 impl RemoteMessage for ReplicaRpc {
-    const NAME: &'static str = "greenroom/log@3";
+    const NAME: &'static str = "greenroom/log@1";
     const IS_LOSS_TOLERANT: bool = true;
 }
 

@@ -85,6 +85,7 @@ pub enum SessionRequest<C> {
 
 /// The response to a [`SessionRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum SessionResponse<R> {
     /// A session was opened with this client ID, which is also the log's command count.
     Opened(u64),

@@ -11,7 +11,6 @@
 //! low, because with group commit, throughput keeps rising after latency has begun to. The lower
 //! bound prevents that, and it is higher while sagas are too fast to be queued at any receiver.
 
-use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,13 +18,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use greenroom_resilience::adaptive::{AdaptiveLimiter, Permit};
+use greenroom_protocols_core::ConfigError;
+use greenroom_resilience::adaptive::{AdaptiveLimiter, AdaptivePermit};
 use greenroom_resilience::bulkhead::{Bulkhead, BulkheadPermit};
 use greenroom_resilience::deadline::Deadline;
 use greenroom_resilience::{AdaptiveLimiterConfig, BulkheadConfig, Classification};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::error::SagaError;
@@ -49,19 +48,15 @@ const FAST_FACTOR: usize = 4;
 /// The number of calls over which the mean duration is averaged.
 const MEAN_SAMPLES: u32 = 32;
 
-/// The settings of the [admission control](super#overload) of [`Sagas`](super::Sagas) on one node.
+/// The settings of the [admission control](super::guide#overload) of [`Sagas`](super::Sagas) on one
+/// node.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use]
+#[non_exhaustive]
 pub struct AdmissionConfig {
-    /// The bounds of the number of concurrent calls. The limit starts at the lower bound, and rises
-    /// as long as latency does not. While calls take less than a tenth of `target_wait`, it is at
-    /// least four times the lower bound. Default: 16 to 1,000; fewer calls would share too few
-    /// writes.
-    pub concurrency: RangeInclusive<usize>,
-    /// The expected wait above which a call is refused instead of queued. Under sustained overload,
-    /// this is about what the queue adds to the latency. Default: 500 ms.
-    pub target_wait: Duration,
-    /// The time after which a queued call is refused. Default: 5 s, which outlasts a failover.
-    pub max_wait: Duration,
+    pub(crate) concurrency: RangeInclusive<usize>,
+    pub(crate) target_wait: Duration,
+    pub(crate) max_wait: Duration,
 }
 
 impl Default for AdmissionConfig {
@@ -74,12 +69,41 @@ impl Default for AdmissionConfig {
     }
 }
 
-/// The error for an [`AdmissionConfig`] with an empty range, or a limit or `max_wait` of zero.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("invalid admission config for sagas: {0}")]
-pub struct InvalidAdmissionConfig(String);
-
 impl AdmissionConfig {
+    /// Sets the bounds of the number of concurrent calls. The limit starts at the lower bound, and
+    /// rises as long as latency does not. While calls take less than a tenth of `target_wait`, it
+    /// is at least four times the lower bound. Default: 16 to 1,000; fewer calls would share too
+    /// few writes.
+    pub const fn concurrency(mut self, concurrency: RangeInclusive<usize>) -> Self {
+        self.concurrency = concurrency;
+        self
+    }
+
+    /// Sets the expected wait above which a call is refused instead of queued. Under sustained
+    /// overload, this is about what the queue adds to the latency. Default: 500 ms.
+    pub const fn target_wait(mut self, duration: Duration) -> Self {
+        self.target_wait = duration;
+        self
+    }
+
+    /// Sets the time after which a queued call is refused. Default: 5 s, which outlasts a failover.
+    pub const fn max_wait(mut self, duration: Duration) -> Self {
+        self.max_wait = duration;
+        self
+    }
+
+    fn validate(&self) -> Result<(), ConfigError> {
+        let refuse = |key, reason: &str| Err(ConfigError::new("admission", key, reason));
+        if self.limiter().validate().is_err() {
+            let reason = format!("{:?} must start above 0 and not be empty", self.concurrency);
+            return refuse("concurrency", &reason);
+        }
+        if self.queue().validate().is_err() {
+            return refuse("max_wait", "must be greater than zero");
+        }
+        Ok(())
+    }
+
     fn limiter(&self) -> AdaptiveLimiterConfig {
         let limiter = AdaptiveLimiterConfig::gradient2().limit_range(self.concurrency.clone());
         limiter.initial_limit(*self.concurrency.start())
@@ -91,7 +115,7 @@ impl AdmissionConfig {
     }
 }
 
-/// The state of the [admission control](crate::saga#overload) of sagas on one node.
+/// The state of the [admission control](crate::saga::guide#overload) of sagas on one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AdmissionInfo {
@@ -126,14 +150,11 @@ impl Admission {
         })
     }
 
-    pub(super) fn configure(&self, config: &AdmissionConfig) -> Result<(), InvalidAdmissionConfig> {
-        fn invalid(error: impl Display) -> InvalidAdmissionConfig {
-            InvalidAdmissionConfig(error.to_string())
-        }
-        config.queue().validate().map_err(invalid)?;
-        let limiter = config.limiter();
-        self.limiter.reconfigure(limiter).map_err(invalid)?;
-        self.queue.reconfigure(&config.queue()).map_err(invalid)?;
+    pub(super) fn configure(&self, config: &AdmissionConfig) -> Result<(), ConfigError> {
+        config.validate()?;
+        let validated = "`validate` covers the settings of the limiter and the queue";
+        self.limiter.reconfigure(config.limiter()).expect(validated);
+        self.queue.reconfigure(&config.queue()).expect(validated);
         self.config.lock().clone_from(config);
         self.apply_limit();
         Ok(())
@@ -202,7 +223,7 @@ pub(super) struct Slot {
     admission: Arc<Admission>,
     admitted_at: Instant,
     /// `None` if the queue has granted more permits than the limiter would.
-    sample: Option<Permit>,
+    sample: Option<AdaptivePermit>,
     _permit: BulkheadPermit,
 }
 

@@ -224,7 +224,9 @@ impl<I> StepHandlers<I> {
 }
 
 impl<I: Send + Sync + 'static> StepHandlers<I> {
-    fn executing<R, F>(execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static) -> Self
+    fn executing<R, F>(
+        execute: impl FnOnce(StepContext<I>) -> F + Clone + Send + Sync + 'static,
+    ) -> Self
     where
         R: Serialize + DeserializeOwned + Send + 'static,
         F: Future<Output = Result<R, StepError>> + Send + 'static,
@@ -247,7 +249,7 @@ fn signal_fn<T: Serialize + DeserializeOwned + 'static>(signal: SagaSignal<T>) -
 }
 
 fn step_fn<I, R, S, F>(
-    handler: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
+    handler: impl FnOnce(StepContext<I>) -> F + Clone + Send + Sync + 'static,
     encode: fn(&R, u32, &IdempotencyKey) -> S,
 ) -> StepFn<I, S>
 where
@@ -261,6 +263,7 @@ where
         let handler = Arc::clone(&handler);
         // Call the handler inside the future, so that a panic is caught by the task that runs it.
         async move {
+            let handler = (*handler).clone();
             let (version, key) = (context.version, Arc::clone(&context.key));
             Ok(encode(&handler(context).await?, version, &key))
         }
@@ -306,6 +309,10 @@ impl<I: Send + Sync + 'static> SagaDefinition<I> {
 impl<I, O> SagaDefinition<I, O> {
     /// Registers an earlier definition, so that sagas started with `previous` can finish with it.
     /// New sagas use this definition.
+    ///
+    /// A node that starts without the definition of an unfinished saga is not ready, and suspends
+    /// that saga. Once the saga should run, it is logged as an error and reported as stuck. The
+    /// others continue, until over twice [`SagaConfig::max_running`] are stuck in this way.
     #[must_use]
     pub fn with_previous_version(mut self, previous: Self) -> Self {
         self.inner.previous_versions.push(previous.inner);
@@ -318,8 +325,8 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// converts inputs of other versions. Default: 1, with no migration.
     ///
     /// Raise the version for an [incompatible change](codec). The other values have
-    /// [hooks of their own](super#changing-inputs-and-results). A definition that is used as a
-    /// [`subsaga`](Self::subsaga) has the version of the enclosing definition.
+    /// [hooks of their own](super::guide#changing-inputs-and-results). A definition that is used as
+    /// a [`subsaga`](Self::subsaga) has the version of the enclosing definition.
     pub fn version(
         mut self,
         version: u32,
@@ -371,15 +378,17 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
 
     /// Adds a step that can be compensated. `execute` runs once all `dependencies` have completed.
     ///
+    /// Each attempt calls a clone of its closure, which can therefore own a client or an `Arc`.
+    ///
     /// `compensate` reverses the step. It can also be called for a step that never took effect, so
-    /// the receiver must follow [three rules](super#steps-on-other-services). For a step on a
-    /// durable entity, use [`compensatable_on`](Self::compensatable_on).
+    /// the receiver must follow [three rules](super::guide#steps-on-other-services). For a step on
+    /// a durable entity, use [`compensatable_on`](Self::compensatable_on).
     pub fn compensatable<'a, R, F, U>(
         self,
         name: &str,
         dependencies: impl IntoIterator<Item = &'a str>,
-        execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
-        compensate: impl Fn(StepContext<I>) -> U + Send + Sync + 'static,
+        execute: impl FnOnce(StepContext<I>) -> F + Clone + Send + Sync + 'static,
+        compensate: impl FnOnce(StepContext<I>) -> U + Clone + Send + Sync + 'static,
     ) -> SagaDefinitionBuilder<I, R>
     where
         R: Serialize + DeserializeOwned + Send + 'static,
@@ -397,14 +406,16 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// completed. If it is refused, the earlier steps are compensated. Once it completes, no step
     /// is compensated.
     ///
+    /// Each attempt calls a clone of its closure, which can therefore own a client or an `Arc`.
+    ///
     /// `resolve` is called if the outcome of `execute` is unknown. It must return the step's result
     /// if the step took effect, and otherwise reject the step permanently.
     pub fn pivot<'a, R, F, G>(
         self,
         name: &str,
         dependencies: impl IntoIterator<Item = &'a str>,
-        execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
-        resolve: impl Fn(StepContext<I>) -> G + Send + Sync + 'static,
+        execute: impl FnOnce(StepContext<I>) -> F + Clone + Send + Sync + 'static,
+        resolve: impl FnOnce(StepContext<I>) -> G + Clone + Send + Sync + 'static,
     ) -> SagaDefinitionBuilder<I, R>
     where
         R: Serialize + DeserializeOwned + Send + 'static,
@@ -420,11 +431,13 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
 
     /// Adds a step that is retried until it succeeds. `execute` runs once all `dependencies` have
     /// completed. The step must come after all compensatable steps.
+    ///
+    /// Each attempt calls a clone of its closure, which can therefore own a client or an `Arc`.
     pub fn retriable<'a, R, F>(
         self,
         name: &str,
         dependencies: impl IntoIterator<Item = &'a str>,
-        execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
+        execute: impl FnOnce(StepContext<I>) -> F + Clone + Send + Sync + 'static,
     ) -> SagaDefinitionBuilder<I, R>
     where
         R: Serialize + DeserializeOwned + Send + 'static,
@@ -434,7 +447,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         self.add_step(name, StepKind::Retriable, dependencies, handlers)
     }
 
-    /// Adds a step that [sleeps](super#waiting) for `duration` once all `dependencies` have
+    /// Adds a step that [sleeps](super::guide#waiting) for `duration` once all `dependencies` have
     /// completed.
     pub fn sleep<'a>(
         self,
@@ -446,8 +459,8 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         self.add_step(name, StepKind::Sleep, dependencies, handlers)
     }
 
-    /// Adds a step that [waits](super#waiting) for `signal`, and has its name and value. If the
-    /// signal has not arrived `timeout` after all `dependencies` have completed, the saga is
+    /// Adds a step that [waits](super::guide#waiting) for `signal`, and has its name and value. If
+    /// the signal has not arrived `timeout` after all `dependencies` have completed, the saga is
     /// compensated. So the step must come before the pivot and the retriable steps.
     pub fn wait_for<'a, T: Serialize + DeserializeOwned + 'static>(
         self,

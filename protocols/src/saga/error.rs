@@ -42,7 +42,7 @@ pub enum Aborted {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum SagaError {
-    /// There is no saga with this ID, or it is no longer [retained](super#retention).
+    /// There is no saga with this ID, or it is no longer [retained](super::guide#retention).
     #[error("there is no saga {0:?}; it has not been started, or is no longer retained")]
     NotFound(String),
     /// A saga with this ID already exists. It has a different input, or one that this release
@@ -90,8 +90,8 @@ pub enum SagaError {
     /// with the same ID.
     #[error("the sagas are unavailable: {0}")]
     Unavailable(String),
-    /// The cluster has more sagas than it [can finish](super#overload), or its disks are nearly
-    /// full. The request had no effect.
+    /// The cluster has more sagas than it [can finish](super::guide#overload), or its disks are
+    /// nearly full. The request had no effect.
     #[error("the request was refused because of overload; retry after {retry_after:.1?}")]
     Overloaded {
         /// The time to wait before repeating the call.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use greenroom::codec::{self, CodecError, Stored};
+use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::saga::SagaOutcome;
 use greenroom_resilience::deadline::{self, Deadline};
 use parking_lot::Mutex;
@@ -18,7 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
 
-use super::admission::{Admission, AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig, Slot};
+use super::admission::{Admission, AdmissionConfig, AdmissionInfo, Slot};
 use super::definition::{SagaDefinition, SagaSignal};
 use super::error::{Aborted, SagaError};
 use super::hosted::{Action, Answer, SagaClient, SagaHost, SagaResult};
@@ -45,7 +46,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// whose result has type `O`. Cheap to clone.
 ///
 /// Each saga runs on one node at a time, and on another one if that fails or leaves. All methods
-/// work on any node. The [module](super) has an example, and lists the guarantees.
+/// work on any node. The [guide](super::guide) has an example, and lists the guarantees.
 #[doc(alias = "process manager", alias = "orchestrator", alias = "workflow")]
 pub struct Sagas<I, O = ()> {
     shared: Arc<Shared>,
@@ -70,6 +71,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
     /// Starts this node's part of the sagas `name`, which are kept in the store of `runtime`. They
     /// run on the nodes that have called this. Unfinished sagas resume in the background.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Errors
     ///
     /// Returns [`SagaError::Spawn`] if `name` is in use, a limit is zero or the system is
@@ -78,6 +81,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
     /// # Cancel safety
     ///
     /// If cancelled, this node does not run the sagas.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn open(
         runtime: &EntityRuntime,
         name: &str,
@@ -94,7 +98,10 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
     }
 
     /// Returns a handle to the sagas `name`, without running any on this node.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
     #[must_use]
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn client(runtime: &EntityRuntime, name: &str) -> Self {
         let client = SagaClient::new(runtime, name);
         let admissions = (0..client.databases()).map(|_| Admission::new()).collect();
@@ -115,10 +122,10 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
     ///
     /// # Errors
     ///
-    /// Returns [`SagaError::Overloaded`] if the call is [not admitted](super#overload),
+    /// Returns [`SagaError::Overloaded`] if the call is [not admitted](super::guide#overload),
     /// [`SagaError::DuplicateId`] if `id` was used with a different input, and
-    /// [`SagaError::Input`] if `id` exceeds 1 KiB, `input` is [too large](super#limitations) or the
-    /// saga's node cannot decode it. Otherwise, it fails like [`cancel`](Self::cancel).
+    /// [`SagaError::Input`] if `id` exceeds 1 KiB, `input` is [too large](super::guide#limitations)
+    /// or the saga's node cannot decode it. Otherwise, it fails like [`cancel`](Self::cancel).
     ///
     /// # Cancel safety
     ///
@@ -136,7 +143,7 @@ where
 {
     /// [Starts](Self::start) the saga `id` and waits for its [result](Self::result). Repeating the
     /// call on any node waits for the same saga, for as long as that is
-    /// [retained](super#retention).
+    /// [retained](super::guide#retention).
     ///
     /// # Errors
     ///
@@ -287,7 +294,7 @@ impl<I, O> Sagas<I, O> {
     }
 
     /// Returns the history of the saga `id`, or `None` if there is no such saga, or the history
-    /// is no longer [retained](super#retention).
+    /// is no longer [retained](super::guide#retention).
     ///
     /// # Errors
     ///
@@ -414,18 +421,19 @@ impl<I, O> Sagas<I, O> {
         *self.shared.timeout.lock() = timeout;
     }
 
-    /// Changes the [admission control](super#overload) of this handle and its clones. Calls that
-    /// are queued or running continue. With several databases, `config` applies to each.
+    /// Changes the [admission control](super::guide#overload) of this handle and its clones. Calls
+    /// that are queued or running continue. With several databases, `config` applies to each.
     ///
     /// # Errors
     ///
     /// Returns an error, and changes nothing, if `config` is invalid.
-    pub fn set_admission(&self, config: &AdmissionConfig) -> Result<(), InvalidAdmissionConfig> {
+    pub fn set_admission(&self, config: &AdmissionConfig) -> Result<(), ConfigError> {
         let mut admissions = self.shared.admissions.iter();
         admissions.try_for_each(|it| it.configure(config))
     }
 
-    /// Returns the state of the [admission control](super#overload), summed over the databases.
+    /// Returns the state of the [admission control](super::guide#overload), summed over the
+    /// databases.
     #[must_use]
     pub fn admission(&self) -> AdmissionInfo {
         let infos = || self.shared.admissions.iter().map(|it| it.info());
@@ -437,13 +445,19 @@ impl<I, O> Sagas<I, O> {
     }
 
     /// Returns a handle to the same sagas without their types, for administration.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
     #[must_use]
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn erase(&self) -> AnySagas {
         self.cast()
     }
 
-    /// Returns the name of the [sharded](crate::sharding) entity type that runs these sagas.
+    /// Returns the name of the [sharded](crate::sharding::guide) entity type that runs these sagas.
+    ///
+    /// **Unstable** (feature `unstable`): any release can change it.
     #[must_use]
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn entity_type(&self) -> &str {
         self.shared.client.entity_type()
     }

@@ -1,6 +1,4 @@
 //! Sagas: crash-safe multi-step transactions with compensation, by orchestration or choreography.
-//!
-#![doc = include_str!("../../docs/saga.md")]
 
 mod admission;
 mod any_definition;
@@ -20,7 +18,7 @@ mod stand_in;
 mod status;
 mod step_context;
 
-pub use admission::{AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig};
+pub use admission::{AdmissionConfig, AdmissionInfo};
 pub(crate) use any_definition::AnyDefinition;
 pub use choreography::Choreography;
 pub(crate) use choreography::{
@@ -43,3 +41,8 @@ pub use step_context::StepContext;
 pub(crate) use step_context::{Outputs, StepWrites};
 
 pub use crate::durable::{SagaName, StepError};
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/saga.md")]
+pub mod guide {}

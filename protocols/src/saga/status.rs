@@ -18,6 +18,7 @@ pub enum SagaState {
 
 /// A saga that has not finished.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct ActiveSaga {
     /// The ID of the saga.
     pub id: String,
@@ -35,8 +36,20 @@ pub struct ActiveSaga {
     pub suspended: Option<String>,
 }
 
+impl ActiveSaga {
+    /// Returns the state of the saga `id` before any step has waited or failed.
+    #[must_use]
+    pub fn new(id: String) -> Self {
+        Self {
+            id,
+            ..Self::default()
+        }
+    }
+}
+
 /// A step that sleeps or waits for a signal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct WaitingStep {
     /// The name of the step.
     pub step: String,
@@ -46,6 +59,7 @@ pub struct WaitingStep {
 
 /// A step whose last attempt has failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct FailedStep {
     /// The name of the step.
     pub step: String,
@@ -57,6 +71,7 @@ pub struct FailedStep {
 
 /// An entry in the history of a saga.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct HistoryEvent {
     /// The time of the event, by the wall clock of the node that was running the saga.
     pub timestamp: SystemTime,

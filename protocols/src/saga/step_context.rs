@@ -68,9 +68,7 @@ impl From<ReceiverError> for StepError {
     fn from(error: ReceiverError) -> Self {
         match error {
             ReceiverError::Refused(reason) => Self::Refused(reason),
-            ReceiverError::Stale | ReceiverError::CompensationFailed(_) => {
-                Self::Unknown(error.to_string())
-            }
+            _ => Self::Unknown(error.to_string()),
         }
     }
 }
@@ -145,8 +143,8 @@ impl<I> StepContext<I> {
     ///
     /// The step's compensation gets the same key. An actor passes it to an
     /// [`IdempotencyTable`](super::IdempotencyTable), and [another
-    /// service](super#steps-on-other-services) stores its text. A [step on an
-    /// entity](super#steps-on-entities) does not need it.
+    /// service](super::guide#steps-on-other-services) stores its text. A [step on an
+    /// entity](super::guide#steps-on-entities) does not need it.
     #[must_use]
     pub fn idempotency_key(&self) -> &IdempotencyKey {
         &self.key
@@ -162,7 +160,7 @@ impl<I> StepContext<I> {
     /// # Panics
     ///
     /// Panics if `keyspace` is below 16 or is 255; those keyspaces are reserved. Also panics in a
-    /// [choreography](super#choreography), which has no such store.
+    /// [choreography](super::guide#choreography), which has no such store.
     pub fn persist_with_step(&self, keyspace: u8, index: u64, record: Vec<u8>) {
         assert!(
             self.step.is_some(),

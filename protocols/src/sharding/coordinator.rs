@@ -30,10 +30,6 @@ impl StateMachine for ShardMap<MemberId> {
     type Command = ShardMapCommand<MemberId>;
     type Response = Result<u64, ShardMapError>;
 
-    // Version 1 had one set of shards for all entity types.
-    const VERSION: u32 = 2;
-    const STATE_VERSION: u32 = 2;
-
     fn raise_tokens(&mut self, floor: u64) {
         self.raise_epochs(floor);
     }
@@ -57,7 +53,7 @@ pub(super) struct RenewLease {
 pub(super) type Granted = (LeaseGrant<MemberId>, Option<i64>);
 
 impl RemoteMessage for RenewLease {
-    const NAME: &'static str = "greenroom/shards@3";
+    const NAME: &'static str = "greenroom/shards@1";
     const IS_LOSS_TOLERANT: bool = true;
 }
 
@@ -266,7 +262,7 @@ impl Host for CoordinatorHost {
                             node = %member.name(), theirs = renewal.shard_count,
                             ours = coordinator.config().shard_count,
                             "rejected lease renewal: the node's `shard_count` differs from the \
-                             shard coordinator's, or it has too many entity types"
+                             shard coordinator's, or it has too many actor types"
                         );
                     }
                     return Ok(None);

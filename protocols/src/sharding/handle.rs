@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use greenroom::prelude::*;
 use greenroom::remote::routing::{RouterStats, ShardRouter};
 use greenroom::remote::{Node, RemoteMessage};
-use greenroom::{Actor, Entities, ShutdownPhase, SpawnEntities, System};
+use greenroom::{Actor, KeyedActors, ShutdownPhase, SpawnKeyedActors, System};
 use greenroom_protocols_core::sharding::{LeaseRenewal, RegionInput, ShardMap, ShardingConfig};
 use tokio::time::timeout;
 
@@ -28,7 +28,7 @@ const LEAVE_MARGIN: Duration = Duration::from_secs(10);
 /// How long it first waits for another node to take over as the coordinator.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A handle to this node's shard region, which hosts sharded entities and routes messages to them.
+/// A handle to this node's shard region, which hosts sharded actors and routes messages to them.
 /// Cheap to clone.
 #[derive(Debug, Clone)]
 #[doc(alias = "ClusterSharding", alias = "virtual actor", alias = "grain")]
@@ -62,31 +62,31 @@ impl Sharding {
         }
     }
 
-    /// Returns the names of the entity types that this node has started, or that have shards.
+    /// Returns the names of the actor types that this node has started, or that have shards.
     #[must_use]
-    pub fn entity_types(&self) -> BTreeSet<String> {
+    pub fn actor_types(&self) -> BTreeSet<String> {
         let started = self.routing.routers().into_iter().map(|(name, _)| name);
         started.chain(self.routing.assigned_types()).collect()
     }
 
-    /// Returns the last known owner of each shard of `entity_type`, indexed by shard number. An
+    /// Returns the last known owner of each shard of `actor_type`, indexed by shard number. An
     /// entry is `None` until this node has learned the owner.
     #[must_use]
-    pub fn owners(&self, entity_type: &str) -> Vec<Option<MemberId>> {
-        self.routing.owners(entity_type)
+    pub fn owners(&self, actor_type: &str) -> Vec<Option<MemberId>> {
+        self.routing.owners(actor_type)
     }
 
-    /// Returns whether this node currently owns the entity of `entity_type` with `key`.
+    /// Returns whether this node currently owns the actor of `actor_type` with `key`.
     #[must_use]
-    pub fn is_local(&self, entity_type: &str, key: &(impl Display + ?Sized)) -> bool {
+    pub fn is_local(&self, actor_type: &str, key: &(impl Display + ?Sized)) -> bool {
         let shard = self.routing.shard_of(key);
-        self.routing.owned_epoch(entity_type, shard).is_some()
+        self.routing.owned_epoch(actor_type, shard).is_some()
     }
 
     /// Waits until the shard of `key` has lost the owner that it has when this is first polled.
-    pub(crate) async fn reassigned(&self, entity_type: &str, key: &(impl Display + Sync + ?Sized)) {
+    pub(crate) async fn reassigned(&self, actor_type: &str, key: &(impl Display + Sync + ?Sized)) {
         let shard = self.routing.shard_of(key);
-        self.routing.reassigned(entity_type, shard).await;
+        self.routing.reassigned(actor_type, shard).await;
     }
 
     /// Returns a future that completes when the owner of any shard may have changed.
@@ -94,8 +94,8 @@ impl Sharding {
         self.routing.changed.notified()
     }
 
-    /// Returns whether this node has a lease from the coordinator. Without one, it runs no entity,
-    /// and its messages to entities wait.
+    /// Returns whether this node has a lease from the coordinator. Without one, it runs no actor,
+    /// and its messages to actors wait.
     #[must_use]
     pub fn has_lease(&self) -> bool {
         self.routing.has_lease()
@@ -122,39 +122,39 @@ impl Sharding {
     }
 
     /// Returns the epoch of `shard` if this node owns it and the lease is valid.
-    pub(crate) fn owned_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
-        self.routing.owned_epoch(entity_type, shard)
+    pub(crate) fn owned_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
+        self.routing.owned_epoch(actor_type, shard)
     }
 
     /// Returns the [`owned_epoch`](Self::owned_epoch) of each shard.
-    pub(crate) fn owned_epochs(&self, entity_type: &str) -> Vec<Option<u64>> {
-        self.routing.owned_epochs(entity_type)
+    pub(crate) fn owned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
+        self.routing.owned_epochs(actor_type)
     }
 
     /// Returns the epoch of each shard whose last known owner is this node, even without a lease.
-    pub(crate) fn assigned_epochs(&self, entity_type: &str) -> Vec<Option<u64>> {
-        self.routing.assigned_epochs(entity_type)
+    pub(crate) fn assigned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
+        self.routing.assigned_epochs(actor_type)
     }
 
     /// Returns whether this node has ever learned of an owner for `key`.
-    pub(crate) fn has_owner(&self, entity_type: &str, key: &str) -> bool {
-        self.last_epoch(entity_type, key).is_some()
+    pub(crate) fn has_owner(&self, actor_type: &str, key: &str) -> bool {
+        self.last_epoch(actor_type, key).is_some()
     }
 
     /// Returns the epoch of the last known owner of `key`.
-    pub(crate) fn last_epoch(&self, entity_type: &str, key: &str) -> Option<u64> {
-        self.routing.last_epoch(entity_type, self.shard_of(key))
+    pub(crate) fn last_epoch(&self, actor_type: &str, key: &str) -> Option<u64> {
+        self.routing.last_epoch(actor_type, self.shard_of(key))
     }
 
-    /// Returns the number of shards of `entity_type` that this node owns now.
+    /// Returns the number of shards of `actor_type` that this node owns now.
     #[must_use]
-    pub fn local_shard_count(&self, entity_type: &str) -> usize {
+    pub fn local_shard_count(&self, actor_type: &str) -> usize {
         let shards = 0..self.routing.config.shard_count;
-        let owned = shards.filter_map(|shard| self.routing.owned_epoch(entity_type, shard));
+        let owned = shards.filter_map(|shard| self.routing.owned_epoch(actor_type, shard));
         owned.count()
     }
 
-    /// Returns the counters of each entity type that this node has started.
+    /// Returns the counters of each actor type that this node has started.
     pub(crate) fn router_stats(&self) -> Vec<(String, RouterStats)> {
         let routers = self.routing.routers().into_iter();
         routers.map(|(name, it)| (name, it.stats())).collect()
@@ -190,13 +190,13 @@ impl Sharding {
         }
     }
 
-    /// Registers the entity type `name`, with one actor per key on one node at a time.
+    /// Registers the actor type `name`, with one actor per key on one node at a time.
     ///
-    /// The entities run only on the nodes that have called this. `factory` builds them from the key
+    /// The actors run only on the nodes that have called this. `factory` builds them from the key
     /// and the lease on its shard. Other nodes reach them through
-    /// [`entity_client`](Self::entity_client).
+    /// [`sharded_client`](Self::sharded_client).
     ///
-    /// [`Entities::get`] rejects a key whose text does not parse back to an equal key; see
+    /// [`KeyedActors::get`] rejects a key whose text does not parse back to an equal key; see
     /// [`encode_key`](greenroom::codec::encode_key).
     ///
     /// # Errors
@@ -207,67 +207,68 @@ impl Sharding {
     /// # Cancel safety
     ///
     /// If the future is dropped, some of the supporting actors may already be running.
-    pub async fn entities<K, A>(
+    pub async fn sharded_actors<K, A>(
         &self,
         name: &str,
         factory: impl Fn(&K, ShardLease) -> A + Send + Sync + 'static,
-    ) -> Result<Entities<K, A::Msg>, SpawnError>
+    ) -> Result<KeyedActors<K, A::Msg>, SpawnError>
     where
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         A: Actor<Msg: RemoteMessage>,
     {
-        self.entities_with(name, factory, |options| options).await
+        self.sharded_actors_with(name, factory, |options| options)
+            .await
     }
 
-    /// Like [`entities`](Self::entities), but `configure` sets the options that local entities
-    /// have, such as passivation, the mailbox and supervision. They apply to this node.
+    /// Like [`sharded_actors`](Self::sharded_actors), but `configure` sets the options that keyed
+    /// actors have, such as passivation, the mailbox and supervision. They apply to this node.
     ///
     /// # Errors
     ///
-    /// Same as [`entities`](Self::entities).
+    /// Same as [`sharded_actors`](Self::sharded_actors).
     ///
     /// # Cancel safety
     ///
-    /// Same as [`entities`](Self::entities).
-    pub async fn entities_with<K, A>(
+    /// Same as [`sharded_actors`](Self::sharded_actors).
+    pub async fn sharded_actors_with<K, A>(
         &self,
         name: &str,
         factory: impl Fn(&K, ShardLease) -> A + Send + Sync + 'static,
-        configure: impl FnOnce(SpawnEntities<'_, K, A>) -> SpawnEntities<'_, K, A>,
-    ) -> Result<Entities<K, A::Msg>, SpawnError>
+        configure: impl FnOnce(SpawnKeyedActors<'_, K, A>) -> SpawnKeyedActors<'_, K, A>,
+    ) -> Result<KeyedActors<K, A::Msg>, SpawnError>
     where
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         A: Actor<Msg: RemoteMessage>,
     {
         self.check_limits(name)?;
-        let (routing, entity_type) = (Arc::clone(&self.routing), Arc::from(name));
+        let (routing, actor_type) = (Arc::clone(&self.routing), Arc::from(name));
         let factory = move |key: &K| {
-            let lease = ShardLease::new(&routing, &entity_type, routing.shard_of(key));
+            let lease = ShardLease::new(&routing, &actor_type, routing.shard_of(key));
             factory(key, lease)
         };
-        let entities = configure(self.system.entities(name, factory));
-        let (entities, router) = self.routing.route(entities).await?;
+        let actors = configure(self.system.keyed_actors(name, factory));
+        let (actors, router) = self.routing.route(actors).await?;
         let host = host_shards(self.region.clone(), name.to_owned(), router);
         self.system.spawn_task(host);
-        Ok(entities)
+        Ok(actors)
     }
 
     /// Refuses a type that would make the coordinator ignore this node's lease renewals.
     fn check_limits(&self, name: &str) -> Result<(), SpawnError> {
         let (max_len, max_types) = (
-            LeaseRenewal::MAX_ENTITY_TYPE_LEN,
-            LeaseRenewal::MAX_ENTITY_TYPES,
+            LeaseRenewal::MAX_ACTOR_TYPE_LEN,
+            LeaseRenewal::MAX_ACTOR_TYPES,
         );
         if name.len() <= max_len && self.routing.routers().len() < max_types {
             return Ok(());
         }
         Err(SpawnError::Failed(Failure::message(format!(
-            "cannot start the entity type {name:?}: a node can have {max_types} types, with \
+            "cannot start the type {name:?}: a node can have {max_types} types, with \
              names of up to {max_len} bytes"
         ))))
     }
 
-    /// Returns a handle to the entities of type `name`, without hosting any on this node. Their
+    /// Returns a handle to the actors of type `name`, without hosting any on this node. Their
     /// messages wait until a node has started the type.
     ///
     /// # Errors
@@ -277,20 +278,22 @@ impl Sharding {
     /// # Cancel safety
     ///
     /// If the future is dropped, nothing is left running.
-    pub async fn entity_client<K, M>(&self, name: &str) -> Result<Entities<K, M>, SpawnError>
+    pub async fn sharded_client<K, M>(&self, name: &str) -> Result<KeyedActors<K, M>, SpawnError>
     where
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         M: RemoteMessage,
     {
-        let entities = self.system.entities(name, |_: &K| NotHosted(PhantomData));
-        Ok(self.routing.route(entities).await?.0)
+        let actors = self
+            .system
+            .keyed_actors(name, |_: &K| NotHosted(PhantomData));
+        Ok(self.routing.route(actors).await?.0)
     }
 }
 
-/// Asks for shards of `entity_type`, and reports each one that its router has released.
+/// Asks for shards of `actor_type`, and reports each one that its router has released.
 fn host_shards(
     region: ActorRef<DriverMsg<RegionHost>>,
-    entity_type: String,
+    actor_type: String,
     router: Arc<dyn ShardRouter>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
@@ -299,12 +302,12 @@ fn host_shards(
             let tell = region.tell(DriverMsg::Input(input));
             drop(tell.timeout(Duration::MAX).await);
         };
-        report(RegionInput::Host(entity_type.clone())).await;
+        report(RegionInput::Host(actor_type.clone())).await;
         while let Some(released) = Arc::clone(&router).release_moving().await {
             for (shard, epoch) in released {
-                let entity_type = entity_type.clone();
+                let actor_type = actor_type.clone();
                 report(RegionInput::Released {
-                    entity_type,
+                    actor_type,
                     shard,
                     epoch,
                 })
@@ -314,14 +317,14 @@ fn host_shards(
     })
 }
 
-/// The actor of an entity type for which this node gets no shards.
+/// The actor of an actor type for which this node gets no shards.
 struct NotHosted<M>(PhantomData<fn(M)>);
 
 impl<M: Send + 'static> Actor for NotHosted<M> {
     type Msg = M;
 
     async fn handle(&mut self, _: M, _: &mut Context<Self>) -> ActorResult {
-        Err(Failure::message("this node does not host the entity type"))
+        Err(Failure::message("this node does not host the type"))
     }
 }
 
@@ -334,7 +337,7 @@ impl ShardingBuilder {
     }
 
     /// Sets this node's share of the shards, relative to the weights of the other nodes. A node
-    /// with weight 0 hosts no entities but can send to those on other nodes. Default: 1.
+    /// with weight 0 hosts no sharded actors but can send to those on other nodes. Default: 1.
     pub fn weight(mut self, weight: u32) -> Self {
         self.weight = weight;
         self

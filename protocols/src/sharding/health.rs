@@ -41,11 +41,11 @@ impl Sharding {
         self.routing.is_log_slow.store(is_slow, Ordering::Relaxed);
     }
 
-    /// Returns whether no running node could take the shards of `entity_type`, as of this node's
+    /// Returns whether no running node could take the shards of `actor_type`, as of this node's
     /// last renewal. Their [owners](Self::owners) have then left, or are leaving.
     #[must_use]
-    pub fn is_unhosted(&self, entity_type: &str) -> bool {
-        self.routing.region.lock().is_unhosted(entity_type)
+    pub fn is_unhosted(&self, actor_type: &str) -> bool {
+        self.routing.region.lock().is_unhosted(actor_type)
     }
 
     /// Returns whether the coordinator knew a healthy node at this node's last renewal.

@@ -6,7 +6,7 @@ use greenroom_protocols_core::{Epoch, Fenced};
 
 use super::routing::RoutingTable;
 
-/// A lease on the shard that contains an entity. While it is valid, no other node owns the shard.
+/// A lease on the shard that contains an actor. While it is valid, no other node owns the shard.
 /// Cheap to clone.
 ///
 /// Each method call checks the lease against the clock. The process can pause right after such a
@@ -14,20 +14,20 @@ use super::routing::RoutingTable;
 #[derive(Debug, Clone)]
 pub struct ShardLease {
     routing: Arc<RoutingTable>,
-    entity_type: Arc<str>,
+    actor_type: Arc<str>,
     shard: u32,
     epoch: Option<u64>,
 }
 
 impl ShardLease {
-    pub(super) fn new(routing: &Arc<RoutingTable>, entity_type: &Arc<str>, shard: u32) -> Self {
+    pub(super) fn new(routing: &Arc<RoutingTable>, actor_type: &Arc<str>, shard: u32) -> Self {
         Self {
             routing: Arc::clone(routing),
-            entity_type: Arc::clone(entity_type),
+            actor_type: Arc::clone(actor_type),
             shard,
             // Not `owned_epoch`: another thread may be about to extend a lease that has just
-            // expired, and would then not evict an entity that can never use it.
-            epoch: routing.assigned_epoch(entity_type, shard),
+            // expired, and would then not evict an actor that can never use it.
+            epoch: routing.assigned_epoch(actor_type, shard),
         }
     }
 
@@ -37,7 +37,7 @@ impl ShardLease {
     pub fn epoch(&self) -> Option<Epoch<u32>> {
         let epoch = self
             .epoch
-            .filter(|_| self.routing.owned_epoch(&self.entity_type, self.shard) == self.epoch)?;
+            .filter(|_| self.routing.owned_epoch(&self.actor_type, self.shard) == self.epoch)?;
         Some(Epoch::new(self.shard, epoch))
     }
 

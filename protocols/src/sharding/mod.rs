@@ -1,6 +1,4 @@
 //! Cluster sharding: virtual actors distributed by key, each active on one node at a time.
-//!
-#![doc = include_str!("../../docs/sharding.md")]
 
 mod coordinator;
 mod handle;
@@ -16,3 +14,8 @@ pub use handle::{Sharding, ShardingBuilder};
 pub use lease::ShardLease;
 
 pub use crate::membership::MemberId;
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/sharding.md")]
+pub mod guide {}

@@ -168,7 +168,9 @@ impl Host for RegionHost {
     type Message = RenewalResult;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        // A node that has had a fatal error cannot serve its entities.
+        // A renewal is always in flight, also when the region stops.
+        ctx.system().tolerate_loss::<DriverMsg<Self>>();
+        // A node that has had a fatal error cannot serve its actors.
         ctx.pipe_to_self(ctx.system().failed(), |_| {
             DriverMsg::Input(RegionInput::SetWeight(0))
         })?;

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use futures::future::{join_all, select};
 use greenroom::remote::routing::{
-    RouterConfig, ShardOwner, ShardRoute, ShardRouter, route_entities,
+    RouterConfig, ShardOwner, ShardRoute, ShardRouter, route_keyed_actors,
 };
 use greenroom::remote::{Node, RemoteMessage};
-use greenroom::{Actor, ActorRef, Entities, SpawnEntities, SpawnError};
+use greenroom::{Actor, ActorRef, KeyedActors, SpawnError, SpawnKeyedActors};
 use greenroom_machine::Machine;
 use greenroom_protocols_core::sharding::{
     RegionInput, RegionOutput, ShardRegion, ShardingConfig, shard_of,
@@ -43,12 +43,12 @@ pub(super) struct RoutingTable {
     pub(super) cluster_time: Mutex<Option<ClusterTime>>,
     /// Whether the wall clock was too far from that time at its last reading.
     pub(super) is_clock_skewed: AtomicBool,
-    /// Whether the node's shards move without waiting long for their entities.
+    /// Whether the node's shards move without waiting long for their actors.
     pub(super) is_impaired: AtomicBool,
     /// See [`Sharding::set_log_slow`](super::Sharding::set_log_slow).
     pub(super) is_log_slow: AtomicBool,
-    /// The router of each entity type that this node has started. Weak, because the leases of the
-    /// entities refer to this table.
+    /// The router of each actor type that this node has started. Weak, because the leases of the
+    /// actors refer to this table.
     routers: Mutex<BTreeMap<String, Weak<dyn ShardRouter>>>,
 }
 
@@ -78,11 +78,11 @@ impl RoutingTable {
         }
     }
 
-    /// Spawns `entities`, and routes their messages according to this table.
+    /// Spawns `actors`, and routes their messages according to this table.
     pub(super) async fn route<K, A>(
         &self,
-        entities: SpawnEntities<'_, K, A>,
-    ) -> Result<(Entities<K, A::Msg>, Arc<dyn ShardRouter>), SpawnError>
+        actors: SpawnKeyedActors<'_, K, A>,
+    ) -> Result<(KeyedActors<K, A::Msg>, Arc<dyn ShardRouter>), SpawnError>
     where
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         A: Actor<Msg: RemoteMessage>,
@@ -93,28 +93,28 @@ impl RoutingTable {
             buffer_size: self.config.buffer_size.max(1),
             handoff_timeout: self.config.handoff_timeout,
         };
-        let (entities, router) = route_entities(&self.node, entities, config).await?;
-        self.add_router(entities.name(), &router);
-        Ok((entities, router))
+        let (actors, router) = route_keyed_actors(&self.node, actors, config).await?;
+        self.add_router(actors.name(), &router);
+        Ok((actors, router))
     }
 
-    fn add_router(&self, entity_type: &str, router: &Arc<dyn ShardRouter>) {
+    fn add_router(&self, actor_type: &str, router: &Arc<dyn ShardRouter>) {
         // The lock keeps the region's actor from passing on a newer state in between.
         let mut routers = self.routers.lock();
-        routers.insert(entity_type.to_owned(), Arc::downgrade(router));
-        self.set_routes(entity_type, router);
+        routers.insert(actor_type.to_owned(), Arc::downgrade(router));
+        self.set_routes(actor_type, router);
         Arc::clone(router).set_lease(self.lease_expiry());
     }
 
-    fn set_routes(&self, entity_type: &str, router: &Arc<dyn ShardRouter>) {
+    fn set_routes(&self, actor_type: &str, router: &Arc<dyn ShardRouter>) {
         let region = self.region.lock();
         let route = |shard| ShardRoute {
-            owner: region.last_owner(entity_type, shard).map(|it| ShardOwner {
+            owner: region.last_owner(actor_type, shard).map(|it| ShardOwner {
                 node: it.node.name().to_owned(),
                 epoch: it.epoch,
                 is_local: it.node == self.local_id,
             }),
-            is_moving: region.is_moving(entity_type, shard),
+            is_moving: region.is_moving(actor_type, shard),
         };
         let routes: Vec<_> = (0..self.config.shard_count).map(route).collect();
         let live_nodes = region.live_nodes().iter();
@@ -135,17 +135,17 @@ impl RoutingTable {
         is_impaired.then_some(self.config.impaired_handoff_timeout)
     }
 
-    /// Returns the entity types that this node has started, with their routers.
+    /// Returns the actor types that this node has started, with their routers.
     pub(super) fn routers(&self) -> Vec<(String, Arc<dyn ShardRouter>)> {
         let routers = self.routers.lock();
         let upgrade = |(name, router): (&String, &Weak<_>)| Some((name.clone(), router.upgrade()?));
         routers.iter().filter_map(upgrade).collect()
     }
 
-    /// Returns the entity types whose shards have been assigned.
+    /// Returns the actor types whose shards have been assigned.
     pub(super) fn assigned_types(&self) -> Vec<String> {
         let region = self.region.lock();
-        region.entity_types().map(str::to_owned).collect()
+        region.actor_types().map(str::to_owned).collect()
     }
 
     pub(super) fn has_lease(&self) -> bool {
@@ -162,32 +162,32 @@ impl RoutingTable {
     }
 
     /// Returns the epoch of `shard` if this node owns it and the lease is valid.
-    pub(super) fn owned_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
+    pub(super) fn owned_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
         let region = self.region.lock();
-        region.owned_epoch(self.started_at.elapsed(), entity_type, shard)
+        region.owned_epoch(self.started_at.elapsed(), actor_type, shard)
     }
 
-    pub(super) fn owned_epochs(&self, entity_type: &str) -> Vec<Option<u64>> {
+    pub(super) fn owned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         let (region, now) = (self.region.lock(), self.started_at.elapsed());
-        let epoch = |shard| region.owned_epoch(now, entity_type, shard);
+        let epoch = |shard| region.owned_epoch(now, actor_type, shard);
         (0..self.config.shard_count).map(epoch).collect()
     }
 
     /// Returns the last known owner of each shard.
-    pub(super) fn owners(&self, entity_type: &str) -> Vec<Option<MemberId>> {
+    pub(super) fn owners(&self, actor_type: &str) -> Vec<Option<MemberId>> {
         let region = self.region.lock();
-        let owner = |shard| Some(region.last_owner(entity_type, shard)?.node.clone());
+        let owner = |shard| Some(region.last_owner(actor_type, shard)?.node.clone());
         (0..self.config.shard_count).map(owner).collect()
     }
 
     /// Returns the epoch of `shard` if it was last assigned to this node, even without a lease.
-    pub(super) fn assigned_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
-        self.local_epoch(&self.region.lock(), entity_type, shard)
+    pub(super) fn assigned_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
+        self.local_epoch(&self.region.lock(), actor_type, shard)
     }
 
-    pub(super) fn assigned_epochs(&self, entity_type: &str) -> Vec<Option<u64>> {
+    pub(super) fn assigned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         let region = self.region.lock();
-        let epoch = |shard| self.local_epoch(&region, entity_type, shard);
+        let epoch = |shard| self.local_epoch(&region, actor_type, shard);
         (0..self.config.shard_count).map(epoch).collect()
     }
 
@@ -217,17 +217,17 @@ impl RoutingTable {
     }
 
     /// Returns the epoch of the last known owner of `shard`.
-    pub(super) fn last_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
-        Some(self.region.lock().last_owner(entity_type, shard)?.epoch)
+    pub(super) fn last_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
+        Some(self.region.lock().last_owner(actor_type, shard)?.epoch)
     }
 
     /// Waits until `shard` has lost the owner that it has when this is first polled, or else
     /// its first one, to which the messages that have waited for it are sent.
-    pub(super) async fn reassigned(&self, entity_type: &str, shard: u32) {
+    pub(super) async fn reassigned(&self, actor_type: &str, shard: u32) {
         let mut first = None;
         loop {
             let changed = self.changed.notified();
-            let epoch = self.last_epoch(entity_type, shard);
+            let epoch = self.last_epoch(actor_type, shard);
             first = first.or(epoch);
             if epoch != first {
                 return;
@@ -236,15 +236,15 @@ impl RoutingTable {
         }
     }
 
-    /// Logs one line for each entity type, with the number of shards that each new owner receives.
+    /// Logs one line for each actor type, with the number of shards that each new owner receives.
     pub(super) fn log_assignment(&self, owners: &BTreeMap<String, BTreeMap<u32, MemberId>>) {
-        for (entity_type, owners) in owners {
+        for (actor_type, owners) in owners {
             let mut counts = BTreeMap::<_, u32>::new();
             for owner in owners.values() {
                 *counts.entry(owner.name()).or_default() += 1;
             }
             tracing::info!(
-                %entity_type, node = %self.local_id, shards = owners.len(), to = ?counts,
+                %actor_type, node = %self.local_id, shards = owners.len(), to = ?counts,
                 "shards assigned"
             );
         }
@@ -290,9 +290,9 @@ impl SharedRegion {
             }
         }
         let expiry = routing.lease_expiry();
-        for (entity_type, router) in routers() {
+        for (actor_type, router) in routers() {
             if has_changed {
-                routing.set_routes(entity_type, &router);
+                routing.set_routes(actor_type, &router);
             }
             router.set_lease(expiry);
         }

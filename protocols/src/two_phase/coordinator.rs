@@ -11,6 +11,7 @@ use greenroom::codec::{self, CodecError};
 use greenroom::{
     ActorRef, ActorResult, AskError, Context, Failure, Outcome, Reply, SpawnError, System,
 };
+use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::two_phase::{
     CommitError, Coordinator as Machine, CoordinatorInput, CoordinatorOutput, NoVoteReason,
     TwoPhaseConfig,
@@ -22,8 +23,7 @@ use thiserror::Error;
 
 use super::decision_log::{DecisionBackend, DecisionLog, DecisionStore};
 use super::discovery::{
-    EncodedOperations, EndpointDirectory, EndpointName, InvalidName, ParticipantKey, PeerEvent,
-    validate_name,
+    EncodedOperations, EndpointDirectory, EndpointName, ParticipantKey, PeerEvent, validate_name,
 };
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use crate::host::{Driver, DriverMsg, Host, Retry};
@@ -90,7 +90,7 @@ pub enum TransactionError {
     Encode(#[from] CodecError),
     /// A participant name is invalid. The transaction was not started.
     #[error(transparent)]
-    InvalidName(#[from] InvalidName),
+    InvalidName(#[from] ConfigError),
 }
 
 impl From<CommitError<EndpointName>> for TransactionError {
@@ -112,6 +112,8 @@ impl From<CommitError<EndpointName>> for TransactionError {
 impl Coordinator {
     /// Starts the coordinator `name` and recovers the unfinished transactions in `journal`.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// The coordinator needs exclusive use of the journal. Participants identify the coordinator by
     /// `name`, which must be unique in the cluster.
     ///
@@ -122,6 +124,7 @@ impl Coordinator {
     /// # Cancel safety
     ///
     /// If the future is dropped, the coordinator is not started.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn open(
         system: &System,
         name: &str,
@@ -147,6 +150,8 @@ impl Coordinator {
 
     /// Like [`open`](Self::open), but stores the decisions in the replicated `log`.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// If this node fails, another node that runs
     /// [`run_coordinator_failover`](super::run_coordinator_failover) finishes its transactions, so
     /// participants do not stay in doubt for long.
@@ -158,6 +163,7 @@ impl Coordinator {
     /// # Cancel safety
     ///
     /// If the future is dropped, the coordinator is not started.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn open_replicated(
         system: &System,
         name: &str,

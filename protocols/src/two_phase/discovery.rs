@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::remote::{Node, RemoteMessage, ShareError};
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, Listing, ServiceKey, System};
+use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::two_phase::Message;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::compact_encoding::Opaque;
@@ -88,14 +88,6 @@ impl<W> fmt::Debug for ParticipantKey<W> {
     }
 }
 
-/// The error for an invalid participant or coordinator name.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error(
-    "invalid participant or coordinator name {0:?}: use 1 to 30 ASCII letters, digits, hyphens, \
-     dots or underscores"
-)]
-pub struct InvalidName(String);
-
 /// Returns whether `name` is a valid endpoint name, which may include a journal ID suffix.
 fn is_valid_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
@@ -104,11 +96,16 @@ fn is_valid_name(name: &str) -> bool {
 
 /// Validates a user-supplied participant or coordinator name. Its limit of 30 bytes leaves space
 /// for the journal ID suffix.
-pub(super) fn validate_name(name: &str) -> Result<EndpointName, InvalidName> {
-    match is_valid_name(name) && name.len() <= 30 {
-        true => Ok(name.into()),
-        false => Err(InvalidName(name.chars().take(80).collect())),
+pub(super) fn validate_name(name: &str) -> Result<EndpointName, ConfigError> {
+    if is_valid_name(name) && name.len() <= 30 {
+        return Ok(name.into());
     }
+    let name: String = name.chars().take(80).collect();
+    let reason = format!(
+        "{name:?} is not a participant or coordinator name: use 1 to 30 ASCII letters, digits, \
+         hyphens, dots or underscores"
+    );
+    Err(ConfigError::new("two-phase commit", "name", &reason))
 }
 
 /// A protocol message with the name of its sender.

@@ -1,6 +1,4 @@
 //! Two-phase commit (2PC): atomic transactions across several participants.
-//!
-#![doc = include_str!("../../docs/two_phase.md")]
 
 #[cfg(feature = "testkit")]
 mod conformance;
@@ -22,9 +20,9 @@ use greenroom_protocols_core::two_phase as core;
 pub use conformance::run_conformance_suite;
 pub use coordinator::{Coordinator, Transaction, TransactionError, TransactionsInfo};
 #[doc(inline)]
-pub use core::{CommitError, Decision, NoVoteReason, Presumption, TwoPhaseConfig, Vote};
+pub use core::{Decision, NoVoteReason, Presumption, TransactionId, TwoPhaseConfig, Vote};
 pub use decision_log::{CoordinatorState, DecisionLog, DecisionLogCommand};
-pub use discovery::{EndpointName, InvalidName, ParticipantKey, enable_discovery};
+pub use discovery::{EndpointName, ParticipantKey, enable_discovery};
 pub use failover::run_coordinator_failover;
 pub use participant::{InDoubt, Participant};
 #[cfg(feature = "postgres")]
@@ -33,8 +31,10 @@ pub use resource_manager::ResourceManager;
 pub use table_transaction::{RowLocked, TableTransaction};
 pub use transactional_table::{TableOperation, TransactionalTable};
 
-/// The ID of a transaction: its coordinator's name and epoch, and its number within that epoch.
-pub type TransactionId = core::TransactionId<EndpointName>;
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/two_phase.md")]
+pub mod guide {}
 
 /// A record that a participant persists for a transaction.
 pub type ParticipantRecord = core::ParticipantRecord<EndpointName>;

@@ -30,6 +30,7 @@ pub struct Participant<P: ResourceManager> {
 
 /// An in-doubt transaction: the participant has voted yes and is waiting for the decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct InDoubt {
     /// The ID of the transaction. It names the coordinator that has made, or will make, the
     /// decision.
@@ -45,6 +46,8 @@ pub struct InDoubt {
 impl<W> ParticipantKey<W> {
     /// Recovers `resource` and starts a participant for it under this key's name.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Errors
     ///
     /// Returns a [`SpawnError`] if recovery fails, or if the name is invalid or taken.
@@ -52,6 +55,7 @@ impl<W> ParticipantKey<W> {
     /// # Cancel safety
     ///
     /// If the future is dropped, the participant is not started.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn open<P: ResourceManager<Operation = W>>(
         &self,
         system: &System,

@@ -27,7 +27,7 @@ use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
 use crate::error_chain::format_chain;
 use crate::host::WarningLimiter;
-use crate::postgres_client::{Pool, Postgres, PostgresError, Transaction};
+use crate::postgres_client::{Postgres, PostgresError, PostgresPool, PostgresTransaction};
 
 /// The number of connections reserved for phase two (commit or rollback). They are separate because
 /// phase one (prepare) may wait for the locks that they release.
@@ -58,6 +58,15 @@ pub trait SqlOperation: Serialize + DeserializeOwned + Send + Sync + 'static {
 ///
 /// It records transaction outcomes in the table `greenroom_transactions`, which it creates if
 /// necessary.
+///
+/// Prepared transactions do not belong to a schema, so participant names must be unique in a
+/// database.
+///
+/// So that `COMMIT PREPARED` waits for a synchronous standby and reports a cancelled wait, it sets
+/// the startup parameters `statement_timeout = 0`, `synchronous_commit = on` and
+/// `client_min_messages = warning`. PgBouncer 1.26 forwards those that its `track_extra_parameters`
+/// lists. Otherwise, a participant refuses to start with an unsafe value. It does not notice a
+/// later change of the server's default, so set all three with `ALTER ROLE`.
 pub struct PostgresResource<W> {
     postgres: Postgres,
     /// This process's ownership epoch for the participant. It is assigned only once, so that a
@@ -74,8 +83,8 @@ struct Session {
     /// The fencing token of this session. Each transaction checks it against the database, to
     /// detect that a later session has taken over the participant.
     sequence: i64,
-    phase_one: Pool,
-    phase_two: Pool,
+    phase_one: PostgresPool,
+    phase_two: PostgresPool,
     /// The global identifiers of prepared transactions.
     prepared: Mutex<BTreeMap<TransactionId, String>>,
     transactions: AtomicU64,
@@ -107,7 +116,7 @@ pub enum DatabaseError {
 
 impl<W: SqlOperation> PostgresResource<W> {
     /// Creates a resource manager, which connects when its participant is
-    /// [opened](super::ParticipantKey::open). See [`postgres`](crate::postgres) for outages,
+    /// [opened](super::ParticipantKey::open). See [`postgres`](crate::postgres::guide) for outages,
     /// fencing and connection poolers.
     ///
     /// ```
@@ -136,8 +145,8 @@ impl<W: SqlOperation> PostgresResource<W> {
 }
 
 /// Opens connections on which `COMMIT PREPARED` waits for synchronous standbys.
-async fn open_phase_two(postgres: &Postgres) -> Result<Pool, Failure> {
-    let plain = Pool::open(postgres, PHASE_TWO_CONNECTIONS, "10s").await?;
+async fn open_phase_two(postgres: &Postgres) -> Result<PostgresPool, Failure> {
+    let plain = PostgresPool::open(postgres, PHASE_TWO_CONNECTIONS, "10s").await?;
     let current = plain.setting("synchronous_commit").await?;
     let commit = if current == "off" { "on" } else { &current };
     // Set even if the current values are safe: a configuration reload cannot override these.
@@ -147,7 +156,7 @@ async fn open_phase_two(postgres: &Postgres) -> Result<Pool, Failure> {
         .with_setting("client_min_messages=warning")
         .with_setting(&format!("synchronous_commit={commit}"));
     // A pooler rejects or ignores the parameters, unless it is configured to forward them.
-    let mut pool = Pool::open(&pinned, PHASE_TWO_CONNECTIONS, "10s")
+    let mut pool = PostgresPool::open(&pinned, PHASE_TWO_CONNECTIONS, "10s")
         .await
         .unwrap_or(plain);
     if let Some(setting) = missing_setting(&pool).await? {
@@ -157,7 +166,7 @@ async fn open_phase_two(postgres: &Postgres) -> Result<Pool, Failure> {
     Ok(pool)
 }
 
-async fn missing_setting(pool: &Pool) -> Result<Option<&'static str>, PostgresError> {
+async fn missing_setting(pool: &PostgresPool) -> Result<Option<&'static str>, PostgresError> {
     if pool.setting("statement_timeout").await? != "0" {
         return Ok(Some("statement_timeout=0"));
     }
@@ -175,7 +184,7 @@ async fn missing_setting(pool: &Pool) -> Result<Option<&'static str>, PostgresEr
 /// Starts a new session of `participant` and returns its fencing token, or `None` if a process with
 /// a later `epoch` has taken over.
 async fn claim_participant(
-    pool: &Pool,
+    pool: &PostgresPool,
     participant: &str,
     epoch: i64,
 ) -> Result<Option<i64>, PostgresError> {
@@ -223,7 +232,8 @@ impl Session {
         epoch: &OnceCell<i64>,
         participant: &str,
     ) -> Result<Self, Failure> {
-        let mut phase_one = Pool::open(postgres, postgres.max_connections, LOCK_TIMEOUT).await?;
+        let mut phase_one =
+            PostgresPool::open(postgres, postgres.max_connections, LOCK_TIMEOUT).await?;
         if phase_one.setting("max_prepared_transactions").await? == "0" {
             return Err(DatabaseError::PreparedTransactionsDisabled.into());
         }
@@ -326,7 +336,7 @@ impl Session {
     /// is prepared, or committed at once if `record` is `Finished` (one-phase commit).
     async fn execute_and_prepare(
         &self,
-        transaction: Transaction,
+        transaction: PostgresTransaction,
         record: &ParticipantRecord,
         operations: &[impl SqlOperation],
     ) -> Result<Vote, Failure> {
@@ -420,10 +430,13 @@ impl Session {
 }
 
 /// Ends phase one. An error of the server keeps its type, because it decides the vote.
-async fn end(transaction: Transaction, statement: &str) -> ActorResult {
+async fn end(transaction: PostgresTransaction, statement: &str) -> ActorResult {
     let ended = transaction.finish(statement).await;
     ended.map_err(|error| match error {
-        PostgresError::Request(error) => error.into(),
+        PostgresError::Request(error) => match error.downcast::<tokio_postgres::Error>() {
+            Ok(error) => (*error).into(),
+            Err(error) => PostgresError::Request(error).into(),
+        },
         error => error.into(),
     })
 }

@@ -49,6 +49,7 @@ pub struct TableTransaction<'a, R> {
 /// retried later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("another transaction has locked the row")]
+#[non_exhaustive]
 pub struct RowLocked;
 
 impl<'a, R: Clone> TableTransaction<'a, R> {

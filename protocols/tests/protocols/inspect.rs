@@ -7,9 +7,9 @@ use std::time::Duration;
 use axum::body::to_bytes;
 use axum::extract::Request;
 use greenroom::System;
-use greenroom::durable::EntityRuntime;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::run_cluster;
+use greenroom::unstable::durable::EntityRuntime;
 use greenroom_protocols::inspect::{ClusterInfo, Inspector};
 use greenroom_protocols::journal::{JournalStore, MemoryStorage};
 use greenroom_protocols::membership::Membership;
@@ -32,13 +32,7 @@ async fn start_stuck_saga(system: &System, sharding: &Sharding) -> Sagas<u8> {
     let refused = |_: StepContext<u8>| ready(Err::<(), _>(StepError::Refused("full".to_owned())));
     let unknown = |_: StepContext<u8>| ready(Err::<(), _>(StepError::Unknown("closed".to_owned())));
     let definition = SagaDefinition::builder("trips")
-        .config(SagaConfig {
-            steps: StepConfig {
-                max_compensation_attempts: 1,
-                ..StepConfig::default()
-            },
-            ..SagaConfig::default()
-        })
+        .config(SagaConfig::default().steps(StepConfig::default().max_compensation_attempts(1)))
         .compensatable("hotel", [], |_: StepContext<u8>| ready(Ok(())), unknown)
         .compensatable("flight", ["hotel"], refused, unknown);
     let definition = definition.build().expect("the definition is valid");

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use greenroom::durable::store::ReplicatedEntityStore;
 use greenroom::testkit::{self, for_seeds};
+use greenroom::unstable::durable::store::ReplicatedEntityStore;
 use greenroom::{System, codec};
 use greenroom_protocols::journal::MemoryDisk;
 use greenroom_protocols::saga::{
@@ -75,47 +75,37 @@ fn transfer_definition(bank: &Bank) -> SagaDefinition<i64, i64> {
         resolve_bank,
         notify_bank,
     ] = [(); 5].map(|()| bank.clone());
-    let debit = move |ctx: StepContext<i64>| {
-        let bank = debit_bank.clone();
-        async move {
-            bank.adjust("ann", -ctx.input(), &ctx.idempotency_key().to_string())
-                .await
-        }
+    let debit = async move |ctx: StepContext<i64>| {
+        debit_bank
+            .adjust("ann", -ctx.input(), &ctx.idempotency_key().to_string())
+            .await
     };
-    let compensate = move |ctx: StepContext<i64>| {
-        let bank = refund_bank.clone();
-        async move {
-            bank.compensate("ann", &ctx.idempotency_key().to_string())
-                .await;
-            Ok(())
-        }
+    let compensate = async move |ctx: StepContext<i64>| {
+        refund_bank
+            .compensate("ann", &ctx.idempotency_key().to_string())
+            .await;
+        Ok(())
     };
-    let credit = move |ctx: StepContext<i64>| {
-        let bank = credit_bank.clone();
-        async move {
-            assert_eq!(ctx.output_of::<i64>("take")?, Some(-ctx.input()));
-            match *ctx.input() {
-                101.. => Err(StepError::Refused("amount exceeds the limit".to_owned())),
-                amount => {
-                    bank.adjust("bob", amount, &ctx.idempotency_key().to_string())
-                        .await
-                }
+    let credit = async move |ctx: StepContext<i64>| {
+        assert_eq!(ctx.output_of::<i64>("take")?, Some(-ctx.input()));
+        match *ctx.input() {
+            101.. => Err(StepError::Refused("amount exceeds the limit".to_owned())),
+            amount => {
+                credit_bank
+                    .adjust("bob", amount, &ctx.idempotency_key().to_string())
+                    .await
             }
         }
     };
-    let resolve = move |ctx: StepContext<i64>| {
-        let bank = resolve_bank.clone();
-        async move {
-            bank.adjust("bob", 0, &ctx.idempotency_key().to_string())
-                .await
-        }
+    let resolve = async move |ctx: StepContext<i64>| {
+        resolve_bank
+            .adjust("bob", 0, &ctx.idempotency_key().to_string())
+            .await
     };
-    let notify = move |ctx: StepContext<i64>| {
-        let bank = notify_bank.clone();
-        async move {
-            bank.adjust("told", 1, &ctx.idempotency_key().to_string())
-                .await
-        }
+    let notify = async move |ctx: StepContext<i64>| {
+        notify_bank
+            .adjust("told", 1, &ctx.idempotency_key().to_string())
+            .await
     };
     let definition = SagaDefinition::builder("transfer")
         .compensatable("take", [], debit, compensate)
@@ -388,14 +378,11 @@ fn panicking_step_is_compensated_and_stuck_saga_waits_for_resume() {
         let panicking_step = |_: StepContext<u8>| -> std::future::Ready<Result<(), StepError>> {
             panic!("deliberate panic in the flight step")
         };
-        let config = SagaConfig {
-            steps: StepConfig {
-                max_attempts: 2,
-                max_compensation_attempts: 2,
-                ..StepConfig::default()
-            },
-            ..SagaConfig::default()
-        };
+        let config = SagaConfig::default().steps(
+            StepConfig::default()
+                .max_attempts(2)
+                .max_compensation_attempts(2),
+        );
         let definition = SagaDefinition::builder("trip")
             .config(config)
             .compensatable("hotel", [], succeed, compensate)

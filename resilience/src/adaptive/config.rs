@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use thiserror::Error;
+use crate::config_error::ConfigError;
 
 /// The configuration of an adaptive concurrency limiter: an algorithm and the bounds of the limit.
 ///
@@ -17,7 +17,7 @@ use thiserror::Error;
 ///
 /// AdaptiveLimiterConfig::gradient2().limit_range(5..=500).initial_limit(50).validate()?;
 /// AdaptiveLimiterConfig::aimd().latency_threshold(Duration::from_millis(200)).validate()?;
-/// # Ok::<(), greenroom_resilience::adaptive::AdaptiveLimiterConfigError>(())
+/// # Ok::<(), greenroom_resilience::ConfigError>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct AdaptiveLimiterConfig {
@@ -147,57 +147,15 @@ impl AdaptiveLimiterConfig {
     }
 }
 
-/// An error returned by [`AdaptiveLimiterConfig::validate`].
-#[derive(Debug, Clone, Copy, PartialEq, Error)]
-#[non_exhaustive]
-pub enum AdaptiveLimiterConfigError {
-    /// The minimum limit is 0, so the limiter could end up rejecting every call.
-    #[error("adaptive limiter minimum limit must be at least 1")]
-    ZeroMin,
-    /// The minimum concurrency limit is greater than the maximum.
-    #[error("adaptive limiter minimum limit ({min}) must not exceed the maximum ({max})")]
-    EmptyRange {
-        /// The configured minimum concurrency limit.
-        min: usize,
-        /// The configured maximum concurrency limit.
-        max: usize,
-    },
-    /// The initial concurrency limit is outside `limit_range`.
-    #[error("adaptive limiter initial limit ({initial}) must be between {min} and {max}")]
-    InitialOutOfBounds {
-        /// The configured `initial_limit`, which is outside `limit_range`.
-        initial: usize,
-        /// The configured minimum concurrency limit.
-        min: usize,
-        /// The configured maximum concurrency limit.
-        max: usize,
-    },
-    /// The sampling window is zero, so the concurrency limit would change every 10 calls. Use a few
-    /// times the latency of a call.
-    #[error("adaptive limiter `window` must be greater than zero")]
-    EmptyWindow,
-    /// The `failure_rate` threshold is not in `(0, 1]`.
-    #[error("adaptive limiter `failure_rate` must be greater than 0 and at most 1, got {rate}")]
-    InvalidFailureRate {
-        /// The invalid `failure_rate` that was configured.
-        rate: f64,
-    },
-    /// The latency threshold is zero, so every call would count as slow. Use a latency that healthy
-    /// calls stay below.
-    #[error("adaptive limiter `latency_threshold` must be greater than zero")]
-    ZeroLatencyThreshold,
-    /// A latency threshold is set for Vegas or Gradient2, which estimate their own baseline.
-    #[error("adaptive limiter `latency_threshold` applies only to AIMD: remove it or use `aimd`")]
-    UnusedLatencyThreshold,
-}
-
 impl AdaptiveLimiterConfig {
     /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// Returns the first [`AdaptiveLimiterConfigError`] that applies.
-    pub fn validate(&self) -> Result<(), AdaptiveLimiterConfigError> {
+    /// Returns a [`ConfigError`] if the limit range is empty, starts at 0 or excludes the initial
+    /// limit, `window` is zero, `failure_rate` is not in `(0, 1]`, or `latency_threshold` is zero
+    /// or set without AIMD.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         let &Self {
             min_limit: min,
             max_limit: max,
@@ -205,28 +163,45 @@ impl AdaptiveLimiterConfig {
             ..
         } = self;
         if min == 0 {
-            return Err(AdaptiveLimiterConfigError::ZeroMin);
+            return Err(ConfigError::new(
+                "adaptive_concurrency.min_limit",
+                "the start of the limit range must be at least 1",
+            ));
         }
         if min > max {
-            return Err(AdaptiveLimiterConfigError::EmptyRange { min, max });
+            return Err(ConfigError::new(
+                "adaptive_concurrency.max_limit",
+                &format!("the limit range {min}..={max} is empty"),
+            ));
         }
         if !(min..=max).contains(&initial) {
-            return Err(AdaptiveLimiterConfigError::InitialOutOfBounds { initial, min, max });
+            return Err(ConfigError::new(
+                "adaptive_concurrency.initial_limit",
+                &format!("must be between {min} and {max}, but is {initial}"),
+            ));
         }
         if self.window.is_zero() {
-            return Err(AdaptiveLimiterConfigError::EmptyWindow);
+            return Err(ConfigError::new(
+                "adaptive_concurrency.window",
+                "must be greater than zero",
+            ));
         }
         let rate = self.failure_rate;
         if !(rate > 0.0 && rate <= 1.0) {
-            return Err(AdaptiveLimiterConfigError::InvalidFailureRate { rate });
+            return Err(ConfigError::new(
+                "adaptive_concurrency.failure_rate",
+                &format!("must be greater than 0 and at most 1, but is {rate}"),
+            ));
         }
         match (self.latency_threshold, self.algorithm) {
-            (Some(threshold), Algorithm::Aimd) if threshold.is_zero() => {
-                Err(AdaptiveLimiterConfigError::ZeroLatencyThreshold)
-            }
-            (Some(_), Algorithm::Vegas | Algorithm::Gradient2) => {
-                Err(AdaptiveLimiterConfigError::UnusedLatencyThreshold)
-            }
+            (Some(threshold), Algorithm::Aimd) if threshold.is_zero() => Err(ConfigError::new(
+                "adaptive_concurrency.latency_threshold",
+                "must be greater than zero",
+            )),
+            (Some(_), Algorithm::Vegas | Algorithm::Gradient2) => Err(ConfigError::new(
+                "adaptive_concurrency.latency_threshold",
+                "applies only to AIMD; remove it or use `aimd`",
+            )),
             _ => Ok(()),
         }
     }

@@ -2,10 +2,11 @@
 
 use parking_lot::Mutex;
 
-use super::config::{AdaptiveLimiterConfig, AdaptiveLimiterConfigError};
-use super::state_machine::{AdaptiveLimiterCore, LimitExceeded, Permit};
+use super::config::AdaptiveLimiterConfig;
+use super::state_machine::{AdaptiveLimiterCore, AdaptivePermit, LimitExceeded};
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
+use crate::config_error::ConfigError;
 use crate::lock_backoff::lock_with_backoff;
 
 /// An adaptive concurrency limiter that can be shared by any number of callers. It does not
@@ -18,7 +19,7 @@ use crate::lock_backoff::lock_with_backoff;
 /// use greenroom_resilience::adaptive::AdaptiveLimiter;
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
-/// # async fn main() -> Result<(), greenroom_resilience::adaptive::AdaptiveLimiterConfigError> {
+/// # async fn main() -> Result<(), greenroom_resilience::ConfigError> {
 /// let limiter = AdaptiveLimiter::new(AdaptiveLimiterConfig::vegas().initial_limit(30))?;
 /// let permit = limiter.try_acquire().expect("the limit of 30 is not reached");
 /// assert_eq!((limiter.limit(), limiter.in_flight()), (30, 1));
@@ -38,7 +39,7 @@ impl AdaptiveLimiter {
     /// # Errors
     ///
     /// Returns an error if `config` fails [`AdaptiveLimiterConfig::validate`].
-    pub fn new(config: AdaptiveLimiterConfig) -> Result<Self, AdaptiveLimiterConfigError> {
+    pub fn new(config: AdaptiveLimiterConfig) -> Result<Self, ConfigError> {
         config.validate()?;
         Ok(Self {
             clock: Clock::new(),
@@ -57,10 +58,7 @@ impl AdaptiveLimiter {
     ///
     /// Returns an error, and changes nothing, if `config` fails
     /// [`AdaptiveLimiterConfig::validate`].
-    pub fn reconfigure(
-        &self,
-        config: AdaptiveLimiterConfig,
-    ) -> Result<(), AdaptiveLimiterConfigError> {
+    pub fn reconfigure(&self, config: AdaptiveLimiterConfig) -> Result<(), ConfigError> {
         config.validate()?;
         lock_with_backoff(&self.core).reconfigure(config);
         Ok(())
@@ -75,18 +73,21 @@ impl AdaptiveLimiter {
     ///
     /// Returns [`LimitExceeded`] if the number of calls in flight has reached the limit.
     #[inline]
-    pub fn try_acquire(&self) -> Result<Permit, LimitExceeded> {
+    pub fn try_acquire(&self) -> Result<AdaptivePermit, LimitExceeded> {
         self.try_acquire_at(&mut CachedNow::default())
     }
 
     #[inline(never)]
-    pub(crate) fn try_acquire_at(&self, now: &mut CachedNow) -> Result<Permit, LimitExceeded> {
+    pub(crate) fn try_acquire_at(
+        &self,
+        now: &mut CachedNow,
+    ) -> Result<AdaptivePermit, LimitExceeded> {
         let now = now.since_origin(&self.clock);
         lock_with_backoff(&self.core).try_acquire(now)
     }
 
     /// Acquires a permit regardless of the limit, for work that is already running.
-    pub(crate) fn force_acquire(&self) -> Permit {
+    pub(crate) fn force_acquire(&self) -> AdaptivePermit {
         let now = self.clock.now();
         lock_with_backoff(&self.core).force_acquire(now)
     }
@@ -95,7 +96,7 @@ impl AdaptiveLimiter {
     /// recorded if `classification` is `Ignored` or `Conflict`, or if the call started before the
     /// limit was last lowered or reconfigured.
     #[inline(never)]
-    pub fn record(&self, permit: Permit, classification: Classification) {
+    pub fn record(&self, permit: AdaptivePermit, classification: Classification) {
         let now = self.clock.now();
         lock_with_backoff(&self.core).record(permit, classification, now);
     }
@@ -103,7 +104,7 @@ impl AdaptiveLimiter {
     /// Releases the permit of a call that was dropped before it completed, without recording a
     /// sample.
     #[inline(never)]
-    pub fn cancel(&self, permit: Permit) {
+    pub fn cancel(&self, permit: AdaptivePermit) {
         lock_with_backoff(&self.core).cancel(permit);
     }
 

@@ -7,9 +7,9 @@ mod config;
 mod limiter;
 mod state_machine;
 
-pub use config::{AdaptiveLimiterConfig, AdaptiveLimiterConfigError};
+pub use config::AdaptiveLimiterConfig;
 pub use limiter::AdaptiveLimiter;
-pub use state_machine::{LimitExceeded, Permit};
+pub use state_machine::{AdaptivePermit, LimitExceeded};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

@@ -25,7 +25,7 @@ const QUEUE_HIGH_WATERMARK: f64 = 0.8;
 /// for the same congestion event.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a permit is released only by `record` or `cancel`"]
-pub struct Permit {
+pub struct AdaptivePermit {
     generation: u64,
     started_at: Duration,
 }
@@ -109,7 +109,7 @@ impl AdaptiveLimiterCore {
     /// # Errors
     ///
     /// Returns [`LimitExceeded`] if the number of calls in flight has reached the limit.
-    pub(super) fn try_acquire(&mut self, now: Duration) -> Result<Permit, LimitExceeded> {
+    pub(super) fn try_acquire(&mut self, now: Duration) -> Result<AdaptivePermit, LimitExceeded> {
         let limit = self.limit();
         if self.in_flight >= limit {
             return Err(LimitExceeded { limit });
@@ -120,9 +120,9 @@ impl AdaptiveLimiterCore {
     }
 
     /// Acquires a permit regardless of the limit.
-    pub(super) fn force_acquire(&mut self, now: Duration) -> Permit {
+    pub(super) fn force_acquire(&mut self, now: Duration) -> AdaptivePermit {
         self.in_flight += 1;
-        Permit {
+        AdaptivePermit {
             generation: self.generation,
             started_at: self.advance_clock(now),
         }
@@ -131,7 +131,12 @@ impl AdaptiveLimiterCore {
     /// Releases `permit` and records the latency of its call and whether it failed. Nothing is
     /// recorded if `classification` is `Ignored` or `Conflict`, or if the call started before the
     /// limit was last lowered or reconfigured.
-    pub(super) fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
+    pub(super) fn record(
+        &mut self,
+        permit: AdaptivePermit,
+        classification: Classification,
+        now: Duration,
+    ) {
         let now = self.advance_clock(now);
         if permit.generation == self.generation && classification.is_counted() {
             self.record_sample(now - permit.started_at, classification.is_failure(), now);
@@ -145,7 +150,7 @@ impl AdaptiveLimiterCore {
         clippy::needless_pass_by_value,
         reason = "consuming the permit prevents releasing it twice"
     )]
-    pub(super) fn cancel(&mut self, permit: Permit) {
+    pub(super) fn cancel(&mut self, permit: AdaptivePermit) {
         debug_assert!(permit.generation <= self.generation && self.in_flight > 0);
         self.in_flight = self.in_flight.saturating_sub(1);
     }

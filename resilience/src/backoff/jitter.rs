@@ -17,6 +17,7 @@ use rand_core::Rng;
 #[cfg_attr(feature = "config", derive(serde::Deserialize))]
 #[cfg_attr(feature = "config", serde(rename_all = "snake_case"))]
 #[cfg_attr(all(test, feature = "config"), derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub enum Jitter {
     /// No jitter: the delay is `ceiling`. Suitable for a single client and for tests.
     None,

@@ -20,7 +20,7 @@ mod schedule;
 
 pub use jitter::Jitter;
 pub(crate) use jitter::random_fraction;
-pub use next_delay::{Backoff, BackoffError};
+pub use next_delay::Backoff;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

@@ -4,10 +4,10 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use rand_core::Rng;
-use thiserror::Error;
 
 use super::jitter::{Jitter, clamp_fraction, random_fraction, scale};
 use super::schedule::Schedule;
+use crate::config_error::ConfigError;
 
 /// The default growth factor of an exponential backoff.
 const DEFAULT_FACTOR: f64 = 2.0;
@@ -37,7 +37,7 @@ const DEFAULT_FACTOR: f64 = 2.0;
 ///
 /// let delays: Vec<u128> = (0..6).map(|n| backoff.delay(n, None, 0.0).as_millis()).collect();
 /// assert_eq!(delays, [50, 100, 200, 400, 800, 1000]);
-/// # Ok::<(), greenroom_resilience::BackoffError>(())
+/// # Ok::<(), greenroom_resilience::ConfigError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 #[doc(alias = "IntervalFunction")]
@@ -119,7 +119,6 @@ impl Backoff {
     ///   [`Jitter::Decorrelated`] uses it, in place of `attempt`. It is clamped to the range, and
     ///   `None` is treated as the minimum.
     /// - `jitter` is a random fraction, uniform in `[0, 1)`. [`Jitter::None`] ignores it.
-    ///   [`delay_with_rng`](Self::delay_with_rng) samples it from a random number generator.
     ///
     /// The result never exceeds the maximum of the range. It is at least the minimum with
     /// [`Jitter::None`] and [`Jitter::Decorrelated`], at least half the ceiling with
@@ -176,26 +175,8 @@ impl Backoff {
     ///
     /// Consumes one `u64` from `rng`, or none with [`Jitter::None`]. The same seed produces the
     /// same delays on every platform.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use std::time::Duration;
-    ///
-    /// use greenroom_resilience::Backoff;
-    /// use rand_chacha::ChaCha8Rng;
-    /// use rand_core::SeedableRng;
-    ///
-    /// let backoff = Backoff::fibonacci(Duration::from_millis(10)..=Duration::from_secs(1));
-    /// let mut rng = ChaCha8Rng::seed_from_u64(1);
-    /// let mut previous = None;
-    /// for attempt in 0..5 {
-    ///     let delay = backoff.delay_with_rng(attempt, previous, &mut rng);
-    ///     assert!(delay <= Duration::from_millis(50));
-    ///     previous = Some(delay);
-    /// }
-    /// ```
     #[must_use]
+    #[doc(hidden)]
     pub fn delay_with_rng(
         &self,
         attempt: u32,
@@ -227,80 +208,15 @@ impl Backoff {
     }
 }
 
-/// The error returned by [`Backoff::validate`].
-///
-/// Errors are compared by value, so one that contains a NaN factor is not equal to itself.
-#[derive(Debug, Clone, Copy, PartialEq, Error)]
-#[non_exhaustive]
-pub enum BackoffError {
-    /// The minimum delay is longer than the maximum. Swap the bounds of the range.
-    #[error("backoff range is inverted: minimum {min:?} is longer than maximum {max:?}")]
-    InvertedRange {
-        /// The configured minimum backoff delay, which is longer than the maximum.
-        min: Duration,
-        /// The configured maximum backoff delay, which is shorter than the minimum.
-        max: Duration,
-    },
-    /// An exponential or Fibonacci schedule has a minimum of zero, so every delay would be zero.
-    /// Use a positive minimum, or [`Backoff::constant(Duration::ZERO)`](Backoff::constant) to retry
-    /// immediately.
-    #[error("minimum delay of an exponential or Fibonacci backoff must be greater than zero")]
-    ZeroMinimum,
-    /// The multiplier of an exponential backoff is below 1, infinite or NaN.
-    #[error("backoff factor must be finite and at least 1, but is {factor}")]
-    InvalidFactor {
-        /// The invalid backoff multiplier that was configured.
-        factor: f64,
-    },
-    /// The factor has no effect. Only the exponential schedule uses a factor, and [decorrelated
-    /// jitter](Jitter::Decorrelated) overrides that schedule's growth. Remove the factor, or choose
-    /// another schedule or jitter.
-    #[error(
-        "backoff factor {factor} has no effect: it requires an exponential schedule without \
-         decorrelated jitter"
-    )]
-    UnusedFactor {
-        /// The configured backoff multiplier, which would have no effect.
-        factor: f64,
-    },
-    /// [Decorrelated jitter](Jitter::Decorrelated) is used with equal minimum and maximum delays,
-    /// so the delays would not be randomized. Widen the range, or use [full](Jitter::Full) or
-    /// [equal](Jitter::Equal) jitter.
-    #[error("decorrelated jitter requires a minimum below the maximum, but both are {delay:?}")]
-    EmptyDecorrelatedRange {
-        /// The delay that is configured as both the minimum and the maximum of the backoff.
-        delay: Duration,
-    },
-}
-
 impl Backoff {
     /// Checks that this backoff is valid. Call it on a backoff built from user input.
     ///
     /// # Errors
     ///
-    /// Returns the first [`BackoffError`] that applies:
-    ///
-    /// - [`InvertedRange`](BackoffError::InvertedRange): the minimum is longer than the maximum.
-    /// - [`ZeroMinimum`](BackoffError::ZeroMinimum): an exponential or Fibonacci schedule has a
-    ///   minimum of zero.
-    /// - [`InvalidFactor`](BackoffError::InvalidFactor): the factor is below 1, infinite or NaN.
-    /// - [`UnusedFactor`](BackoffError::UnusedFactor): a factor is set with a constant or Fibonacci
-    ///   schedule, or with decorrelated jitter.
-    /// - [`EmptyDecorrelatedRange`](BackoffError::EmptyDecorrelatedRange): decorrelated jitter is
-    ///   used and the minimum equals the maximum.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use std::time::Duration;
-    ///
-    /// use greenroom_resilience::{Backoff, BackoffError};
-    ///
-    /// let (min, max) = (Duration::from_secs(1), Duration::from_millis(50));
-    /// let error = Backoff::exponential(min..=max).validate().unwrap_err();
-    /// assert_eq!(error, BackoffError::InvertedRange { min, max });
-    /// ```
-    pub fn validate(&self) -> Result<(), BackoffError> {
+    /// Returns a [`ConfigError`] if the range is inverted, an exponential or Fibonacci schedule
+    /// starts at zero, the [`factor`](Self::factor) is invalid or has no effect, or decorrelated
+    /// jitter has equal bounds.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         let Self {
             schedule,
             min,
@@ -309,21 +225,39 @@ impl Backoff {
             jitter,
         } = *self;
         if min > max {
-            return Err(BackoffError::InvertedRange { min, max });
+            return Err(ConfigError::new(
+                "max",
+                &format!("the backoff's minimum {min:?} exceeds its maximum {max:?}"),
+            ));
         }
         if min.is_zero() && schedule != Schedule::Constant {
-            return Err(BackoffError::ZeroMinimum);
+            return Err(ConfigError::new(
+                "min",
+                "must be greater than zero for an exponential or Fibonacci backoff",
+            ));
         }
         if let Some(factor) = factor {
             if !(factor >= 1.0 && factor.is_finite()) {
-                return Err(BackoffError::InvalidFactor { factor });
+                return Err(ConfigError::new(
+                    "factor",
+                    &format!("must be finite and at least 1, but is {factor}"),
+                ));
             }
             if schedule != Schedule::Exponential || jitter == Jitter::Decorrelated {
-                return Err(BackoffError::UnusedFactor { factor });
+                return Err(ConfigError::new(
+                    "factor",
+                    "applies only to an exponential backoff without decorrelated jitter",
+                ));
             }
         }
         if jitter == Jitter::Decorrelated && min == max {
-            return Err(BackoffError::EmptyDecorrelatedRange { delay: min });
+            return Err(ConfigError::new(
+                "jitter",
+                &format!(
+                    "decorrelated jitter requires a minimum below the maximum, but both are \
+                     {min:?}"
+                ),
+            ));
         }
         Ok(())
     }
@@ -479,21 +413,32 @@ mod tests {
     #[test]
     fn validate_rejects_inverted_range() {
         let (min, max) = (ms(2), ms(1));
-        let expected = Err(BackoffError::InvertedRange { min, max });
-        assert_eq!(Backoff::exponential(min..=max).validate(), expected);
-        assert_eq!(Backoff::fibonacci(min..=max).validate(), expected);
+        assert_eq!(
+            Backoff::exponential(min..=max)
+                .validate()
+                .unwrap_err()
+                .key(),
+            "max"
+        );
+        assert_eq!(
+            Backoff::fibonacci(min..=max).validate().unwrap_err().key(),
+            "max"
+        );
     }
 
     #[test]
     fn validate_rejects_zero_minimum() {
         let range = Duration::ZERO..=ms(1);
         assert_eq!(
-            Backoff::exponential(range.clone()).validate(),
-            Err(BackoffError::ZeroMinimum)
+            Backoff::exponential(range.clone())
+                .validate()
+                .unwrap_err()
+                .key(),
+            "min"
         );
         assert_eq!(
-            Backoff::fibonacci(range).validate(),
-            Err(BackoffError::ZeroMinimum)
+            Backoff::fibonacci(range).validate().unwrap_err().key(),
+            "min"
         );
     }
 
@@ -501,10 +446,7 @@ mod tests {
     fn validate_rejects_factor_below_one_or_not_finite() {
         for factor in [0.999, 0.0, -2.0, f64::INFINITY, f64::NEG_INFINITY, f64::NAN] {
             let result = exponential().factor(factor).validate();
-            assert!(
-                matches!(result, Err(BackoffError::InvalidFactor { .. })),
-                "factor {factor}"
-            );
+            assert_eq!(result.unwrap_err().key(), "factor", "factor {factor}");
         }
     }
 
@@ -518,28 +460,32 @@ mod tests {
                 .factor(3.0)
                 .jitter(Jitter::Decorrelated),
         ] {
-            let expected = Err(BackoffError::UnusedFactor { factor: 3.0 });
-            assert_eq!(backoff.validate(), expected, "{backoff:?}");
+            assert_eq!(
+                backoff.validate().unwrap_err().key(),
+                "factor",
+                "{backoff:?}"
+            );
         }
     }
 
     #[test]
     fn validate_rejects_decorrelated_jitter_with_empty_range() {
-        let expected = Err(BackoffError::EmptyDecorrelatedRange { delay: ms(5) });
         assert_eq!(
             Backoff::constant(ms(5))
                 .jitter(Jitter::Decorrelated)
-                .validate(),
-            expected
+                .validate()
+                .unwrap_err()
+                .key(),
+            "jitter"
         );
         let single = Backoff::exponential(ms(5)..=ms(5)).jitter(Jitter::Decorrelated);
-        assert_eq!(single.validate(), expected);
+        assert_eq!(single.validate().unwrap_err().key(), "jitter");
     }
 
     #[test]
     fn error_messages_include_values() {
         let error = Backoff::exponential(ms(2)..=ms(1)).validate().unwrap_err();
-        let expected = "backoff range is inverted: minimum 2ms is longer than maximum 1ms";
-        assert_eq!(error.to_string(), expected);
+        let expected = "the backoff's minimum 2ms exceeds its maximum 1ms";
+        assert_eq!(error.reason(), expected);
     }
 }

@@ -15,6 +15,7 @@ use super::permit::{CallNotPermitted, CallResult, Permit};
 use super::state_machine::BreakerCore;
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
+use crate::config_error::ConfigError;
 use crate::sync_primitives::{AtomicU64, Mutex, lock_with_backoff};
 
 /// A circuit breaker that can be shared between tasks and threads.
@@ -90,10 +91,7 @@ impl CircuitBreaker {
     /// # Errors
     ///
     /// Returns an error if [`CircuitBreakerConfig::validate`] rejects `config`.
-    pub fn new(
-        config: CircuitBreakerConfig,
-        seed: u64,
-    ) -> Result<Self, super::CircuitBreakerConfigError> {
+    pub fn new(config: CircuitBreakerConfig, seed: u64) -> Result<Self, ConfigError> {
         config.validate()?;
         let core = BreakerCore::new(config);
         Ok(Self {
@@ -289,10 +287,7 @@ impl CircuitBreaker {
     ///
     /// Returns an error, and changes nothing, if [`CircuitBreakerConfig::validate`] rejects
     /// `config`.
-    pub fn reconfigure(
-        &self,
-        config: CircuitBreakerConfig,
-    ) -> Result<(), super::CircuitBreakerConfigError> {
+    pub fn reconfigure(&self, config: CircuitBreakerConfig) -> Result<(), ConfigError> {
         config.validate()?;
         let now = self.clock.now();
         self.with_core(|core, _| core.reconfigure(config, now));

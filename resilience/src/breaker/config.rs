@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use thiserror::Error;
-
 use super::window::{MAX_WINDOW_CALLS, Window};
-use crate::backoff::{Backoff, BackoffError, Jitter};
+use crate::backoff::{Backoff, Jitter};
+use crate::config_error::ConfigError;
 
 /// The default window, about as long as a user would wait for a broken service.
 const DEFAULT_WINDOW: Window = Window::Time(Duration::from_secs(10));
@@ -60,6 +59,7 @@ pub(super) struct SlowCallConfig {
 
 /// The strategy that a half-open breaker uses to test whether the service has recovered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum HalfOpen {
     /// Permits the given number of trial calls. The breaker closes when all have completed, or
     /// reopens as soon as a threshold is reached, with rates computed over the given number and
@@ -79,6 +79,7 @@ pub enum HalfOpen {
 #[cfg_attr(feature = "config", derive(serde::Deserialize))]
 #[cfg_attr(feature = "config", serde(rename_all = "snake_case"))]
 #[cfg_attr(all(test, feature = "config"), derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub enum OnCancel {
     /// Ignores a canceled call, because a cancellation does not indicate the health of the service.
     #[default]
@@ -272,125 +273,90 @@ impl CircuitBreakerConfig {
     }
 }
 
-/// The error returned by [`CircuitBreakerConfig::validate`].
-#[derive(Debug, Clone, Copy, PartialEq, Error)]
-#[non_exhaustive]
-pub enum CircuitBreakerConfigError {
-    /// The failure rate or slow-call rate threshold is not in `(0, 1]`.
-    #[error("circuit breaker {name} must be greater than 0 and at most 1, but is {rate}")]
-    InvalidRate {
-        /// The name of the invalid threshold: `failure rate` or `slow-call rate`.
-        name: &'static str,
-        /// The invalid failure rate or slow-call rate threshold that was configured.
-        rate: f64,
-    },
-    /// No threshold is set, so the breaker would never open.
-    #[error(
-        "circuit breaker would never open: set `failure_rate`, `slow_calls` or \
-         `consecutive_failures`"
-    )]
-    NoTripCondition,
-    /// The consecutive failure threshold is zero. It must be at least 1.
-    #[error("circuit breaker `consecutive_failures` must be at least 1")]
-    ZeroConsecutiveFailures,
-    /// The window has a size of zero calls or zero duration.
-    #[error("circuit breaker `window` must be greater than zero")]
-    EmptyWindow,
-    /// The count-based window exceeds 1,000,000 calls and would use more than a megabyte. Use a
-    /// time-based window.
-    #[error(
-        "circuit breaker `window` of {calls} calls exceeds the maximum of {MAX_WINDOW_CALLS}: use \
-         a time-based window"
-    )]
-    WindowTooLarge {
-        /// The configured window size, in calls, which exceeds the maximum.
-        calls: u32,
-    },
-    /// The count-based window is smaller than `min_calls`, so the rate thresholds would never
-    /// apply. Enlarge the window or lower `min_calls`.
-    #[error("circuit breaker `min_calls` ({min_calls}) must not exceed `window` ({window} calls)")]
-    MinCallsExceedWindow {
-        /// The configured `min_calls`, which is more than the breaker's window can hold.
-        min_calls: u32,
-        /// The configured window size, in calls, which is smaller than `min_calls`.
-        window: u32,
-    },
-    /// `min_calls` is zero. A rate needs at least one call.
-    #[error("circuit breaker `min_calls` must be at least 1")]
-    ZeroMinCalls,
-    /// The slow-call duration threshold is zero, so every call would be slow. Use a duration that
-    /// healthy calls do not exceed.
-    #[error("circuit breaker slow-call `duration_threshold` must be greater than zero")]
-    ZeroSlowCallThreshold,
-    /// The open duration can be zero, so an open breaker could permit the very next call. Use a
-    /// duration that lets the service recover. [`Jitter::Full`] also causes this error, because its
-    /// shortest delay is zero.
-    #[error("circuit breaker open duration must be greater than zero and must not use full jitter")]
-    ZeroOpenDuration,
-    /// The backoff for the open duration is invalid.
-    #[error("invalid circuit breaker open duration: {0}")]
-    OpenBackoff(#[from] BackoffError),
-    /// The number of half-open trial calls or the duration of a ramp step is zero, so the breaker
-    /// could not test for recovery.
-    #[error("circuit breaker `half_open` must have at least 1 call or a nonzero ramp step")]
-    ZeroHalfOpenCalls,
-    /// The half-open timeout is zero, so the breaker would reopen before a trial call could
-    /// complete.
-    #[error("circuit breaker `half_open_timeout` must be greater than zero")]
-    ZeroHalfOpenTimeout,
-}
-
 impl CircuitBreakerConfig {
     /// Checks that this configuration is valid. Call it on a configuration built from user input.
     ///
     /// # Errors
     ///
-    /// Returns the first [`CircuitBreakerConfigError`] that applies.
-    pub fn validate(&self) -> Result<(), CircuitBreakerConfigError> {
+    /// Returns a [`ConfigError`] if a rate is not in `(0, 1]`, a count or a duration other than
+    /// `max_retry_after` is zero, a count-based window exceeds 1,000,000 calls or is too small for
+    /// `min_calls`, or the open backoff is invalid or has [`Jitter::Full`].
+    pub fn validate(&self) -> Result<(), ConfigError> {
         if let Some(rate) = self.failure_rate {
-            validate_rate("failure rate", rate)?;
+            validate_rate("circuit_breaker.failure_rate", rate)?;
         }
         if let Some(slow) = self.slow_calls {
-            validate_rate("slow-call rate", slow.rate_threshold)?;
+            validate_rate(
+                "circuit_breaker.slow_calls.rate_threshold",
+                slow.rate_threshold,
+            )?;
             if slow.duration_threshold.is_zero() {
-                return Err(CircuitBreakerConfigError::ZeroSlowCallThreshold);
+                return Err(ConfigError::new(
+                    "circuit_breaker.slow_calls.duration_threshold",
+                    "must be greater than zero",
+                ));
             }
         }
         if !self.has_rate_threshold() && self.consecutive_failures.is_none() {
-            return Err(CircuitBreakerConfigError::NoTripCondition);
+            return Err(ConfigError::new(
+                "circuit_breaker.failure_rate",
+                "the breaker would never open; set `failure_rate`, `slow_calls` or \
+                 `consecutive_failures`",
+            ));
         }
         if self.consecutive_failures == Some(0) {
-            return Err(CircuitBreakerConfigError::ZeroConsecutiveFailures);
+            return Err(ConfigError::new(
+                "circuit_breaker.consecutive_failures",
+                "must be at least 1",
+            ));
         }
         self.validate_window()?;
-        self.open_backoff.validate()?;
+        self.open_backoff
+            .validate()
+            .map_err(|error| error.within("circuit_breaker.open_duration"))?;
         if self.open_backoff.delay(0, None, 0.0).is_zero() {
-            return Err(CircuitBreakerConfigError::ZeroOpenDuration);
+            return Err(ConfigError::new(
+                "circuit_breaker.open_duration",
+                "must be greater than zero and must not use full jitter",
+            ));
         }
         match self.half_open {
-            HalfOpen::Calls(0) | HalfOpen::Ramp(Duration::ZERO) => {
-                Err(CircuitBreakerConfigError::ZeroHalfOpenCalls)
-            }
-            _ if self.effective_half_open_timeout().is_zero() => {
-                Err(CircuitBreakerConfigError::ZeroHalfOpenTimeout)
-            }
+            HalfOpen::Calls(0) | HalfOpen::Ramp(Duration::ZERO) => Err(ConfigError::new(
+                "circuit_breaker.half_open",
+                "must have at least 1 call or a nonzero ramp step",
+            )),
+            _ if self.effective_half_open_timeout().is_zero() => Err(ConfigError::new(
+                "circuit_breaker.half_open_timeout",
+                "must be greater than zero",
+            )),
             _ => Ok(()),
         }
     }
 
-    fn validate_window(&self) -> Result<(), CircuitBreakerConfigError> {
+    fn validate_window(&self) -> Result<(), ConfigError> {
         let min_calls = self.min_calls;
         match self.effective_window() {
-            Window::Calls(0) | Window::Time(Duration::ZERO) => {
-                Err(CircuitBreakerConfigError::EmptyWindow)
-            }
-            Window::Calls(calls) if calls > MAX_WINDOW_CALLS => {
-                Err(CircuitBreakerConfigError::WindowTooLarge { calls })
-            }
+            Window::Calls(0) | Window::Time(Duration::ZERO) => Err(ConfigError::new(
+                "circuit_breaker.window",
+                "must be greater than zero",
+            )),
+            Window::Calls(calls) if calls > MAX_WINDOW_CALLS => Err(ConfigError::new(
+                "circuit_breaker.window",
+                &format!(
+                    "{calls} calls exceed the maximum of {MAX_WINDOW_CALLS}; use a \
+                     time-based window"
+                ),
+            )),
             Window::Calls(window) if min_calls > window && self.has_rate_threshold() => {
-                Err(CircuitBreakerConfigError::MinCallsExceedWindow { min_calls, window })
+                Err(ConfigError::new(
+                    "circuit_breaker.min_calls",
+                    &format!("must not exceed `window` ({window} calls), but is {min_calls}"),
+                ))
             }
-            _ if min_calls == 0 => Err(CircuitBreakerConfigError::ZeroMinCalls),
+            _ if min_calls == 0 => Err(ConfigError::new(
+                "circuit_breaker.min_calls",
+                "must be at least 1",
+            )),
             _ => Ok(()),
         }
     }
@@ -401,10 +367,13 @@ impl CircuitBreakerConfig {
     }
 }
 
-fn validate_rate(name: &'static str, rate: f64) -> Result<(), CircuitBreakerConfigError> {
+fn validate_rate(key: &str, rate: f64) -> Result<(), ConfigError> {
     if rate > 0.0 && rate <= 1.0 {
         Ok(())
     } else {
-        Err(CircuitBreakerConfigError::InvalidRate { name, rate })
+        Err(ConfigError::new(
+            key,
+            &format!("must be greater than 0 and at most 1, but is {rate}"),
+        ))
     }
 }

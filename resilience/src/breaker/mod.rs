@@ -12,7 +12,7 @@ mod state_machine;
 mod window;
 
 pub use circuit_breaker::{CallPermit, CircuitBreaker};
-pub use config::{CircuitBreakerConfig, CircuitBreakerConfigError, HalfOpen, OnCancel};
+pub use config::{CircuitBreakerConfig, HalfOpen, OnCancel};
 pub use observable_state::{BreakerState, BreakerStatus, ManualControl, StateTransition};
 pub use permit::CallNotPermitted;
 pub use window::{Counts, Window};

@@ -72,6 +72,7 @@ pub struct BreakerStatus {
 /// A manual override of a circuit breaker's state, independent of call results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[doc(alias = "CircuitBreakerManualControl")]
+#[non_exhaustive]
 pub enum ManualControl {
     /// No override: the breaker operates normally, starting in the closed state.
     #[default]
@@ -86,6 +87,7 @@ pub enum ManualControl {
 
 /// A transition of a circuit breaker from one state to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct StateTransition {
     /// The breaker's state before the transition.
     pub from: BreakerState,

@@ -45,6 +45,7 @@ pub(super) struct CallResult {
 #[doc(alias = "CallNotPermittedException")]
 #[doc(alias = "BrokenCircuitException")]
 #[doc(alias = "CircuitBreakerOpenException")]
+#[non_exhaustive]
 pub struct CallNotPermitted {
     /// The state of the breaker when it rejected the call.
     pub state: BreakerState,

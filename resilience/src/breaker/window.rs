@@ -9,6 +9,7 @@ pub(super) const MAX_WINDOW_CALLS: u32 = 1_000_000;
 
 /// The sliding window over which a circuit breaker computes its failure and slow-call rates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Window {
     /// A count-based window: the given number of most recent calls, regardless of their age.
     Calls(u32),
@@ -40,6 +41,7 @@ pub(super) struct CallSample {
 
 /// The numbers of total, failed and slow calls in a sliding window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct Counts {
     /// The number of recorded calls.
     pub calls: u32,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use thiserror::Error;
+use crate::config_error::ConfigError;
 
 /// The largest valid value of [`BulkheadConfig::max_queued`].
 ///
@@ -37,7 +37,7 @@ pub const HIGHEST_PRIORITY: u8 = 3;
 ///     .max_queued(128)
 ///     .max_wait(Duration::from_millis(50));
 /// config.validate()?;
-/// # Ok::<(), greenroom_resilience::bulkhead::BulkheadConfigError>(())
+/// # Ok::<(), greenroom_resilience::ConfigError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BulkheadConfig {
@@ -121,68 +121,15 @@ impl BulkheadConfig {
     }
 }
 
-/// The error returned by [`BulkheadConfig::validate`]. No bulkhead was created or changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum BulkheadConfigError {
-    /// The concurrency limit is zero, so every call would be rejected.
-    #[error("bulkhead `max_concurrent_calls` must be at least 1")]
-    ZeroConcurrency,
-    /// `max_queued` exceeds [`MAX_QUEUE_LEN`]. Shorten the queue: the dependency could not serve
-    /// that many callers in a useful time.
-    #[error("bulkhead `max_queued` ({max_queued}) exceeds the maximum of {max}")]
-    QueueTooLong {
-        /// The configured bulkhead queue length, which exceeds the maximum.
-        max_queued: usize,
-        /// The largest `max_queued` that a bulkhead accepts.
-        max: usize,
-    },
-    /// A queue is configured, but `max_wait` is unset or zero. Set [`BulkheadConfig::max_wait`] or
-    /// remove the queue.
-    #[error("bulkhead `max_queued` ({max_queued}) requires a nonzero `max_wait`")]
-    QueueWithoutWait {
-        /// The length of the bulkhead queue that was configured without a nonzero `max_wait`.
-        max_queued: usize,
-    },
-    /// `max_wait` is set, but there is no queue. Set [`BulkheadConfig::max_queued`] or remove
-    /// `max_wait`.
-    #[error("bulkhead `max_wait` ({max_wait:?}) requires a nonzero `max_queued`")]
-    WaitWithoutQueue {
-        /// The configured `max_wait`, which has no effect because the bulkhead has no queue.
-        max_wait: Duration,
-    },
-    /// LIFO order is set, but there is no queue. Set [`BulkheadConfig::max_queued`] or remove
-    /// [`BulkheadConfig::lifo`].
-    #[error("bulkhead LIFO order requires a nonzero `max_queued`")]
-    OrderWithoutQueue,
-}
-
 impl BulkheadConfig {
     /// Checks that this configuration is valid.
     ///
     /// # Errors
     ///
-    /// Returns the first [`BulkheadConfigError`] that applies:
-    ///
-    /// - [`ZeroConcurrency`](BulkheadConfigError::ZeroConcurrency): the concurrency limit is zero.
-    /// - [`QueueTooLong`](BulkheadConfigError::QueueTooLong): `max_queued` exceeds
-    ///   [`MAX_QUEUE_LEN`].
-    /// - [`QueueWithoutWait`](BulkheadConfigError::QueueWithoutWait): there is a queue, but
-    ///   `max_wait` is unset or zero.
-    /// - [`WaitWithoutQueue`](BulkheadConfigError::WaitWithoutQueue): `max_wait` is set without a
-    ///   queue.
-    /// - [`OrderWithoutQueue`](BulkheadConfigError::OrderWithoutQueue): `lifo` is set without a
-    ///   queue.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use greenroom_resilience::{BulkheadConfig, bulkhead::BulkheadConfigError};
-    ///
-    /// let error = BulkheadConfig::max_concurrent_calls(4).max_queued(8).validate().unwrap_err();
-    /// assert_eq!(error, BulkheadConfigError::QueueWithoutWait { max_queued: 8 });
-    /// ```
-    pub fn validate(&self) -> Result<(), BulkheadConfigError> {
+    /// Returns a [`ConfigError`] if the concurrency limit is zero, `max_queued` exceeds
+    /// [`MAX_QUEUE_LEN`], a queue has no nonzero `max_wait`, or `max_wait` or `lifo` is set without
+    /// a queue.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         let Self {
             max_concurrent,
             max_queued,
@@ -191,35 +138,43 @@ impl BulkheadConfig {
         } = *self;
         validate_max_concurrent(max_concurrent)?;
         if max_queued > MAX_QUEUE_LEN {
-            return Err(BulkheadConfigError::QueueTooLong {
-                max_queued,
-                max: MAX_QUEUE_LEN,
-            });
+            return Err(ConfigError::new(
+                "bulkhead.max_queued",
+                &format!("{max_queued} exceeds the maximum of {MAX_QUEUE_LEN}"),
+            ));
         }
         if max_queued > 0 {
             return match max_wait {
-                None | Some(Duration::ZERO) => {
-                    Err(BulkheadConfigError::QueueWithoutWait { max_queued })
-                }
+                None | Some(Duration::ZERO) => Err(ConfigError::new(
+                    "bulkhead.max_queued",
+                    &format!("a queue of {max_queued} requires a nonzero `max_wait`"),
+                )),
                 Some(_) => Ok(()),
             };
         }
         if let Some(max_wait) = max_wait {
-            return Err(BulkheadConfigError::WaitWithoutQueue { max_wait });
+            return Err(ConfigError::new(
+                "bulkhead.max_wait",
+                &format!("a wait of {max_wait:?} requires a nonzero `max_queued`"),
+            ));
         }
         if order == QueueOrder::Lifo {
-            return Err(BulkheadConfigError::OrderWithoutQueue);
+            return Err(ConfigError::new(
+                "bulkhead.order",
+                "`lifo` requires a nonzero `max_queued`",
+            ));
         }
         Ok(())
     }
 }
 
 /// Checks only the concurrency limit, which is all that `Bulkhead::resize` changes.
-pub(super) const fn validate_max_concurrent(
-    max_concurrent: usize,
-) -> Result<(), BulkheadConfigError> {
+pub(super) fn validate_max_concurrent(max_concurrent: usize) -> Result<(), ConfigError> {
     if max_concurrent == 0 {
-        return Err(BulkheadConfigError::ZeroConcurrency);
+        return Err(ConfigError::new(
+            "bulkhead.max_concurrent_calls",
+            "must be at least 1",
+        ));
     }
     Ok(())
 }
@@ -256,49 +211,57 @@ mod tests {
         let closed = BulkheadConfig::max_concurrent_calls(0)
             .max_queued(1)
             .max_wait(WAIT);
-        assert_eq!(closed.validate(), Err(BulkheadConfigError::ZeroConcurrency));
+        assert_eq!(
+            closed.validate().unwrap_err().key(),
+            "bulkhead.max_concurrent_calls"
+        );
     }
 
     #[test]
     fn validate_rejects_oversized_queue() {
-        let (max_queued, max) = (MAX_QUEUE_LEN + 1, MAX_QUEUE_LEN);
+        let max_queued = MAX_QUEUE_LEN + 1;
         let long = BulkheadConfig::max_concurrent_calls(1)
             .max_queued(max_queued)
             .max_wait(WAIT);
-        let expected = Err(BulkheadConfigError::QueueTooLong { max_queued, max });
-        assert_eq!(long.validate(), expected);
+        assert_eq!(long.validate().unwrap_err().key(), "bulkhead.max_queued");
     }
 
     #[test]
     fn validate_rejects_queue_without_max_wait() {
-        let expected = Err(BulkheadConfigError::QueueWithoutWait { max_queued: 3 });
         let unset = BulkheadConfig::max_concurrent_calls(1).max_queued(3);
-        assert_eq!(unset.validate(), expected);
-        assert_eq!(unset.max_wait(Duration::ZERO).validate(), expected);
+        assert_eq!(unset.validate().unwrap_err().key(), "bulkhead.max_queued");
+        assert_eq!(
+            unset.max_wait(Duration::ZERO).validate().unwrap_err().key(),
+            "bulkhead.max_queued"
+        );
     }
 
     #[test]
     fn validate_rejects_max_wait_without_queue() {
-        let expected = Err(BulkheadConfigError::WaitWithoutQueue { max_wait: WAIT });
         assert_eq!(
             BulkheadConfig::max_concurrent_calls(1)
                 .max_wait(WAIT)
-                .validate(),
-            expected
+                .validate()
+                .unwrap_err()
+                .key(),
+            "bulkhead.max_wait"
         );
         let emptied = BulkheadConfig::max_concurrent_calls(1)
             .max_queued(5)
             .max_wait(WAIT)
             .max_queued(0);
-        assert_eq!(emptied.validate(), expected);
+        assert_eq!(emptied.validate().unwrap_err().key(), "bulkhead.max_wait");
     }
 
     #[test]
     fn validate_rejects_lifo_without_queue() {
-        let expected = Err(BulkheadConfigError::OrderWithoutQueue);
         assert_eq!(
-            BulkheadConfig::max_concurrent_calls(1).lifo().validate(),
-            expected
+            BulkheadConfig::max_concurrent_calls(1)
+                .lifo()
+                .validate()
+                .unwrap_err()
+                .key(),
+            "bulkhead.order"
         );
     }
 
@@ -308,13 +271,13 @@ mod tests {
             .max_queued(3)
             .validate()
             .unwrap_err();
-        let expected = "bulkhead `max_queued` (3) requires a nonzero `max_wait`";
-        assert_eq!(error.to_string(), expected);
+        let expected = "a queue of 3 requires a nonzero `max_wait`";
+        assert_eq!(error.reason(), expected);
         let error = BulkheadConfig::max_concurrent_calls(1)
             .max_wait(WAIT)
             .validate()
             .unwrap_err();
-        let expected = "bulkhead `max_wait` (50ms) requires a nonzero `max_queued`";
-        assert_eq!(error.to_string(), expected);
+        let expected = "a wait of 50ms requires a nonzero `max_queued`";
+        assert_eq!(error.reason(), expected);
     }
 }

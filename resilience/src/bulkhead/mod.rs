@@ -10,7 +10,7 @@ mod wait_queue;
 mod waiter;
 
 pub use acquire::{Acquire, BulkheadPermit};
-pub use config::{BulkheadConfig, BulkheadConfigError, HIGHEST_PRIORITY, MAX_QUEUE_LEN};
+pub use config::{BulkheadConfig, HIGHEST_PRIORITY, MAX_QUEUE_LEN};
 pub(crate) use semaphore::Admission;
 pub use semaphore::{AcquireError, Bulkhead, Occupancy};
 pub(crate) use state_machine::RawPermit;

@@ -12,11 +12,12 @@ use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
 
 use super::acquire::{Acquire, BulkheadPermit};
-use super::config::{BulkheadConfig, BulkheadConfigError, validate_max_concurrent};
+use super::config::{BulkheadConfig, validate_max_concurrent};
 use super::state_machine::{AcquireOutcome, BulkheadCore, RawPermit};
 use super::wait_queue::{Slot, Ticket, WaiterStatus};
 use super::waiter::Waiter;
 use crate::clock::Clock;
+use crate::config_error::ConfigError;
 use crate::lock_backoff::lock_with_backoff;
 
 /// The error returned when a bulkhead rejects a call. The call never started, so its outcome is
@@ -99,7 +100,7 @@ impl Bulkhead {
     /// # Errors
     ///
     /// Returns an error if [`BulkheadConfig::validate`] rejects `config`.
-    pub fn new(config: &BulkheadConfig) -> Result<Self, BulkheadConfigError> {
+    pub fn new(config: &BulkheadConfig) -> Result<Self, ConfigError> {
         config.validate()?;
         let state = State {
             core: BulkheadCore::new(config),
@@ -162,9 +163,8 @@ impl Bulkhead {
     ///
     /// # Errors
     ///
-    /// Returns [`BulkheadConfigError::ZeroConcurrency`], and changes nothing, if `max_concurrent`
-    /// is zero.
-    pub fn resize(&self, max_concurrent: usize) -> Result<(), BulkheadConfigError> {
+    /// Returns a [`ConfigError`] if `max_concurrent` is zero. Nothing is changed.
+    pub fn resize(&self, max_concurrent: usize) -> Result<(), ConfigError> {
         validate_max_concurrent(max_concurrent)?;
         self.update_and_wake_all(|core| core.resize(max_concurrent));
         Ok(())
@@ -179,7 +179,7 @@ impl Bulkhead {
     /// # Errors
     ///
     /// Returns an error, and changes nothing, if [`BulkheadConfig::validate`] rejects `config`.
-    pub fn reconfigure(&self, config: &BulkheadConfig) -> Result<(), BulkheadConfigError> {
+    pub fn reconfigure(&self, config: &BulkheadConfig) -> Result<(), ConfigError> {
         config.validate()?;
         self.update_and_wake_all(|core| core.reconfigure(config));
         Ok(())

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use thiserror::Error;
-
-use crate::coalesce::{SingleFlightConfig, SingleFlightConfigError};
+use crate::coalesce::SingleFlightConfig;
+use crate::config_error::ConfigError;
 
 /// The configuration of a [`Cache`](super::Cache): its capacity and time to live (TTL).
 ///
@@ -27,23 +26,6 @@ pub struct CacheConfig {
     pub(super) ttl: Option<Duration>,
     pub(super) stale_if_error: Duration,
     pub(super) max_join_age: Option<Duration>,
-}
-
-/// An error returned by [`CacheConfig::validate`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum CacheConfigError {
-    /// The cache capacity is 0. Set it to the number of keys that are read repeatedly.
-    #[error("cache capacity must be at least 1")]
-    ZeroCapacity,
-    /// The TTL is unset or zero. Set [`CacheConfig::ttl`], which has no default because the
-    /// acceptable staleness depends on the application. To coalesce calls without caching, use
-    /// [`SingleFlight`](crate::coalesce::SingleFlight).
-    #[error("cache `ttl` must be set and greater than zero")]
-    MissingTtl,
-    /// The single-flight configuration for cache misses is invalid, because `max_join_age` is zero.
-    #[error("invalid cache configuration: {0}")]
-    SingleFlight(#[from] SingleFlightConfigError),
 }
 
 impl CacheConfig {
@@ -85,20 +67,25 @@ impl CacheConfig {
     ///
     /// # Errors
     ///
-    /// Returns the first [`CacheConfigError`] that applies:
-    ///
-    /// - [`ZeroCapacity`](CacheConfigError::ZeroCapacity) if the capacity is 0.
-    /// - [`MissingTtl`](CacheConfigError::MissingTtl) if the TTL is unset or zero.
-    /// - [`SingleFlight`](CacheConfigError::SingleFlight) if [`SingleFlightConfig::validate`]
-    ///   fails.
-    pub fn validate(&self) -> Result<(), CacheConfigError> {
+    /// Returns a [`ConfigError`] if `ttl` is unset, or if it, the capacity or `max_join_age` is
+    /// zero.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         if self.capacity == 0 {
-            return Err(CacheConfigError::ZeroCapacity);
+            return Err(ConfigError::new("cache.capacity", "must be at least 1"));
         }
         if matches!(self.ttl, None | Some(Duration::ZERO)) {
-            return Err(CacheConfigError::MissingTtl);
+            return Err(ConfigError::new(
+                "cache.ttl",
+                "must be set and greater than zero",
+            ));
         }
-        Ok(self.single_flight_config().validate()?)
+        if self.max_join_age == Some(Duration::ZERO) {
+            return Err(ConfigError::new(
+                "cache.max_join_age",
+                "must be greater than zero",
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the single-flight configuration for misses, with the same capacity as the cache.
@@ -124,19 +111,25 @@ mod tests {
         let longest = CacheConfig::new(usize::MAX).ttl(Duration::MAX);
         assert_eq!(longest.stale_if_error(Duration::MAX).validate(), Ok(()));
         assert_eq!(
-            CacheConfig::new(0).ttl(SECOND).validate(),
-            Err(CacheConfigError::ZeroCapacity)
+            CacheConfig::new(0)
+                .ttl(SECOND)
+                .validate()
+                .unwrap_err()
+                .key(),
+            "cache.capacity"
         );
         assert_eq!(
-            CacheConfig::new(1).validate(),
-            Err(CacheConfigError::MissingTtl)
+            CacheConfig::new(1).validate().unwrap_err().key(),
+            "cache.ttl"
         );
         assert_eq!(
-            config.ttl(Duration::ZERO).validate(),
-            Err(CacheConfigError::MissingTtl)
+            config.ttl(Duration::ZERO).validate().unwrap_err().key(),
+            "cache.ttl"
         );
         let zero_join_age = config.max_join_age(Duration::ZERO);
-        let expected = CacheConfigError::SingleFlight(SingleFlightConfigError::ZeroJoinAge);
-        assert_eq!(zero_join_age.validate(), Err(expected));
+        assert_eq!(
+            zero_join_age.validate().unwrap_err().key(),
+            "cache.max_join_age"
+        );
     }
 }

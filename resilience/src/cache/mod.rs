@@ -1,12 +1,12 @@
-//! A read-through cache for call results (feature `cache`).
+//! A read-through cache for call results (feature `local-cache`).
 //!
 #![doc = include_str!("../../docs/cache.md")]
 
 mod config;
 mod read_through;
 
-pub use config::{CacheConfig, CacheConfigError};
-pub use read_through::{Cache, Stats};
+pub use config::CacheConfig;
+pub use read_through::{Cache, CacheStats};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

@@ -20,8 +20,9 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use super::config::{CacheConfig, CacheConfigError};
+use super::config::CacheConfig;
 use crate::coalesce::{SingleFlight, ValidityToken};
+use crate::config_error::ConfigError;
 
 /// A read-through cache that stores call results by key, and makes the call on a miss.
 ///
@@ -75,7 +76,7 @@ impl<R> Drop for LoadTask<R> {
 /// Cumulative statistics of a [`Cache`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
-pub struct Stats {
+pub struct CacheStats {
     /// Number of lookups that found a fresh entry.
     pub hits: u64,
     /// Number of lookups that found no fresh entry, and made or joined a call.
@@ -99,7 +100,7 @@ where
     /// # Errors
     ///
     /// Returns an error if `config` fails [`CacheConfig::validate`].
-    pub fn new(config: &CacheConfig) -> Result<Self, CacheConfigError> {
+    pub fn new(config: &CacheConfig) -> Result<Self, ConfigError> {
         config.validate()?;
         let capacity = u64::try_from(config.capacity).unwrap_or(u64::MAX);
         Ok(Self {
@@ -342,8 +343,8 @@ where
 
     /// Returns the cumulative hit, miss, stale and bypass counts.
     #[must_use]
-    pub fn stats(&self) -> Stats {
-        Stats {
+    pub fn stats(&self) -> CacheStats {
+        CacheStats {
             hits: self.hits.load(Ordering::Relaxed),
             misses: self.misses.load(Ordering::Relaxed),
             stale: self.stale.load(Ordering::Relaxed),

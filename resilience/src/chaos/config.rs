@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use thiserror::Error;
+use crate::config_error::ConfigError;
 
 /// The configuration of fault injection: the rates of injected failures and latency. By default,
 /// nothing is injected.
@@ -24,7 +24,7 @@ use thiserror::Error;
 ///     .unknown_rate(0.01)
 ///     .latency(0.1, ms(200)..=ms(900));
 /// chaos.validate()?;
-/// # Ok::<(), greenroom_resilience::chaos::ChaosConfigError>(())
+/// # Ok::<(), greenroom_resilience::ConfigError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 #[must_use = "a configuration does nothing until it is added to a pipeline"]
@@ -80,72 +80,50 @@ impl Default for ChaosConfig {
     }
 }
 
-/// An error returned by [`ChaosConfig::validate`].
-///
-/// Errors compare by value, so one that contains a NaN rate is not equal to itself.
-#[derive(Debug, Clone, Copy, PartialEq, Error)]
-#[non_exhaustive]
-pub enum ChaosConfigError {
-    /// A fault injection rate is not between 0 and 1.
-    #[error("chaos {name} rate must be between 0 and 1, got {rate}")]
-    InvalidRate {
-        /// The name of the invalid fault injection rate: `"refused"`, `"unknown"` or `"latency"`.
-        name: &'static str,
-        /// The invalid fault injection rate that was configured.
-        rate: f64,
-    },
-    /// The two failure rates sum to more than 1.
-    #[error("chaos `refused_rate` ({refused}) plus `unknown_rate` ({unknown}) must not exceed 1")]
-    FaultRatesExceedOne {
-        /// The configured `refused_rate`, whose sum with `unknown_rate` exceeds 1.
-        refused: f64,
-        /// The configured `unknown_rate`, whose sum with `refused_rate` exceeds 1.
-        unknown: f64,
-    },
-    /// The minimum latency is greater than the maximum.
-    #[error("chaos minimum latency ({min:?}) must not exceed the maximum ({max:?})")]
-    InvertedLatency {
-        /// The configured minimum of the injected latency, which exceeds the maximum.
-        min: Duration,
-        /// The configured maximum of the injected latency, which is below the minimum.
-        max: Duration,
-    },
-    /// The latency rate is positive, but the maximum latency is zero.
-    #[error("chaos maximum latency must be greater than zero if the latency rate is positive")]
-    ZeroLatency,
-}
-
 impl ChaosConfig {
     /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// Returns the first [`ChaosConfigError`] that applies.
-    pub fn validate(&self) -> Result<(), ChaosConfigError> {
+    /// Returns a [`ConfigError`] if a rate or the sum of the failure rates is not in `[0, 1]`, or
+    /// if the latency range is inverted, or is zero with a positive rate.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         let Self {
             refused_rate: refused,
             unknown_rate: unknown,
             latency_rate,
             ..
         } = *self;
-        for (name, rate) in [
-            ("refused", refused),
-            ("unknown", unknown),
-            ("latency", latency_rate),
+        for (key, rate) in [
+            ("chaos.refused_rate", refused),
+            ("chaos.unknown_rate", unknown),
+            ("chaos.latency", latency_rate),
         ] {
             if !(0.0..=1.0).contains(&rate) {
-                return Err(ChaosConfigError::InvalidRate { name, rate });
+                return Err(ConfigError::new(
+                    key,
+                    &format!("the rate must be between 0 and 1, but is {rate}"),
+                ));
             }
         }
         if refused + unknown > 1.0 {
-            return Err(ChaosConfigError::FaultRatesExceedOne { refused, unknown });
+            return Err(ConfigError::new(
+                "chaos.unknown_rate",
+                &format!("{unknown} plus `refused_rate` ({refused}) must not exceed 1"),
+            ));
         }
         let (min, max) = (*self.latency.start(), *self.latency.end());
         if min > max {
-            return Err(ChaosConfigError::InvertedLatency { min, max });
+            return Err(ConfigError::new(
+                "chaos.latency",
+                &format!("the minimum ({min:?}) must not exceed the maximum ({max:?})"),
+            ));
         }
         if latency_rate > 0.0 && max.is_zero() {
-            return Err(ChaosConfigError::ZeroLatency);
+            return Err(ConfigError::new(
+                "chaos.latency",
+                "the maximum must be greater than zero if the rate is positive",
+            ));
         }
         Ok(())
     }

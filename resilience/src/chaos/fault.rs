@@ -10,12 +10,12 @@ use crate::call_effect::Outcome;
 
 /// The latency and failure to inject into one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct InjectedFault {
+pub(crate) struct InjectedFault {
     /// The delay to inject before the call, or zero for none.
-    pub latency: Duration,
+    pub(crate) latency: Duration,
     /// The outcome with which the call fails after the delay, instead of being executed:
     /// [`Refused`](Outcome::Refused) or [`Unknown`](Outcome::Unknown). `None` if the call proceeds.
-    pub failure: Option<Outcome>,
+    pub(crate) failure: Option<Outcome>,
 }
 
 impl ChaosConfig {
@@ -23,19 +23,7 @@ impl ChaosConfig {
     ///
     /// Always consumes three numbers from `rng`, so that changing a failure rate does not affect
     /// which calls are delayed, and vice versa.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use greenroom_resilience::{ChaosConfig, Outcome};
-    /// use rand_chacha::ChaCha8Rng;
-    /// use rand_core::SeedableRng;
-    ///
-    /// let mut rng = ChaCha8Rng::seed_from_u64(7);
-    /// let always = ChaosConfig::new().refused_rate(1.0);
-    /// assert_eq!(always.sample(&mut rng).failure, Some(Outcome::Refused));
-    /// ```
-    pub fn sample(&self, rng: &mut (impl Rng + ?Sized)) -> InjectedFault {
+    pub(crate) fn sample(&self, rng: &mut (impl Rng + ?Sized)) -> InjectedFault {
         let [failure_roll, latency_roll, fraction] = std::array::from_fn(|_| random_fraction(rng));
         let (min, max) = (*self.latency.start(), *self.latency.end());
         let spread = max.saturating_sub(min);

@@ -4,8 +4,9 @@ use parking_lot::Mutex;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
-use super::config::{ChaosConfig, ChaosConfigError};
+use super::config::ChaosConfig;
 use super::fault::InjectedFault;
+use crate::config_error::ConfigError;
 
 /// A chaos configuration and the random number generator shared by all its calls.
 #[derive(Debug)]
@@ -15,7 +16,7 @@ pub(crate) struct FaultInjector {
 }
 
 impl FaultInjector {
-    pub(crate) fn new(config: ChaosConfig, seed: u64) -> Result<Self, ChaosConfigError> {
+    pub(crate) fn new(config: ChaosConfig, seed: u64) -> Result<Self, ConfigError> {
         config.validate()?;
         Ok(Self {
             config,

@@ -6,8 +6,8 @@ mod config;
 mod fault;
 mod injector;
 
-pub use config::{ChaosConfig, ChaosConfigError};
-pub use fault::InjectedFault;
+pub use config::ChaosConfig;
+pub(crate) use fault::InjectedFault;
 pub(crate) use injector::FaultInjector;
 
 #[cfg(test)]

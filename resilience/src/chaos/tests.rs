@@ -8,14 +8,12 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use tokio::time::Instant;
 
-use super::{ChaosConfig, ChaosConfigError, InjectedFault};
+use super::{ChaosConfig, InjectedFault};
 use crate::backoff::Jitter;
 use crate::breaker::{BreakerState, CircuitBreakerConfig};
 use crate::call_effect::Outcome;
 use crate::hedge::HedgeConfig;
-use crate::pipeline::{
-    CallError, Pipeline, PipelineBuilder, PipelineError, RejectReason, Rejected,
-};
+use crate::pipeline::{CallError, Pipeline, PipelineBuilder, RejectReason, Rejected};
 use crate::retry::RetryConfig;
 use crate::test_support::ms;
 
@@ -53,26 +51,38 @@ fn rejected(result: Result<u32, CallError<&'static str>>) -> Rejected {
 fn invalid_config_is_rejected() {
     let chaos = ChaosConfig::new;
     for rate in [-0.1, 1.1, f64::INFINITY] {
-        let name = "refused";
-        let error = Err(ChaosConfigError::InvalidRate { name, rate });
-        assert_eq!(chaos().refused_rate(rate).validate(), error);
-        let name = "unknown";
-        let error = Err(ChaosConfigError::InvalidRate { name, rate });
-        assert_eq!(chaos().unknown_rate(rate).validate(), error);
-        let name = "latency";
-        let error = Err(ChaosConfigError::InvalidRate { name, rate });
-        assert_eq!(chaos().latency(rate, ms(1)..=ms(2)).validate(), error);
+        assert_eq!(
+            chaos().refused_rate(rate).validate().unwrap_err().key(),
+            "chaos.refused_rate"
+        );
+        assert_eq!(
+            chaos().unknown_rate(rate).validate().unwrap_err().key(),
+            "chaos.unknown_rate"
+        );
+        assert_eq!(
+            chaos()
+                .latency(rate, ms(1)..=ms(2))
+                .validate()
+                .unwrap_err()
+                .key(),
+            "chaos.latency"
+        );
     }
     assert!(chaos().refused_rate(f64::NAN).validate().is_err());
     let (refused, unknown) = (0.6, 0.5);
     let both = chaos().refused_rate(refused).unknown_rate(unknown);
-    let error = ChaosConfigError::FaultRatesExceedOne { refused, unknown };
-    assert_eq!(both.validate(), Err(error));
+    assert_eq!(both.validate().unwrap_err().key(), "chaos.unknown_rate");
     let (min, max) = (ms(2), ms(1));
-    let error = ChaosConfigError::InvertedLatency { min, max };
-    assert_eq!(chaos().latency(0.1, min..=max).validate(), Err(error));
+    assert_eq!(
+        chaos()
+            .latency(0.1, min..=max)
+            .validate()
+            .unwrap_err()
+            .key(),
+        "chaos.latency"
+    );
     let zero_latency = chaos().latency(0.1, ms(0)..=ms(0));
-    assert_eq!(zero_latency.validate(), Err(ChaosConfigError::ZeroLatency));
+    assert_eq!(zero_latency.validate().unwrap_err().key(), "chaos.latency");
     assert_eq!(chaos().validate(), Ok(()));
 }
 
@@ -243,7 +253,8 @@ fn chaos_must_be_innermost_policy_except_for_hedge() {
         .attempt_timeout(limit)
         .build();
     let error = outside.expect_err("chaos must be inside the attempt timeout");
-    assert_eq!(error, PipelineError::ChaosNotInnermost { inner });
+    assert_eq!(error.key(), "chaos");
+    assert!(error.reason().contains(inner), "{error}");
     let hedged = builder().idempotent().attempt_timeout(limit);
     let hedged = hedged
         .chaos(ChaosConfig::new())
@@ -252,5 +263,5 @@ fn chaos_must_be_innermost_policy_except_for_hedge() {
     let invalid = builder()
         .chaos(ChaosConfig::new().refused_rate(2.0))
         .build();
-    assert!(matches!(invalid, Err(PipelineError::Chaos(_))));
+    assert_eq!(invalid.unwrap_err().key(), "chaos.refused_rate");
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use thiserror::Error;
+use crate::config_error::ConfigError;
 
 /// The configuration of a [`SingleFlight`](super::SingleFlight).
 ///
@@ -21,20 +21,6 @@ use thiserror::Error;
 pub struct SingleFlightConfig {
     pub(super) capacity: usize,
     pub(super) max_join_age: Option<Duration>,
-}
-
-/// An error returned by [`SingleFlightConfig::validate`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum SingleFlightConfigError {
-    /// The capacity is 0, so no call would ever be coalesced. Set it to the number of keys that are
-    /// requested concurrently.
-    #[error("single flight capacity must be at least 1")]
-    ZeroCapacity,
-    /// [`SingleFlightConfig::max_join_age`] is zero, so no call would ever be coalesced. Increase
-    /// it or leave it unset.
-    #[error("single flight `max_join_age` must be greater than zero")]
-    ZeroJoinAge,
 }
 
 impl SingleFlightConfig {
@@ -65,17 +51,20 @@ impl SingleFlightConfig {
     ///
     /// # Errors
     ///
-    /// Returns the first [`SingleFlightConfigError`] that applies:
-    ///
-    /// - [`ZeroCapacity`](SingleFlightConfigError::ZeroCapacity) if the capacity is 0.
-    /// - [`ZeroJoinAge`](SingleFlightConfigError::ZeroJoinAge) if `max_join_age` is zero.
-    pub const fn validate(&self) -> Result<(), SingleFlightConfigError> {
+    /// Returns a [`ConfigError`] if the capacity or `max_join_age` is zero.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         match self {
-            Self { capacity: 0, .. } => Err(SingleFlightConfigError::ZeroCapacity),
+            Self { capacity: 0, .. } => Err(ConfigError::new(
+                "single_flight.capacity",
+                "must be at least 1",
+            )),
             Self {
                 max_join_age: Some(Duration::ZERO),
                 ..
-            } => Err(SingleFlightConfigError::ZeroJoinAge),
+            } => Err(ConfigError::new(
+                "single_flight.max_join_age",
+                "must be greater than zero",
+            )),
             Self { .. } => Ok(()),
         }
     }
@@ -95,13 +84,13 @@ mod tests {
         );
         assert_eq!(SingleFlightConfig::new(usize::MAX).validate(), Ok(()));
         assert_eq!(
-            SingleFlightConfig::new(0).validate(),
-            Err(SingleFlightConfigError::ZeroCapacity)
+            SingleFlightConfig::new(0).validate().unwrap_err().key(),
+            "single_flight.capacity"
         );
         let zero_join_age = config.max_join_age(Duration::ZERO);
         assert_eq!(
-            zero_join_age.validate(),
-            Err(SingleFlightConfigError::ZeroJoinAge)
+            zero_join_age.validate().unwrap_err().key(),
+            "single_flight.max_join_age"
         );
     }
 }

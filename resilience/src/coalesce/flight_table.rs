@@ -10,7 +10,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::config::SingleFlightConfig;
-#[cfg(feature = "cache")]
+#[cfg(feature = "local-cache")]
 use crate::sync_primitives::AtomicU64;
 use crate::sync_primitives::{AtomicBool, Mutex, lock_with_backoff};
 
@@ -49,27 +49,27 @@ pub(crate) struct ValidityToken(Arc<Validity>);
 struct Validity {
     invalidated: AtomicBool,
     /// The highest load number that was passed to `claim`.
-    #[cfg(feature = "cache")]
+    #[cfg(feature = "local-cache")]
     newest_load: AtomicU64,
 }
 
 impl ValidityToken {
     /// Returns whether the shared calls were removed by `forget`.
-    #[cfg(any(feature = "cache", all(test, greenroom_loom)))]
+    #[cfg(any(feature = "local-cache", all(test, greenroom_loom)))]
     pub(crate) fn is_invalidated(&self) -> bool {
         self.0.invalidated.load(Ordering::Acquire)
     }
 
     /// Records that `load` has a result to cache, and returns whether it is current. Loads are
     /// numbered in the order in which they started.
-    #[cfg(feature = "cache")]
+    #[cfg(feature = "local-cache")]
     pub(crate) fn claim(&self, load: u64) -> bool {
         self.0.newest_load.fetch_max(load, Ordering::AcqRel);
         self.is_current(load)
     }
 
     /// Returns whether the result of `load` is neither invalidated nor older than another result.
-    #[cfg(feature = "cache")]
+    #[cfg(feature = "local-cache")]
     pub(crate) fn is_current(&self, load: u64) -> bool {
         !self.is_invalidated() && self.0.newest_load.load(Ordering::Acquire) == load
     }

@@ -7,10 +7,10 @@ mod config;
 mod flight_table;
 mod single_flight;
 
-pub use config::{SingleFlightConfig, SingleFlightConfigError};
-#[cfg(feature = "cache")]
+pub use config::SingleFlightConfig;
+#[cfg(feature = "local-cache")]
 pub(crate) use flight_table::ValidityToken;
-pub use single_flight::{SingleFlight, Stats};
+pub use single_flight::{SingleFlight, SingleFlightStats};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

@@ -13,8 +13,9 @@ use std::fmt;
 use std::hash::Hash;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::config::{SingleFlightConfig, SingleFlightConfigError};
+use super::config::SingleFlightConfig;
 use super::flight_table::{FlightTable, ValidityToken, Waiter, forget};
+use crate::config_error::ConfigError;
 use crate::sync_primitives::Mutex;
 
 /// A request coalescer that merges concurrent calls for the same key into one call.
@@ -37,7 +38,7 @@ pub struct SingleFlight<K, V> {
 /// Cumulative statistics of a [`SingleFlight`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
-pub struct Stats {
+pub struct SingleFlightStats {
     /// Number of callers that started their own call, including those that bypassed coalescing.
     pub executed: u64,
     /// Number of callers that received the result of another caller's call.
@@ -53,7 +54,7 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
     /// # Errors
     ///
     /// Returns an error if `config` fails [`SingleFlightConfig::validate`].
-    pub fn new(config: &SingleFlightConfig) -> Result<Self, SingleFlightConfigError> {
+    pub fn new(config: &SingleFlightConfig) -> Result<Self, ConfigError> {
         config.validate()?;
         Ok(Self {
             config: *config,
@@ -198,8 +199,8 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
     /// Returns the cumulative numbers of calls that were executed, were coalesced or bypassed
     /// coalescing.
     #[must_use]
-    pub fn stats(&self) -> Stats {
-        Stats {
+    pub fn stats(&self) -> SingleFlightStats {
+        SingleFlightStats {
             executed: self.executed.load(Ordering::Relaxed),
             coalesced: self.coalesced.load(Ordering::Relaxed),
             bypassed: self.bypassed.load(Ordering::Relaxed),

@@ -4,7 +4,9 @@ use std::fmt;
 use std::future::{Future, Ready, ready};
 
 use super::call::FallbackCall;
-use crate::pipeline::{Attempt, Call, CallBuilder, CallError, Classify, Pipeline, WithAttempt};
+use crate::pipeline::{
+    Attempt, CallBuilder, CallError, CallFuture, Classify, Pipeline, WithAttempt,
+};
 
 /// A call builder with a fallback, created by [`CallBuilder::fallback`].
 #[derive(Clone, Copy)]
@@ -76,7 +78,7 @@ impl<'p, K, G> WithFallback<'p, K, G> {
     pub fn call<F, Fut, B, T, E>(
         self,
         make_call: F,
-    ) -> FallbackCall<Call<&'p Pipeline, K, F, Fut, E>, G, B>
+    ) -> FallbackCall<CallFuture<&'p Pipeline, K, F, Fut, E>, G, B>
     where
         F: FnMut() -> Fut,
         Fut: Future<Output = Result<T, E>>,
@@ -104,7 +106,7 @@ impl<'p, K, G> WithFallback<'p, K, G> {
     pub fn call_with<F, Fut, B, T, E>(
         self,
         make_call: F,
-    ) -> FallbackCall<Call<&'p Pipeline, K, WithAttempt<F, E>, Fut, E>, G, B>
+    ) -> FallbackCall<CallFuture<&'p Pipeline, K, WithAttempt<F, E>, Fut, E>, G, B>
     where
         F: FnMut(Attempt<'_, E>) -> Fut,
         Fut: Future<Output = Result<T, E>>,

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use pin_project::pin_project;
 
 use crate::call_effect::Outcome;
-use crate::pipeline::{Call, CallError, Classify, MakeAttempt, Pipeline};
+use crate::pipeline::{CallError, CallFuture, Classify, MakeAttempt, Pipeline};
 
 /// The future of a call with a fallback, returned by
 /// [`WithFallback::call`](super::WithFallback::call).
@@ -48,7 +48,7 @@ impl<C, G, Fut> FallbackCall<C, G, Fut> {
     }
 }
 
-impl<P, K, M, A, G, Fut, T, E> Future for FallbackCall<Call<P, K, M, A, E>, G, Fut>
+impl<P, K, M, A, G, Fut, T, E> Future for FallbackCall<CallFuture<P, K, M, A, E>, G, Fut>
 where
     P: Borrow<Pipeline>,
     K: Classify<T, E>,

@@ -104,7 +104,7 @@ async fn another_pipeline_can_be_the_fallback() {
     let Err(CallError::Rejected(rejected, _)) = call(false).await else {
         panic!("expected both pipelines to time out");
     };
-    assert_eq!(&*rejected.pipeline, "far");
+    assert_eq!(rejected.pipeline(), "far");
 }
 
 #[tokio::test(start_paused = true)]

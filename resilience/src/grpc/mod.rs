@@ -6,10 +6,11 @@ pub mod client;
 mod pushback;
 mod server;
 mod status_mapping;
-mod timeout_header;
+pub(crate) mod timeout_header;
 
 pub use client::{GrpcClient, GrpcClientLayer};
 pub use pushback::{Pushback, RETRY_PUSHBACK};
 pub use server::{GrpcServerLayer, GrpcServerService};
 pub use status_mapping::{CodeClassifier, classify_code};
-pub use timeout_header::{GRPC_TIMEOUT, InvalidTimeout, encode_timeout, parse_timeout};
+use timeout_header::parse_timeout;
+pub use timeout_header::{GRPC_TIMEOUT, encode_timeout};

@@ -46,8 +46,8 @@ pub const fn classify_code(code: Code, pushback: Option<Pushback>) -> Classifica
 /// A classifier for results whose error is a [`Status`]. It applies [`classify_code`], and passes a
 /// pushback delay to the policies.
 ///
-/// Unlike the [client layer](super::client), it cannot follow [`Pushback::Stop`], so an idempotent
-/// call is still retried.
+/// Unlike the [client layer](super::client), it cannot follow a negative pushback, so an
+/// idempotent call is still retried.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CodeClassifier;
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use thiserror::Error;
-
+use crate::config_error::ConfigError;
 use crate::retry::{RetryBudget, RetryBudgetConfig};
 
 /// Upper bound on concurrent attempts. Each further attempt costs as much and helps less.
@@ -36,7 +35,7 @@ const DEFAULT_MIN_DELAY: Duration = Duration::from_millis(1);
 ///
 /// let adaptive = HedgeConfig::quantile(0.95).min_delay(Duration::from_millis(5)).max_attempts(3);
 /// adaptive.validate()?;
-/// # Ok::<(), greenroom_resilience::hedge::HedgeConfigError>(())
+/// # Ok::<(), greenroom_resilience::ConfigError>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq)]
 #[must_use = "a configuration does nothing until it is added to a pipeline"]
@@ -160,69 +159,57 @@ impl HedgeConfig {
     }
 }
 
-/// An error returned by [`HedgeConfig::validate`].
-///
-/// Errors compare by value, so one that contains NaN is not equal to itself.
-#[derive(Debug, Clone, Copy, PartialEq, Error)]
-#[non_exhaustive]
-pub enum HedgeConfigError {
-    /// The fixed delay or `min_delay` is zero, so every call could be sent twice immediately.
-    #[error("hedge `delay` or `min_delay` must be greater than zero")]
-    ZeroDelay,
-    /// The latency quantile for the hedge delay is not in `(0, 0.99]`. A higher quantile cannot be
-    /// estimated from a few hundred samples.
-    #[error("hedge `quantile` must be greater than 0 and at most {MAX_QUANTILE}, got {quantile}")]
-    InvalidQuantile {
-        /// The invalid latency quantile that was configured for the hedge delay.
-        quantile: f64,
-    },
-    /// The number of attempts, including the first, is not between 2 and 5.
-    #[error("hedge `max_attempts` must be between 2 and {MAX_ATTEMPTS}, got {attempts}")]
-    InvalidAttempts {
-        /// The invalid `max_attempts` that was configured for hedging.
-        attempts: u32,
-    },
-    /// The budget's ratio of hedges to calls is not between 0 and 1.
-    #[error("hedge budget `ratio` must be between 0 and 1, got {ratio}")]
-    InvalidBudgetRatio {
-        /// The invalid ratio of hedged attempts to calls that was configured.
-        ratio: f64,
-    },
-    /// The budget would never allow a hedged attempt. Raise its `ratio` or `min_per_second`.
-    #[error("hedge budget allows no attempts: `ratio` and `min_per_second` are both zero")]
-    EmptyBudget,
-}
-
 impl HedgeConfig {
     /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// Returns the first [`HedgeConfigError`] that applies.
-    pub fn validate(&self) -> Result<(), HedgeConfigError> {
+    /// Returns a [`ConfigError`] if a delay is zero, the quantile is not in `(0, 0.99]`,
+    /// `max_attempts` is not 2 to 5, or the budget allows no attempts or has a ratio outside `[0,
+    /// 1]`.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         match self.delay {
-            HedgeDelay::Fixed(Duration::ZERO)
-            | HedgeDelay::Quantile {
+            HedgeDelay::Fixed(Duration::ZERO) => {
+                return Err(ConfigError::new("hedge.delay", "must be greater than zero"));
+            }
+            HedgeDelay::Quantile {
                 min: Duration::ZERO,
                 ..
-            } => return Err(HedgeConfigError::ZeroDelay),
+            } => {
+                return Err(ConfigError::new(
+                    "hedge.min_delay",
+                    "must be greater than zero",
+                ));
+            }
             HedgeDelay::Quantile { quantile, .. }
                 if !(quantile > 0.0 && quantile <= MAX_QUANTILE) =>
             {
-                return Err(HedgeConfigError::InvalidQuantile { quantile });
+                return Err(ConfigError::new(
+                    "hedge.quantile",
+                    &format!("must be above 0 and at most {MAX_QUANTILE}, but is {quantile}"),
+                ));
             }
             HedgeDelay::Fixed(_) | HedgeDelay::Quantile { .. } => {}
         }
         let attempts = self.max_attempts;
         if !(2..=MAX_ATTEMPTS).contains(&attempts) {
-            return Err(HedgeConfigError::InvalidAttempts { attempts });
+            return Err(ConfigError::new(
+                "hedge.max_attempts",
+                &format!("must be between 2 and {MAX_ATTEMPTS}, but is {attempts}"),
+            ));
         }
         if let HedgeBudget::Custom(budget) = self.budget {
             if let Some(ratio) = budget.invalid_ratio() {
-                return Err(HedgeConfigError::InvalidBudgetRatio { ratio });
+                return Err(ConfigError::new(
+                    "hedge.budget.ratio",
+                    &format!("must be between 0 and 1, but is {ratio}"),
+                ));
             }
             if budget.is_empty() {
-                return Err(HedgeConfigError::EmptyBudget);
+                return Err(ConfigError::new(
+                    "hedge.budget",
+                    "allows no attempts; raise `ratio` or `min_per_second`",
+                ));
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ mod config;
 mod latency_window;
 mod state;
 
-pub use config::{HedgeConfig, HedgeConfigError};
+pub use config::HedgeConfig;
 pub(crate) use state::{HedgeSchedule, Hedger};
 
 #[cfg(test)]

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::config::{HedgeConfig, HedgeConfigError, HedgeDelay};
+use super::config::{HedgeConfig, HedgeDelay};
 use super::latency_window::LatencyWindow;
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
+use crate::config_error::ConfigError;
 use crate::retry::RetryBudget;
 use crate::sync_primitives::{AtomicU64, Mutex, lock_with_backoff};
 
@@ -51,7 +52,7 @@ pub(crate) struct HedgeSchedule {
 }
 
 impl Hedger {
-    pub(crate) fn new(config: HedgeConfig) -> Result<Self, HedgeConfigError> {
+    pub(crate) fn new(config: HedgeConfig) -> Result<Self, ConfigError> {
         config.validate()?;
         let adaptive_delay = match config.delay {
             HedgeDelay::Fixed(_) => None,
@@ -72,7 +73,7 @@ impl Hedger {
 
     /// Returns a hedger for `config` that inherits the recorded latencies and the budget usage.
     /// Calls in flight finish on the old hedger.
-    pub(crate) fn reconfigured(&self, config: HedgeConfig) -> Result<Self, HedgeConfigError> {
+    pub(crate) fn reconfigured(&self, config: HedgeConfig) -> Result<Self, ConfigError> {
         let mut hedger = Self::new(config)?;
         hedger.clock = self.clock;
         if let (Some(from), Some(budget_config)) = (&self.budget, config.budget_config()) {

@@ -8,12 +8,12 @@ use super::events::EventBus;
 use super::name::PipelineName;
 use super::pipeline::{Pipeline, Shared};
 use super::policy_state::Policy;
-use super::validate::PipelineError;
 use crate::adaptive::AdaptiveLimiterConfig;
 use crate::breaker::CircuitBreakerConfig;
 use crate::bulkhead::BulkheadConfig;
 #[cfg(feature = "chaos")]
 use crate::chaos::ChaosConfig;
+use crate::config_error::ConfigError;
 use crate::hedge::HedgeConfig;
 use crate::rate_limit::{LeasedRateLimiter, RateLimiterConfig};
 use crate::retry::RetryConfig;
@@ -68,7 +68,7 @@ impl PolicySpec {
 
     /// Returns whether this is a load shedder that measures how long calls wait in outer policies.
     pub(super) const fn needs_queue_delay(&self) -> bool {
-        matches!(self, Self::LoadShed(LoadShedderConfig::QueueDelay(_)))
+        matches!(self, Self::LoadShed(shed) if shed.uses_queue_delay())
     }
 
     /// Returns whether the policy makes calls wait in FIFO order.
@@ -90,7 +90,7 @@ impl PolicySpec {
     }
 
     /// Validates this policy's configuration in isolation.
-    fn validate(&self) -> Result<(), PipelineError> {
+    fn validate(&self) -> Result<(), ConfigError> {
         match self {
             Self::Timeout(_) | Self::AttemptTimeout(_) | Self::LeasedRateLimit(_) => {}
             Self::Retry(retry) => retry.validate()?,
@@ -269,9 +269,16 @@ impl PipelineBuilder {
     ///
     /// # Errors
     ///
-    /// Returns a [`PipelineError`] if a policy's configuration is invalid, or if the policies
-    /// cannot be combined in this order.
-    pub fn build(self) -> Result<Pipeline, PipelineError> {
+    /// Returns a [`ConfigError`] if a policy is invalid or added twice, or if one of these rules is
+    /// broken:
+    ///
+    /// - `timeout` comes first, and is longer than `attempt_timeout`. Neither is zero.
+    /// - A breaker, a throttle or an adaptive limit comes after `retry`, to observe each attempt.
+    /// - Shedding by queue delay comes after a bulkhead or rate limit with a FIFO queue.
+    /// - `attempt_timeout`, `chaos` and `hedge` come last, in that order.
+    /// - With a hedge, or with both `retry` and `attempt_timeout`, idempotency is declared.
+    /// - With `retry`, a hedge has no budget of its own.
+    pub fn build(self) -> Result<Pipeline, ConfigError> {
         let pipeline = self.build_with_event_bus(&Arc::new(EventBus::new(&self.name)))?;
         pipeline.log_lints();
         Ok(pipeline)
@@ -281,7 +288,7 @@ impl PipelineBuilder {
     pub(super) fn build_with_event_bus(
         &self,
         event_bus: &Arc<EventBus>,
-    ) -> Result<Pipeline, PipelineError> {
+    ) -> Result<Pipeline, ConfigError> {
         let seed = self.seed_or_random();
         let shared = self.build_shared(event_bus, |spec| Policy::new(spec, seed, event_bus))?;
         Ok(Pipeline::from(shared))
@@ -292,8 +299,8 @@ impl PipelineBuilder {
     pub(super) fn build_shared(
         &self,
         event_bus: &Arc<EventBus>,
-        make_policy: impl FnMut(&PolicySpec) -> Result<Policy, PipelineError>,
-    ) -> Result<Shared, PipelineError> {
+        make_policy: impl FnMut(&PolicySpec) -> Result<Policy, ConfigError>,
+    ) -> Result<Shared, ConfigError> {
         self.validate()?;
         let policies: Box<[Policy]> = self
             .specs
@@ -319,7 +326,7 @@ impl PipelineBuilder {
     /// # Errors
     ///
     /// Returns the first of the [`validation_errors`](Self::validation_errors).
-    pub fn validate(&self) -> Result<(), PipelineError> {
+    pub fn validate(&self) -> Result<(), ConfigError> {
         self.validation_errors()
             .into_iter()
             .next()
@@ -330,7 +337,7 @@ impl PipelineBuilder {
     /// contributes at most one error about its place in the order of policies, and one about its
     /// own configuration.
     #[must_use]
-    pub fn validation_errors(&self) -> Vec<PipelineError> {
+    pub fn validation_errors(&self) -> Vec<ConfigError> {
         let mut errors = super::validate::validate_composition(&self.specs, self.idempotency);
         errors.extend(self.specs.iter().filter_map(|spec| spec.validate().err()));
         errors

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use super::attempt::{Attempt, WithAttempt};
-use super::call_future::Call;
+use super::call_future::CallFuture;
 use super::call_options::CallOptions;
 use super::classifier::{Classify, RetryAfter, Unclassified};
 use super::pipeline::Pipeline;
@@ -141,13 +141,13 @@ impl<'p, K> CallBuilder<'p, K> {
     /// # Cancel safety
     ///
     /// Dropping the future cancels the running attempt and releases all permits.
-    pub fn call<F, Fut, T, E>(self, make_attempt: F) -> Call<&'p Pipeline, K, F, Fut, E>
+    pub fn call<F, Fut, T, E>(self, make_attempt: F) -> CallFuture<&'p Pipeline, K, F, Fut, E>
     where
         F: FnMut() -> Fut,
         Fut: Future<Output = Result<T, E>>,
         K: Classify<T, E>,
     {
-        Call::new(self.pipeline, self.options, self.classifier, make_attempt)
+        CallFuture::new(self.pipeline, self.options, self.classifier, make_attempt)
     }
 
     /// Executes the call with a closure that receives an [`Attempt`], which provides the attempt
@@ -190,14 +190,14 @@ impl<'p, K> CallBuilder<'p, K> {
     pub fn call_with<F, Fut, T, E>(
         self,
         make_attempt: F,
-    ) -> Call<&'p Pipeline, K, WithAttempt<F, E>, Fut, E>
+    ) -> CallFuture<&'p Pipeline, K, WithAttempt<F, E>, Fut, E>
     where
         F: FnMut(Attempt<'_, E>) -> Fut,
         Fut: Future<Output = Result<T, E>>,
         K: Classify<T, E>,
     {
         let make_attempt = WithAttempt::new(make_attempt);
-        Call::new(self.pipeline, self.options, self.classifier, make_attempt)
+        CallFuture::new(self.pipeline, self.options, self.classifier, make_attempt)
     }
 
     fn map_classifier<K2>(self, map: impl FnOnce(K) -> K2) -> CallBuilder<'p, K2> {

@@ -1,4 +1,4 @@
-//! [`Call`]: the future of one call.
+//! [`CallFuture`]: the future of one call.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -32,14 +32,14 @@ use super::reloadable::PolicyGuard;
 /// Dropping the future cancels the running attempt and releases all permits.
 #[pin_project(PinnedDrop)]
 #[must_use = "futures do nothing unless polled"]
-pub struct Call<P: Borrow<Pipeline>, K, M, Fut, E> {
+pub struct CallFuture<P: Borrow<Pipeline>, K, M, Fut, E> {
     pipeline: P,
     policy_guard: PolicyGuard,
     #[pin]
     execution: Execution<K, M, Fut, E>,
 }
 
-impl<P: Borrow<Pipeline>, K, M, Fut, E> Call<P, K, M, Fut, E> {
+impl<P: Borrow<Pipeline>, K, M, Fut, E> CallFuture<P, K, M, Fut, E> {
     /// Creates a call whose attempts come from `attempt_factory`. Use this with a custom
     /// [`MakeAttempt`] implementation, and [`Pipeline::call`] with a closure.
     #[inline]
@@ -95,7 +95,7 @@ impl<P: Borrow<Pipeline>, K, M, Fut, E> Call<P, K, M, Fut, E> {
     }
 }
 
-impl<P, K, M, Fut, T, E> Future for Call<P, K, M, Fut, E>
+impl<P, K, M, Fut, T, E> Future for CallFuture<P, K, M, Fut, E>
 where
     P: Borrow<Pipeline>,
     M: MakeAttempt<T, E, Future = Fut>,
@@ -113,7 +113,7 @@ where
 }
 
 #[pinned_drop]
-impl<P: Borrow<Pipeline>, K, M, Fut, E> PinnedDrop for Call<P, K, M, Fut, E> {
+impl<P: Borrow<Pipeline>, K, M, Fut, E> PinnedDrop for CallFuture<P, K, M, Fut, E> {
     fn drop(self: Pin<&mut Self>) {
         let this = self.project();
         if !this.execution.is_finished() {
@@ -123,9 +123,9 @@ impl<P: Borrow<Pipeline>, K, M, Fut, E> PinnedDrop for Call<P, K, M, Fut, E> {
     }
 }
 
-impl<P: Borrow<Pipeline>, K, M, Fut, E> fmt::Debug for Call<P, K, M, Fut, E> {
+impl<P: Borrow<Pipeline>, K, M, Fut, E> fmt::Debug for CallFuture<P, K, M, Fut, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Call")
+        f.debug_struct("CallFuture")
             .field("pipeline", &self.pipeline.borrow().name())
             .field("execution", &self.execution)
             .finish_non_exhaustive()

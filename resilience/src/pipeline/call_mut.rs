@@ -16,7 +16,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::attempt::MakeAttempt;
 use super::call_builder::CallBuilder;
-use super::call_future::Call;
+use super::call_future::CallFuture;
 use super::classifier::{Classify, Unclassified};
 use super::pipeline::Pipeline;
 
@@ -128,7 +128,7 @@ impl Pipeline {
         &self,
         client: &'a mut C,
         make_attempt: F,
-    ) -> Call<&Self, Unclassified, WithMut<'a, C, F>, Fut, E>
+    ) -> CallFuture<&Self, Unclassified, WithMut<'a, C, F>, Fut, E>
     where
         F: FnMut(MutGuard<'a, C>) -> Fut,
         Fut: Future<Output = Result<T, E>>,
@@ -152,7 +152,7 @@ impl<'p, K> CallBuilder<'p, K> {
         self,
         client: &'a mut C,
         make_attempt: F,
-    ) -> Call<&'p Pipeline, K, WithMut<'a, C, F>, Fut, E>
+    ) -> CallFuture<&'p Pipeline, K, WithMut<'a, C, F>, Fut, E>
     where
         F: FnMut(MutGuard<'a, C>) -> Fut,
         Fut: Future<Output = Result<T, E>>,
@@ -162,6 +162,6 @@ impl<'p, K> CallBuilder<'p, K> {
             client: Arc::new(Mutex::new(client)),
             make_attempt,
         };
-        Call::new(self.pipeline, self.options, self.classifier, attempts)
+        CallFuture::new(self.pipeline, self.options, self.classifier, attempts)
     }
 }

@@ -21,7 +21,7 @@ use tracing::Span;
 
 use super::attempt::MakeAttempt;
 use super::call_builder::CallBuilder;
-use super::call_future::Call;
+use super::call_future::CallFuture;
 use super::classifier::Classify;
 use super::error::{CallError, RejectReason};
 use super::pipeline::{Pipeline, PolicySource, Shared};
@@ -113,7 +113,12 @@ impl<K> CallBuilder<'_, K> {
             operation: Arc::new(operation),
         };
         let pipeline = Pipeline { source };
-        let mut call = pin!(Call::new(pipeline, self.options, self.classifier, factory));
+        let mut call = pin!(CallFuture::new(
+            pipeline,
+            self.options,
+            self.classifier,
+            factory
+        ));
         let mut result = poll_fn(|cx| {
             let (mut execution, shared) = call.as_mut().execution();
             // Poll without a timer first, because timers panic once the runtime has shut down.
@@ -285,7 +290,7 @@ struct BlockingTask {
 #[derive(Default)]
 struct ThreadPermits {
     bulkhead: Option<RawPermit>,
-    adaptive: Option<adaptive::Permit>,
+    adaptive: Option<adaptive::AdaptivePermit>,
     load_shed: bool,
 }
 

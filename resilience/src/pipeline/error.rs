@@ -22,8 +22,7 @@ use crate::throttle::Throttled;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Rejected {
-    /// The name of the pipeline that rejected the call or timed it out.
-    pub pipeline: PipelineName,
+    pub(super) pipeline: PipelineName,
     /// The policy that rejected the call, and the cause.
     pub reason: RejectReason,
     /// The delay after which the policy that rejected the call may admit it, if known.
@@ -143,6 +142,12 @@ impl fmt::Display for RejectReason {
 }
 
 impl Rejected {
+    /// Returns the name of the pipeline that rejected the call or timed it out.
+    #[must_use]
+    pub fn pipeline(&self) -> &str {
+        &self.pipeline
+    }
+
     /// Returns whether the service may have executed the call: [`Outcome::Unknown`] if any attempt
     /// had an unknown outcome, and [`Outcome::Refused`] otherwise. An attempt that timed out has an
     /// unknown outcome, unless it was never sent or was rolled back.
@@ -206,6 +211,7 @@ impl Eq for Rejected {}
 /// `anyhow::Error` and `Box<dyn Error + Send + Sync>` do not implement it. For those, use
 /// [`flatten`](Self::flatten) before `?`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum CallError<E> {
     /// The last attempt failed. Holds that attempt's error and the outcome of the call. The message
     /// and the source are those of the error.
@@ -226,6 +232,38 @@ impl<E> CallError<E> {
         match self {
             Self::Inner(_, outcome) => *outcome,
             Self::Rejected(rejected, _) => rejected.outcome(),
+        }
+    }
+
+    /// Returns the error with which the call failed, or `None` if a policy ended the call.
+    #[must_use]
+    pub const fn inner(&self) -> Option<&E> {
+        match self {
+            Self::Inner(error, _) => Some(error),
+            Self::Rejected(..) => None,
+        }
+    }
+
+    /// Returns the rejection, if a policy rejected the call or a timeout expired.
+    #[must_use]
+    pub const fn rejected(&self) -> Option<&Rejected> {
+        match self {
+            Self::Inner(..) => None,
+            Self::Rejected(rejected, _) => Some(rejected),
+        }
+    }
+
+    /// Passes the fields of the variant to its closure. Unlike a `match` in another Greenroom
+    /// crate, a call of this stops compiling when a variant is added.
+    #[doc(hidden)]
+    pub fn fold<T>(
+        self,
+        on_inner: impl FnOnce(E, Outcome) -> T,
+        on_rejected: impl FnOnce(Rejected, Option<E>) -> T,
+    ) -> T {
+        match self {
+            Self::Inner(error, outcome) => on_inner(error, outcome),
+            Self::Rejected(rejected, last_error) => on_rejected(rejected, last_error),
         }
     }
 

@@ -250,7 +250,7 @@ where
                 Stage::Waiting(_) if !may_wait => return Poll::Pending,
                 Stage::Waiting(wake_at) => ready!(self.poll_wait(shared, wake_at, cx))?,
                 Stage::Running => return Poll::Ready(Ok(())),
-                Stage::Finished => panic!("`Call` polled after completion"),
+                Stage::Finished => panic!("`CallFuture` polled after completion"),
             }
         }
     }

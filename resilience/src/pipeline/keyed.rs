@@ -17,13 +17,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::builder::PipelineBuilder;
-use super::events::{EventBus, Events};
+use super::events::{EventBus, PipelineEvents};
 use super::name::PipelineName;
 use super::pipeline::{Pipeline, Shared};
 use super::policy_state::{EvictionCost, Policy};
 use super::reloadable::PolicyGuard;
-use super::validate::PipelineError;
 use crate::clock::CachedNow;
+use crate::config_error::ConfigError;
 use crate::lock_backoff::lock_with_backoff;
 use crate::lru::{LruMap, MAX_KEYS};
 
@@ -102,12 +102,14 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
     ///
     /// # Errors
     ///
-    /// Returns the errors of [`PipelineBuilder::build`], or
-    /// [`InvalidCapacity`](PipelineError::InvalidCapacity) if `capacity` is zero or greater than
+    /// Returns a [`ConfigError`] if [`PipelineBuilder::build`] would, or if `capacity` is not 1 to
     /// `u32::MAX - 1`.
-    pub fn new(builder: PipelineBuilder, capacity: usize) -> Result<Self, PipelineError> {
+    pub fn new(builder: PipelineBuilder, capacity: usize) -> Result<Self, ConfigError> {
         if !(1..=MAX_KEYS).contains(&capacity) {
-            return Err(PipelineError::InvalidCapacity { capacity });
+            return Err(ConfigError::new(
+                "capacity",
+                &format!("must be 1 to `u32::MAX - 1` keys, but is {capacity}"),
+            ));
         }
         builder.clone().build()?;
         let table = Table {
@@ -176,7 +178,7 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
 
     /// Subscribes to future events of the pipelines of all keys; see [`events`](super::events).
     /// Events do not include the key.
-    pub fn subscribe(&self) -> Events {
+    pub fn subscribe(&self) -> PipelineEvents {
         self.event_bus.subscribe()
     }
 

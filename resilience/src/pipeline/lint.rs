@@ -12,7 +12,7 @@ use crate::retry::RetryConfig;
 ///
 /// Logged by [`build`](super::PipelineBuilder::build), and returned by
 /// [`Pipeline::lints`](super::Pipeline::lints). An invalid configuration produces a
-/// [`PipelineError`](super::PipelineError) instead.
+/// [`ConfigError`](crate::ConfigError) instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Lint {

@@ -31,18 +31,16 @@ mod validate;
 pub use attempt::{Attempt, MakeAttempt, WithAttempt};
 pub use builder::PipelineBuilder;
 pub use call_builder::CallBuilder;
-pub use call_future::Call;
+pub use call_future::CallFuture;
 pub use call_mut::{MutGuard, WithMut};
 pub use call_options::CallOptions;
 pub use classifier::{Classify, RetryAfter, Unclassified};
 pub use error::{CallError, RejectReason, Rejected};
-pub use events::{Event, EventKind, Events};
+pub use events::{EventKind, PipelineEvent, PipelineEvents};
 pub use keyed::KeyedPipeline;
 pub use lint::Lint;
-pub use name::PipelineName;
 pub use pipeline::Pipeline;
-pub use snapshot::{Concurrency, Snapshot};
-pub use validate::PipelineError;
+pub use snapshot::PipelineSnapshot;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

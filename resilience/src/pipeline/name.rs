@@ -10,7 +10,7 @@ const INLINE_CAPACITY: usize = 16;
 // Updating a reference count took a fifth of a rejection's time, and more with several threads.
 // smol_str avoids that too, but copying its unaligned payload cost as much as it saved.
 #[derive(Clone, PartialEq, Eq)]
-pub struct PipelineName(Repr);
+pub(super) struct PipelineName(Repr);
 
 #[derive(Clone, PartialEq, Eq)]
 #[repr(u64)]

@@ -56,9 +56,9 @@ pub(super) struct ColdPermits {
     /// The call's entry in the bulkhead queue. Dropping it leaves the queue.
     bulkhead_waiter: Option<Waiter>,
     /// The throttle's permit. It must be passed to `record` or `cancel` on release.
-    pub(super) throttle: Option<throttle::Permit>,
+    pub(super) throttle: Option<throttle::ThrottlePermit>,
     /// The adaptive limiter's permit. It must be passed to `record` or `cancel` on release.
-    pub(super) adaptive: Option<adaptive::Permit>,
+    pub(super) adaptive: Option<adaptive::AdaptivePermit>,
     pub(super) hedge: Option<HedgeSchedule>,
     /// The fault injected into the current attempt.
     #[cfg(feature = "chaos")]

@@ -5,10 +5,10 @@ use std::future::Future;
 use std::sync::Arc;
 
 use super::builder::PipelineBuilder;
-use super::call_future::Call;
+use super::call_future::CallFuture;
 use super::call_options::CallOptions;
 use super::classifier::Unclassified;
-use super::events::{EventBus, EventKind, Events};
+use super::events::{EventBus, EventKind, PipelineEvents};
 use super::lint::Lint;
 use super::name::PipelineName;
 use super::policy_state::Policy;
@@ -141,7 +141,7 @@ impl Pipeline {
     /// assert_eq!((&*event.pipeline, event.policy), ("shop", "circuit_breaker"));
     /// # Ok(()) }
     /// ```
-    pub fn subscribe(&self) -> Events {
+    pub fn subscribe(&self) -> PipelineEvents {
         self.event_bus().subscribe()
     }
 
@@ -159,12 +159,12 @@ impl Pipeline {
     /// # Cancel safety
     ///
     /// Dropping the future cancels the running attempt and releases all permits.
-    pub fn call<F, Fut, T, E>(&self, make_attempt: F) -> Call<&Self, Unclassified, F, Fut, E>
+    pub fn call<F, Fut, T, E>(&self, make_attempt: F) -> CallFuture<&Self, Unclassified, F, Fut, E>
     where
         F: FnMut() -> Fut,
         Fut: Future<Output = Result<T, E>>,
     {
-        Call::new(self, CallOptions::new(), Unclassified, make_attempt)
+        CallFuture::new(self, CallOptions::new(), Unclassified, make_attempt)
     }
 
     /// Emits [`EventKind::FallbackInvoked`].

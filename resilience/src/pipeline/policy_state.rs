@@ -12,7 +12,6 @@ use super::events::EventBus;
 use super::permits::{Permits, RetryState};
 use super::pipeline::Shared;
 use super::policy_rejection::PolicyRejection;
-use super::validate::PipelineError;
 use crate::adaptive::AdaptiveLimiter;
 use crate::breaker::{BreakerState, CircuitBreaker};
 use crate::bulkhead::Bulkhead;
@@ -21,6 +20,7 @@ use crate::call_effect::Outcome;
 use crate::chaos::FaultInjector;
 use crate::classification::Classification;
 use crate::clock::CachedNow;
+use crate::config_error::ConfigError;
 use crate::hedge::{HedgeSchedule, Hedger};
 use crate::rate_limit::{LeasedRateLimiter, RateLimiter};
 use crate::retry::Retrier;
@@ -96,7 +96,7 @@ impl Policy {
         spec: &PolicySpec,
         seed: u64,
         event_bus: &Arc<EventBus>,
-    ) -> Result<Self, PipelineError> {
+    ) -> Result<Self, ConfigError> {
         Ok(match spec {
             PolicySpec::Timeout(timeout) => Self::Timeout(*timeout),
             PolicySpec::AttemptTimeout(timeout) => Self::AttemptTimeout(*timeout),
@@ -138,7 +138,7 @@ impl Policy {
         spec: &PolicySpec,
         seed: u64,
         event_bus: &Arc<EventBus>,
-    ) -> Result<Self, PipelineError> {
+    ) -> Result<Self, ConfigError> {
         Ok(match (self, spec) {
             (Self::Retry(retrier), PolicySpec::Retry(config)) => {
                 retrier.reconfigure(config)?;

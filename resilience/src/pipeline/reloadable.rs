@@ -3,7 +3,7 @@
 //! # Design
 //!
 //! A call keeps the policy list that it started with, so that its permits return to the policies
-//! that issued them. Holding the list costs about 20 ns per call, or 50 ns with many calls in
+//! that issued them. Holding the list adds to the cost of each call, more so with many calls in
 //! flight. Pipelines outside a registry do not pay this cost.
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::builder::{PipelineBuilder, PolicySpec};
 use super::events::EventBus;
 use super::pipeline::{Pipeline, PolicySource, Shared};
 use super::policy_state::Policy;
-use super::validate::PipelineError;
+use crate::config_error::ConfigError;
 
 /// The state shared by the clones of a reloadable pipeline.
 ///
@@ -65,7 +65,7 @@ impl Pipeline {
     }
 
     /// Builds a pipeline that can be [reconfigured](Self::reconfigure).
-    pub(crate) fn new_reloadable(builder: PipelineBuilder) -> Result<Self, PipelineError> {
+    pub(crate) fn new_reloadable(builder: PipelineBuilder) -> Result<Self, ConfigError> {
         let event_bus = Arc::new(EventBus::new(builder.name()));
         let seed = builder.seed_or_random();
         let shared =
@@ -92,7 +92,7 @@ impl Pipeline {
     /// # Panics
     ///
     /// Panics if the pipeline was not created by [`new_reloadable`](Self::new_reloadable).
-    pub(crate) fn reconfigure(&self, builder: &PipelineBuilder) -> Result<(), PipelineError> {
+    pub(crate) fn reconfigure(&self, builder: &PipelineBuilder) -> Result<(), ConfigError> {
         let PolicySource::Reloadable(reloadable) = &self.source else {
             panic!("only pipelines created by `new_reloadable` can be reconfigured");
         };

@@ -1,4 +1,4 @@
-//! [`Snapshot`]: the current state of a pipeline's policies.
+//! [`PipelineSnapshot`]: the current state of a pipeline's policies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::shed::Criticality;
 /// A field is `None` if the pipeline does not have the corresponding policy.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
-pub struct Snapshot {
+pub struct PipelineSnapshot {
     /// The name of the pipeline that the snapshot describes.
     pub pipeline: Arc<str>,
     /// The state and sliding window statistics of the circuit breaker.
@@ -30,8 +30,11 @@ pub struct Snapshot {
     /// The number of retries that the retry budget currently allows, or `None` if there is no
     /// budget.
     pub retry_budget_available: Option<u64>,
-    /// The current adaptive concurrency limit and the number of calls in flight.
-    pub adaptive: Option<Concurrency>,
+    /// The number of concurrent calls that the adaptive limiter currently allows.
+    pub adaptive_limit: Option<usize>,
+    /// The number of calls in flight in the adaptive limiter. It can temporarily exceed
+    /// `adaptive_limit` after the limit decreases.
+    pub adaptive_in_flight: Option<usize>,
     /// The utilization measured by the load shedder; see
     /// [`LoadShedder::utilization`](crate::shed::LoadShedder::utilization).
     pub utilization: Option<f64>,
@@ -40,15 +43,6 @@ pub struct Snapshot {
     /// The delay before a hedged attempt starts. For a quantile-based delay, `None` until enough
     /// latencies have been recorded.
     pub hedge_delay: Option<Duration>,
-}
-
-/// A concurrency limit and its current usage.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Concurrency {
-    /// The number of concurrent calls that the adaptive limiter currently allows.
-    pub limit: usize,
-    /// The number of calls in flight. It can temporarily exceed `limit` after the limit decreases.
-    pub in_flight: usize,
 }
 
 impl Pipeline {
@@ -73,16 +67,17 @@ impl Pipeline {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use]
-    pub fn snapshot(&self) -> Snapshot {
+    pub fn snapshot(&self) -> PipelineSnapshot {
         let mut guard = PolicyGuard::default();
         let shared = guard.load(self);
-        let mut snapshot = Snapshot {
+        let mut snapshot = PipelineSnapshot {
             pipeline: Arc::clone(shared.event_bus.pipeline_name()),
             breaker: None,
             bulkhead: None,
             rate_limit_permits_available: None,
             retry_budget_available: None,
-            adaptive: None,
+            adaptive_limit: None,
+            adaptive_in_flight: None,
             utilization: None,
             throttle_rejection_ratio: None,
             hedge_delay: None,
@@ -135,7 +130,7 @@ impl Pipeline {
     }
 }
 
-impl Snapshot {
+impl PipelineSnapshot {
     fn record_policy(&mut self, policy: &Policy, now: &mut CachedNow) {
         match policy {
             Policy::Breaker(breaker) => self.breaker = Some(breaker.status()),
@@ -148,10 +143,8 @@ impl Snapshot {
             }
             Policy::Retry(retrier) => self.retry_budget_available = retrier.budget_available(now),
             Policy::Adaptive(limiter) => {
-                self.adaptive = Some(Concurrency {
-                    limit: limiter.limit(),
-                    in_flight: limiter.in_flight(),
-                });
+                self.adaptive_limit = Some(limiter.limit());
+                self.adaptive_in_flight = Some(limiter.in_flight());
             }
             Policy::LoadShed(shedder) => self.utilization = Some(shedder.utilization()),
             Policy::Throttle(throttler) => {

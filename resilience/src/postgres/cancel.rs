@@ -83,6 +83,7 @@ impl fmt::Debug for Canceler {
     }
 }
 
+#[cfg(feature = "deadpool-postgres")]
 impl TransactionBuilder<'_> {
     /// Sets the TLS connector for the request that cancels a statement after a timeout. Pass the
     /// connector that the connection was made with. Only `run_deadpool` uses it.

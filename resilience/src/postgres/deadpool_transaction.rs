@@ -11,6 +11,7 @@ use super::transaction::TransactionBuilder;
 use super::transaction_body::{self, TransactionBody};
 use crate::pipeline::CallError;
 
+#[cfg(feature = "deadpool-postgres")]
 impl TransactionBuilder<'_> {
     /// Runs `body` in a transaction on a connection from `pool` (feature `deadpool-postgres`).
     /// Commits if it returns `Ok`, and otherwise rolls back.

@@ -13,6 +13,7 @@ use crate::pipeline::CallError;
 const LEAKED: &str = "the transaction was rolled back because its body leaked a nested \
                       transaction; commit or drop the nested transaction";
 
+#[cfg(feature = "sqlx")]
 impl TransactionBuilder<'_> {
     /// Runs `body` in a transaction on a connection from `pool` (feature `sqlx`). Commits if it
     /// returns `Ok`, and otherwise rolls back.

@@ -10,6 +10,7 @@ use super::transaction_body::{self, TransactionBody};
 use crate::classification::Classification;
 use crate::pipeline::CallError;
 
+#[cfg(feature = "tokio-postgres")]
 impl TransactionBuilder<'_> {
     /// Runs `body` in a transaction on `client` (feature `tokio-postgres`). Commits if it returns
     /// `Ok`, and otherwise rolls back.

@@ -3,7 +3,7 @@
 use super::attempt::{Attempts, BoxFuture, Progress};
 #[cfg(feature = "deadpool-postgres")]
 use super::cancel::Canceler;
-use crate::pipeline::{Call, CallError, CallOptions, Pipeline};
+use crate::pipeline::{CallError, CallFuture, CallOptions, Pipeline};
 
 /// The isolation level of a transaction; see "Transaction Isolation" in the PostgreSQL manual.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -73,6 +73,11 @@ impl TransactionBuilder<'_> {
             is_running: false,
         };
         let classifier = |_: &Result<T, E>| progress.classification();
-        Box::pin(Call::new(self.pipeline, self.options, classifier, attempts))
+        Box::pin(CallFuture::new(
+            self.pipeline,
+            self.options,
+            classifier,
+            attempts,
+        ))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use thiserror::Error;
+use crate::config_error::ConfigError;
 
 /// The maximum number of log entries in a sliding window (3.2 MB). Larger limits do not need exact
 /// counting.
@@ -33,7 +33,7 @@ const MAX_KEYED_LOG_ENTRIES: u64 = 10_000_000;
 ///
 /// let quota = RateLimiterConfig::per(1_000, Duration::from_secs(3_600)).sliding_window();
 /// quota.validate()?;
-/// # Ok::<(), greenroom_resilience::rate_limit::RateLimiterConfigError>(())
+/// # Ok::<(), greenroom_resilience::ConfigError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 pub struct RateLimiterConfig {
@@ -146,86 +146,15 @@ impl RateLimiterConfig {
     }
 }
 
-/// The error returned by [`RateLimiterConfig::validate`] and by the limiters' constructors.
-///
-/// Large values do not overflow: for a token bucket, the permits, period, burst and maximum wait
-/// may all have the maximum value of their types.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum RateLimiterConfigError {
-    /// The number of permits is zero, so no call would be admitted. For a low rate, use one permit
-    /// with a longer period.
-    #[error("rate limit must allow at least 1 permit per {period:?}")]
-    ZeroRate {
-        /// The period for which zero permits were configured.
-        period: Duration,
-    },
-    /// The period is zero, so the rate would be unlimited. Use a positive period or remove the
-    /// limiter.
-    #[error("rate limit of {permits} permits requires a `period` greater than zero")]
-    ZeroPeriod {
-        /// The number of permits that was configured with a period of zero.
-        permits: u32,
-    },
-    /// The burst is zero, so no call would be admitted. Use a burst of 1 to space calls evenly.
-    #[error("rate limit `burst` must be at least 1")]
-    ZeroBurst,
-    /// A burst is set for a sliding window, which always allows all its permits at once. Remove the
-    /// burst or use a token bucket.
-    #[error("rate limit `burst` ({burst}) has no effect with a sliding window: remove it")]
-    UnusedBurst {
-        /// The configured token bucket capacity, which a sliding window does not use.
-        burst: u32,
-    },
-    /// The sliding window log would be too large. It needs `permits` entries for the last period
-    /// and for each period of `max_wait`, multiplied by the number of keys. Use a token bucket, or
-    /// reduce `permits` (and the period with it, to keep the rate), `max_wait` or the key capacity.
-    #[error(
-        "sliding window would store {calls} calls, exceeding the limit of {limit}: use a token \
-         bucket"
-    )]
-    WindowTooLarge {
-        /// The number of calls that the sliding window would have to store, saturating at
-        /// `u64::MAX`.
-        calls: u64,
-        /// The maximum number of calls that the sliding window may store.
-        limit: u64,
-    },
-    /// The key capacity of a keyed limiter is zero or greater than `u32::MAX - 1`. Set it to the
-    /// number of clients that are active at the same time.
-    #[error("keyed rate limiter capacity must be 1 to `u32::MAX - 1` keys, but is {capacity}")]
-    InvalidCapacity {
-        /// The invalid key capacity that was configured.
-        capacity: usize,
-    },
-}
-
 impl RateLimiterConfig {
     /// Checks that this configuration is valid. Call it on a configuration built from user input.
     ///
     /// # Errors
     ///
-    /// Returns the first [`RateLimiterConfigError`] that applies:
-    ///
-    /// - [`ZeroRate`](RateLimiterConfigError::ZeroRate): the number of permits is zero.
-    /// - [`ZeroPeriod`](RateLimiterConfigError::ZeroPeriod): the period is zero.
-    /// - [`UnusedBurst`](RateLimiterConfigError::UnusedBurst): a burst is set for a sliding window.
-    /// - [`ZeroBurst`](RateLimiterConfigError::ZeroBurst): the burst is zero.
-    /// - [`WindowTooLarge`](RateLimiterConfigError::WindowTooLarge): a sliding window would store
-    ///   more than 100,000 calls.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use std::time::Duration;
-    ///
-    /// use greenroom_resilience::RateLimiterConfig;
-    /// use greenroom_resilience::rate_limit::RateLimiterConfigError;
-    ///
-    /// let error = RateLimiterConfig::per_second(0).validate().unwrap_err();
-    /// assert_eq!(error, RateLimiterConfigError::ZeroRate { period: Duration::from_secs(1) });
-    /// ```
-    pub fn validate(&self) -> Result<(), RateLimiterConfigError> {
+    /// Returns a [`ConfigError`] if the permits, the period or the burst are zero, or if a sliding
+    /// window has a burst or would store more than 100,000 calls. It stores `permits` calls for the
+    /// last period and for each period of `max_wait`. No value is too large for a token bucket.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         let &Self {
             permits,
             period,
@@ -234,16 +163,25 @@ impl RateLimiterConfig {
             ..
         } = self;
         if permits == 0 {
-            return Err(RateLimiterConfigError::ZeroRate { period });
+            return Err(ConfigError::new(
+                "rate_limit.permits",
+                &format!("must allow at least 1 permit per {period:?}"),
+            ));
         }
         if period.is_zero() {
-            return Err(RateLimiterConfigError::ZeroPeriod { permits });
+            return Err(ConfigError::new(
+                "rate_limit.period",
+                "must be greater than zero",
+            ));
         }
         match (algorithm, burst) {
-            (Algorithm::SlidingWindow, Some(burst)) => {
-                Err(RateLimiterConfigError::UnusedBurst { burst })
+            (Algorithm::SlidingWindow, Some(burst)) => Err(ConfigError::new(
+                "rate_limit.burst",
+                &format!("a burst of {burst} has no effect with a sliding window; remove it"),
+            )),
+            (Algorithm::TokenBucket, Some(0)) => {
+                Err(ConfigError::new("rate_limit.burst", "must be at least 1"))
             }
-            (Algorithm::TokenBucket, Some(0)) => Err(RateLimiterConfigError::ZeroBurst),
             (Algorithm::SlidingWindow, None) => {
                 validate_log_size(self.max_log_entries(), MAX_LOG_ENTRIES)
             }
@@ -253,12 +191,16 @@ impl RateLimiterConfig {
 
     /// Runs [`validate`](Self::validate) and the additional checks for a limiter with `capacity`
     /// keys.
-    pub(super) fn validate_keyed(&self, capacity: usize) -> Result<(), RateLimiterConfigError> {
+    pub(super) fn validate_keyed(&self, capacity: usize) -> Result<(), ConfigError> {
         self.validate()?;
-        let error = RateLimiterConfigError::InvalidCapacity { capacity };
         let keys = match u32::try_from(capacity) {
             Ok(keys) if keys > 0 && keys < u32::MAX => keys,
-            _ => return Err(error),
+            _ => {
+                return Err(ConfigError::new(
+                    "rate_limit.capacity",
+                    &format!("must be 1 to `u32::MAX - 1` keys, but is {capacity}"),
+                ));
+            }
         };
         if self.algorithm == Algorithm::SlidingWindow {
             let calls = self.max_log_entries().saturating_mul(u64::from(keys));
@@ -276,9 +218,15 @@ impl RateLimiterConfig {
     }
 }
 
-fn validate_log_size(calls: u64, limit: u64) -> Result<(), RateLimiterConfigError> {
+fn validate_log_size(calls: u64, limit: u64) -> Result<(), ConfigError> {
     if calls > limit {
-        return Err(RateLimiterConfigError::WindowTooLarge { calls, limit });
+        return Err(ConfigError::new(
+            "rate_limit.permits",
+            &format!(
+                "the sliding window would store {calls} calls, exceeding the limit of {limit}; \
+                 use a token bucket"
+            ),
+        ));
     }
     Ok(())
 }
@@ -312,21 +260,35 @@ mod tests {
 
     #[test]
     fn validate_rejects_zero_rate_period_or_burst() {
-        let zero_rate = Err(RateLimiterConfigError::ZeroRate { period: HOUR });
-        assert_eq!(RateLimiterConfig::per(0, HOUR).validate(), zero_rate);
         assert_eq!(
-            RateLimiterConfig::per(0, HOUR).sliding_window().validate(),
-            zero_rate
+            RateLimiterConfig::per(0, HOUR)
+                .validate()
+                .unwrap_err()
+                .key(),
+            "rate_limit.permits"
         );
-        let zero_period = Err(RateLimiterConfigError::ZeroPeriod { permits: 7 });
         assert_eq!(
-            RateLimiterConfig::per(7, Duration::ZERO).validate(),
-            zero_period
+            RateLimiterConfig::per(0, HOUR)
+                .sliding_window()
+                .validate()
+                .unwrap_err()
+                .key(),
+            "rate_limit.permits"
         );
-        let zero_burst = Err(RateLimiterConfigError::ZeroBurst);
         assert_eq!(
-            RateLimiterConfig::per_second(1).burst(0).validate(),
-            zero_burst
+            RateLimiterConfig::per(7, Duration::ZERO)
+                .validate()
+                .unwrap_err()
+                .key(),
+            "rate_limit.period"
+        );
+        assert_eq!(
+            RateLimiterConfig::per_second(1)
+                .burst(0)
+                .validate()
+                .unwrap_err()
+                .key(),
+            "rate_limit.burst"
         );
     }
 
@@ -336,10 +298,7 @@ mod tests {
             let config = RateLimiterConfig::per_second(1)
                 .burst(burst)
                 .sliding_window();
-            assert_eq!(
-                config.validate(),
-                Err(RateLimiterConfigError::UnusedBurst { burst })
-            );
+            assert_eq!(config.validate().unwrap_err().key(), "rate_limit.burst");
         }
     }
 
@@ -347,8 +306,11 @@ mod tests {
     fn validate_rejects_oversized_sliding_window() {
         let limit = 100_000;
         let window = |permits| RateLimiterConfig::per(permits, HOUR).sliding_window();
-        let too_large = |calls| Err(RateLimiterConfigError::WindowTooLarge { calls, limit });
-        assert_eq!(window(100_001).validate(), too_large(100_001));
+        let too_large = |calls| validate_log_size(calls, limit);
+        assert_eq!(
+            window(100_001).validate().unwrap_err().key(),
+            "rate_limit.permits"
+        );
         assert_eq!(
             window(40_000).max_wait(HOUR * 2).validate(),
             too_large(120_000)
@@ -368,8 +330,10 @@ mod tests {
     fn validate_keyed_rejects_invalid_capacity() {
         let config = RateLimiterConfig::per_second(1);
         for capacity in [0, u32::MAX as usize, usize::MAX] {
-            let expected = Err(RateLimiterConfigError::InvalidCapacity { capacity });
-            assert_eq!(config.validate_keyed(capacity), expected);
+            assert_eq!(
+                config.validate_keyed(capacity).unwrap_err().key(),
+                "rate_limit.capacity"
+            );
         }
         assert_eq!(config.validate_keyed(1), Ok(()));
         assert_eq!(config.validate_keyed(u32::MAX as usize - 1), Ok(()));
@@ -378,7 +342,7 @@ mod tests {
         let (calls, limit) = (10_100_000, 10_000_000);
         assert_eq!(
             window.validate_keyed(100_000),
-            Err(RateLimiterConfigError::WindowTooLarge { calls, limit })
+            validate_log_size(calls, limit)
         );
         assert_eq!(window.validate_keyed(99_000), Ok(()));
     }
@@ -388,7 +352,7 @@ mod tests {
         let error = RateLimiterConfig::per_second(0).validate().unwrap_err();
         assert_eq!(
             error.to_string(),
-            "rate limit must allow at least 1 permit per 1s"
+            "invalid setting `rate_limit.permits`: must allow at least 1 permit per 1s"
         );
     }
 }

@@ -6,10 +6,11 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use super::algorithm_interface::{Meter, Rate};
-use super::config::{Algorithm, RateLimiterConfig, RateLimiterConfigError};
+use super::config::{Algorithm, RateLimiterConfig};
 use super::reservation::{RateLimited, Reservation};
 use super::sliding_window::SlidingWindow;
 use super::token_bucket::TokenBucket;
+use crate::config_error::ConfigError;
 use crate::lru::LruMap;
 
 /// The default key capacity. It exceeds the number of clients that one process serves while a
@@ -111,7 +112,7 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
     ///
     /// Returns the same errors as [`with_max_keys`](Self::with_max_keys). At this capacity, a
     /// sliding window may have at most 100 permits per period, or fewer with a `max_wait`.
-    pub fn new(config: &RateLimiterConfig) -> Result<Self, RateLimiterConfigError> {
+    pub fn new(config: &RateLimiterConfig) -> Result<Self, ConfigError> {
         Self::with_max_keys(config, DEFAULT_CAPACITY)
     }
 
@@ -121,16 +122,10 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
     ///
     /// # Errors
     ///
-    /// Returns the errors of [`RateLimiterConfig::validate`], and:
-    ///
-    /// - [`InvalidCapacity`](RateLimiterConfigError::InvalidCapacity): `capacity` is zero or
-    ///   greater than `u32::MAX - 1`.
-    /// - [`WindowTooLarge`](RateLimiterConfigError::WindowTooLarge): the sliding windows would
-    ///   store more than 10,000,000 calls in total.
-    pub fn with_max_keys(
-        config: &RateLimiterConfig,
-        capacity: usize,
-    ) -> Result<Self, RateLimiterConfigError> {
+    /// Returns a [`ConfigError`] if `config` is [invalid](RateLimiterConfig::validate), `capacity`
+    /// is not 1 to `u32::MAX - 1`, or the sliding windows would store more than 10,000,000 calls in
+    /// total.
+    pub fn with_max_keys(config: &RateLimiterConfig, capacity: usize) -> Result<Self, ConfigError> {
         config.validate_keyed(capacity)?;
         Ok(Self {
             rate: Rate::new(config),
@@ -153,10 +148,7 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
     /// # Errors
     ///
     /// Returns the same errors as [`with_max_keys`](Self::with_max_keys).
-    pub fn with_capacity(
-        config: &RateLimiterConfig,
-        capacity: usize,
-    ) -> Result<Self, RateLimiterConfigError> {
+    pub fn with_capacity(config: &RateLimiterConfig, capacity: usize) -> Result<Self, ConfigError> {
         Ok(Self {
             may_evict: true,
             ..Self::with_max_keys(config, capacity)?

@@ -13,9 +13,7 @@ use crate::lock_backoff::lock_with_backoff;
 /// A rate limiter that does not replenish its own permits. A background task leases them in batches
 /// from a limit that several processes share, so that no call waits for the network.
 ///
-/// `greenroom-cluster` provides such a task with `Cluster::rate_limiter`. To use another source,
-/// periodically call [`take_usage`](Self::take_usage) and [`supply`](Self::supply). Add the limiter
-/// to any number of pipelines with
+/// `Cluster::rate_limiter` in `greenroom` creates one. Add it to any number of pipelines with
 /// [`leased_rate_limit`](crate::pipeline::PipelineBuilder::leased_rate_limit).
 ///
 /// Clones share their permits, and compare equal.
@@ -56,6 +54,7 @@ impl LeasedRateLimiter {
     /// and tells other rejected calls to retry after `retry_after`, which should be the interval
     /// between batches.
     #[must_use]
+    #[doc(hidden)]
     pub fn new(max_cost: u32, retry_after: Duration) -> Self {
         Self(Arc::new(Inner {
             max_cost,
@@ -71,6 +70,7 @@ impl LeasedRateLimiter {
 
     /// Adds `permits`, saturating at `u32::MAX`, and renews the lease: all unused permits expire
     /// `ttl` from now. Permits that have already expired are not restored.
+    #[doc(hidden)]
     pub fn supply(&self, permits: u32, ttl: Duration) {
         let mut now = CachedNow::default();
         let mut lease = self.lease(&mut now);
@@ -80,6 +80,7 @@ impl LeasedRateLimiter {
 
     /// Withdraws the permits in excess of `keep`, and returns the usage since the previous call.
     #[must_use = "the withdrawn permits are lost unless they are supplied again"]
+    #[doc(hidden)]
     pub fn take_usage(&self, keep: u32) -> LeaseUsage {
         let mut lease = self.lease(&mut CachedNow::default());
         let withdrawn = lease.available.saturating_sub(keep);
@@ -100,7 +101,7 @@ impl LeasedRateLimiter {
     ///
     /// - [`Exhausted`](RateLimited::Exhausted): too few permits are left. The next batch may or may
     ///   not have enough.
-    /// - [`InsufficientCapacity`](RateLimited::InsufficientCapacity): `cost` exceeds `max_cost`.
+    /// - [`InsufficientCapacity`](RateLimited::InsufficientCapacity): `cost` can never be admitted.
     pub fn try_acquire(&self, cost: u32) -> Result<(), RateLimited> {
         self.reserve_into(cost, &mut CachedNow::default(), &mut None)
     }

@@ -4,18 +4,19 @@
 //!
 //! The limiter reads tokio's clock so that a paused clock controls it, although that read costs
 //! more than the rest of the check. Reading the CPU's timestamp counter with quanta, as governor
-//! does, was measured on a Xeon. It saved 2 ns of 34 ns per check, but added 14 ns to a pipeline
-//! with a timeout, which needs tokio's clock as well.
+//! does, saves little per check, and slows down a pipeline with a timeout, which needs tokio's
+//! clock as well.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::config::{RateLimiterConfig, RateLimiterConfigError};
+use super::config::RateLimiterConfig;
 use super::reservation::{RateLimited, Reservation};
 use super::state_machine::RateLimiterCore;
 use crate::clock::{CachedNow, Clock};
+use crate::config_error::ConfigError;
 use crate::lock_backoff::lock_with_backoff;
 
 /// A rate limiter that can be shared between tasks and threads, and used without a pipeline.
@@ -54,7 +55,7 @@ impl RateLimiter {
     /// # Errors
     ///
     /// Returns an error if [`RateLimiterConfig::validate`] rejects `config`.
-    pub fn new(config: &RateLimiterConfig) -> Result<Self, RateLimiterConfigError> {
+    pub fn new(config: &RateLimiterConfig) -> Result<Self, ConfigError> {
         Ok(Self {
             clock: Clock::new(),
             core: Mutex::new(RateLimiterCore::new(config)?),
@@ -93,7 +94,7 @@ impl RateLimiter {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn reconfigure(&self, config: &RateLimiterConfig) -> Result<(), RateLimiterConfigError> {
+    pub fn reconfigure(&self, config: &RateLimiterConfig) -> Result<(), ConfigError> {
         let now = self.clock.now();
         self.core.lock().reconfigure(config, now)
     }

@@ -6,16 +6,16 @@
 mod algorithm_interface;
 mod config;
 mod keyed;
-mod leased;
+pub(crate) mod leased;
 mod limiter;
 mod reservation;
 mod sliding_window;
 mod state_machine;
 mod token_bucket;
 
-pub use config::{RateLimiterConfig, RateLimiterConfigError};
+pub use config::RateLimiterConfig;
 pub use keyed::KeyedRateLimiter;
-pub use leased::{LeaseUsage, LeasedRateLimiter};
+pub use leased::LeasedRateLimiter;
 pub use limiter::RateLimiter;
 pub use reservation::{RateLimited, Reservation};
 

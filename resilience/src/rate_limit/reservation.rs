@@ -53,6 +53,7 @@ impl Reservation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[doc(alias = "RequestNotPermitted")]
 #[doc(alias = "RateLimiterRejectedException")]
+#[non_exhaustive]
 pub enum RateLimited {
     /// The rate limit is exhausted, and the call would have to wait longer than `max_wait`.
     #[error("rate limit exceeded: retry after {retry_after:?}")]

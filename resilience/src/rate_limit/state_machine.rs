@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use super::algorithm_interface::{Meter, Rate};
-use super::config::{Algorithm, RateLimiterConfig, RateLimiterConfigError};
+use super::config::{Algorithm, RateLimiterConfig};
 use super::reservation::{RateLimited, Reservation};
 use super::sliding_window::SlidingWindow;
 use super::token_bucket::RefundableBucket;
+use crate::config_error::ConfigError;
 
 /// The state machine of one rate limit.
 ///
@@ -39,7 +40,7 @@ impl RateLimiterCore {
     /// # Errors
     ///
     /// Returns an error if [`RateLimiterConfig::validate`] rejects `config`.
-    pub(super) fn new(config: &RateLimiterConfig) -> Result<Self, RateLimiterConfigError> {
+    pub(super) fn new(config: &RateLimiterConfig) -> Result<Self, ConfigError> {
         config.validate()?;
         Ok(Self {
             rate: Rate::new(config),
@@ -58,7 +59,7 @@ impl RateLimiterCore {
         &mut self,
         config: &RateLimiterConfig,
         now: Duration,
-    ) -> Result<(), RateLimiterConfigError> {
+    ) -> Result<(), ConfigError> {
         config.validate()?;
         self.last_now = self.last_now.max(now);
         let (old, new, now) = (self.rate, Rate::new(config), self.last_now);

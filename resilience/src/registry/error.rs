@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::pipeline::PipelineError;
+use crate::config_error::ConfigError;
 
 /// The error for a failed insert or update of a pipeline. The registry is unchanged.
 #[derive(Debug, Clone, PartialEq, Error)]
@@ -28,5 +28,5 @@ pub enum RegistryError {
     },
     /// The configuration of the named pipeline is invalid.
     #[error("invalid configuration for pipeline {0:?}: {1}")]
-    Pipeline(Arc<str>, #[source] PipelineError),
+    Pipeline(Arc<str>, #[source] ConfigError),
 }

@@ -13,7 +13,7 @@ use super::classifier::{Override, ResponseClassifier};
 use super::error_ext::rejection_error;
 use crate::classification::Classification;
 use crate::http::is_idempotent;
-use crate::pipeline::{Call, CallError, CallOptions, KeyedPipeline, Pipeline};
+use crate::pipeline::{CallError, CallFuture, CallOptions, KeyedPipeline, Pipeline};
 
 /// A [`Middleware`] that sends each request through a pipeline. Created by
 /// [`Pipeline::middleware`] or [`KeyedPipeline::middleware`]. Clones share the state of the
@@ -149,7 +149,7 @@ impl Middleware for PipelineMiddleware {
             next,
             pipeline_name: pipeline.name(),
         };
-        let result = Call::new(pipeline, options, classifier, attempts).await;
+        let result = CallFuture::new(pipeline, options, classifier, attempts).await;
         result.map_err(|error| match error {
             CallError::Inner(error, _) => error,
             CallError::Rejected(rejected, last_error) => {

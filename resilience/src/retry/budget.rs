@@ -40,6 +40,8 @@ const DEFAULT_MIN_PER_SECOND: u32 = 3;
 /// gives a call on an idle pipeline all its attempts. The allowances are not additive: every retry
 /// counts against all of them. The windows advance in steps of 100 ms.
 ///
+/// The budget is checked last, so it is charged only for retries that pass every other check.
+///
 /// `max_attempts` bounds the load from one call, but only a budget bounds the load from all calls
 /// together during an outage.
 ///
@@ -48,7 +50,7 @@ const DEFAULT_MIN_PER_SECOND: u32 = 3;
 /// reduce the number of retries allowed.
 ///
 /// Default: a ratio of 20% and a minimum of 3 per second. Envoy and failsafe-go use the same
-/// numbers, but for concurrent retries. This type is stateless; [`RetryBudget`] does the counting.
+/// numbers, but for concurrent retries.
 ///
 /// # Examples
 ///
@@ -142,7 +144,8 @@ impl RetryBudgetConfig {
 /// ```
 /// use std::time::Duration;
 ///
-/// use greenroom_resilience::retry::{RetryBudget, RetryBudgetConfig};
+/// use greenroom_resilience::retry::RetryBudgetConfig;
+/// use greenroom_resilience::unstable::RetryBudget;
 ///
 /// let mut budget = RetryBudget::new(RetryBudgetConfig::ratio(0.5).min_per_second(0));
 /// let now = Duration::from_secs(7);

@@ -3,11 +3,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use thiserror::Error;
-
 use super::budget::{RetryBudget, RetryBudgetConfig};
-use crate::backoff::BackoffError;
 use crate::backoff::{Backoff, Jitter};
+use crate::config_error::ConfigError;
 
 /// The largest `max_attempts` that [`RetryConfig::validate`] accepts. A fault that persists for 100
 /// attempts is not transient. To retry indefinitely, use a monitored loop with a
@@ -24,9 +22,6 @@ const DEFAULT_MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// The configuration of a retry policy: a [`Backoff`], limits on attempts and time, and a [retry
 /// budget](RetryBudgetConfig).
-///
-/// This type is stateless. [`decide`](Self::decide) determines whether to retry a failed attempt,
-/// and [`new_budget`](Self::new_budget) creates the [`RetryBudget`] that counts calls and retries.
 ///
 /// The builder methods never fail. Call [`validate`](Self::validate) on a configuration built from
 /// user input. Even an invalid configuration never causes a panic.
@@ -51,7 +46,7 @@ const DEFAULT_MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 ///     .max_attempts(4)
 ///     .max_elapsed(Duration::from_secs(5));
 /// retry.validate()?;
-/// # Ok::<(), greenroom_resilience::retry::RetryConfigError>(())
+/// # Ok::<(), greenroom_resilience::ConfigError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 #[must_use = "a retry policy does nothing until a call is made through it"]
@@ -184,46 +179,10 @@ impl RetryConfig {
     /// Share it among all calls to the same service. A budget created per call does not limit the
     /// total load.
     #[must_use]
+    #[doc(hidden)]
     pub fn new_budget(&self) -> Option<RetryBudget> {
         Some(RetryBudget::new(self.budget?).with_reserve_for(self.total_attempts()))
     }
-}
-
-/// The error returned by [`RetryConfig::validate`].
-///
-/// Errors are compared by value, so one that contains a NaN ratio is not equal to itself.
-#[derive(Debug, Clone, Copy, PartialEq, Error)]
-#[non_exhaustive]
-pub enum RetryConfigError {
-    /// The backoff is invalid. The source error gives the reason.
-    #[error("invalid retry backoff: {0}")]
-    Backoff(#[from] BackoffError),
-    /// `max_attempts` is zero. It includes the first attempt, so use 1 to disable retries.
-    #[error("retry `max_attempts` includes the first attempt and must be at least 1")]
-    ZeroAttempts,
-    /// `max_attempts` exceeds the maximum. Lower it, or retry in a loop outside the call.
-    #[error("retry `max_attempts` ({attempts}) exceeds the maximum of {max}")]
-    TooManyAttempts {
-        /// The configured `max_attempts`, which exceeds the maximum.
-        attempts: u32,
-        /// The largest `max_attempts` that a retry policy accepts.
-        max: u32,
-    },
-    /// `max_elapsed` is zero, so no retry could start. To disable retries, set `max_attempts` to 1.
-    #[error("retry `max_elapsed` must be greater than zero")]
-    ZeroMaxElapsed,
-    /// The budget's ratio is NaN or outside `[0, 1]`. A ratio of 0.2 allows one retry per five
-    /// calls. To allow more than one retry per call on average, use
-    /// [`no_budget`](RetryConfig::no_budget).
-    #[error("retry budget `ratio` must be between 0 and 1, but is {ratio}")]
-    InvalidBudgetRatio {
-        /// The invalid ratio of retries to calls that was configured.
-        ratio: f64,
-    },
-    /// The budget allows no retries: `min_per_second` is zero and the ratio is less than one in
-    /// a million. Raise either value, or set `max_attempts` to 1 to disable retries.
-    #[error("retry budget allows no retries: `ratio` and `min_per_second` are both zero")]
-    EmptyBudget,
 }
 
 impl RetryConfig {
@@ -231,49 +190,44 @@ impl RetryConfig {
     ///
     /// # Errors
     ///
-    /// Returns the first [`RetryConfigError`] that applies:
-    ///
-    /// - [`Backoff`](RetryConfigError::Backoff): [`Backoff::validate`] fails, for example because
-    ///   the range is inverted.
-    /// - [`ZeroAttempts`](RetryConfigError::ZeroAttempts): `max_attempts` is zero.
-    /// - [`TooManyAttempts`](RetryConfigError::TooManyAttempts): `max_attempts` exceeds 100.
-    /// - [`ZeroMaxElapsed`](RetryConfigError::ZeroMaxElapsed): `max_elapsed` is zero.
-    /// - [`InvalidBudgetRatio`](RetryConfigError::InvalidBudgetRatio): the budget's ratio is below
-    ///   0, above 1 or NaN.
-    /// - [`EmptyBudget`](RetryConfigError::EmptyBudget): the budget's ratio and minimum are both
-    ///   zero.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use std::time::Duration;
-    ///
-    /// use greenroom_resilience::RetryConfig;
-    /// use greenroom_resilience::retry::RetryConfigError;
-    ///
-    /// let retry = RetryConfig::constant(Duration::from_millis(5)).max_attempts(0);
-    /// assert_eq!(retry.validate(), Err(RetryConfigError::ZeroAttempts));
-    /// ```
-    pub fn validate(&self) -> Result<(), RetryConfigError> {
-        self.backoff.validate()?;
-        if self.max_attempts == 0 {
-            return Err(RetryConfigError::ZeroAttempts);
+    /// Returns a [`ConfigError`] if the backoff is [invalid](Backoff::validate), `max_attempts` is
+    /// not 1 to 100, `max_elapsed` is zero, or the budget allows no retries or has a ratio outside
+    /// `[0, 1]`.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        self.backoff
+            .validate()
+            .map_err(|error| error.within("retry.backoff"))?;
+        let attempts = self.max_attempts;
+        if attempts == 0 {
+            return Err(ConfigError::new(
+                "retry.max_attempts",
+                "includes the first attempt and must be at least 1",
+            ));
         }
-        if self.max_attempts > MAX_ATTEMPTS {
-            return Err(RetryConfigError::TooManyAttempts {
-                attempts: self.max_attempts,
-                max: MAX_ATTEMPTS,
-            });
+        if attempts > MAX_ATTEMPTS {
+            return Err(ConfigError::new(
+                "retry.max_attempts",
+                &format!("{attempts} exceeds the maximum of {MAX_ATTEMPTS}"),
+            ));
         }
         if self.max_elapsed == Some(Duration::ZERO) {
-            return Err(RetryConfigError::ZeroMaxElapsed);
+            return Err(ConfigError::new(
+                "retry.max_elapsed",
+                "must be greater than zero",
+            ));
         }
         if let Some(budget) = self.budget {
             if let Some(ratio) = budget.invalid_ratio() {
-                return Err(RetryConfigError::InvalidBudgetRatio { ratio });
+                return Err(ConfigError::new(
+                    "retry.budget.ratio",
+                    &format!("must be between 0 and 1, but is {ratio}"),
+                ));
             }
             if budget.is_empty() {
-                return Err(RetryConfigError::EmptyBudget);
+                return Err(ConfigError::new(
+                    "retry.budget",
+                    "allows no retries; raise `ratio` or `min_per_second`",
+                ));
             }
         }
         Ok(())
@@ -352,30 +306,28 @@ mod tests {
     #[test]
     fn validate_rejects_invalid_backoff() {
         let (min, max) = (Duration::from_secs(2), Duration::from_secs(1));
-        let inverted = BackoffError::InvertedRange { min, max };
         for retry in [
             RetryConfig::exponential(min..=max),
             RetryConfig::fibonacci(min..=max),
         ] {
-            assert_eq!(retry.validate(), Err(RetryConfigError::Backoff(inverted)));
+            assert_eq!(retry.validate().unwrap_err().key(), "retry.backoff.max");
         }
     }
 
     #[test]
     fn validate_rejects_zero_attempts() {
         assert_eq!(
-            retry().max_attempts(0).validate(),
-            Err(RetryConfigError::ZeroAttempts)
+            retry().max_attempts(0).validate().unwrap_err().key(),
+            "retry.max_attempts"
         );
     }
 
     #[test]
     fn validate_rejects_too_many_attempts() {
         for attempts in [MAX_ATTEMPTS + 1, u32::MAX] {
-            let max = MAX_ATTEMPTS;
             assert_eq!(
-                retry().max_attempts(attempts).validate(),
-                Err(RetryConfigError::TooManyAttempts { attempts, max })
+                retry().max_attempts(attempts).validate().unwrap_err().key(),
+                "retry.max_attempts"
             );
         }
     }
@@ -383,15 +335,16 @@ mod tests {
     #[test]
     fn validate_rejects_zero_max_elapsed() {
         let result = retry().max_elapsed(Duration::ZERO).validate();
-        assert_eq!(result, Err(RetryConfigError::ZeroMaxElapsed));
+        assert_eq!(result.unwrap_err().key(), "retry.max_elapsed");
     }
 
     #[test]
     fn validate_rejects_invalid_budget_ratio() {
         for ratio in [-0.01, 1.01, f64::INFINITY, f64::NEG_INFINITY, f64::NAN] {
             let result = retry().budget(RetryBudgetConfig::ratio(ratio)).validate();
-            assert!(
-                matches!(result, Err(RetryConfigError::InvalidBudgetRatio { .. })),
+            assert_eq!(
+                result.unwrap_err().key(),
+                "retry.budget.ratio",
                 "ratio {ratio}"
             );
         }
@@ -402,19 +355,19 @@ mod tests {
         for ratio in [0.0, 1e-9] {
             let budget = RetryBudgetConfig::ratio(ratio).min_per_second(0);
             let result = retry().budget(budget).validate();
-            assert_eq!(result, Err(RetryConfigError::EmptyBudget), "ratio {ratio}");
+            assert_eq!(result.unwrap_err().key(), "retry.budget", "ratio {ratio}");
         }
     }
 
     #[test]
     fn error_messages_include_values() {
         let error = retry().max_attempts(101).validate().unwrap_err();
-        let expected = "retry `max_attempts` (101) exceeds the maximum of 100";
+        let expected = "invalid setting `retry.max_attempts`: 101 exceeds the maximum of 100";
         assert_eq!(error.to_string(), expected);
         let range = Duration::from_millis(2)..=Duration::from_millis(1);
         let error = RetryConfig::exponential(range).validate().unwrap_err();
-        let expected = "invalid retry backoff: \
-                        backoff range is inverted: minimum 2ms is longer than maximum 1ms";
+        let expected = "invalid setting `retry.backoff.max`: \
+                        the backoff's minimum 2ms exceeds its maximum 1ms";
         assert_eq!(error.to_string(), expected);
     }
 }

@@ -10,22 +10,6 @@ use super::config::RetryConfig;
 use crate::call_effect::Outcome;
 
 /// A description of a failed attempt and its call, which is the input to [`RetryConfig::decide`].
-///
-/// # Examples
-///
-/// ```
-/// use std::time::Duration;
-///
-/// use greenroom_resilience::Outcome;
-/// use greenroom_resilience::retry::FailedAttempt;
-///
-/// let failed = FailedAttempt {
-///     idempotent: true,
-///     remaining: Some(Duration::from_secs(2)),
-///     ..FailedAttempt::new(1, Outcome::Unknown)
-/// };
-/// assert_eq!(failed.retry_after, None);
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FailedAttempt {
     /// The attempt number, starting at 1. The backoff treats 0 as 1.
@@ -152,30 +136,7 @@ impl RetryConfig {
     /// Consumes at most one value from `rng`, and none if the decision does not depend on the
     /// delay. Do not give clones of one generator to different calls: they would get the same
     /// delays and retry at the same time.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use std::time::Duration;
-    ///
-    /// use greenroom_resilience::retry::{Decision, FailedAttempt, GiveUpReason};
-    /// use greenroom_resilience::{Jitter, Outcome, RetryConfig};
-    /// use rand_chacha::ChaCha8Rng;
-    /// use rand_core::SeedableRng;
-    ///
-    /// let delay = Duration::from_millis(20);
-    /// let retry = RetryConfig::constant(delay).jitter(Jitter::None);
-    /// let mut budget = retry.new_budget();
-    /// let mut rng = ChaCha8Rng::seed_from_u64(7);
-    ///
-    /// let refused = FailedAttempt::new(1, Outcome::Refused);
-    /// let decision = retry.decide(&refused, budget.as_mut(), &mut rng);
-    /// assert_eq!(decision, Decision::Retry { delay });
-    ///
-    /// let unknown = FailedAttempt::new(1, Outcome::Unknown);
-    /// let decision = retry.decide(&unknown, budget.as_mut(), &mut rng);
-    /// assert_eq!(decision, Decision::GiveUp(GiveUpReason::NotRetryable));
-    /// ```
+    #[doc(hidden)]
     pub fn decide(
         &self,
         failed: &FailedAttempt,

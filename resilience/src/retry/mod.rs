@@ -2,14 +2,16 @@
 //!
 #![doc = include_str!("../../docs/retry.md")]
 
-mod budget;
+pub(crate) mod budget;
 mod config;
-mod decision;
+pub(crate) mod decision;
 mod shared_state;
 
-pub use budget::{RetryBudget, RetryBudgetConfig};
-pub use config::{RetryConfig, RetryConfigError};
-pub use decision::{Decision, FailedAttempt, GiveUpReason};
+pub(crate) use budget::RetryBudget;
+pub use budget::RetryBudgetConfig;
+pub use config::RetryConfig;
+pub use decision::GiveUpReason;
+pub(crate) use decision::{Decision, FailedAttempt};
 pub(crate) use shared_state::Retrier;
 
 #[cfg(test)]

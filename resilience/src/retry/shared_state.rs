@@ -15,9 +15,10 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
 use super::budget::RetryBudget;
-use super::config::{RetryConfig, RetryConfigError};
+use super::config::RetryConfig;
 use super::decision::{Decision, FailedAttempt};
 use crate::clock::{CachedNow, Clock};
+use crate::config_error::ConfigError;
 use crate::lock_backoff::lock_with_backoff;
 
 /// The number of calls in the retry budget's current 100 ms bucket from which further calls are
@@ -65,7 +66,7 @@ impl Retrier {
 
     /// Replaces the configuration. If the budget remains enabled, it keeps its recorded calls and
     /// retries.
-    pub(crate) fn reconfigure(&self, config: &RetryConfig) -> Result<(), RetryConfigError> {
+    pub(crate) fn reconfigure(&self, config: &RetryConfig) -> Result<(), ConfigError> {
         config.validate()?;
         let mut shared = self.lock();
         shared.budget = match (shared.budget.take(), config.budget) {

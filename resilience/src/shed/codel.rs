@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
-use super::config_error::LoadShedderConfigError;
 use super::criticality::Criticality;
+use crate::config_error::ConfigError;
 
-/// The configuration of a [`Codel`]: a target queue delay and an interval.
+/// The configuration of shedding by queue delay (CoDel): a target delay and an interval.
 ///
 /// A queue is overloaded when its delay has stayed above the target for a whole interval. Such a
 /// standing queue does not drain, and only adds latency to every call. The overload lasts until the
@@ -62,15 +62,21 @@ impl CodelConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`LoadShedderConfigError::ZeroTarget`] if the target is zero, and
-    /// [`LoadShedderConfigError::IntervalTooShort`] if the interval is not longer than the target.
-    pub fn validate(&self) -> Result<(), LoadShedderConfigError> {
+    /// Returns a [`ConfigError`] if the target is zero, or the interval is not longer than the
+    /// target.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         let &Self { target, interval } = self;
         if target.is_zero() {
-            return Err(LoadShedderConfigError::ZeroTarget);
+            return Err(ConfigError::new(
+                "load_shed.target_delay",
+                "the target delay must be greater than zero",
+            ));
         }
         if interval <= target {
-            return Err(LoadShedderConfigError::IntervalTooShort { target, interval });
+            return Err(ConfigError::new(
+                "load_shed.interval",
+                &format!("the interval ({interval:?}) must exceed the target ({target:?})"),
+            ));
         }
         Ok(())
     }
@@ -117,7 +123,8 @@ impl Default for CodelConfig {
 /// use std::time::Duration;
 ///
 /// use greenroom_resilience::Criticality;
-/// use greenroom_resilience::shed::{Codel, CodelConfig};
+/// use greenroom_resilience::shed::CodelConfig;
+/// use greenroom_resilience::unstable::Codel;
 ///
 /// let ms = Duration::from_millis;
 /// let mut codel = Codel::new(CodelConfig::target(ms(5)).interval(ms(100)));

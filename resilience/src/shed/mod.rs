@@ -2,18 +2,15 @@
 //!
 #![doc = include_str!("../../docs/shed.md")]
 
-mod codel;
+pub(crate) mod codel;
 mod config;
-mod config_error;
 mod criticality;
 mod shed_probability;
 mod shedder;
 
-pub use codel::{Codel, CodelConfig};
-pub use config::{LoadShedderConfig, UtilizationSignal};
-pub use config_error::LoadShedderConfigError;
+pub use codel::CodelConfig;
+pub use config::LoadShedderConfig;
 pub use criticality::Criticality;
-pub use shed_probability::Watermarks;
 pub use shedder::{LoadShedder, ShedReason};
 
 #[cfg(test)]

@@ -4,40 +4,13 @@ use std::ops::RangeInclusive;
 
 use rand_core::Rng;
 
-use super::config_error::LoadShedderConfigError;
 use super::criticality::Criticality;
 use crate::backoff::random_fraction;
+use crate::config_error::ConfigError;
 
 /// The low and high utilization thresholds for shedding calls of each criticality.
-///
-/// Utilization ranges from 0 (idle) to 1 (full). No calls are shed up to the low watermark, all
-/// calls are shed from the high watermark, and the probability rises linearly in between. Shedding
-/// therefore starts gradually, and a load between the watermarks stays stable instead of
-/// oscillating. The defaults are:
-///
-/// | criticality | low | high | reason |
-/// | --- | --- | --- | --- |
-/// | sheddable | 0.5 | 0.7 | frees capacity before other calls need it |
-/// | sheddable-plus | 0.6 | 0.8 | |
-/// | critical | 0.8 | 0.95 | reserves capacity for critical-plus calls |
-/// | critical-plus | 0.95 | 1 | |
-///
-/// The algorithm is stateless, so this type both configures and implements it.
-///
-/// # Examples
-///
-/// ```
-/// use greenroom_resilience::Criticality;
-/// use greenroom_resilience::shed::Watermarks;
-///
-/// let watermarks = Watermarks::default().with_range(Criticality::Sheddable, 0.2..=0.4);
-/// watermarks.validate()?;
-/// assert_eq!(watermarks.shed_probability(Criticality::Sheddable, 0.4), 1.0);
-/// assert_eq!(watermarks.shed_probability(Criticality::Critical, 0.4), 0.0);
-/// # Ok::<(), greenroom_resilience::shed::LoadShedderConfigError>(())
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Watermarks {
+pub(super) struct Watermarks {
     /// The `(low, high)` watermarks, indexed by criticality.
     ranges: [(f64, f64); 4],
 }
@@ -51,10 +24,9 @@ impl Default for Watermarks {
 }
 
 impl Watermarks {
-    /// Sets the low and high watermarks for `criticality`. With watermarks above 1, a signal that
-    /// is capped at 1 never sheds that criticality.
+    /// Sets the low and high watermarks for `criticality`.
     #[must_use]
-    pub const fn with_range(
+    pub(super) const fn with_range(
         mut self,
         criticality: Criticality,
         range: RangeInclusive<f64>,
@@ -63,24 +35,18 @@ impl Watermarks {
         self
     }
 
-    /// Validates the watermarks.
-    ///
-    /// # Errors
-    ///
-    /// - [`LoadShedderConfigError::InvalidWatermarks`] if a watermark is negative or not finite, or
-    ///   if a high watermark is 0 or below its low watermark.
-    /// - [`LoadShedderConfigError::InvertedWatermarks`] if a criticality would be shed before a
-    ///   less critical one.
-    pub fn validate(&self) -> Result<(), LoadShedderConfigError> {
+    pub(super) fn validate(&self) -> Result<(), ConfigError> {
         for (index, criticality) in Criticality::ALL.into_iter().enumerate() {
             let (low, high) = self.ranges[index];
             let is_valid = low >= 0.0 && high > 0.0 && high >= low && high.is_finite();
             if !is_valid {
-                return Err(LoadShedderConfigError::InvalidWatermarks {
-                    criticality,
-                    low,
-                    high,
-                });
+                return Err(ConfigError::new(
+                    "load_shed.watermarks",
+                    &format!(
+                        "those for {criticality} calls must be finite, with 0 <= low <= high \
+                         and high > 0, but are {low} and {high}"
+                    ),
+                ));
             }
             let Some(previous) = index.checked_sub(1) else {
                 continue;
@@ -88,10 +54,13 @@ impl Watermarks {
             let (previous_low, previous_high) = self.ranges[previous];
             if low < previous_low || high < previous_high {
                 let less_critical = Criticality::ALL[previous];
-                return Err(LoadShedderConfigError::InvertedWatermarks {
-                    criticality,
-                    less_critical,
-                });
+                return Err(ConfigError::new(
+                    "load_shed.watermarks",
+                    &format!(
+                        "those for {criticality} calls must not be below those for \
+                         {less_critical} calls"
+                    ),
+                ));
             }
         }
         Ok(())
@@ -100,7 +69,7 @@ impl Watermarks {
     /// Returns the probability, from 0 to 1, that a call of this `criticality` is shed at
     /// `utilization`. Returns 0 if `utilization` is NaN.
     #[must_use]
-    pub fn shed_probability(&self, criticality: Criticality, utilization: f64) -> f64 {
+    pub(super) fn shed_probability(&self, criticality: Criticality, utilization: f64) -> f64 {
         let (low, high) = self.ranges[criticality.index()];
         if utilization >= high {
             1.0
@@ -114,7 +83,7 @@ impl Watermarks {
     /// Randomly decides whether to admit a call. Uses `rng` only if `utilization` is between the
     /// watermarks.
     #[must_use = "a call that is not admitted must be shed"]
-    pub fn admit(
+    pub(super) fn admit(
         &self,
         criticality: Criticality,
         utilization: f64,

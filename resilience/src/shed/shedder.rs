@@ -9,11 +9,11 @@ use rand_core::SeedableRng;
 use thiserror::Error;
 
 use super::codel::Codel;
-use super::config::{LoadShedderConfig, UtilizationSignal};
-use super::config_error::LoadShedderConfigError;
+use super::config::{LoadShedderConfig, OverloadSignal, UtilizationSignal};
 use super::criticality::Criticality;
 use super::shed_probability::Watermarks;
 use crate::clock::{CachedNow, Clock};
+use crate::config_error::ConfigError;
 use crate::ratio;
 use crate::sync_primitives::{AtomicUsize, Mutex, lock_with_backoff};
 
@@ -53,7 +53,7 @@ pub enum ShedReason {
 /// use greenroom_resilience::shed::LoadShedder;
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
-/// # async fn main() -> Result<(), greenroom_resilience::shed::LoadShedderConfigError> {
+/// # async fn main() -> Result<(), greenroom_resilience::ConfigError> {
 /// let shedder = LoadShedder::new(&LoadShedderConfig::in_flight(10), 7)?;
 /// for _ in 0..8 {
 ///     shedder.try_acquire(Criticality::Critical, Duration::ZERO).expect("below the watermark");
@@ -92,44 +92,41 @@ impl LoadShedder {
     /// # Errors
     ///
     /// Returns an error if `config` fails [`LoadShedderConfig::validate`].
-    pub fn new(config: &LoadShedderConfig, seed: u64) -> Result<Self, LoadShedderConfigError> {
+    pub fn new(config: &LoadShedderConfig, seed: u64) -> Result<Self, ConfigError> {
         config.validate()?;
-        let sampler = |watermarks: &Watermarks| WatermarkSampler {
-            watermarks: *watermarks,
+        let sampler = || WatermarkSampler {
+            watermarks: config.watermarks.unwrap_or_default(),
             rng: Mutex::new(ChaCha8Rng::seed_from_u64(seed)),
         };
-        Ok(Self(match config {
-            LoadShedderConfig::QueueDelay(config) => {
-                Strategy::QueueDelay(Clock::new(), Mutex::new(Codel::new(*config)))
+        Ok(Self(match &config.signal {
+            OverloadSignal::QueueDelay { target } => {
+                Strategy::QueueDelay(Clock::new(), Mutex::new(Codel::new(config.codel(*target))))
             }
-            LoadShedderConfig::InFlight(limit, watermarks) => Strategy::InFlight {
+            OverloadSignal::InFlight { limit } => Strategy::InFlight {
                 limit: *limit,
                 in_flight: Arc::default(),
-                sampler: sampler(watermarks),
+                sampler: sampler(),
             },
-            LoadShedderConfig::Signal(signal, watermarks) => {
-                Strategy::Signal(signal.clone(), sampler(watermarks))
-            }
+            OverloadSignal::Custom(signal) => Strategy::Signal(signal.clone(), sampler()),
         }))
     }
 
     /// Returns a new shedder for `config` that copies this one's queue overload state or shares its
-    /// in-flight count. Nothing carries over if `config` is a different `LoadShedderConfig`
-    /// variant.
+    /// in-flight count. Nothing carries over if `config` has another kind of signal.
     pub(crate) fn reconfigured(
         &self,
         config: &LoadShedderConfig,
         seed: u64,
-    ) -> Result<Self, LoadShedderConfigError> {
+    ) -> Result<Self, ConfigError> {
         let mut other = Self::new(config, seed)?;
-        match (&self.0, &mut other.0, config) {
+        match (&self.0, &mut other.0, &config.signal) {
             (
                 Strategy::QueueDelay(clock, codel),
                 Strategy::QueueDelay(other_clock, other),
-                LoadShedderConfig::QueueDelay(config),
+                OverloadSignal::QueueDelay { target },
             ) => {
                 *other_clock = *clock;
-                *other.get_mut() = lock_with_backoff(codel).reconfigured(*config);
+                *other.get_mut() = lock_with_backoff(codel).reconfigured(config.codel(*target));
             }
             (
                 Strategy::InFlight { in_flight, .. },

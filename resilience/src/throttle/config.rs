@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use thiserror::Error;
+use crate::config_error::ConfigError;
 
 /// The configuration of a client-side throttle, which rejects a growing share of calls without
 /// sending them as more calls to the service fail.
@@ -84,32 +84,21 @@ impl ThrottleConfig {
     ///
     /// # Errors
     ///
-    /// Returns the first [`ThrottleConfigError`] that applies.
-    pub fn validate(&self) -> Result<(), ThrottleConfigError> {
+    /// Returns a [`ConfigError`] if `factor` is below 1 or not finite, or `window` is zero.
+    pub fn validate(&self) -> Result<(), ConfigError> {
         let factor = self.factor;
         if !(factor >= 1.0 && factor.is_finite()) {
-            return Err(ThrottleConfigError::InvalidFactor { factor });
+            return Err(ConfigError::new(
+                "throttle.factor",
+                &format!("must be finite and at least 1, but is {factor}"),
+            ));
         }
         if self.window.is_zero() {
-            return Err(ThrottleConfigError::EmptyWindow);
+            return Err(ConfigError::new(
+                "throttle.window",
+                "must be greater than zero",
+            ));
         }
         Ok(())
     }
-}
-
-/// An error returned by [`ThrottleConfig::validate`].
-#[derive(Debug, Clone, Copy, PartialEq, Error)]
-#[non_exhaustive]
-pub enum ThrottleConfigError {
-    /// The throttle's factor, the number of calls sent per accepted call, is below 1 or not finite.
-    /// Below 1, even a service that accepts every call would be throttled down to zero. The
-    /// recommended value is 2.
-    #[error("throttle `factor` must be finite and at least 1, got {factor}")]
-    InvalidFactor {
-        /// The invalid throttle `factor` that was configured.
-        factor: f64,
-    },
-    /// The throttle's sliding window has a length of zero, so no call would ever be counted.
-    #[error("throttle `window` must be greater than zero")]
-    EmptyWindow,
 }

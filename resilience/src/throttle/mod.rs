@@ -6,8 +6,8 @@ mod config;
 mod state_machine;
 mod throttler;
 
-pub use config::{ThrottleConfig, ThrottleConfigError};
-pub use state_machine::{Permit, Throttled};
+pub use config::ThrottleConfig;
+pub use state_machine::{ThrottlePermit, Throttled};
 pub use throttler::Throttle;
 
 #[cfg(test)]

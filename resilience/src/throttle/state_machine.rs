@@ -23,7 +23,7 @@ use crate::shed::Criticality;
 /// or the call counts as failed until it leaves the sliding window.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a permit that is not passed to `record` or `cancel` counts as a failed call"]
-pub struct Permit {
+pub struct ThrottlePermit {
     window_index: u8,
     bucket_index: u64,
 }
@@ -113,7 +113,7 @@ impl ThrottleCore {
         criticality: Criticality,
         now: Duration,
         rng: &mut (impl Rng + ?Sized),
-    ) -> Result<Permit, Throttled> {
+    ) -> Result<ThrottlePermit, Throttled> {
         let index = self.window_index(criticality);
         let config = self.config;
         let window = &mut self.windows[index];
@@ -130,7 +130,7 @@ impl ThrottleCore {
             });
         }
         window.in_flight += 1;
-        Ok(Permit {
+        Ok(ThrottlePermit {
             window_index: index as u8,
             bucket_index: window.buckets.current_index(),
         })
@@ -138,7 +138,12 @@ impl ThrottleCore {
 
     /// Records a completed call. A failure (`Refused` or `Unknown`) counts only as a request, and
     /// `Ignored` and `Conflict` do not count at all. Any other call also counts as accepted.
-    pub(super) fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
+    pub(super) fn record(
+        &mut self,
+        permit: ThrottlePermit,
+        classification: Classification,
+        now: Duration,
+    ) {
         if !classification.is_counted() {
             return self.cancel(permit, now);
         }
@@ -151,7 +156,7 @@ impl ThrottleCore {
         clippy::needless_pass_by_value,
         reason = "consuming the permit prevents counting a call twice"
     )]
-    pub(super) fn cancel(&mut self, permit: Permit, now: Duration) {
+    pub(super) fn cancel(&mut self, permit: ThrottlePermit, now: Duration) {
         self.complete(&permit, now, |counts| counts.requests -= 1);
     }
 
@@ -181,7 +186,7 @@ impl ThrottleCore {
 
     /// Applies `update` to the bucket of a finished call and to the total, unless that bucket has
     /// left the window.
-    fn complete(&mut self, permit: &Permit, now: Duration, update: impl Fn(&mut Counts)) {
+    fn complete(&mut self, permit: &ThrottlePermit, now: Duration, update: impl Fn(&mut Counts)) {
         let window = &mut self.windows[usize::from(permit.window_index)];
         window.advance(now);
         if window.buckets.current_index() == permit.bucket_index {

@@ -31,7 +31,7 @@ impl Client {
         }
     }
 
-    fn try_acquire(&mut self, criticality: Criticality) -> Result<Permit, Throttled> {
+    fn try_acquire(&mut self, criticality: Criticality) -> Result<ThrottlePermit, Throttled> {
         self.core.try_acquire(criticality, self.now, &mut self.rng)
     }
 
@@ -211,10 +211,13 @@ fn completion_of_call_older_than_window_is_ignored() {
 #[test]
 fn invalid_config_is_rejected() {
     for factor in [0.9, -1.0, f64::INFINITY] {
-        let expected = Err(ThrottleConfigError::InvalidFactor { factor });
         assert_eq!(
-            ThrottleConfig::default().factor(factor).validate(),
-            expected
+            ThrottleConfig::default()
+                .factor(factor)
+                .validate()
+                .unwrap_err()
+                .key(),
+            "throttle.factor"
         );
     }
     assert!(
@@ -224,7 +227,7 @@ fn invalid_config_is_rejected() {
             .is_err()
     );
     let empty = ThrottleConfig::default().window(ms(0));
-    assert_eq!(empty.validate(), Err(ThrottleConfigError::EmptyWindow));
+    assert_eq!(empty.validate().unwrap_err().key(), "throttle.window");
     assert!(Throttle::new(empty, 1).is_err());
 }
 

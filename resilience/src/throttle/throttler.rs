@@ -4,10 +4,11 @@ use parking_lot::Mutex;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
-use super::config::{ThrottleConfig, ThrottleConfigError};
-use super::state_machine::{Permit, ThrottleCore, Throttled};
+use super::config::ThrottleConfig;
+use super::state_machine::{ThrottleCore, ThrottlePermit, Throttled};
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
+use crate::config_error::ConfigError;
 use crate::lock_backoff::lock_with_backoff;
 use crate::shed::Criticality;
 
@@ -23,7 +24,7 @@ use crate::shed::Criticality;
 /// use greenroom_resilience::throttle::Throttle;
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
-/// # async fn main() -> Result<(), greenroom_resilience::throttle::ThrottleConfigError> {
+/// # async fn main() -> Result<(), greenroom_resilience::ConfigError> {
 /// let throttle = Throttle::new(ThrottleConfig::default(), 7)?;
 /// let mut sent = 0;
 /// for _ in 0..1_000 {
@@ -48,7 +49,7 @@ impl Throttle {
     /// # Errors
     ///
     /// Returns an error if `config` fails [`ThrottleConfig::validate`].
-    pub fn new(config: ThrottleConfig, seed: u64) -> Result<Self, ThrottleConfigError> {
+    pub fn new(config: ThrottleConfig, seed: u64) -> Result<Self, ConfigError> {
         config.validate()?;
         let inner = (ThrottleCore::new(config), ChaCha8Rng::seed_from_u64(seed));
         Ok(Self {
@@ -65,7 +66,7 @@ impl Throttle {
     /// # Errors
     ///
     /// Returns an error, and changes nothing, if `config` fails [`ThrottleConfig::validate`].
-    pub fn reconfigure(&self, config: ThrottleConfig) -> Result<bool, ThrottleConfigError> {
+    pub fn reconfigure(&self, config: ThrottleConfig) -> Result<bool, ConfigError> {
         config.validate()?;
         Ok(lock_with_backoff(&self.inner).0.reconfigure(config))
     }
@@ -79,7 +80,7 @@ impl Throttle {
     ///
     /// Returns [`Throttled`] if the call is rejected locally.
     #[inline]
-    pub fn try_acquire(&self, criticality: Criticality) -> Result<Permit, Throttled> {
+    pub fn try_acquire(&self, criticality: Criticality) -> Result<ThrottlePermit, Throttled> {
         self.try_acquire_at(criticality, &mut CachedNow::default())
     }
 
@@ -88,7 +89,7 @@ impl Throttle {
         &self,
         criticality: Criticality,
         now: &mut CachedNow,
-    ) -> Result<Permit, Throttled> {
+    ) -> Result<ThrottlePermit, Throttled> {
         let now = now.since_origin(&self.clock);
         let (core, rng) = &mut *lock_with_backoff(&self.inner);
         core.try_acquire(criticality, now, rng)
@@ -97,7 +98,7 @@ impl Throttle {
     /// Records the `classification` of a completed call. `Ignored` and `Conflict` remove the call
     /// from the counts, as if it had never been made.
     #[inline(never)]
-    pub fn record(&self, permit: Permit, classification: Classification) {
+    pub fn record(&self, permit: ThrottlePermit, classification: Classification) {
         let now = self.clock.now();
         lock_with_backoff(&self.inner)
             .0
@@ -106,7 +107,7 @@ impl Throttle {
 
     /// Removes a call that was dropped before it completed from the counts.
     #[inline(never)]
-    pub fn cancel(&self, permit: Permit) {
+    pub fn cancel(&self, permit: ThrottlePermit) {
         let now = self.clock.now();
         lock_with_backoff(&self.inner).0.cancel(permit, now);
     }

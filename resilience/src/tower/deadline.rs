@@ -15,6 +15,7 @@ pub struct DeadlineLayer<F> {
     deadline_fn: F,
 }
 
+#[cfg(feature = "tower")]
 impl Deadline {
     /// Returns a [layer](crate::tower) that handles each request with the deadline that
     /// `deadline_fn` returns for it. Typically this is the deadline sent by the client, capped by

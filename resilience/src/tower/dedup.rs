@@ -10,12 +10,12 @@ use std::task::{Context, Poll};
 use tower_layer::Layer;
 use tower_service::Service;
 
-#[cfg(feature = "cache")]
+#[cfg(feature = "local-cache")]
 use crate::cache::Cache;
 use crate::coalesce::SingleFlight;
 
 /// A source of shared responses by key. Implemented by [`SingleFlight`] and by `Cache` (feature
-/// `cache`).
+/// `local-cache`).
 pub trait ResponseSource<K, T, E>: Send + Sync + 'static {
     /// Returns the cached result for `key` or that of an in-flight call with the same key. Runs
     /// `call` if there is neither.
@@ -36,6 +36,7 @@ pub struct DedupLayer<A, F> {
     key_fn: F,
 }
 
+#[cfg(feature = "tower")]
 impl<K, T, E> SingleFlight<K, Result<T, E>>
 where
     K: Hash + Eq + Clone + Send + Sync + 'static,
@@ -71,7 +72,8 @@ where
     }
 }
 
-#[cfg(feature = "cache")]
+#[cfg(feature = "local-cache")]
+#[cfg(feature = "tower")]
 impl<K, T, E> Cache<K, T, E>
 where
     K: Hash + Eq + Clone + Send + Sync + 'static,
@@ -92,7 +94,7 @@ where
     }
 }
 
-#[cfg(feature = "cache")]
+#[cfg(feature = "local-cache")]
 impl<K, T, E> ResponseSource<K, T, E> for Cache<K, T, E>
 where
     K: Hash + Eq + Clone + Send + Sync + 'static,

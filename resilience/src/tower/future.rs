@@ -11,10 +11,15 @@ use tower_service::Service;
 use super::attempt::{AttemptFactory, AttemptFuture};
 use super::rejection_handler::RejectionHandler;
 use super::request_cloning::RequestPolicy;
-use crate::pipeline::{Call, Classify, Pipeline};
+use crate::pipeline::{CallFuture, Classify, Pipeline};
 
-type ServiceCall<S, Req, K, Q> =
-    Call<Pipeline, K, AttemptFactory<S, Req, Q>, AttemptFuture<S, Req>, <S as Service<Req>>::Error>;
+type ServiceCall<S, Req, K, Q> = CallFuture<
+    Pipeline,
+    K,
+    AttemptFactory<S, Req, Q>,
+    AttemptFuture<S, Req>,
+    <S as Service<Req>>::Error,
+>;
 
 /// The response future of a [`PipelineService`](super::PipelineService). It does not allocate,
 /// except to box hedged attempts after the first.
@@ -23,7 +28,7 @@ type ServiceCall<S, Req, K, Q> =
 ///
 /// # Panics
 ///
-/// Panics in the same cases as [`Call`], and if the inner service panics.
+/// Panics in the same cases as [`CallFuture`], and if the inner service panics.
 ///
 /// # Cancel safety
 ///

@@ -2,7 +2,7 @@
 
 use tower_layer::Layer;
 
-use super::rejection_handler::{AsBoxedErrors, AsErrors, AsResponse};
+use super::rejection_handler::{AsBoxedErrors, AsErrors};
 use super::request_cloning::{CloneWith, Cloned, Once, OptionsFor};
 use super::service::PipelineService;
 use crate::pipeline::{CallOptions, Pipeline, Rejected, RetryAfter, Unclassified};
@@ -81,7 +81,8 @@ impl<K, R> PipelineLayer<K, Cloned, R> {
     }
 
     /// Sets the function that clones a request for a retry. `clone_fn` returns `None` for a request
-    /// that must not be sent twice, such as a POST or one with a streaming body.
+    /// that must not be sent twice, such as a POST or one with a streaming body. Such a request
+    /// uses no retry budget.
     ///
     /// The function is called before each attempt that another attempt may follow, and never before
     /// the last attempt.
@@ -115,14 +116,14 @@ impl<K, Q> PipelineLayer<K, Q, AsErrors> {
     /// inner service's error type. Use this in servers whose services must be infallible.
     ///
     /// Errors from the inner service pass through unchanged, without their outcome.
-    pub fn on_rejection<T, F>(self, to_response: F) -> PipelineLayer<K, Q, AsResponse<F>>
+    pub fn on_rejection<T, F>(self, to_response: F) -> PipelineLayer<K, Q, F>
     where
         F: Fn(Rejected) -> T,
     {
         self.map_parts(
             |classifier| classifier,
             |request_policy| request_policy,
-            |_| AsResponse(to_response),
+            |_| to_response,
         )
     }
 }

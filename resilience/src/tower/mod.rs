@@ -16,7 +16,7 @@ pub use deadline::{DeadlineLayer, DeadlineService};
 pub use dedup::{DedupLayer, DedupService, ResponseSource};
 pub use future::ResponseFuture;
 pub use layer::PipelineLayer;
-pub use rejection_handler::{AsBoxedErrors, AsErrors, AsResponse, RejectionHandler};
+pub use rejection_handler::{AsBoxedErrors, AsErrors, RejectionHandler};
 pub use request_cloning::{CloneWith, Cloned, Once, OptionsFor, RequestPolicy};
 pub use service::PipelineService;
 

@@ -7,13 +7,15 @@ use crate::breaker::CircuitBreakerConfig;
 use crate::bulkhead::BulkheadConfig;
 #[cfg(feature = "chaos")]
 use crate::chaos::ChaosConfig;
+use crate::config_error::ConfigError;
 use crate::hedge::HedgeConfig;
-use crate::pipeline::{Pipeline, PipelineError, Unclassified};
+use crate::pipeline::{Pipeline, Unclassified};
 use crate::rate_limit::RateLimiterConfig;
 use crate::retry::RetryConfig;
 use crate::shed::LoadShedderConfig;
 use crate::throttle::ThrottleConfig;
 
+#[cfg(feature = "tower")]
 impl RetryConfig {
     /// Returns a [layer](crate::tower) for a pipeline called `name` that contains only this policy.
     /// Unless [`PipelineLayer::options`] marks a request as idempotent, it is retried only if it is
@@ -21,21 +23,22 @@ impl RetryConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`PipelineError::Retry`] if the configuration is invalid.
-    pub fn layer(self, name: &str) -> Result<PipelineLayer, PipelineError> {
+    /// Returns a [`ConfigError`] if the configuration is invalid.
+    pub fn layer(self, name: &str) -> Result<PipelineLayer, ConfigError> {
         let pipeline = Pipeline::builder(name).retry(self).build()?;
         Ok(pipeline.layer())
     }
 }
 
+#[cfg(feature = "tower")]
 impl HedgeConfig {
     /// Returns a [layer](crate::tower) for a pipeline called `name` that contains only this policy.
     /// It hedges only requests that [`PipelineLayer::options`] marks as idempotent.
     ///
     /// # Errors
     ///
-    /// Returns [`PipelineError::Hedge`] if the configuration is invalid.
-    pub fn layer(self, name: &str) -> Result<PipelineLayer, PipelineError> {
+    /// Returns a [`ConfigError`] if the configuration is invalid.
+    pub fn layer(self, name: &str) -> Result<PipelineLayer, ConfigError> {
         let pipeline = Pipeline::builder(name)
             .non_idempotent()
             .hedge(self)
@@ -46,7 +49,7 @@ impl HedgeConfig {
 
 /// Implements `layer` for policies that never resend a request, and so do not need to clone it.
 macro_rules! impl_single_policy_layers {
-    ($($(#[$when:meta])? $policy:ty, $method:ident, $error:ident;)*) => {$(
+    ($($(#[$when:meta])? $policy:ty, $method:ident;)*) => {$(
         $(#[$when])?
         impl $policy {
             /// Returns a [layer](crate::tower) for a pipeline called `name` that contains only this
@@ -54,12 +57,11 @@ macro_rules! impl_single_policy_layers {
             ///
             /// # Errors
             ///
-            #[doc = concat!("Returns [`PipelineError::", stringify!($error), "`]")]
-            /// if the configuration is invalid.
+            /// Returns a [`ConfigError`] if the configuration is invalid.
             pub fn layer(
                 self,
                 name: &str,
-            ) -> Result<PipelineLayer<Unclassified, Once>, PipelineError> {
+            ) -> Result<PipelineLayer<Unclassified, Once>, ConfigError> {
                 let pipeline = Pipeline::builder(name).$method(self).build()?;
                 Ok(pipeline.layer().once())
             }
@@ -68,11 +70,11 @@ macro_rules! impl_single_policy_layers {
 }
 
 impl_single_policy_layers! {
-    CircuitBreakerConfig, circuit_breaker, Breaker;
-    BulkheadConfig, bulkhead, Bulkhead;
-    RateLimiterConfig, rate_limit, RateLimit;
-    LoadShedderConfig, load_shed, LoadShed;
-    ThrottleConfig, throttle, Throttle;
-    AdaptiveLimiterConfig, adaptive_concurrency, Adaptive;
-    #[cfg(feature = "chaos")] ChaosConfig, chaos, Chaos;
+    CircuitBreakerConfig, circuit_breaker;
+    BulkheadConfig, bulkhead;
+    RateLimiterConfig, rate_limit;
+    LoadShedderConfig, load_shed;
+    ThrottleConfig, throttle;
+    AdaptiveLimiterConfig, adaptive_concurrency;
+    #[cfg(feature = "chaos")] ChaosConfig, chaos;
 }

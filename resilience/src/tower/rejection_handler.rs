@@ -47,20 +47,16 @@ impl<T, E: Into<Box<dyn Error + Send + Sync>>> RejectionHandler<T, E> for AsBoxe
     }
 }
 
-/// A [`RejectionHandler`] that converts rejections to responses with a closure, and keeps the inner
-/// service's error type. Created by
+/// Converts rejections to responses, and keeps the inner service's error type. See
 /// [`PipelineLayer::on_rejection`](super::PipelineLayer::on_rejection).
-#[derive(Debug, Clone, Copy)]
-pub struct AsResponse<F>(pub(super) F);
-
-impl<T, E, F: Fn(Rejected) -> T> RejectionHandler<T, E> for AsResponse<F> {
+impl<T, E, F: Fn(Rejected) -> T> RejectionHandler<T, E> for F {
     type Error = E;
 
     fn map_result(&self, result: Result<T, CallError<E>>) -> Result<T, E> {
         match result {
             Ok(response) => Ok(response),
             Err(CallError::Inner(error, _)) => Err(error),
-            Err(CallError::Rejected(rejected, _)) => Ok((self.0)(rejected)),
+            Err(CallError::Rejected(rejected, _)) => Ok(self(rejected)),
         }
     }
 }

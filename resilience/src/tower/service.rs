@@ -9,7 +9,7 @@ use super::future::ResponseFuture;
 use super::layer::PipelineLayer;
 use super::rejection_handler::RejectionHandler;
 use super::request_cloning::RequestPolicy;
-use crate::pipeline::{Call, Classify};
+use crate::pipeline::{CallFuture, Classify};
 
 /// A service wrapped in a [`Pipeline`](crate::Pipeline). Created by [`PipelineLayer`].
 ///
@@ -49,7 +49,7 @@ where
         let options = request_policy.options(&request);
         let attempt_factory = AttemptFactory::new(self.inner.clone(), request, request_policy);
         ResponseFuture {
-            call: Call::new(pipeline, options, classifier, attempt_factory),
+            call: CallFuture::new(pipeline, options, classifier, attempt_factory),
             rejection_handler,
         }
     }

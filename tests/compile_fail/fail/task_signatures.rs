@@ -23,6 +23,32 @@ impl Invoice {
         Ok(0)
     }
 
+    #[task(timeout = "5s")]
+    async fn text_as_timeout(&self) -> Result<u64, StepError> {
+        Ok(0)
+    }
+
+    #[task(backoff = 5)]
+    async fn number_as_backoff(&self) -> Result<u64, StepError> {
+        Ok(0)
+    }
+
+    #[task(key = "tenant")]
+    async fn constant_key(&self, tenant: u64) -> Result<u64, StepError> {
+        Ok(0)
+    }
+
+    #[task]
+    async fn changes_itself(&mut self) -> Result<u64, StepError> {
+        Ok(0)
+    }
+
+    #[task]
+    #[message]
+    async fn also_a_handler(&self) -> Result<u64, StepError> {
+        Ok(0)
+    }
+
     #[task]
     fn not_async(&self) -> Result<u64, StepError> {
         Ok(0)

@@ -2,13 +2,13 @@
 
 #![allow(unused)]
 
-use greenroom::durable::{EntityContext, StepError, TaskError, entity};
+use greenroom::durable::{EntityContext, EntityRef, StepError, TaskError, entity};
 
 struct Invoice;
 
 #[entity(name = "invoices", state = u64)]
 impl Invoice {
-    #[task(timeout = 5)]
+    #[task(timeout = 5 * 60)]
     async fn charge(&self, cents: u64) -> Result<String, StepError> {
         Ok(String::new())
     }
@@ -25,6 +25,10 @@ impl Invoice {
     fn wrong_handler(&self, ctx: &mut EntityContext<Self>) {
         ctx.run("payment").charge(5).then().counted();
     }
+}
+
+fn start_from_outside(invoice: EntityRef<Invoice>) {
+    invoice.charge(5);
 }
 
 fn main() {}

@@ -83,10 +83,46 @@ impl<T: Send + 'static> Private<T> {
     async fn never_called(&mut self) {}
 }
 
+mod cart {
+    use greenroom::durable::{StepError, TaskError};
+    use greenroom::prelude::*;
+
+    /// Stands for the crate, which the macro recognizes by its name.
+    mod anyhow {
+        pub(super) type Result<T> = std::io::Result<T>;
+    }
+
+    pub(crate) struct Cart;
+
+    #[entity(name = "carts", state = u64)]
+    impl Cart {
+        #[message]
+        fn pay(&self, ctx: &mut EntityContext<Self>) -> anyhow::Result<u64> {
+            ctx.run("payment").charge(5).then().charged();
+            Ok(5)
+        }
+
+        #[task]
+        async fn charge(&self, cents: u64) -> Result<u64, StepError> {
+            Ok(cents)
+        }
+
+        #[message]
+        fn charged(&self, _cents: Result<u64, TaskError>) {}
+    }
+}
+
+/// Calls an entity of another module, whose attribute states no visibility.
+async fn pay(carts: &DurableEntities<cart::Cart>) -> Option<u64> {
+    use cart::CartCalls as _;
+    carts.get("ann").pay().await.ok()
+}
+
 fn spawn(system: &System) {
     drop(system.spawn("private", || Private::<u8>(std::marker::PhantomData)));
 }
 
 fn main() {
+    let _ = pay;
     spawn(&System::new("strict"));
 }

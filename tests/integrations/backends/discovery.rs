@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::cluster::{Cluster, ClusterBuilder};
-use greenroom::journal::MemoryStorage;
 use greenroom::testkit::MemoryNetwork;
+use greenroom::unstable::journal::MemoryStorage;
 use greenroom_support::kubernetes;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};

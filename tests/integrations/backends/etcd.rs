@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::cluster::backup::Store;
 use greenroom::cluster::{Cluster, ClusterBuilder};
-use greenroom::crdt::{Consistency, GCounter, Replicator, ReplicatorConfig};
+use greenroom::crdt::{CrdtConsistency, GCounter, Replicator, ReplicatorConfig};
 use greenroom::prelude::*;
 use greenroom::remote::TestCa;
 use greenroom::replicated_log::{GroupId, KeyValue, Leadership, ReplicatedLog};
@@ -70,18 +70,18 @@ impl Host {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires etcd"]
-async fn nodes_find_each_other_and_share_entities_without_journals() {
+async fn nodes_find_each_other_and_share_actors_without_journals() {
     let (etcd, dir) = (Server::start(), TempDir::new().unwrap());
     let builder = |name| node(&etcd, name).data_dir(dir.path().join("data"));
     let nodes = join_all(["n1", "n2", "n3"].map(|name| start(builder(name)))).await;
     let hosts = join_all(nodes.iter().map(async |cluster| {
         let name = cluster.node().name().to_owned();
-        let hosts = cluster.entities("hosts", move |_: &u32, _| Host(name.clone()));
+        let hosts = cluster.sharded_actors("hosts", move |_: &u32, _| Host(name.clone()));
         hosts.await.unwrap()
     }))
     .await;
     wait_until_ready(&nodes).await;
-    eventually("n1 reaches an entity on each node", async || {
+    eventually("n1 reaches an actor on each node", async || {
         let ask = async |key| hosts[0].get(&key).unwrap().name().await.unwrap_or_default();
         let names = join_all((0..50).map(ask)).await;
         (nodes.iter()).all(|cluster| names.iter().any(|name| name == cluster.node().name()))
@@ -113,12 +113,12 @@ async fn start_replicator(
     network: &MemoryNetwork,
     name: &str,
 ) -> (Cluster, Replicator<u8, GCounter>) {
-    let (network, mut config) = (network.clone(), ReplicatorConfig::default());
+    let network = network.clone();
     let builder = node(etcd, name)
         .toml(LONG_TTL)
         .listen(format!("{name}:7000"));
     let cluster = start(builder.configure_node(move |node| node.with_network(&network))).await;
-    config.request_timeout = Duration::from_secs(1);
+    let config = ReplicatorConfig::default().request_timeout(Duration::from_secs(1));
     let replicator = cluster.replicator("hits", config).await;
     (cluster, replicator.expect("start the replicator"))
 }
@@ -128,7 +128,7 @@ async fn start_replicator(
 async fn replicator_has_one_majority_even_if_both_sides_reach_etcd() {
     let (etcd, [west, east]) = (Server::start(), <[MemoryNetwork; 2]>::default());
     let has_majority = async |(_, hits): &(Cluster, Replicator<u8, GCounter>)| {
-        hits.update(0, 1, Consistency::Majority).await.is_ok()
+        hits.update(0, 1, CrdtConsistency::Majority).await.is_ok()
     };
     let wait_for_voters = async |expected: &str| {
         let get = [

@@ -12,9 +12,10 @@ use greenroom::System;
 use greenroom::consistency::Consistency::{Causal, Eventual, Linearizable, Sequential};
 use greenroom::consistency::{ConsistencyError, ConsistentLog, LogSet, SessionToken};
 use greenroom::postgres::Postgres;
-use greenroom::replicated_log::external::{Election, LogStore, Position, PostgresLogStore};
-use greenroom::replicated_log::{
-    GroupId, LeaderInfo, LeaderLease, ProposeError, ReplicatedLog, StateMachine,
+use greenroom::replicated_log::{GroupId, LeaderInfo, ProposeError, ReplicatedLog, StateMachine};
+use greenroom::unstable::replicated_log::LeaderLease;
+use greenroom::unstable::replicated_log::external::{
+    Election, LogStore, Position, PostgresLogStore,
 };
 use greenroom_support::{etcd, postgres};
 use serde::{Deserialize, Serialize};

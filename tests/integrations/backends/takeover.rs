@@ -138,10 +138,7 @@ async fn participant_finishes_its_transactions_on_another_node() {
     let postgres = Postgres::new(&server.connection_string()).unwrap();
     let resource = || Arc::new(PostgresResource::<Insert>::new(&postgres));
     let [north, south] = ["north", "south"].map(ParticipantKey::from_static);
-    let config = TwoPhaseConfig {
-        prepare_timeout: Duration::from_secs(60),
-        ..Default::default()
-    };
+    let config = TwoPhaseConfig::default().prepare_timeout(Duration::from_secs(60));
     let mut builder = |name| deployment.builder(name).voters([("n1", "n1:7000")]);
     let node = start(builder("n1").two_phase(config)).await;
     node.participant(&north, resource()).await.unwrap();

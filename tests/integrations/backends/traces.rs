@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use axum::routing::post;
 use axum::{Json, Router};
 use futures::future::join_all;
-use greenroom::Entities;
+use greenroom::KeyedActors;
 use greenroom::durable::Schedule;
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaName, SagaSignal, Sagas, StepError};
@@ -75,14 +75,14 @@ impl Cart {
 async fn start_nodes(
     deployment: &mut Deployment,
     epoch: Instant,
-) -> (Vec<Cluster>, Entities<u8, GatewayMsg>, Sagas<()>) {
+) -> (Vec<Cluster>, KeyedActors<u8, GatewayMsg>, Sagas<()>) {
     // Durable timers follow the wall clock.
     let builder = || System::builder("shop").wall_clock(move || UNIX_EPOCH + epoch.elapsed());
     let system = || builder().trace_messages().build();
     let nodes = join_all(VOTERS.map(|name| start_in(system(), deployment.builder(name)))).await;
     let carts = nodes[1].durable_client().await.unwrap();
     let gateway = move |_: &u8, _| Gateway(carts.clone());
-    nodes[1].entities("gateways", gateway).await.unwrap();
+    nodes[1].sharded_actors("gateways", gateway).await.unwrap();
     let is_first = Arc::new(Mutex::new(true));
     let ship = move |_| {
         let fails = std::mem::take(&mut *is_first.lock());
@@ -101,7 +101,7 @@ async fn start_nodes(
         .await
         .unwrap();
     nodes[2].durable(|_| Cart).await.unwrap();
-    let gateways = nodes[0].entity_client("gateways").await.unwrap();
+    let gateways = nodes[0].sharded_client("gateways").await.unwrap();
     let orders = nodes[0].saga_client("orders").await.unwrap();
     (nodes, gateways, orders)
 }

@@ -51,11 +51,9 @@ fn hex(command: &(impl Serialize + DeserializeOwned)) -> String {
 }
 
 async fn open_account(cluster: &Cluster) -> ActorResult {
-    let config = DurableConfig {
-        snapshot_interval: 2,
-        max_attempts: 1,
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default()
+        .snapshot_interval(2)
+        .max_attempts(1);
     let ann = cluster.durable_with(config, |_| Account).await?.get("ann");
     for cents in [5, 6] {
         ann.deposit(cents).request_id(cents.to_string()).await?;
@@ -218,10 +216,7 @@ async fn views_follow_a_task_that_is_retried_across_a_restart() -> ActorResult {
     let start_node = async |is_restarted| {
         let builder = Cluster::builder().data_dir(dir.path()).cluster_name("shop");
         let cluster = start(builder.postgres(server.connection_string())).await;
-        let config = DurableConfig {
-            max_attempts: 1,
-            ..DurableConfig::default()
-        };
+        let config = DurableConfig::default().max_attempts(1);
         let invoices = cluster
             .durable_with(config, move |_| Invoice { is_restarted })
             .await;

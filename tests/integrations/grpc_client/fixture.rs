@@ -6,8 +6,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, Stream, StreamExt};
-use greenroom::resilience::grpc::{self, GrpcClient};
+use greenroom::resilience::grpc::GrpcClient;
 use greenroom::resilience::pipeline::PipelineBuilder;
+use greenroom::resilience::unstable::parse_timeout;
 use greenroom::resilience::{CircuitBreakerConfig, Jitter, Pipeline, RetryConfig};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -205,7 +206,7 @@ impl Attempt {
     }
 
     pub(crate) fn timeout(&self) -> Option<Duration> {
-        grpc::parse_timeout(self.metadata.as_ref()).expect("the timeout is well formed")
+        parse_timeout(self.metadata.as_ref()).expect("the timeout is well formed")
     }
 
     /// Returns the text of the next request message.

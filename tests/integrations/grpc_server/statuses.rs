@@ -39,7 +39,7 @@ async fn failures_in_trailers_lower_the_adaptive_limit() {
     let pipeline = pipeline(|p| p.adaptive_concurrency(limiter.window(Duration::from_millis(10))));
     let server = Server::start(&pipeline).await;
     within(async {
-        while pipeline.snapshot().adaptive.unwrap().limit >= 20 {
+        while pipeline.snapshot().adaptive_limit.unwrap() >= 20 {
             read(server.stream("a,fail 14").await).await;
         }
     })

@@ -4,17 +4,21 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::store::{
+use greenroom::postgres::Postgres;
+use greenroom::remote::TestCa;
+use greenroom::two_phase::{
+    Coordinator, Decision, Participant, ParticipantKey, PostgresResource, ResourceManager,
+    SqlOperation, TransactionError, TransactionId, TwoPhaseConfig,
+};
+use greenroom::unstable::durable::store::{
     EntityStore, Owner, PostgresEntityStore, ShardWrite, run_conformance_suite,
 };
-use greenroom::journal::{Journal, JournalError, JournalStore, PostgresStorage, WriteBatch};
-use greenroom::postgres::{Databases, Postgres};
-use greenroom::remote::TestCa;
-use greenroom::replicated_log::external::{LogStore, Position, PostgresLogStore};
-use greenroom::two_phase::{
-    Coordinator, Decision, Participant, ParticipantKey, ParticipantRecord, PostgresResource,
-    ResourceManager, SqlOperation, TransactionError, TransactionId, TwoPhaseConfig,
+use greenroom::unstable::journal::{
+    Journal, JournalError, JournalStore, PostgresStorage, WriteBatch,
 };
+use greenroom::unstable::postgres::Databases;
+use greenroom::unstable::replicated_log::external::{LogStore, Position, PostgresLogStore};
+use greenroom::unstable::two_phase::ParticipantRecord;
 use greenroom::{ActorResult, Failure, System};
 use greenroom_protocols_core::two_phase::{BranchOutcome, PrepareInfo, Presumption};
 use greenroom_support::postgres::Server;

@@ -3,8 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
-use greenroom::journal::{JournalStore, PostgresStorage, WriteBatch};
-use greenroom::postgres::{Databases, Postgres};
+use greenroom::postgres::Postgres;
+use greenroom::unstable::journal::{JournalStore, PostgresStorage, WriteBatch};
+use greenroom::unstable::postgres::Databases;
 use greenroom::{ActorResult, System};
 use greenroom_support::postgres::Server;
 use tokio::time::timeout;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, join, join_all, select};
-use greenroom::durable::store::{
+use greenroom::postgres::{Postgres, PostgresError};
+use greenroom::unstable::durable::store::{
     EntityStore, Owner, Page, PostgresEntityStore, Rejection, Scan, ShardWrite,
     run_conformance_suite,
 };
-use greenroom::journal::StorageError;
-use greenroom::postgres::{Postgres, PostgresError};
+use greenroom::unstable::journal::StorageError;
 use greenroom::{ActorResult, Failure, System};
 use greenroom_support::postgres::Server;
 use tokio::time::{sleep, timeout};

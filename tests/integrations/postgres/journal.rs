@@ -5,11 +5,11 @@ use std::thread;
 use std::time::Duration;
 
 use greenroom::System;
-use greenroom::journal::{
+use greenroom::postgres::Postgres;
+use greenroom::unstable::journal::{
     JournalError, JournalStore, PostgresStorage, RecordKey, Storage as _, WriteBatch, WriteOp,
     run_conformance_suite,
 };
-use greenroom::postgres::Postgres;
 use greenroom_support::postgres::Server;
 use tokio::runtime::{Handle, Runtime};
 

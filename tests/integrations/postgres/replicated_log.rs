@@ -1,7 +1,7 @@
 //! A replicated log whose journals are stored in PostgreSQL.
 
-use greenroom::journal::{JournalStore, PostgresStorage};
 use greenroom::postgres::Postgres;
+use greenroom::unstable::journal::{JournalStore, PostgresStorage};
 use greenroom_support::postgres::Server;
 
 use crate::restarts::assert_log_survives_restarts;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom::postgres::Postgres;
 use greenroom::two_phase::{
     Coordinator, ParticipantKey, PostgresResource, SqlOperation, TransactionError, TwoPhaseConfig,
-    run_conformance_suite,
 };
+use greenroom::unstable::journal::{JournalStore, MemoryDisk, MemoryStorage};
+use greenroom::unstable::two_phase::run_conformance_suite;
 use greenroom::{ActorResult, Failure, System};
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};

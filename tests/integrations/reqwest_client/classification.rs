@@ -117,7 +117,7 @@ async fn rejection_by_an_inner_pipeline_does_not_open_the_outer_breaker() {
         .build();
     for _ in 0..2 {
         let error = client.get(&server.url).send().await.unwrap_err();
-        assert_eq!(&*error.rejected().unwrap().pipeline, "inner");
+        assert_eq!(error.rejected().unwrap().pipeline(), "inner");
     }
 }
 

@@ -19,7 +19,7 @@ pub mod kubernetes;
 pub mod ports;
 #[cfg(unix)]
 pub mod postgres;
-#[cfg(all(unix, feature = "processes"))]
+#[cfg(feature = "processes")]
 pub mod processes;
 pub mod programs;
 #[cfg(feature = "examples")]

@@ -14,7 +14,7 @@ use syn::Attribute;
 
 use crate::error::Errors;
 use crate::model::Message;
-use crate::parse::{self, Arguments};
+use crate::parse::{self, Arguments, BlockKind};
 
 /// Expands `#[actor(arguments)]` on `item`.
 pub(crate) fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
@@ -30,7 +30,8 @@ pub(crate) fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
     };
     // Continue with defaults, so that invalid arguments neither hide nor cause other errors.
     let arguments = arguments.unwrap_or_default();
-    let generated = parse::actor(arguments, &mut block, &mut errors).map(|actor| {
+    let actor = parse::actor(BlockKind::Actor, arguments, &mut block, &mut errors);
+    let generated = actor.map(|actor| {
         let messages = messages::expand(&actor);
         let calls = calls::expand(&actor);
         let actor = actor::expand(&actor);

@@ -53,6 +53,20 @@ pub(super) fn take_role(attributes: &mut Vec<Attribute>, errors: &mut Errors) ->
     role
 }
 
+/// Reports and removes a `#[task]` on a method of an actor.
+pub(super) fn reject_task(attributes: &mut Vec<Attribute>, errors: &mut Errors) {
+    for attribute in attributes.extract_if(.., |it| it.path().is_ident("task")) {
+        let text = "`#[task]` requires an `#[entity]` block, because tasks are stored: in an \
+                    actor, pass the future to `ctx.pipe_to_self`";
+        errors.push_spanned(attribute, text);
+    }
+}
+
+/// Returns whether `attribute` is `#[message]`.
+pub(crate) fn is_message(attribute: &Attribute) -> bool {
+    attribute_name(attribute.path()).is_some_and(|name| name == "message")
+}
+
 fn parse_role(attribute: &Attribute, errors: &mut Errors) -> Option<Role> {
     let name = attribute_name(attribute.path())?;
     if name == "message" {

@@ -2,6 +2,7 @@
 
 mod arguments;
 mod attributes;
+mod context;
 mod hook;
 mod message;
 mod signature;
@@ -15,6 +16,9 @@ use syn::visit_mut::VisitMut;
 use syn::{Attribute, Generics, ImplItem, ImplItemFn, Item, ItemImpl, LitStr};
 
 pub(crate) use arguments::{Arguments, parse_path_list, parse_value_once};
+pub(crate) use attributes::is_message;
+pub(crate) use context::BlockKind;
+pub(crate) use signature::typed_inputs;
 
 use crate::error::Errors;
 use crate::model::{Actor, ActorConfig, Hook, HookKind, Message};
@@ -57,6 +61,7 @@ pub(crate) fn block(item: TokenStream) -> Result<ItemImpl, (TokenStream, syn::Er
 /// Returns `None` if an error affects the whole actor. An invalid method is only omitted from the
 /// model, so that one mistake produces one error.
 pub(crate) fn actor(
+    kind: BlockKind,
     arguments: Arguments,
     block: &mut ItemImpl,
     errors: &mut Errors,
@@ -67,10 +72,14 @@ pub(crate) fn actor(
         let Some(attributes) = attributes_mut(item) else {
             continue;
         };
+        if kind == BlockKind::Actor {
+            attributes::reject_task(attributes, errors);
+        }
         let role = attributes::take_role(attributes, errors);
         if role.is_some()
             && let ImplItem::Fn(method) = item
         {
+            context::check(method, kind, errors);
             method.attrs.push(attributes::allow_pass_by_value());
         }
         match (role, &*item) {
@@ -121,7 +130,7 @@ fn check_missing_hook_attribute(method: &ImplItemFn, errors: &mut Errors) {
     };
     let is_hook = match kind {
         HookKind::Supervision => method.sig.inputs.is_empty(),
-        _ => signature::typed_inputs(&method.sig).any(|input| types::is_context(&input.ty)),
+        _ => typed_inputs(&method.sig).any(|input| types::is_context(&input.ty)),
     };
     if is_hook {
         let name = kind.name();

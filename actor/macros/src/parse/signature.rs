@@ -74,7 +74,7 @@ pub(super) fn check_receiver(signature: &Signature, errors: &mut Errors) {
 }
 
 /// Returns the parameters after the receiver.
-pub(super) fn typed_inputs(signature: &Signature) -> impl Iterator<Item = &PatType> {
+pub(crate) fn typed_inputs(signature: &Signature) -> impl Iterator<Item = &PatType> {
     signature.inputs.iter().filter_map(|input| match input {
         FnArg::Typed(input) => Some(input),
         FnArg::Receiver(_) => None,

@@ -3,8 +3,8 @@
 use syn::visit::{self, Visit};
 use syn::visit_mut::{self, VisitMut};
 use syn::{
-    ExprPath, GenericArgument, Lifetime, ParenthesizedGenericArguments, PathArguments, PathSegment,
-    QSelf, Token, TraitBound, Type, TypeFnPtr, TypeImplTrait, TypePath, TypeReference,
+    ExprPath, GenericArgument, Ident, Lifetime, ParenthesizedGenericArguments, PathArguments,
+    PathSegment, QSelf, Token, TraitBound, Type, TypeFnPtr, TypeImplTrait, TypePath, TypeReference,
 };
 
 use crate::error::Errors;
@@ -37,12 +37,54 @@ pub(super) fn is_context(ty: &Type) -> bool {
 
 /// Returns whether `ty` is `Context<Self>` by value.
 pub(super) fn is_context_by_value(ty: &Type) -> bool {
-    last_segment(ty).is_some_and(|segment| match &segment.arguments {
-        PathArguments::AngleBracketed(list) if segment.ident == "Context" => {
-            matches!(list.args.first(), Some(GenericArgument::Type(inner)) if is_self(inner))
-        }
-        _ => false,
-    })
+    name_if_generic_over_self(ty).is_some_and(|name| name == "Context")
+}
+
+/// Returns whether `ty` is a reference to `EntityContext<Self>`.
+pub(crate) fn is_own_entity_context(ty: &Type) -> bool {
+    matches!(ungroup(ty), Type::Reference(reference)
+        if name_if_generic_over_self(&reference.elem).is_some_and(|it| it == "EntityContext"))
+}
+
+/// Returns `Name` if `ty` is `Name<Self>`.
+pub(super) fn name_if_generic_over_self(ty: &Type) -> Option<&Ident> {
+    let segment = last_segment(ty)?;
+    matches!(type_arguments(segment)[..], [inner] if is_self(inner)).then_some(&segment.ident)
+}
+
+fn type_arguments(segment: &PathSegment) -> Vec<&Type> {
+    let PathArguments::AngleBracketed(list) = &segment.arguments else {
+        return Vec::new();
+    };
+    let types = list.args.iter().filter_map(|argument| match argument {
+        GenericArgument::Type(ty) => Some(ty),
+        _ => None,
+    });
+    types.collect()
+}
+
+/// Returns whether the last segment of `ty` is `name`.
+pub(crate) fn is_named(ty: &Type, name: &str) -> bool {
+    last_segment(ty).is_some_and(|segment| segment.ident == name)
+}
+
+/// Returns `T` if `ty` is `Result<T, E>`, and `E` is named `error_name`.
+pub(crate) fn ok_type<'t>(ty: &'t Type, error_name: &str) -> Option<&'t Type> {
+    match type_arguments(last_segment(ty).filter(|it| it.ident == "Result")?)[..] {
+        [value, error] if is_named(error, error_name) => Some(value),
+        _ => None,
+    }
+}
+
+/// Returns `T` if `ty` is spelled `anyhow::Result<T>` or `Result<T, anyhow::Error>`.
+pub(crate) fn anyhow_ok_type(ty: &Type) -> Option<&Type> {
+    let is_from_anyhow =
+        |ty| matches!(ungroup(ty), Type::Path(it) if it.path.segments[0].ident == "anyhow");
+    match type_arguments(last_segment(ty).filter(|it| it.ident == "Result")?)[..] {
+        [value] if is_from_anyhow(ty) => Some(value),
+        [value, error] if is_from_anyhow(error) => Some(value),
+        _ => None,
+    }
 }
 
 /// Returns `T` if `ty` is `Reply<T>`.

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use greenroom_resilience::Criticality;
-use greenroom_resilience::shed::{Codel, CodelConfig};
+use greenroom_resilience::shed::CodelConfig;
+use greenroom_resilience::unstable::Codel;
 use proptest::prelude::*;
 use tokio::time::{Instant, advance};
 

@@ -7,11 +7,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use greenroom_resilience::deadline::Deadline;
-use greenroom_resilience::pipeline::CallOptions;
+use greenroom_resilience::pipeline::{CallOptions, Unclassified};
 use greenroom_resilience::{Classification, Criticality};
 use pin_project::pin_project;
 
-use super::attempts::{AnyReplyIsSuccess, AskAttempt, ClassifyReply, MakeAsk, OutcomeClassifier};
+use super::attempts::{AskAttempt, ClassifyReply, MakeAsk, OutcomeClassifier};
 use super::error::GuardedError;
 use super::guarded_ref::GuardedRef;
 use super::lazy_call::{CallParts, LazyCall};
@@ -35,7 +35,7 @@ type AskCall<'a, M, R, F, C> =
 /// The same as for [`Ask`](crate::Ask). Dropping the future also releases all pipeline permits.
 #[must_use = "an ask does nothing unless awaited"]
 #[pin_project]
-pub struct GuardedAsk<'a, M, R, F, C = AnyReplyIsSuccess>
+pub struct GuardedAsk<'a, M, R, F, C = Unclassified>
 where
     M: Send + 'static,
     R: Send + 'static,
@@ -57,7 +57,7 @@ where
         let call = LazyCall::new(
             guarded.pipeline(),
             attempts,
-            OutcomeClassifier(AnyReplyIsSuccess),
+            OutcomeClassifier(Unclassified),
         );
         Self { guarded, call }
     }

@@ -15,7 +15,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use greenroom_resilience::pipeline::{Classify, MakeAttempt};
+use greenroom_resilience::pipeline::{Classify, MakeAttempt, Unclassified};
 use greenroom_resilience::{Classification, Criticality, Outcome};
 
 use super::guarded_ref::GuardedRef;
@@ -238,11 +238,7 @@ pub trait ClassifyReply<R> {
     fn classify(&self, reply: &R) -> Classification;
 }
 
-/// The default classifier, which treats every reply as a success.
-#[derive(Debug, Clone, Copy)]
-pub struct AnyReplyIsSuccess;
-
-impl<R> ClassifyReply<R> for AnyReplyIsSuccess {
+impl<R> ClassifyReply<R> for Unclassified {
     fn classify(&self, _reply: &R) -> Classification {
         Classification::Success
     }
@@ -271,7 +267,7 @@ impl<R, C: ClassifyReply<R>> Classify<R, AskError> for OutcomeClassifier<C> {
     }
 }
 
-impl Classify<(), SendError<()>> for OutcomeClassifier<AnyReplyIsSuccess> {
+impl Classify<(), SendError<()>> for OutcomeClassifier<Unclassified> {
     fn classify(&self, result: &Result<(), SendError<()>>) -> Classification {
         match result {
             Ok(()) => Classification::Success,

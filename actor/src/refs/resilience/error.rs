@@ -55,22 +55,21 @@ impl<M> GuardedError<M> {
     where
         E: Into<GuardedCause>,
     {
-        match error {
-            CallError::Rejected(rejected, last_error) => {
-                let rejected = rejected.with_source(last_error.map(Into::<GuardedCause>::into));
-                let outcome = rejected.outcome();
-                Self::new(GuardedCause::Rejected(rejected), outcome, message)
-            }
-            CallError::Inner(error, outcome) => {
+        let (outcome, cause) = error.fold(
+            |error, outcome| {
                 let cause: GuardedCause = error.into();
                 // The pipeline reports ignored errors as `Done`, so use the cause's own outcome.
-                let outcome = match outcome {
-                    Outcome::Done => cause.outcome(),
-                    outcome => outcome,
-                };
-                Self::new(cause, outcome, message)
-            }
-        }
+                match outcome {
+                    Outcome::Done => (cause.outcome(), cause),
+                    outcome => (outcome, cause),
+                }
+            },
+            |rejected, last_error| {
+                let rejected = rejected.with_source(last_error.map(Into::<GuardedCause>::into));
+                (rejected.outcome(), GuardedCause::Rejected(rejected))
+            },
+        );
+        Self::new(cause, outcome, message)
     }
 
     /// Returns the cause of the failure.

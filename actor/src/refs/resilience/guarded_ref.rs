@@ -7,7 +7,7 @@ use greenroom_resilience::Pipeline;
 
 use super::ask::GuardedAsk;
 use super::error::GuardedError;
-use super::make_message::{Arguments, Once, Repeatable};
+use super::make_message::{Arguments, MakeMessage, Once, Repeatable};
 use super::tell::GuardedTell;
 use crate::refs::actor_ref::ActorRef;
 use crate::refs::call_target::Target;
@@ -119,7 +119,10 @@ impl<M: Send + 'static> GuardedRef<M> {
     /// # Cancel safety
     ///
     /// The same as for [`ActorRef::ask`]. Dropping the future also releases all pipeline permits.
-    pub fn ask<R, F>(&self, make_message: F) -> GuardedAsk<'_, M, R, Once<F>>
+    pub fn ask<R, F>(
+        &self,
+        make_message: F,
+    ) -> GuardedAsk<'_, M, R, impl MakeMessage<M, R> + use<M, R, F>>
     where
         R: Send + 'static,
         F: FnOnce(Reply<R>) -> M,
@@ -149,7 +152,10 @@ impl<M: Send + 'static> GuardedRef<M> {
     /// let found = stock.ask_retryable(|reply| Msg::Find(name.to_owned(), reply)).await?;
     /// # let _ = found; Ok(()) }
     /// ```
-    pub fn ask_retryable<R, F>(&self, make_message: F) -> GuardedAsk<'_, M, R, Repeatable<F>>
+    pub fn ask_retryable<R, F>(
+        &self,
+        make_message: F,
+    ) -> GuardedAsk<'_, M, R, impl MakeMessage<M, R> + use<M, R, F>>
     where
         R: Send + 'static,
         F: FnMut(Reply<R>) -> M,

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use greenroom_resilience::Pipeline;
-use greenroom_resilience::pipeline::{Call, CallError, CallOptions, Classify, MakeAttempt};
+use greenroom_resilience::pipeline::{CallError, CallFuture, CallOptions, Classify, MakeAttempt};
 use pin_project::pin_project;
 
 /// A pipeline call that can be configured until its first poll.
@@ -17,7 +17,7 @@ use pin_project::pin_project;
 pub(super) enum LazyCall<'a, A, K, Fut, E> {
     /// The call has not been polled yet, so its inputs can still be changed.
     NotStarted(&'a Pipeline, Option<CallParts<A, K>>),
-    Running(#[pin] Call<&'a Pipeline, K, A, Fut, E>),
+    Running(#[pin] CallFuture<&'a Pipeline, K, A, Fut, E>),
 }
 
 /// The inputs of a pipeline call that has not started: its options, the factory that creates each
@@ -77,7 +77,7 @@ impl<'a, A, K, Fut, E> LazyCall<'a, A, K, Fut, E> {
                 attempts,
                 classify,
             } = parts.take().expect("the parts are taken only once");
-            let call = Call::new(*pipeline, options, classify, attempts);
+            let call = CallFuture::new(*pipeline, options, classify, attempts);
             self.set(Self::Running(call));
         }
         let LazyCallProj::Running(mut call) = self.project() else {

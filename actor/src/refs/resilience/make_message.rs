@@ -21,7 +21,7 @@ mod sealed {
 }
 
 /// A closure that builds a single message.
-pub struct Once<F>(pub(super) Option<F>);
+pub(super) struct Once<F>(pub(super) Option<F>);
 
 impl<F> sealed::Sealed for Once<F> {}
 
@@ -36,7 +36,7 @@ impl<M, R, F: FnOnce(Reply<R>) -> M> MakeMessage<M, R> for Once<F> {
 }
 
 /// A closure that can build any number of messages.
-pub struct Repeatable<F>(pub(super) F);
+pub(super) struct Repeatable<F>(pub(super) F);
 
 impl<F> sealed::Sealed for Repeatable<F> {}
 
@@ -69,16 +69,8 @@ impl<A, M, R> MakeMessage<M, R> for Arguments<A, M, R> {
     }
 }
 
-macro_rules! impl_opaque_debug {
-    ($name:ident<$($type:ident),*>) => {
-        impl<$($type),*> fmt::Debug for $name<$($type),*> {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(stringify!($name))
-            }
-        }
-    };
+impl<A, M, R> fmt::Debug for Arguments<A, M, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Arguments")
+    }
 }
-
-impl_opaque_debug!(Once<F>);
-impl_opaque_debug!(Repeatable<F>);
-impl_opaque_debug!(Arguments<A, M, R>);

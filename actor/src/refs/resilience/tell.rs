@@ -6,11 +6,11 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use greenroom_resilience::pipeline::{Call, CallOptions};
+use greenroom_resilience::pipeline::{CallFuture, CallOptions, Unclassified};
 use greenroom_resilience::{Criticality, Outcome};
 use pin_project::pin_project;
 
-use super::attempts::{AnyReplyIsSuccess, MakeTell, OutcomeClassifier, TellAttempt};
+use super::attempts::{MakeTell, OutcomeClassifier, TellAttempt};
 use super::error::{GuardedCause, GuardedError};
 use super::guarded_ref::GuardedRef;
 use super::lazy_call::{CallParts, LazyCall};
@@ -36,7 +36,7 @@ pub struct GuardedTell<'a, M: Send + 'static> {
     call: LazyCall<
         'a,
         MakeTell<'a, M>,
-        OutcomeClassifier<AnyReplyIsSuccess>,
+        OutcomeClassifier<Unclassified>,
         TellAttempt<'a, M>,
         SendError<()>,
     >,
@@ -48,7 +48,7 @@ impl<'a, M: Send + 'static> GuardedTell<'a, M> {
         let call = LazyCall::new(
             guarded.pipeline(),
             attempts,
-            OutcomeClassifier(AnyReplyIsSuccess),
+            OutcomeClassifier(Unclassified),
         );
         Self { guarded, call }
     }
@@ -87,7 +87,7 @@ impl<'a, M: Send + 'static> GuardedTell<'a, M> {
     /// would make it wait, the mailbox is full, or the actor has stopped.
     pub fn try_send(self) -> Result<(), GuardedError<M>> {
         let parts = self.call.into_parts();
-        let mut call = pin!(Call::new(
+        let mut call = pin!(CallFuture::new(
             self.guarded.pipeline(),
             parts.options,
             parts.classify,

@@ -102,7 +102,7 @@ impl Connection {
         let peer_preamble = from_utf8(&peer_preamble).map_err(io::Error::other)?;
         let (peer_name, instance) = peer_preamble.split_once(' ').unwrap_or_default();
         connection.peer_instance = Instance::parse(instance, remote_address).ok_or_else(|| {
-            io::Error::other("invalid preamble: the peer must speak protocol version 2 or later")
+            io::Error::other("invalid preamble: check that the peer is a Greenroom node")
         })?;
         let (peer_name, channel) = match peer_name.strip_suffix(CONTROL_SUFFIX) {
             Some(peer_name) => (peer_name, Channel::Control),

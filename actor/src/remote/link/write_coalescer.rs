@@ -15,8 +15,8 @@ const INITIAL_SKIPS: u16 = 16;
 /// which the link task may migrate.
 const MAX_BACKOFF_EXPONENT: u8 = 6;
 
-/// A policy that yields before a write so that other tasks can queue more messages. With 64
-/// concurrent callers, one write per ask took 1.5 times as long as coalesced writes.
+/// A policy that yields before a write so that other tasks can queue more messages. With many
+/// concurrent callers, one write per ask is slower than coalesced writes.
 #[derive(Default)]
 pub(super) struct WriteCoalescer {
     yields: u8,

@@ -38,6 +38,7 @@ const MAX_PATH_LEN: usize = 4_096;
 const TOO_MANY_ACTORS: &str = "the limit of 100,000 actor references for this peer is reached";
 const PATH_TOO_LONG: &str = "the path of a referenced actor exceeds 4 KiB";
 
+#[cfg(feature = "remote")]
 impl<M: RemoteMessage> ActorRef<M> {
     /// Returns a reference to the same actor whose messages survive a lost connection.
     ///

@@ -11,7 +11,7 @@ use super::versions::Versions;
 ///
 /// `#[actor(remote = "shop/counter@1")]` implements this trait and the serde traits for an actor's
 /// messages. To implement it by hand, derive the serde traits and provide a name. A message can
-/// contain any type that the [codec](crate::codec) supports.
+/// contain any type that the [codec](crate::codec::guide) supports.
 ///
 /// ```
 /// use greenroom::Reply;
@@ -40,7 +40,8 @@ pub trait RemoteMessage: Serialize + DeserializeOwned + Send + 'static {
     const NAME: &'static str;
 
     /// Whether senders recover from the loss of these messages, for example by retransmitting them.
-    /// If so, a message that is lost on its way to another node is logged at DEBUG instead of WARN.
+    /// If so, a message that is lost on its way to another node, or on a node that publishes or
+    /// shards actors of this type, is logged at DEBUG instead of WARN.
     /// It is still a [dead letter](crate::DeadLetter). A node that shuts down also does not wait
     /// for the replies to those that it has forwarded to the next owner of a shard.
     /// Default: `false`.

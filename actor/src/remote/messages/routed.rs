@@ -1,4 +1,4 @@
-//! [`Routed`]: what one node sends to a shard of entities on another.
+//! [`Routed`]: what one node sends to a shard of actors on another.
 
 use std::convert::Infallible;
 
@@ -10,14 +10,14 @@ use crate::refs::Reply;
 use crate::remote::association::codec_scope::Message;
 use crate::remote::wire::StopMode;
 
-/// A request to a shard whose entities handle `M`.
+/// A request to a shard whose actors handle `M`.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "M: Message")]
 pub(in crate::remote) enum Routed<M> {
-    /// A message for the entity with this key.
+    /// A message for the actor with this key.
     #[serde(rename = "m")]
     Message(String, M),
-    /// Stops the entity with this key.
+    /// Stops the actor with this key.
     Stop(String, StopMode),
     /// Follows the sender's earlier messages to the shard's owner, which replies with its node name
     /// and epoch.
@@ -48,7 +48,7 @@ impl<M> Routed<M> {
     }
 }
 
-/// A shard has the name and the versions of its entities' messages.
+/// A shard has the name and the versions of its actors' messages.
 impl<M: RemoteMessage> RemoteMessage for Routed<M> {
     const NAME: &'static str = M::NAME;
     const IS_LOSS_TOLERANT: bool = M::IS_LOSS_TOLERANT;

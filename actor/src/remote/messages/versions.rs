@@ -80,7 +80,7 @@ use crate::remote::connection::Channel;
 pub struct Versions<M> {
     pub(in crate::remote) accepted: Vec<AcceptFn<M>>,
     pub(in crate::remote) downgrades: Vec<Downgrade<M>>,
-    /// The same conversions, for the shards of entities that handle `M`.
+    /// The same conversions, for the shards of actors that handle `M`.
     pub(super) routed_accepted: Vec<AcceptFn<Routed<M>>>,
     pub(super) routed_downgrades: Vec<Downgrade<Routed<M>>>,
     #[cfg(feature = "testkit")]
@@ -181,6 +181,7 @@ impl<M: RemoteMessage> Versions<M> {
     }
 }
 
+#[cfg(feature = "remote")]
 impl<M: RemoteMessage> ActorRef<M> {
     /// Returns a reference to the same actor that accepts version `N` and converts each message.
     ///

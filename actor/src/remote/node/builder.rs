@@ -18,6 +18,7 @@ use super::listener::listen;
 use super::{Node, PeerEvent, PeerTable, Shared, TrustFn};
 use crate::discovery::Topic;
 use crate::remote::connection::node_instance::Instance;
+use crate::remote::messages::directory_protocol::{DirectoryMsg, PublishedActor};
 use crate::remote::session::{NodeIdentity, ProtocolVersions, SessionConfig};
 #[cfg(any(test, feature = "testkit"))]
 use crate::remote::transport::memory::MemoryNetwork;
@@ -29,8 +30,8 @@ use crate::system::System;
 
 /// The range of wire protocol versions that this release supports.
 const PROTOCOL_VERSIONS: ProtocolVersions = ProtocolVersions {
-    oldest: 2,
-    newest: 2,
+    oldest: 1,
+    newest: 1,
 };
 
 /// How long shutdown waits for peers to acknowledge the data sent to them.
@@ -178,7 +179,7 @@ impl NodeBuilder {
     fn start_boxed(self, system: &System) -> BoxFuture<'_, Result<Node, NodeError>> {
         Box::pin(async move {
             let name: NodeName = self.name.parse()?;
-            self.config.validate().map_err(NodeError::InvalidTimeouts)?;
+            self.config.validate()?;
             if let Some(identity) = &self.identity {
                 identity
                     .validate_and_register(&name)
@@ -278,6 +279,8 @@ async fn start(
         Directory(Arc::clone(&directory_registry))
     });
     let directory = directory.await?;
+    // Each of these is a request, whose sender gets an error.
+    system.tolerate_loss::<DirectoryMsg<PublishedActor>>();
     let events = system.topic(&format!("peer-events-of-{name}"))?;
     let event_sender = spawn_event_publisher(system, events.clone());
     let identity = NodeIdentity {

@@ -6,6 +6,7 @@ use greenroom_machine::InvalidNodeName;
 use thiserror::Error;
 
 use crate::codec::CodecError;
+use crate::config_error::ConfigError;
 use crate::discovery::TopicError;
 use crate::refs::AskError;
 use crate::runtime::SpawnError;
@@ -47,8 +48,8 @@ pub enum NodeError {
         error: io::Error,
     },
     /// The configured timeouts are invalid or inconsistent.
-    #[error("invalid node timeouts: {0}")]
-    InvalidTimeouts(String),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
     /// The system could not spawn the node's directory actor.
     #[error(transparent)]
     System(#[from] SpawnError),

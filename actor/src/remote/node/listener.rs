@@ -59,8 +59,11 @@ pub(super) async fn listen(node: Weak<Shared>, mut listener: Box<dyn Listener>) 
 /// Returns `true` if the other side closed the connection. Health checks, and peers that are
 /// already connected, do so during the handshake.
 fn is_disconnect(error: &io::Error) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
-    matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    matches!(
+        error.kind(),
+        BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
+    )
 }
 
 async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) -> io::Result<()> {

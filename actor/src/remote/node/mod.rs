@@ -149,6 +149,9 @@ impl Node {
     ) {
         #[cfg(feature = "testkit")]
         self.note_message_type(MessageType::of::<M>());
+        if M::IS_LOSS_TOLERANT {
+            self.shared.system.tolerate_loss::<M>();
+        }
         let resolver: PrefixResolver =
             Arc::new(move |name| Some(PublishedActor::new(&resolver(name)?, Channel::Main)));
         let previous = self
@@ -178,6 +181,9 @@ impl Node {
     ) {
         #[cfg(feature = "testkit")]
         self.note_message_type(MessageType::of::<M>());
+        if M::IS_LOSS_TOLERANT {
+            self.shared.system.tolerate_loss::<M>();
+        }
         let published = PublishedActor::new(actor, channel);
         let previous = self
             .shared

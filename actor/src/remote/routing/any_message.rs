@@ -1,11 +1,11 @@
-//! [`AnyMessage`] and [`MessageType`]: the messages of sharded entities without their type.
+//! [`AnyMessage`] and [`MessageType`]: the messages of sharded actors without their type.
 //!
 //! # Design
 //!
-//! The router uses only these, so that it is not compiled again for each entity type. A message is
+//! The router uses only these, so that it is not compiled again for each actor type. A message is
 //! boxed only if it waits or crosses a connection.
 
-use std::any::Any;
+use std::any::{Any, type_name};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -25,18 +25,19 @@ use crate::tree::AnyCell;
 
 pub(super) type AnyMessage = Box<dyn Any + Send>;
 
-/// Returns the entity on this node for the text of a key, and creates it if necessary.
+/// Returns the actor on this node for the text of a key, and creates it if necessary.
 pub(super) type GetFn<M> = dyn Fn(&str) -> Result<ActorRef<M>, RefusalReason> + Send + Sync;
 
 type Lookup<'a> = BoxFuture<'a, Result<ActorRef<Routed<AnyMessage>>, RemoteLookupError>>;
 
 /// The operations that need the type of the messages.
 pub(super) struct MessageType {
+    pub(super) name: &'static str,
     pub(super) is_loss_tolerant: bool,
     pub(super) get_local: Box<GetFn<AnyMessage>>,
     /// Looks up the endpoint of a shard by its name.
     pub(super) lookup: for<'a> fn(&'a Peer, &'a str) -> Lookup<'a>,
-    /// Takes the messages that an entity has not started back out of its mailbox.
+    /// Takes the messages that an actor has not started back out of its mailbox.
     pub(super) recall: fn(Arc<dyn AnyCell>) -> VecDeque<Envelope<AnyMessage>>,
     pub(super) dead_letter: fn(&Environment, &dyn Fn() -> ActorPath, DeadLetterReason, AnyMessage),
 }
@@ -44,6 +45,7 @@ pub(super) struct MessageType {
 impl MessageType {
     pub(super) fn of<M: RemoteMessage>(get_local: Arc<GetFn<M>>) -> Self {
         Self {
+            name: type_name::<M>(),
             is_loss_tolerant: M::IS_LOSS_TOLERANT,
             get_local: Box::new(move |key| Ok(convert(&get_local(key)?, restore, erase))),
             lookup: |peer, name| {
@@ -53,15 +55,15 @@ impl MessageType {
                 })
             },
             recall: |cell| {
-                let entity = cell.into_any_ref().downcast::<ActorRef<M>>();
-                let recalled = entity.map(|it| it.inner().recall()).unwrap_or_default();
+                let actor = cell.into_any_ref().downcast::<ActorRef<M>>();
+                let recalled = actor.map(|it| it.inner().recall()).unwrap_or_default();
                 recalled
                     .into_iter()
                     .map(|it| map_envelope(it, erase))
                     .collect()
             },
             dead_letter: |environment, path, reason, message| {
-                let variant = std::any::type_name::<M>();
+                let variant = type_name::<M>();
                 let message = Some(restore::<M>(message));
                 environment
                     .dead_letters

@@ -1,11 +1,11 @@
-//! [`Handoff`]: finds a moment at which all entities of a moving shard can stop.
+//! [`Handoff`]: finds a moment at which all actors of a moving shard can stop.
 //!
 //! # Design
 //!
-//! A store fences a whole shard, so the next owner cannot start any entity while one still runs
+//! A store fences a whole shard, so the next owner cannot start any actor while one still runs
 //! here. The shard is therefore paused: its messages are held, and the running handlers finish.
-//! That does not end if a handler is slow, or asks an entity whose shard is paused too. So the
-//! pause is short. After it, only the entities that were busy stay blocked, the others work on, and
+//! That does not end if a handler is slow, or asks an actor whose shard is paused too. So the
+//! pause is short. After it, only the actors that were busy stay blocked, the others work on, and
 //! the shard is paused again once the busy ones have stopped.
 //!
 //! This polls, because a notification at the end of each handler would slow down all actors.
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::host::Host;
 use super::router::Router;
-use crate::entities::unescape_key;
+use crate::keyed::unescape_key;
 use crate::tree::{ActorState, AnyCell, flag};
 
 /// The longest first pause of a shard. Each further one can be twice as long as the previous one,
@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 #[derive(Default)]
 pub(super) struct Handoff {
     listing: Listing,
-    /// The entities of the shard that have not terminated.
+    /// The actors of the shard that have not terminated.
     residents: BTreeMap<String, Resident>,
     /// The keys that were busy at the end of the last pause, and get no messages.
     blocked: BTreeSet<String>,
@@ -42,7 +42,7 @@ pub(super) struct Handoff {
     pauses: u32,
 }
 
-/// The progress of the search for the entities that existed before the handoff began.
+/// The progress of the search for the actors that existed before the handoff began.
 #[derive(Default, PartialEq, Eq)]
 enum Listing {
     #[default]
@@ -53,14 +53,14 @@ enum Listing {
 
 struct Resident {
     cell: Arc<dyn AnyCell>,
-    /// When the entity was first asked to stop.
+    /// When the actor was first asked to stop.
     stopping_since: Option<Instant>,
     /// When it was last seen in a handler.
     active_at: Instant,
 }
 
 impl Resident {
-    /// Takes the next step to stop an entity that gets no messages.
+    /// Takes the next step to stop an actor that gets no messages.
     fn stop(&mut self, handoff_timeout: Duration, now: Instant) {
         let (cell, header) = (&self.cell, self.cell.header());
         let since = self.stopping_since.unwrap_or(now);
@@ -81,8 +81,8 @@ impl Resident {
         let is_passivated = header.stats.state() == ActorState::Passivated;
         if now - since >= limit && !header.has_flag(flag::KILL) {
             tracing::warn!(
-                entity = %cell.path(), ?limit,
-                "killing an entity that did not stop in time while its shard is moving"
+                actor = %cell.path(), ?limit,
+                "killing an actor that did not stop in time while its shard is moving"
             );
             Arc::clone(cell).kill();
         } else if is_passivated && cell.len_and_capacity().0 == 0 {
@@ -95,7 +95,7 @@ impl Resident {
 }
 
 impl Handoff {
-    /// Returns whether the entity `key` may get a message.
+    /// Returns whether the actor `key` may get a message.
     pub(super) fn admits(&self, key: &str) -> bool {
         self.paused_until.is_none() && !self.blocked.contains(key)
     }
@@ -118,7 +118,7 @@ impl Handoff {
         }
     }
 
-    /// Waits for the blocked entities. Returns `true` once the shard should be paused.
+    /// Waits for the blocked actors. Returns `true` once the shard should be paused.
     fn wait_for_blocked(&mut self, handoff_timeout: Duration, now: Instant) -> bool {
         if !self
             .blocked
@@ -140,7 +140,7 @@ impl Handoff {
                 }
             }
         }
-        // An entity that has stopped resumes, so that it does not wait for the others. A slow one
+        // An actor that has stopped resumes, so that it does not wait for the others. A slow one
         // would spoil the next pause, and resumes only if one of them may be waiting for it.
         self.blocked.retain(|key| {
             self.residents.contains_key(key) || (self.slow.contains(key) && !is_asking)
@@ -149,10 +149,10 @@ impl Handoff {
         false
     }
 
-    /// Stops the entities of the paused shard, or ends the pause.
+    /// Stops the actors of the paused shard, or ends the pause.
     fn stop_residents(&mut self, handoff_timeout: Duration, now: Instant) {
         let is_busy = |resident: &Resident| resident.cell.load() > 0;
-        // The idle entities keep their state unless this pause is likely to succeed.
+        // The idle actors keep their state unless this pause is likely to succeed.
         let is_quiet = !self.residents.values().any(is_busy);
         if self.paused_until.is_some_and(|until| until <= now) {
             let busy = self.residents.iter();
@@ -172,7 +172,7 @@ impl Handoff {
 }
 
 impl Host {
-    /// Advances the handoff. Returns `true` once the shard has no entities and can be released.
+    /// Advances the handoff. Returns `true` once the shard has no actors and can be released.
     fn advance_handoff(&mut self, router: &Router) -> bool {
         let Some(mut handoff) = self.handoff.take_if(|it| it.listing == Listing::Done) else {
             return false;
@@ -195,7 +195,7 @@ impl Host {
         }
         let is_done = handoff.paused_until.is_some() && handoff.residents.is_empty();
         if let Some(limit) = forced_limit {
-            // The pause does not end, because each further message could block another entity.
+            // The pause does not end, because each further message could block another actor.
             let residents = handoff.residents.values_mut();
             residents.for_each(|resident| resident.stop_within(limit, now));
         } else if handoff.paused_until.is_some() {
@@ -225,7 +225,7 @@ impl Router {
         None
     }
 
-    /// Finds the entities of the handoffs that have just begun, in one pass for all of them.
+    /// Finds the actors of the handoffs that have just begun, in one pass for all of them.
     fn list_residents(&self, moving: &[u32]) {
         let with_handoff = |shard: u32, change: &mut dyn FnMut(&mut Handoff)| {
             let mut shard = self.shards[shard as usize].lock();
@@ -253,7 +253,7 @@ impl Router {
         for (shard, mut cells) in found {
             with_handoff(shard, &mut |handoff| {
                 if handoff.listing == Listing::Started {
-                    // An entity that a message has added since is the newer one.
+                    // An actor that a message has added since is the newer one.
                     cells.retain(|(key, _)| !handoff.residents.contains_key(key));
                     cells
                         .drain(..)

@@ -1,4 +1,4 @@
-//! [`Host`]: delivers messages to the entities of a shard that this node owns.
+//! [`Host`]: delivers messages to the actors of a shard that this node owns.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::refs::{ActorRef, DEFAULT_TIMEOUT, Undelivered};
 use crate::remote::messages::routed::Routed;
 use crate::tree::AnyCell;
 
-/// The fraction of an ask's remaining time that it may spend waiting for its entity. With all of
-/// it, an overloaded entity would handle only asks whose callers are about to time out.
+/// The fraction of an ask's remaining time that it may spend waiting for its actor. With all of
+/// it, an overloaded actor would handle only asks whose callers are about to time out.
 const QUEUE_SHARE: f64 = 0.8;
 
 pub(super) const FULL: RefusalReason = RefusalReason::Full { may_wait: true };
@@ -119,20 +119,20 @@ impl<T: Send + 'static> Drop for Outlet<T> {
     }
 }
 
-/// The way to the local entities for a message of type `M`.
+/// The way to the local actors for a message of type `M`.
 pub(super) struct Mailboxes<'a, M: Send + 'static> {
     pub(super) get_local: &'a GetFn<M>,
     /// Converts a message that must be held.
     pub(super) erase: fn(M) -> AnyMessage,
 }
 
-/// The messages for one entity that cannot be put into its mailbox yet.
+/// The messages for one actor that cannot be put into its mailbox yet.
 struct Held {
     messages: VecDeque<Queued<AnyMessage>>,
     outlet: Option<Outlet<AnyMessage>>,
 }
 
-/// A shard that this node owns. Messages are held per key, so that one entity delays no other.
+/// A shard that this node owns. Messages are held per key, so that one actor delays no other.
 pub(super) struct Host {
     pub(super) epoch: u64,
     held: BTreeMap<String, Held>,
@@ -154,14 +154,14 @@ impl Host {
         }
     }
 
-    /// Returns whether a message for `key` can be held. One entity gets only half of the buffer.
+    /// Returns whether a message for `key` can be held. One actor gets only half of the buffer.
     pub(super) fn has_room(&self, router: &Router, key: &str) -> bool {
         let size = router.config.buffer_size;
         let own = self.held.get(key).map_or(0, |held| held.messages.len());
         self.len < size && own < size.div_ceil(2)
     }
 
-    /// Puts a message into the mailbox of the entity `key`, or holds it.
+    /// Puts a message into the mailbox of the actor `key`, or holds it.
     pub(super) fn deliver<M: Send + 'static>(
         &mut self,
         router: &Router,
@@ -173,17 +173,17 @@ impl Host {
     ) -> Result<(), Undelivered<M>> {
         let is_open = has_lease && self.handoff.as_ref().is_none_or(|it| it.admits(key));
         if is_open && !self.held.contains_key(key) {
-            let entity = match Self::entity(&mut self.handoff, router, mailboxes.get_local, key) {
-                Ok(entity) => entity,
+            let actor = match Self::actor(&mut self.handoff, router, mailboxes.get_local, key) {
+                Ok(actor) => actor,
                 Err(reason) => return Err(Refused { envelope, reason }.into()),
             };
-            if is_ask(&envelope) && entity.inner().load() > 0 {
+            if is_ask(&envelope) && actor.inner().load() > 0 {
                 limit_wait(&mut envelope, router.environment());
             }
             let Refused {
                 envelope: it,
                 reason,
-            } = match entity.inner().push(envelope) {
+            } = match actor.inner().push(envelope) {
                 Err(Undelivered::Refused(refused)) => refused,
                 result => return result,
             };
@@ -192,7 +192,7 @@ impl Host {
                 RefusalReason::Full { may_wait } => {
                     may_wait || (admission == Admission::Accepted && !is_ask(&envelope))
                 }
-                // The next entity with this key can be created once this one has terminated.
+                // The next actor with this key can be created once this one has terminated.
                 RefusalReason::Stopped => !router.is_stopping(),
                 _ => false,
             };
@@ -216,19 +216,19 @@ impl Host {
         Ok(())
     }
 
-    fn entity<M: Send + 'static>(
+    fn actor<M: Send + 'static>(
         handoff: &mut Option<Box<Handoff>>,
         router: &Router,
         get_local: &GetFn<M>,
         key: &str,
     ) -> Result<ActorRef<M>, RefusalReason> {
-        let entity = get_local(key)?;
+        let actor = get_local(key)?;
         if let Some(handoff) = handoff
             && let Some(cell) = router.cell(key)
         {
             handoff.add(key, cell);
         }
-        Ok(entity)
+        Ok(actor)
     }
 
     fn held_for(&mut self, key: &str) -> &mut VecDeque<Queued<AnyMessage>> {
@@ -240,9 +240,9 @@ impl Host {
         &mut held.messages
     }
 
-    /// Takes the messages that the entity `key` has not started back out of its mailbox.
+    /// Takes the messages that the actor `key` has not started back out of its mailbox.
     pub(super) fn recall(&mut self, router: &Router, key: &str, cell: &Arc<dyn AnyCell>) {
-        // A pending wait would be granted the capacity, and keep the entity from passivating.
+        // A pending wait would be granted the capacity, and keep the actor from passivating.
         self.held.get_mut(key).and_then(|held| held.outlet.take());
         let recalled = (router.messages.recall)(Arc::clone(cell));
         self.len += recalled.len();
@@ -251,7 +251,7 @@ impl Host {
         }
     }
 
-    /// Moves held messages into the mailboxes. Returns whether to try again soon, because an entity
+    /// Moves held messages into the mailboxes. Returns whether to try again soon, because an actor
     /// is terminating. `refused` receives those that can never be delivered.
     pub(super) fn pump(
         &mut self,
@@ -268,7 +268,7 @@ impl Host {
             while !held.messages.is_empty() {
                 let outlet = match held.outlet.take() {
                     Some(outlet) => Ok(outlet),
-                    None => Self::entity(handoff, router, &*router.messages.get_local, key)
+                    None => Self::actor(handoff, router, &*router.messages.get_local, key)
                         .map(Outlet::new),
                 };
                 let ready = outlet.and_then(|it| match held.outlet.insert(it).poll_ready(cx) {

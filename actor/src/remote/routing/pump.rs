@@ -25,7 +25,7 @@ use crate::remote::node::Peer;
 /// The interval at which expired messages are removed from the buffers.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The first and the longest delay before the next attempt to reach an owner or an entity.
+/// The first and the longest delay before the next attempt to reach an owner or an actor.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(100)];
 
 /// The time after which a lookup is repeated, because it may have been lost with a connection.
@@ -163,14 +163,14 @@ impl Pump {
             {
                 let owner = shard.route.owner.as_ref().map(|owner| &owner.node);
                 tracing::warn!(
-                    entity_type = self.router.name(),
+                    actor_type = self.router.name(),
                     shard = self.shard,
                     ?owner,
                     suppressed,
                     messages = shard.queue.len(),
                     has_lease = self.router.has_lease(),
                     "messages are waiting for their shard; check that a reachable node hosts this \
-                     entity type, and that the cluster has a quorum"
+                     type, and that the cluster has a quorum"
                 );
             }
             shard.remove_expired(refused);

@@ -1,4 +1,4 @@
-//! [`Router`]: the shards of one entity type on one node.
+//! [`Router`]: the shards of one actor type on one node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -14,15 +14,17 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::any_message::{AnyMessage, GetFn, MessageType};
-use super::entity_ref::RoutedRef;
+use super::routed_ref::RoutedRef;
 use super::shard::Shard;
 use crate::behavior::Actor;
 use crate::codec::{decode_key, encode_key};
 use crate::dead_letters::DeadLetterReason;
-use crate::entities::{Entities, EntityError, SpawnEntities, check_key, escape, unescape_key};
 use crate::environment::Environment;
 use crate::failure::{Failure, catch_panic};
 use crate::id::{ActorId, ActorPath};
+use crate::keyed::{
+    KeyedActorError, KeyedActors, SpawnKeyedActors, check_key, escape, unescape_key,
+};
 use crate::mailbox::{Envelope, HandlerStatus, RefusalReason, StartDecision};
 use crate::refs::{Watcher, WatcherId};
 use crate::remote::messages::remote_message::RemoteMessage;
@@ -37,7 +39,7 @@ use crate::tree::{AnyCell, flag};
 /// The interval at which a node that is leaving checks whether it has forwarded everything.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The settings of the routing for one entity type.
+/// The settings of the routing for one actor type.
 #[derive(Debug, Clone)]
 pub struct RouterConfig {
     /// The number of shards.
@@ -70,7 +72,7 @@ pub struct ShardRoute {
     pub is_moving: bool,
 }
 
-/// The counters of the routing for one entity type on one node.
+/// The counters of the routing for one actor type on one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RouterStats {
     /// The messages that wait for an owner, a connection or a full mailbox.
@@ -81,7 +83,7 @@ pub struct RouterStats {
     pub moving: usize,
 }
 
-/// The routing for one entity type, as its placement controls it.
+/// The routing for one actor type, as its placement controls it.
 pub trait ShardRouter: Send + Sync {
     /// Replaces the route of each shard. `live_nodes` may still forward messages, and each has the
     /// time for which a sender waits for that.
@@ -90,16 +92,16 @@ pub trait ShardRouter: Send + Sync {
     /// Sets the time until which the routes may be used. Call it after `set_routes`.
     fn set_lease(self: Arc<Self>, expiry: Instant);
 
-    /// Kills all local entities, because the lease has expired. The messages in their mailboxes are
+    /// Kills all local actors, because the lease has expired. The messages in their mailboxes are
     /// handled if this node keeps the shard, and otherwise fail.
     fn evict(self: Arc<Self>);
 
-    /// With a `limit`, a moving shard gets no more messages, and its entities are killed unless
+    /// With a `limit`, a moving shard gets no more messages, and its actors are killed unless
     /// they stop within that time.
     fn force_handoffs(&self, limit: Option<Duration>);
 
-    /// Stops the entities of the moving shards until some are released. Returns those with their
-    /// epochs, or `None` once the entities' supervisor has terminated.
+    /// Stops the actors of the moving shards until some are released. Returns those with their
+    /// epochs, or `None` once the actors' supervisor has terminated.
     fn release_moving(self: Arc<Self>) -> BoxFuture<'static, Option<Vec<(u32, u64)>>>;
 
     /// Waits until this node has forwarded the messages of other nodes, and their replies. For up
@@ -136,46 +138,46 @@ pub(super) struct Router {
     id_secret: u64,
 }
 
-/// Spawns `entities`, and returns a handle whose references reach them on any node.
+/// Spawns `actors`, and returns a handle whose references reach them on any node.
 ///
 /// # Errors
 ///
-/// Fails if the entities cannot be spawned.
+/// Fails if the actors cannot be spawned.
 ///
 /// # Cancel safety
 ///
 /// If cancelled, nothing is left running.
-pub async fn route_entities<K, A>(
+pub async fn route_keyed_actors<K, A>(
     node: &Node,
-    entities: SpawnEntities<'_, K, A>,
+    actors: SpawnKeyedActors<'_, K, A>,
     config: RouterConfig,
-) -> Result<(Entities<K, A::Msg>, Arc<dyn ShardRouter>), SpawnError>
+) -> Result<(KeyedActors<K, A::Msg>, Arc<dyn ShardRouter>), SpawnError>
 where
     K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
     A: Actor<Msg: RemoteMessage>,
 {
-    let mut entities = entities.sharded().await?;
-    let local = entities.clone();
+    let mut actors = actors.sharded().await?;
+    let local = actors.clone();
     let get_local = move |text: &str| {
-        if let Some(entity) = local.find(&escape(text)) {
-            return Ok(entity);
+        if let Some(actor) = local.find(&escape(text)) {
+            return Ok(actor);
         }
         // The key's traits are user code, and its text may come from another release.
         match catch_panic(|| decode_key::<K>(text).map(|key| local.get_local(&key))) {
-            Ok(Ok(Ok(entity))) => Ok(entity),
-            Ok(Ok(Err(EntityError::Spawn(SpawnError::ShuttingDown | SpawnError::Stopped)))) => {
+            Ok(Ok(Ok(actor))) => Ok(actor),
+            Ok(Ok(Err(KeyedActorError::Spawn(SpawnError::ShuttingDown | SpawnError::Stopped)))) => {
                 Err(RefusalReason::Stopped)
             }
             result => {
-                let (entity_type, error) = (local.name(), result.map(|it| it.map(Result::err)));
-                tracing::error!(entity_type, ?error, "cannot create a sharded entity");
+                let (actor_type, error) = (local.name(), result.map(|it| it.map(Result::err)));
+                tracing::error!(actor_type, ?error, "cannot create a sharded actor");
                 Err(RefusalReason::ClosurePanicked)
             }
         }
     };
     let get_local: Arc<GetFn<A::Msg>> = Arc::new(get_local);
     let messages = MessageType::of(Arc::clone(&get_local));
-    let router = Router::start(node, entities.supervisor(), messages, config);
+    let router = Router::start(node, actors.supervisor(), messages, config);
     let (published, published_get) = (Arc::downgrade(&router), Arc::downgrade(&get_local));
     node.publish_prefix(router.name(), move |name| {
         let (router, get_local) = (published.upgrade()?, published_get.upgrade()?);
@@ -183,15 +185,16 @@ where
         Some(RoutedRef::endpoint(&router, get_local, shard, epoch))
     });
     let shared = Arc::clone(&router);
-    entities.routing = Some(Arc::new(move |key: &K| {
-        let text = encode_key(key).map_err(|error| EntityError::KeyRejected(error.to_string()))?;
+    actors.routing = Some(Arc::new(move |key: &K| {
+        let text =
+            encode_key(key).map_err(|error| KeyedActorError::KeyRejected(error.to_string()))?;
         check_key(&text)?;
         match shared.is_closed() {
             true => Err(SpawnError::ShuttingDown.into()),
-            false => Ok(RoutedRef::entity(&shared, Arc::clone(&get_local), text)),
+            false => Ok(RoutedRef::for_key(&shared, Arc::clone(&get_local), text)),
         }
     }));
-    Ok((entities, router))
+    Ok((actors, router))
 }
 
 impl Router {
@@ -221,6 +224,9 @@ impl Router {
             config,
         });
         let (owner, environment) = (Arc::clone(&router), router.environment());
+        if router.messages.is_loss_tolerant {
+            environment.dead_letters.tolerate_loss(router.messages.name);
+        }
         router.supervisor.watch(Watcher {
             id: WatcherId::new(environment, environment.next_id()),
             callback: Box::new(move |_| owner.close()),
@@ -314,12 +320,12 @@ impl Router {
         self.is_closed.load(Ordering::SeqCst)
     }
 
-    /// Returns whether an entity that has stopped will not be created again.
+    /// Returns whether an actor that has stopped will not be created again.
     pub(super) fn is_stopping(&self) -> bool {
         self.supervisor.header().has_flag(flag::STOP | flag::KILL)
     }
 
-    /// Returns the entities on this node, in no particular order.
+    /// Returns the actors on this node, in no particular order.
     pub(super) fn cells(&self) -> Vec<Arc<dyn AnyCell>> {
         let cells = self.supervisor.header().with_children(|it| it.unordered());
         cells.unwrap_or_default()

@@ -33,7 +33,7 @@ impl Link {
     }
 }
 
-/// One shard of one entity type, as one node sees it.
+/// One shard of one actor type, as one node sees it.
 pub(super) struct Shard {
     pub(super) number: u32,
     pub(super) route: ShardRoute,
@@ -198,7 +198,7 @@ impl Shard {
         }
     }
 
-    /// Sends a message from this node to the entity `key`.
+    /// Sends a message from this node to the actor `key`.
     pub(super) fn send<M: Send + 'static>(
         &mut self,
         router: &Arc<Router>,
@@ -261,7 +261,7 @@ impl Shard {
         Err(Refused { envelope, reason }.into())
     }
 
-    /// Sends a request to stop an entity. It cannot wait, so it may fill the buffer twice over.
+    /// Sends a request to stop an actor. It cannot wait, so it may fill the buffer twice over.
     pub(super) fn send_control(
         &mut self,
         router: &Arc<Router>,
@@ -297,7 +297,7 @@ impl Shard {
             self.enqueue(router, queued);
             return Ok(());
         };
-        // Holding an ask for a flooded entity would block the connection to the whole shard.
+        // Holding an ask for a flooded actor would block the connection to the whole shard.
         let admission = match is_ask(&envelope) {
             true => Admission::Refusable,
             false => Admission::Accepted,
@@ -314,7 +314,7 @@ impl Shard {
         }
     }
 
-    /// Wakes the pump if the host has begun to hold the messages of another entity.
+    /// Wakes the pump if the host has begun to hold the messages of another actor.
     fn start_pump(&mut self, router: &Arc<Router>) {
         if self
             .host
@@ -426,8 +426,8 @@ impl Host {
                 }
             }
             Routed::Stop(key, mode) => match (router.cell(&key), mode) {
-                (Some(entity), StopMode::Graceful) => entity.stop(),
-                (Some(entity), StopMode::Kill) => entity.kill(),
+                (Some(actor), StopMode::Graceful) => actor.stop(),
+                (Some(actor), StopMode::Kill) => actor.kill(),
                 (None, _) => {}
             },
             Routed::Ping(reply) => reply.send(()),

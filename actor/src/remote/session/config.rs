@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use greenroom_resilience::{Backoff, Jitter};
 
+use crate::config_error::ConfigError;
+
 /// The timeouts and buffer limits of a session.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::remote) struct SessionConfig {
@@ -81,21 +83,22 @@ impl SessionConfig {
     }
 
     /// Checks that the timeouts are consistent. The error names the offending values.
-    pub(in crate::remote) fn validate(&self) -> Result<(), String> {
+    pub(in crate::remote) fn validate(&self) -> Result<(), ConfigError> {
         if self.heartbeat_timeout < self.heartbeat_interval * MIN_HEARTBEATS_PER_TIMEOUT {
             let (heartbeat_timeout, heartbeat_interval) =
                 (self.heartbeat_timeout, self.heartbeat_interval);
-            return Err(format!(
+            let reason = format!(
                 "a heartbeat timeout of {heartbeat_timeout:?} would close healthy connections: \
                  with a heartbeat every {heartbeat_interval:?} it must be at least {:?}",
                 heartbeat_interval * MIN_HEARTBEATS_PER_TIMEOUT
-            ));
+            );
+            return Err(ConfigError::new("heartbeat_timeout", &reason));
         }
         if self.down_after.is_zero() {
-            return Err("`down_after` must be greater than zero".to_owned());
+            return Err(ConfigError::new("down_after", "must be greater than zero"));
         }
         self.reconnect_backoff
             .validate()
-            .map_err(|error| error.to_string())
+            .map_err(|error| ConfigError::new("reconnect_backoff", error.reason()))
     }
 }

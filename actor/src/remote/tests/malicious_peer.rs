@@ -26,8 +26,8 @@ async fn write_length_prefixed(stream: &mut dyn ByteStream, bytes: &[u8]) -> std
 
 fn hello(name: &str) -> Frame<Packet> {
     let versions = ProtocolVersions {
-        oldest: 2,
-        newest: 2,
+        oldest: 1,
+        newest: 1,
     };
     Frame::Hello(Hello {
         identity: NodeIdentity {
@@ -216,7 +216,7 @@ async fn invalid_or_stalled_handshake_is_closed_in_time() {
         (b"\0\0", 6_000),
         (b"GET / HTTP/1.1\r\n\r\n", 0),
         (b"\xff\xff\xff\xff", 0),
-        // The preamble of protocol version 1.
+        // A preamble with only a name.
         (b"\0\0\0\x04rude", 0),
         // A preamble, and then a frame, that exceeds its size limit.
         (b"\0\0\x10\0", 0),

@@ -179,6 +179,7 @@ fn max_open_files() -> usize {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn flood_of_silent_connections_does_not_block_peers() {
     let ca = new_ca();
     let remote = start_tls_node("there", identity(&ca, "there", 4000)).await;

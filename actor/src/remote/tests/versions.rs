@@ -315,9 +315,6 @@ async fn internal_message_encodings_match_golden_file() {
         [join, SharingMsg::Update(SenderName::default(), 7)],
     );
     let path = "src/remote/tests/golden/nodes.txt";
-    if std::env::var("GREENROOM_GOLDEN").is_ok_and(|mode| mode == "write") {
-        std::fs::write(path, &bodies.text).unwrap();
-    }
     assert_eq!(bodies.text, std::fs::read_to_string(path).unwrap());
 }
 

@@ -1,6 +1,6 @@
 //! [`TestCa`]: a certificate authority for tests and development.
 
-use std::fmt;
+use std::{fmt, io};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, Error, IsCa, KeyPair, date_time_ymd,
@@ -44,13 +44,11 @@ impl TestCa {
     /// # Errors
     ///
     /// Returns an error if the operating system cannot provide randomness for the key.
-    pub fn new() -> Result<Self, Error> {
+    pub fn new() -> io::Result<Self> {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Ok(Self(CertifiedIssuer::self_signed(
-            params,
-            KeyPair::generate()?,
-        )?))
+        let issuer = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key));
+        issuer.map(Self).map_err(io::Error::other)
     }
 
     /// Issues a certificate for the node named `node`.
@@ -59,8 +57,8 @@ impl TestCa {
     ///
     /// Returns an error if `node` is not a valid name for a certificate, or if key generation
     /// fails.
-    pub fn issue(&self, node: &str) -> Result<IssuedCertificate, Error> {
-        self.issue_until(node, 4_000)
+    pub fn issue(&self, node: &str) -> io::Result<IssuedCertificate> {
+        self.issue_until(node, 4_000).map_err(io::Error::other)
     }
 
     /// Issues a certificate that expires on January 1 of `year`.

@@ -16,10 +16,10 @@ use tokio_rustls::rustls::client::danger::{
 };
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature};
-use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
-use tokio_rustls::rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
+use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{
     self, ClientConfig, DigitallySignedStruct, PeerIncompatible, RootCertStore, ServerConfig,
@@ -30,6 +30,7 @@ use x509_cert::der::Decode as _;
 
 use super::NameVerifier;
 use super::certificate_name::{CertificateName, validate_spiffe_template};
+use crate::config_error::ConfigError;
 use crate::sync::Mutex;
 
 /// A node's credentials for mutual TLS: its certificate and private key, and the certificate
@@ -92,17 +93,17 @@ pub enum IdentityError {
         input: &'static str,
         /// The underlying parse error.
         #[source]
-        error: pem::Error,
+        error: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The named input contains no certificate.
     #[error("the {0} PEM contains no certificate")]
     NoCertificate(&'static str),
     /// The key does not match the certificate or is of an unsupported type.
     #[error("invalid certificate or private key: {0}")]
-    InvalidCertificateOrKey(#[from] rustls::Error),
+    InvalidCertificateOrKey(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The CA certificates cannot be used as trust anchors.
     #[error("invalid CA certificate: {0}")]
-    InvalidCa(#[from] VerifierBuilderError),
+    InvalidCa(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// A file could not be read.
     #[error("failed to read {}: {error}", path.display())]
     Read {
@@ -111,14 +112,6 @@ pub enum IdentityError {
         /// The underlying I/O error.
         #[source]
         error: io::Error,
-    },
-    /// The argument of [`TlsIdentity::spiffe_id`] is invalid.
-    #[error("invalid SPIFFE ID template {template:?}: {reason}")]
-    InvalidSpiffeId {
-        /// The invalid template.
-        template: String,
-        /// The rule that the template violates.
-        reason: &'static str,
     },
     /// Peers would refuse the replacement certificate, so the current one stays in use.
     #[error("the replacement certificate is unusable: {0}")]
@@ -144,20 +137,25 @@ impl TlsIdentity {
         let key = PrivateKeyDer::from_pem_slice(key.as_ref());
         let key = key.map_err(|error| IdentityError::Pem {
             input: "key",
-            error,
+            error: error.into(),
         })?;
+        let invalid = |error: rustls::Error| IdentityError::InvalidCertificateOrKey(error.into());
         let mut roots = RootCertStore::empty();
         for root in parse_certificates("CA", ca_certificates.as_ref())? {
-            roots.add(root)?;
+            roots.add(root).map_err(invalid)?;
         }
         let (roots, provider) = (Arc::new(roots), Arc::new(aws_lc_rs::default_provider()));
         let verifier_builder =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
-        let client_verifier = verifier_builder.build()?;
+        let client_verifier = verifier_builder
+            .build()
+            .map_err(|error| IdentityError::InvalidCa(error.into()))?;
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(&[&TLS13])?
+            .with_protocol_versions(&[&TLS13])
+            .map_err(invalid)?
             .with_client_cert_verifier(Arc::clone(&client_verifier))
-            .with_single_cert(chain.clone(), key.clone_key())?;
+            .with_single_cert(chain.clone(), key.clone_key())
+            .map_err(invalid)?;
         // Disable resumption, so that each reconnect rechecks a certificate that may have expired.
         server.send_tls13_tickets = 0;
         let server_verifier = Arc::new(ClusterCertVerifier {
@@ -165,10 +163,12 @@ impl TlsIdentity {
             provider: Arc::clone(&provider),
         });
         let mut client = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13])?
+            .with_protocol_versions(&[&TLS13])
+            .map_err(invalid)?
             .dangerous()
             .with_custom_certificate_verifier(server_verifier.clone())
-            .with_client_auth_cert(chain.clone(), key)?;
+            .with_client_auth_cert(chain.clone(), key)
+            .map_err(invalid)?;
         client.enable_sni = false;
         let configs = TlsConfigs {
             server: Arc::new(server),
@@ -196,7 +196,7 @@ impl TlsIdentity {
     ///
     /// # Errors
     ///
-    /// Returns [`IdentityError::InvalidSpiffeId`] unless `template` is a SPIFFE ID whose path
+    /// Returns an error unless `template` is a SPIFFE ID whose path
     /// contains `{node}` exactly once.
     ///
     /// # Examples
@@ -207,15 +207,13 @@ impl TlsIdentity {
     /// // The node shop-1 is spiffe://example.org/shop/shop-1.
     /// let identity = TlsIdentity::from_files("svid.pem", "svid_key.pem", "svid_bundle.pem")?
     ///     .spiffe_id("spiffe://example.org/shop/{node}")?;
-    /// # Ok::<(), greenroom::remote::IdentityError>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
     /// [X.509-SVIDs]: https://github.com/spiffe/spiffe/blob/main/standards/X509-SVID.md
-    pub fn spiffe_id(mut self, template: &str) -> Result<Self, IdentityError> {
-        validate_spiffe_template(template).map_err(|reason| IdentityError::InvalidSpiffeId {
-            template: template.to_owned(),
-            reason,
-        })?;
+    pub fn spiffe_id(mut self, template: &str) -> Result<Self, ConfigError> {
+        validate_spiffe_template(template)
+            .map_err(|reason| ConfigError::new("spiffe_id", &format!("{template:?}: {reason}")))?;
         self.spiffe_template = Some(template.into());
         Ok(self)
     }
@@ -337,7 +335,10 @@ fn parse_certificates(
     match parsed {
         Ok(certificates) if certificates.is_empty() => Err(IdentityError::NoCertificate(input)),
         Ok(certificates) => Ok(certificates),
-        Err(error) => Err(IdentityError::Pem { input, error }),
+        Err(error) => Err(IdentityError::Pem {
+            input,
+            error: error.into(),
+        }),
     }
 }
 

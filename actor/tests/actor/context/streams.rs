@@ -319,7 +319,7 @@ async fn streams_count_toward_the_task_limit() {
                 .expect("stream attaches");
         }
         let excess = ctx.attach_stream(stream::pending(), log_event);
-        harness_clone.log(format!("{}", matches!(excess, Err(TooManyTasks))));
+        harness_clone.log(format!("{}", matches!(excess, Err(TooManyTasks { .. }))));
         Box::pin(async { Ok(()) })
     });
     a.tell(attach).await.expect("tell succeeds");

@@ -176,7 +176,7 @@ async fn mailbox_fill_lowers_the_adaptive_limit() {
     let adaptive = build(
         pipeline_builder().adaptive_concurrency(AdaptiveLimiterConfig::vegas().initial_limit(20)),
     );
-    let limit = || adaptive.snapshot().adaptive.unwrap().limit;
+    let limit = || adaptive.snapshot().adaptive_limit.unwrap();
     shop.guarded(&adaptive)
         .tell(ShopMsg::Record(0))
         .await
@@ -207,10 +207,7 @@ fn invalid_codel_config_fails_the_spawn() {
             .mailbox(|mailbox| mailbox.shed(CodelConfig::target(ms(0))))
             .await;
         let error = spawned.unwrap_err().to_string();
-        assert!(
-            error.contains("invalid mailbox `shed` configuration"),
-            "{error}"
-        );
+        assert!(error.contains("invalid setting `mailbox.shed`"), "{error}");
     });
 }
 

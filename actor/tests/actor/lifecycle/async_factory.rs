@@ -177,7 +177,7 @@ async fn group_restart_cancels_the_constructor_and_calls_it_again() {
     );
 }
 
-/// Spawns a child, a pool and entities with one script.
+/// Spawns a child, a pool and keyed actors with one script.
 struct Parent(Script);
 
 #[actor]
@@ -188,8 +188,8 @@ impl Parent {
         let open = move || script.clone().open();
         ctx.spawn_async("child", open.clone()).await?;
         ctx.pool_async("pool", 1, open.clone()).await?;
-        let entities = ctx.entities_async("entities", move |_: u8| open()).await?;
-        entities.get(&7)?.attempt().await?;
+        let actors = ctx.keyed_actors_async("keyed", move |_: u8| open()).await?;
+        actors.get(&7)?.attempt().await?;
         Ok(())
     }
 }
@@ -222,9 +222,9 @@ async fn pool_fails_if_a_worker_cannot_be_created() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn entity_keeps_its_first_message_while_the_constructor_is_retried() {
+async fn keyed_actor_keeps_its_first_message_while_the_constructor_is_retried() {
     let (system, script) = (System::new("async"), Script::new(&[Step::Fail]));
-    let entities = system.entities_async("stores", move |key: u32| {
+    let actors = system.keyed_actors_async("stores", move |key: u32| {
         let script = script.clone();
         async move {
             let mut store = script.open().await?;
@@ -232,20 +232,17 @@ async fn entity_keeps_its_first_message_while_the_constructor_is_retried() {
             Ok::<_, Failure>(store)
         }
     });
-    let entity = entities.await.unwrap().get(&100).unwrap();
-    assert_eq!(entity.attempt().await.unwrap(), 102);
+    let actor = actors.await.unwrap().get(&100).unwrap();
+    assert_eq!(actor.attempt().await.unwrap(), 102);
 }
 
 #[tokio::test]
 async fn constructor_runs_on_the_dedicated_thread() {
     let (system, script) = (System::new("async"), Script::new(&[]));
     let caller = thread::current().id();
-    let spawn = system.spawn_async("store", move || {
-        let script = script.clone();
-        async move {
-            assert_ne!(thread::current().id(), caller);
-            script.open().await
-        }
+    let spawn = system.spawn_async("store", async move || {
+        assert_ne!(thread::current().id(), caller);
+        script.open().await
     });
     spawn.on_dedicated_thread().await.unwrap();
     system.shutdown().await.unwrap();

@@ -41,7 +41,7 @@ async fn invalid_name_or_mailbox_config_fails_the_spawn() {
     let zero = system
         .spawn("a", harness.factory(&spec("a")))
         .mailbox(|m| m.capacity(0));
-    assert!(matches!(zero.await, Err(SpawnError::Mailbox(_))));
+    assert!(matches!(zero.await, Err(SpawnError::Config(_))));
     let panics = system
         .spawn("a", harness.factory(&spec("a")))
         .mailbox(|_| panic!("injected config panic"));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom::{Autoscale, AutoscaleError, PoolError, Routing};
+use greenroom::{Autoscale, PoolError, Routing};
 
 use super::{Job, JobLog};
 
@@ -68,13 +68,9 @@ async fn initial_size_outside_bounds_fails_the_spawn() {
     let error = spawn_pool(&system, &job_log, 9)
         .await
         .expect_err("9 exceeds the maximum");
-    let PoolError::Autoscale(error) = error else {
+    let PoolError::Config(error) = error else {
         panic!("{error:?}");
     };
-    let (workers, min, max) = (9, 2, 8);
-    assert_eq!(
-        error,
-        AutoscaleError::InitialOutOfBounds { workers, min, max }
-    );
+    assert_eq!(error.key(), "workers");
     assert!(system.inspect().find("/user/pool").is_none());
 }

@@ -106,7 +106,10 @@ async fn resize_moves_only_keys_of_added_or_removed_workers() {
 async fn invalid_spawn_or_resize_fails_and_changes_nothing() {
     let (system, job_log) = (System::new("pools"), JobLog::default());
     let none = system.pool("none", 0, job_log.factory()).await;
-    assert!(matches!(none, Err(PoolError::ZeroWorkers)), "{none:?}");
+    assert!(
+        matches!(none, Err(PoolError::Config(ref error)) if error.key() == "workers"),
+        "{none:?}"
+    );
     let pool = system
         .pool("pool", 2, job_log.factory())
         .await
@@ -116,7 +119,8 @@ async fn invalid_spawn_or_resize_fails_and_changes_nothing() {
         matches!(duplicate, Err(PoolError::Spawn(SpawnError::NameTaken(_)))),
         "{duplicate:?}"
     );
-    assert!(matches!(pool.resize(0).await, Err(PoolError::ZeroWorkers)));
+    let emptied = pool.resize(0).await;
+    assert!(matches!(emptied, Err(PoolError::Config(ref error)) if error.key() == "workers"));
     assert_eq!(pool.size(), 2);
     pool.stop();
     pool.terminated().await;

@@ -258,7 +258,7 @@ impl Actor for TreeActor {
             self.stashed_ids.push(id);
             return match ctx.stash(op) {
                 Ok(()) => Ok(()),
-                Err(full) => self.execute(full.0, ctx).await,
+                Err(full) => self.execute(full.message, ctx).await,
             };
         }
         self.execute(op, ctx).await

@@ -1,18 +1,21 @@
-//! A two-node cluster in one process, with sharded counter entities.
+//! A two-node cluster in one process, with sharded counters.
 
 use std::time::Duration;
 
-use greenroom::journal::{JournalStore, MemoryStorage};
+use greenroom::membership::MemberId;
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom::replicated_log::{MemberKind, ReplicatedLog};
-use greenroom::sharding::{MemberId, ShardMap, Sharding, ShardingConfig};
-use greenroom::{Entities, System};
+use greenroom::replicated_log::ReplicatedLog;
+use greenroom::sharding::ShardingConfig;
+use greenroom::unstable::journal::{JournalStore, MemoryStorage};
+use greenroom::unstable::replicated_log::MemberKind;
+use greenroom::unstable::sharding::{ShardMap, Sharding};
+use greenroom::{KeyedActors, System};
 use greenroom_benches::BoxError;
 use greenroom_protocols_core::sharding::shard_of;
 use tokio::time::sleep;
 
-/// An entity that sums the numbers it receives.
+/// An actor that sums the numbers it receives.
 #[derive(Default)]
 pub struct Counter(u64);
 
@@ -28,7 +31,7 @@ impl Counter {
 /// Two nodes connected over TCP. The first hosts the shard coordinator's log.
 pub struct Cluster {
     pub sharding: [Sharding; 2],
-    pub counters: [Entities<u64, CounterMsg>; 2],
+    pub counters: [KeyedActors<u64, CounterMsg>; 2],
     shard_count: u32,
 }
 
@@ -37,10 +40,7 @@ const NODE_NAMES: [&str; 2] = ["one", "two"];
 impl Cluster {
     /// Starts both nodes and waits until each owns at least a third of the `shard_count` shards.
     pub async fn start(shard_count: u32) -> Result<Self, BoxError> {
-        let config = ShardingConfig {
-            shard_count,
-            ..ShardingConfig::default()
-        };
+        let config = ShardingConfig::default().shard_count(shard_count);
         let [first_system, second_system] = NODE_NAMES.map(System::new);
         let first = Node::builder(NODE_NAMES[0], "127.0.0.1:0")
             .start(&first_system)
@@ -63,7 +63,7 @@ impl Cluster {
         ];
         let counters = async |node_sharding: &Sharding| {
             node_sharding
-                .entities("counters", |_: &u64, _| Counter::default())
+                .sharded_actors("counters", |_: &u64, _| Counter::default())
                 .await
         };
         let counters = [counters(&sharding[0]).await?, counters(&sharding[1]).await?];
@@ -93,7 +93,7 @@ impl Cluster {
             .count()
     }
 
-    /// Returns the entity keys whose shards are owned by the node with index `node`.
+    /// Returns the keys whose shards are owned by the node with index `node`.
     pub fn keys_on(&self, node: usize) -> impl Iterator<Item = u64> {
         let (owners, shard_count) = (self.sharding[0].owners("counters"), self.shard_count);
         (0..).filter(move |key: &u64| {

@@ -1,7 +1,7 @@
-//! Benchmarks entities: local and remote asks, activation, durable commands, shard handoff and
-//! memory use.
+//! Benchmarks keyed actors and entities: local and remote asks, activation, durable commands, shard
+//! handoff and memory use.
 //!
-//! This crate's `services.md` has the method and results.
+//! This crate's `services.md` has the command.
 
 mod cluster;
 mod durable;
@@ -75,7 +75,7 @@ fn main() {
     // Measure memory first, before other cases leave freed memory that could be reused.
     if args.is_selected("memory") {
         let (active, passivated) = BenchRuntime::new().run(single_node::memory());
-        println!("memory per entity: {active} bytes active, {passivated} bytes passivated\n");
+        println!("memory per keyed actor: {active} bytes active, {passivated} bytes passivated\n");
     }
     args.measure(CASES);
     println!("\n| case | ops/s | CPU per operation |\n| --- | --: | --: |");

@@ -1,16 +1,16 @@
-//! Benchmarks of entities that are sharded across two nodes.
+//! Benchmarks of actors that are sharded across two nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::Entities;
+use greenroom::KeyedActors;
 use greenroom_benches::{BoxError, check_eq, clock};
 
 use crate::cluster::{Cluster, CounterCalls, CounterMsg};
 use crate::single_node::measure_asks;
 use greenroom_benches::cases::{Summary, measure};
 
-/// Measures asks from the first node to entities on `owner_node`, through cached references.
+/// Measures asks from the first node to actors on `owner_node`, through cached references.
 pub async fn hot(owner_node: usize, tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let cluster = Cluster::start(256).await?;
     let keys = cluster.keys_on(owner_node).take(tasks);
@@ -18,11 +18,11 @@ pub async fn hot(owner_node: usize, tasks: usize, duration: Duration) -> Result<
     measure_asks(Arc::new(refs?), tasks, duration).await
 }
 
-/// Measures asks to entities on the same node, each through a new reference.
+/// Measures asks to actors on the same node, each through a new reference.
 pub async fn by_key(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let cluster = Cluster::start(256).await?;
     let keys: Arc<Vec<_>> = Arc::new(cluster.keys_on(0).take(tasks).collect());
-    let add = async |(counters, keys): (Entities<u64, CounterMsg>, Arc<Vec<u64>>),
+    let add = async |(counters, keys): (KeyedActors<u64, CounterMsg>, Arc<Vec<u64>>),
                      task: usize,
                      iteration: u64| {
         let value = counters.get(&keys[task])?.add(1).await?;
@@ -31,7 +31,7 @@ pub async fn by_key(tasks: usize, duration: Duration) -> Result<Summary, BoxErro
     measure(tasks, duration, 1, (cluster.counters[0].clone(), keys), add).await
 }
 
-/// Measures asks from the first node that each activate a new entity on `owner_node`.
+/// Measures asks from the first node that each activate a new actor on `owner_node`.
 pub async fn cold(
     owner_node: usize,
     tasks: usize,
@@ -41,12 +41,13 @@ pub async fn cold(
     // More keys than a round can use.
     let keys: Arc<Vec<_>> = Arc::new(cluster.keys_on(owner_node).take(1_000_000).collect());
     let state = (cluster.counters[0].clone(), keys, tasks);
-    let add = async |(counters, keys, tasks): (Entities<u64, CounterMsg>, Arc<Vec<u64>>, usize),
-                     task: usize,
-                     iteration: u64| {
-        let key = keys[(iteration as usize * tasks + task) % keys.len()];
-        check_eq("counter value", counters.get(&key)?.add(1).await?, 1)
-    };
+    let add =
+        async |(counters, keys, tasks): (KeyedActors<u64, CounterMsg>, Arc<Vec<u64>>, usize),
+               task: usize,
+               iteration: u64| {
+            let key = keys[(iteration as usize * tasks + task) % keys.len()];
+            check_eq("counter value", counters.get(&key)?.add(1).await?, 1)
+        };
     measure(tasks, duration, 1, state, add).await
 }
 

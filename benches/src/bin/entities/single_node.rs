@@ -1,26 +1,28 @@
-//! Benchmarks of unsharded entities on a single node.
+//! Benchmarks of keyed actors on a single node.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom::{Entities, System};
+use greenroom::{KeyedActors, System};
 use greenroom_benches::cases::{Summary, measure};
 use greenroom_benches::{BoxError, check_eq, rss};
 use tokio::time::sleep;
 
 use crate::cluster::{Counter, CounterCalls, CounterMsg};
 
-async fn spawn_counters(passivate_after: Duration) -> Result<Entities<u64, CounterMsg>, BoxError> {
+async fn spawn_counters(
+    passivate_after: Duration,
+) -> Result<KeyedActors<u64, CounterMsg>, BoxError> {
     let system = System::new("bench");
-    let counters = system.entities("counters", |_: &u64| Counter::default());
+    let counters = system.keyed_actors("counters", |_: &u64| Counter::default());
     Ok(counters
         .max_active(1_000_000)
         .passivate_after(passivate_after)
         .await?)
 }
 
-/// Measures asks through cached entity references.
+/// Measures asks through cached actor references.
 pub async fn hot(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let counters = spawn_counters(Duration::from_secs(60)).await?;
     let refs: Result<Vec<_>, _> = (0..tasks as u64).map(|key| counters.get(&key)).collect();
@@ -39,9 +41,9 @@ pub async fn measure_asks(
     measure(tasks, duration, 1, refs, add).await
 }
 
-/// Measures asks that each activate a new entity.
+/// Measures asks that each activate a new actor.
 pub async fn cold(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
-    let add = async |counters: Entities<u64, CounterMsg>, task: usize, iteration: u64| {
+    let add = async |counters: KeyedActors<u64, CounterMsg>, task: usize, iteration: u64| {
         let key = iteration << 16 | task as u64;
         check_eq("counter value", counters.get(&key)?.add(1).await?, 1)
     };
@@ -55,7 +57,7 @@ pub async fn cold(tasks: usize, duration: Duration) -> Result<Summary, BoxError>
     .await
 }
 
-/// Returns the bytes per active entity and per passivated entity that is still referenced.
+/// Returns the bytes per active actor and per passivated actor that is still referenced.
 pub async fn memory() -> Result<(u64, u64), BoxError> {
     const COUNT: u64 = 200_000;
     let counters = spawn_counters(Duration::from_millis(400)).await?;
@@ -70,7 +72,7 @@ pub async fn memory() -> Result<(u64, u64), BoxError> {
     while counters.active_count() > 0 {
         sleep(Duration::from_millis(10)).await;
     }
-    // Passivation returns only part of the memory to the OS, so measure new entities that were
+    // Passivation returns only part of the memory to the OS, so measure new actors that were
     // never activated.
     let before = rss::bytes()?;
     for key in COUNT..2 * COUNT {

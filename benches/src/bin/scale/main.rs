@@ -1,10 +1,9 @@
 //! Measures how the cost of durable entities grows with their data and with the cluster. Each node
 //! is a process of its own. Needs Linux.
 //!
-//! This crate's `README.md` has the method and results.
+//! This crate's `services.md` has the method and results.
 
 mod catch_up;
-mod chart;
 mod cost;
 #[cfg(feature = "simulator")]
 mod latency;
@@ -74,13 +73,6 @@ enum Command {
     /// The latency of a command and of a restart, in virtual time.
     #[cfg(feature = "simulator")]
     Latency,
-    /// Draws the saved results of `storage` and `nodes`.
-    Charts {
-        /// The directory with the results.
-        results: PathBuf,
-        /// The directory for the charts.
-        output: PathBuf,
-    },
     /// Runs one node, which reads its requests from standard input.
     #[command(hide = true)]
     Serve { config: String },
@@ -109,7 +101,6 @@ fn main() -> Result<(), BoxError> {
         Command::Timers(options) => ("timers", cost::timers(&options)?),
         #[cfg(feature = "simulator")]
         Command::Latency => ("latency", latency::run()),
-        Command::Charts { results, output } => return chart::write(&results, &output),
         Command::TransferStep(step) => return transfer::step(step),
         Command::Serve { config } => return node::serve(config),
     };

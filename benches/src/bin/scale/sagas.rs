@@ -128,10 +128,7 @@ impl Workload {
     ) -> Result<u64, BoxError> {
         let sagas = &self.0[usize::from(!matches!(work, Work::Run))];
         if matches!(work, Work::StartWaiting) {
-            sagas.set_admission(&AdmissionConfig {
-                concurrency: callers..=callers,
-                ..AdmissionConfig::default()
-            })?;
+            sagas.set_admission(&AdmissionConfig::default().concurrency(callers..=callers))?;
         }
         let caller = |index| {
             let (sagas, numbers) = (sagas.clone(), numbers.clone());

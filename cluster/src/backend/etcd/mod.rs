@@ -6,7 +6,7 @@
 //!
 //! | Key | Value |
 //! | --- | --- |
-//! | `settings` | What must be the same on all nodes. Running nodes stop if it changes. |
+//! | `settings` | The format, and what all nodes must share. Running nodes stop if it changes. |
 //! | `members/NODE` | The node's address, under its lease. |
 //! | `leaders/LOG` | The name of the leader, under its lease. The revision is the term. |
 //! | `leaders/postgres/LOG` | The same for a log in PostgreSQL. |

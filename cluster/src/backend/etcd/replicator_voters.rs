@@ -17,7 +17,7 @@ use std::time::Duration;
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use futures::future::BoxFuture;
 use greenroom::{Failure, ShutdownPhase};
-use greenroom_protocols::crdt::{Consistency, Crdt, Data, Replicator, VoterSource};
+use greenroom_protocols::crdt::{Crdt, CrdtConsistency, Data, Replicator, VoterSource};
 use greenroom_protocols::host::{Retry, WarningLimiter};
 use greenroom_protocols::replicated_log::NodeName;
 use greenroom_protocols::replicated_log::external::StoreError;
@@ -122,7 +122,7 @@ impl ReplicatorVoters {
             return Ok(true);
         }
         if voters.len() > 1 {
-            replicator.keys(Consistency::Majority).await?;
+            replicator.keys(CrdtConsistency::Majority).await?;
         }
         Ok(self.replace(&voters, revision).await?)
     }

@@ -168,7 +168,7 @@ impl Session {
                 Some(leader) if leader.lease() != 0 => {
                     let term = shared.joined.token_floor() + leader.mod_revision().cast_unsigned();
                     let (node, is_own) = (text(leader), leader.lease() == lease);
-                    candidate.observe(LeaderInfo { node, term }, is_own, valid_until);
+                    candidate.observe(LeaderInfo::new(node, term), is_own, valid_until);
                     held.extend(is_own.then(|| (candidate.clone(), key)));
                 }
                 // A key that was overwritten without a lease would never expire.

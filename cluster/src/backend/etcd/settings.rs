@@ -11,6 +11,9 @@ use crate::error::ClusterError;
 
 const KEY: &str = "settings";
 
+/// The start of its value, with the version of all keys of the cluster.
+const FORMAT_PREFIX: &str = "format=1 ";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Settings {
     pub(super) shard_count: u32,
@@ -28,7 +31,8 @@ pub(super) struct Joined {
 
 impl Settings {
     fn parse(value: &[u8]) -> Option<Self> {
-        let mut fields = str::from_utf8(value).ok()?.split(' ');
+        let text = str::from_utf8(value).ok()?.strip_prefix(FORMAT_PREFIX)?;
+        let mut fields = text.split(' ');
         let mut field = |name| fields.next()?.strip_prefix(name);
         Some(Self {
             shard_count: field("shard_count=")?.parse().ok()?,
@@ -48,7 +52,11 @@ impl Settings {
                 None if revision == 0 => Ok(self),
                 None => Err(ClusterError::config(
                     "etcd.prefix",
-                    format!("{} has foreign data; use another prefix", client.key(KEY)),
+                    format!(
+                        "{} has a format that this release cannot read; use the release that \
+                         wrote it, or another prefix",
+                        client.key(KEY)
+                    ),
                 )),
                 Some(stored) => self.merge(stored),
             };
@@ -110,7 +118,7 @@ impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "shard_count={} cluster_id={} has_lost_data={}",
+            "{FORMAT_PREFIX}shard_count={} cluster_id={} has_lost_data={}",
             self.shard_count, self.cluster_id, self.has_lost_data
         )
     }
@@ -151,7 +159,9 @@ impl Joined {
         loop {
             let (stored, revision) = read(client).await?;
             let is_recovered = stored.is_some_and(|it| it.cluster_id > lost.cluster_id);
-            if is_recovered || lost.replace(client, revision).await?.is_some() {
+            // A value of another format already keeps this release from starting.
+            let is_foreign = stored.is_none() && revision != 0;
+            if is_recovered || is_foreign || lost.replace(client, revision).await?.is_some() {
                 return Ok(());
             }
         }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize;
 use serde_reflection::Format;
 
 use super::cbor;
@@ -9,6 +10,9 @@ use super::description::{
     Component, Definition, Description, Field, NextVersion, Record, SCALARS, SEPARATOR, Variant,
     scalar, split_outside_brackets,
 };
+
+/// The version of the syntax of the file.
+const FORMAT: u32 = 1;
 
 const HEADER: &str = "\
 # What this application stores and sends. `greenroom::testkit::Schema` compares the code with it.
@@ -35,6 +39,13 @@ const NEXT_VERSIONS: [(&str, NextVersion); 3] = [
 
 type Lines = BTreeMap<String, String>;
 
+#[derive(Deserialize)]
+struct File {
+    format: u32,
+    #[serde(flatten)]
+    tables: BTreeMap<String, Lines>,
+}
+
 pub(super) fn print(description: &Description) -> String {
     let components = description.components.iter().map(|(name, component)| {
         let records = component.records.iter();
@@ -48,7 +59,7 @@ pub(super) fn print(description: &Description) -> String {
         let (kind, lines) = print_definition(definition);
         (format!("{kind} {name}"), lines)
     });
-    let mut text = HEADER.to_owned();
+    let mut text = format!("{HEADER}format = {FORMAT}\n");
     for (title, lines) in components.chain(types) {
         text += &format!("\n[{}]\n", quote(&title));
         for (key, value) in lines {
@@ -164,7 +175,12 @@ pub(super) fn print_format(format: &Format) -> String {
 }
 
 pub(super) fn parse(text: &str) -> Result<Description, String> {
-    let tables: BTreeMap<String, Lines> = toml::from_str(text).map_err(|it| it.to_string())?;
+    let File { format, tables } = toml::from_str(text).map_err(|it| it.to_string())?;
+    if format != FORMAT {
+        return Err(format!(
+            "it has format {format}, but this release of Greenroom reads format {FORMAT}"
+        ));
+    }
     let names = tables.keys().filter_map(|it| Some(it.split_once(' ')?.1));
     let mut parser = Parser {
         names: names.collect(),
@@ -291,4 +307,17 @@ pub(super) fn flags(line: &str, prefix: &str) -> BTreeSet<String> {
     parts
         .filter_map(|it| Some(it.strip_prefix(prefix)?.to_owned()))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_format_is_read_and_a_newer_one_is_refused() {
+        let text = include_str!("../../../tests/golden/schema-1.toml");
+        assert_eq!(print(&parse(text).unwrap()), text);
+        let newer = parse(&text.replace("format = 1", "format = 2"));
+        assert!(newer.is_err_and(|error| error.contains("it has format 2")));
+    }
 }

@@ -10,13 +10,12 @@ use std::time::{Duration, SystemTime};
 use futures::future::{join_all, join4};
 use greenroom::Failure;
 use greenroom::cluster::{Cluster, ClusterBuilder, ClusterError};
-use greenroom::durable::{
-    CommandError, DurableConfig, EntityRef, EntityRuntime, ParkedMessage, Schedule,
-};
+use greenroom::durable::{CommandError, DurableConfig, EntityRef, Schedule};
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaName};
 use greenroom::testkit::ClusterFault::{Crash, Stop};
 use greenroom::testkit::{SimulatedCluster, Simulation};
+use greenroom::unstable::durable::{EntityRuntime, ParkedMessage};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -280,11 +279,9 @@ impl Member {
 
 /// Returns settings with which a message is parked after 30 ms.
 fn quick() -> DurableConfig {
-    DurableConfig {
-        max_attempts: 3,
-        retry_delays: ms(10)..=ms(20),
-        ..DurableConfig::default()
-    }
+    DurableConfig::default()
+        .max_attempts(3)
+        .retry_delays(ms(10)..=ms(20))
 }
 
 fn peers(nodes: usize, config: DurableConfig) -> Simulation<Member> {
@@ -342,10 +339,7 @@ async fn parked(sim: &Sim, count: usize) -> Vec<ParkedMessage> {
 #[test]
 fn slow_recipient_handles_each_message_of_a_burst_once_and_catches_up() {
     // The burst takes longer than the timeout, so a sender that queued all of it would repeat it.
-    let config = DurableConfig {
-        delivery_timeout: ms(500),
-        ..quick()
-    };
+    let config = quick().delivery_timeout(ms(500));
     peers(1, config).run(0..1, async |sim| {
         let node = begin(sim).await;
         node.world.lock().work = ms(20);
@@ -460,10 +454,7 @@ fn parked_messages_survive_a_restart_and_are_resolved_from_another_node() {
 
 #[test]
 fn full_backlog_refuses_only_the_channel_or_sender_that_has_filled_it() {
-    let config = DurableConfig {
-        max_backlog: 200,
-        ..quick()
-    };
+    let config = quick().max_backlog(200);
     peers(1, config).run(0..1, async |sim| {
         let node = begin(sim).await;
         node.world.lock().broken.insert((1, 9, 0));
@@ -510,10 +501,7 @@ fn full_backlog_refuses_only_the_channel_or_sender_that_has_filled_it() {
 
 #[test]
 fn message_whose_handler_hangs_is_parked_and_lets_other_senders_through() {
-    let config = DurableConfig {
-        delivery_timeout: ms(500),
-        ..quick()
-    };
+    let config = quick().delivery_timeout(ms(500));
     peers(1, config).run(0..1, async |sim| {
         let node = begin(sim).await;
         node.world.lock().work = MINUTE;
@@ -531,11 +519,7 @@ fn message_whose_handler_hangs_is_parked_and_lets_other_senders_through() {
 
 #[test]
 fn message_that_waits_for_room_behind_itself_is_parked() {
-    let config = DurableConfig {
-        max_backlog: 100,
-        max_attempts: 1,
-        ..quick()
-    };
+    let config = quick().max_backlog(100).max_attempts(1);
     peers(1, config).run(0..1, async |sim| {
         let node = begin(sim).await;
         node.peer(1).multiply(10, 2).await.unwrap();
@@ -547,10 +531,7 @@ fn message_that_waits_for_room_behind_itself_is_parked() {
 
 #[test]
 fn parked_messages_and_timers_leave_room_for_the_others() {
-    let config = DurableConfig {
-        max_backlog: 20,
-        ..quick()
-    };
+    let config = quick().max_backlog(20);
     peers(1, config).run(0..1, async |sim| {
         let node = begin(sim).await;
         for sender in 100..130 {
@@ -714,12 +695,10 @@ async fn check_ticks(sim: &Sim, key: u32, earlier: usize) {
 
 #[test]
 fn durable_entities_lose_repeat_and_reorder_nothing_under_random_faults() {
-    let config = DurableConfig {
-        delivery_timeout: ms(2_000),
-        max_attempts: 8,
-        retry_delays: ms(50)..=ms(1_000),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default()
+        .delivery_timeout(ms(2_000))
+        .max_attempts(8)
+        .retry_delays(ms(50)..=ms(1_000));
     peers(3, config).run(0..2, async |sim| {
         let node = begin(sim).await;
         let world = Arc::clone(&node.world);

@@ -1,7 +1,6 @@
 //! The timers of durable entities: replacement, limits and faults.
 
 use greenroom::durable::CommandError;
-use greenroom::durable::DurableConfig;
 use greenroom::testkit::ClusterFault::Crash;
 
 use super::{MINUTE, begin, book, book_when, ms, parked, peers, quick};
@@ -76,10 +75,7 @@ fn failing_timer_is_parked_and_holds_up_no_other() {
 
 #[test]
 fn command_that_exceeds_max_timers_fails_as_a_whole() {
-    let config = DurableConfig {
-        max_timers: 2,
-        ..quick()
-    };
+    let config = quick().max_timers(2);
     peers(1, config).run(0..1, async |sim| {
         let node = begin(sim).await;
         let at = node.now() + 60 * MINUTE;

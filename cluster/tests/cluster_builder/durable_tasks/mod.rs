@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::{DurableConfig, EntityRuntime, StepError, Task, TaskError};
+use greenroom::durable::{DurableConfig, StepError, Task, TaskError};
 use greenroom::prelude::*;
 use greenroom::resilience::{Backoff, Jitter};
 use greenroom::saga::{SagaDefinition, SagaName, SagaSignal, Sagas, StepConfig, StepContext};
 use greenroom::testkit::{SimulatedCluster, Simulation};
+use greenroom::unstable::durable::EntityRuntime;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -175,25 +176,21 @@ async fn setup(cluster: Cluster, worker: Worker) -> Result<App, Failure> {
                 .ok_or_else(|| StepError::unknown("down")),
         )
     };
-    let steps = StepConfig {
-        initial_backoff: BACKOFF,
-        max_backoff: BACKOFF,
-        max_attempts: 3,
-        ..StepConfig::default()
-    };
+    let steps = StepConfig::default()
+        .initial_backoff(BACKOFF)
+        .max_backoff(BACKOFF)
+        .max_attempts(3);
     let order = SagaDefinition::builder("order")
         .compensatable("check", [], check, async |_| Ok(()))
         .step_config("check", steps)
         .wait_for(PAID, ["check"], |seconds: &u64| {
             Duration::from_secs(*seconds)
         });
-    let config = DurableConfig {
-        max_attempts: 3,
-        retry_delays: BACKOFF..=BACKOFF,
-        max_running_tasks: 8,
-        max_task_keys: 5,
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default()
+        .max_attempts(3)
+        .retry_delays(BACKOFF..=BACKOFF)
+        .max_running_tasks(8)
+        .max_task_keys(5);
     Ok(App {
         orders: cluster.sagas(ORDERS, order.build()?).await?,
         workers: cluster

@@ -1,6 +1,6 @@
 //! Duplicate node names, and restarts that must not be mistaken for duplicates.
 
-use greenroom::machine::NodeGeneration;
+use greenroom::remote::NodeGeneration;
 use tokio::time::sleep;
 
 use super::hosts::{Hosts, NODES, SECOND};

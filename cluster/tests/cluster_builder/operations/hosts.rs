@@ -11,13 +11,13 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{join_all, try_join};
 use greenroom::cluster::{ClusterBuilder, ClusterError};
-use greenroom::journal::{MemoryDisk, MemoryStorage};
-use greenroom::machine::NodeGeneration;
 use greenroom::membership::GossipConfig;
 use greenroom::prelude::*;
 use greenroom::remote::NodeBuilder;
+use greenroom::remote::NodeGeneration;
 use greenroom::replicated_log::ReplicatedLog;
 use greenroom::testkit::{TestCluster, run_cluster};
+use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 use serde::{Deserialize, Serialize};
 
 use crate::shop::eventually;
@@ -47,7 +47,7 @@ impl Idle {
     fn ping(&mut self) {}
 }
 
-/// A node that has started the log `counter` and the entity type `idle`.
+/// A node that has started the log `counter` and the actor type `idle`.
 #[derive(Clone)]
 pub(super) struct Service {
     pub(super) cluster: Cluster,
@@ -57,8 +57,8 @@ pub(super) struct Service {
 impl Service {
     async fn start(builder: ClusterBuilder, system: &System) -> Result<Self, ClusterError> {
         let cluster = builder.start(system).await?;
-        let entities = cluster.entities("idle", |_: &u32, _| Idle);
-        let (log, _) = try_join(cluster.log::<Total>("counter"), entities).await?;
+        let actors = cluster.sharded_actors("idle", |_: &u32, _| Idle);
+        let (log, _) = try_join(cluster.log::<Total>("counter"), actors).await?;
         Ok(Self { cluster, log })
     }
 }
@@ -143,10 +143,7 @@ impl Hosts {
             .node_name(node)
             .listen(listen)
             .toml("raft.heartbeat_interval = '100ms'\nsharding.shard_count = 16")
-            .gossip(GossipConfig {
-                reconnect_interval: 5 * SECOND,
-                ..GossipConfig::default()
-            })
+            .gossip(GossipConfig::default().reconnect_interval(5 * SECOND))
             .storage(replicas, MemoryStorage::default())
             .configure_node(move |node| match previous {
                 Some(previous) => node.with_network(&network).previous_generation(previous),

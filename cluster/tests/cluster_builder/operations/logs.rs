@@ -13,7 +13,7 @@ use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::{Layer, registry};
 
 use super::hosts::{Hosts, NODES, SECOND};
-use crate::shop::eventually;
+use crate::shop::{Deployment, add, counters, eventually, start, stop};
 
 /// The captured log lines, each with its level and its fields.
 #[derive(Clone, Default)]
@@ -100,7 +100,7 @@ fn killed_leader_logs_the_election_the_failure_and_the_handoff_but_no_dead_lette
         // A survivor that is suspect after the election gets its share later.
         for survivor in [first, second] {
             let to = format!("{survivor:?}: ");
-            lines.assert_count(&["INFO", "shards assigned", "entity_type=idle", &to], 1);
+            lines.assert_count(&["INFO", "shards assigned", "actor_type=idle", &to], 1);
         }
         lines.assert_count(&["WARN", "dead letter"], own_dead_letters);
         let dead_letters = [first, second].map(|host| {
@@ -140,4 +140,19 @@ fn leaving_member_is_logged_by_each_other_member() {
             lines.assert_count(&["INFO", "member left", node, "member=cal"], 1);
         }
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_does_not_warn_of_messages_that_are_resent() {
+    let lines = Lines::default();
+    let _guard = lines.capture();
+    let (mut deployment, mut dead_letters) = (Deployment::default(), 0);
+    for run in 1..=3 {
+        let node = start(deployment.builder("n1").voters([("n1", "n1:7000")])).await;
+        assert_eq!(add(&counters(&node).await, "runs", 1).await, run);
+        stop(&node).await;
+        dead_letters += node.system().dead_letter_counts().total();
+    }
+    assert!(dead_letters > 0, "the scenario must cause dead letters");
+    lines.assert_count(&["WARN", "dead letter"], 0);
 }

@@ -8,7 +8,7 @@ use super::hosts::{Hosts, NODES, SECOND};
 use crate::shop::eventually;
 
 /// Returns the value of the only series of `greenroom_{name}` on `host`, of the log `counter`, the
-/// entity type `idle` or the members that are alive.
+/// actor type `idle` or the members that are alive.
 #[track_caller]
 fn value(recorder: &PrometheusRecorder, host: &str, name: &str) -> f64 {
     let text = recorder.handle().render();

@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use greenroom::journal::MemoryDisk;
-use greenroom::machine::SeededRng;
 use greenroom::testkit::for_seeds;
+use greenroom::unstable::journal::MemoryDisk;
+use greenroom::unstable::machine::SeededRng;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::hosts::{Hosts, SECOND};

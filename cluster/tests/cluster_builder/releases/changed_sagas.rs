@@ -25,10 +25,7 @@ type Undone = Arc<Mutex<Vec<String>>>;
 
 /// Returns a chain of `steps`, of which the first can be compensated. `new=old` is a rename.
 fn order(steps: &'static str, undone: &Undone) -> SagaDefinition<(), u32> {
-    let config = SagaConfig {
-        max_running: 1,
-        ..SagaConfig::default()
-    };
+    let config = SagaConfig::default().max_running(1);
     let mut steps = steps
         .split(' ')
         .map(|it| it.split_once('=').unwrap_or((it, it)));

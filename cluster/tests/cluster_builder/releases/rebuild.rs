@@ -190,10 +190,7 @@ fn a_state_that_cannot_be_rebuilt_fails_with_the_reason_and_stays_intact() {
             "has no events",
         );
         let retaining = async |cluster: Cluster| {
-            let config = DurableConfig {
-                event_retention: Some(HOUR),
-                ..DurableConfig::default()
-            };
+            let config = DurableConfig::default().event_retention(HOUR);
             cluster
                 .durable_with(config, |_| First)
                 .await
@@ -259,11 +256,9 @@ fn a_long_replay_outlasts_its_callers_and_the_passivation() {
     async fn on_learner<E: DurableEntity + Default>(
         cluster: Cluster,
     ) -> Result<Cluster, ClusterError> {
-        let config = DurableConfig {
-            passivate_after: ms(1_000),
-            call_timeout: ms(1_000),
-            ..DurableConfig::default()
-        };
+        let config = DurableConfig::default()
+            .passivate_after(ms(1_000))
+            .call_timeout(ms(1_000));
         if cluster.node().name() == "n1" {
             cluster.durable_with(config, |_| E::default()).await?;
         }

@@ -184,8 +184,7 @@ fn from_first(state: Stored<'_>) -> Result<State, CodecError> {
 #[test]
 fn changed_state_needs_a_higher_version() {
     let with_retention: Setup = |cluster| {
-        let mut config = DurableConfig::default();
-        config.event_retention.replace(Duration::from_secs(60));
+        let config = DurableConfig::default().event_retention(Duration::from_secs(60));
         Box::pin(async move {
             cluster
                 .durable_with(config, |_| RequiredRaised)

@@ -225,7 +225,7 @@ fn sharded_and_published_messages_are_found() {
     let setup = async |cluster: Cluster| {
         let probe = Probe::<Next<true>>::start(cluster.system(), "probe").await;
         cluster.node().publish("probe", &probe.actor_ref());
-        cluster.entities("rooms", |_: &String, _| Room).await
+        cluster.sharded_actors("rooms", |_: &String, _| Room).await
     };
     Schema::new(&path, setup).run("write").unwrap();
     Schema::new(&path, setup).run("exact").unwrap();

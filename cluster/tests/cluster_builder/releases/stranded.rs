@@ -90,10 +90,7 @@ impl Clerk {
 async fn start_others(cluster: &Cluster, sagas: &str) -> ActorResult {
     let order = SagaDefinition::<()>::builder("order").sleep("rest", [], HOUR);
     cluster.sagas(sagas, order.build()?).await?;
-    let config = greenroom::durable::DurableConfig {
-        max_attempts: 1,
-        ..Default::default()
-    };
+    let config = greenroom::durable::DurableConfig::default().max_attempts(1);
     cluster.durable_with(config, |_| Clerk).await?;
     Ok(())
 }
@@ -153,10 +150,7 @@ fn renamed_methods_stop_the_deployment_until_they_are_marked() {
 fn work_that_is_due_under_a_refused_release_waits_for_the_rollback() {
     let refused = async |cluster: Cluster| {
         start_others(&cluster, "orders").await?;
-        let config = greenroom::durable::DurableConfig {
-            max_attempts: 1,
-            ..Default::default()
-        };
+        let config = greenroom::durable::DurableConfig::default().max_attempts(1);
         cluster
             .durable_with(config, |_| renamed_methods::Cart)
             .await?;

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use greenroom::durable::{DurableConfig, FeedItem, Projection, StepError};
-use greenroom::journal::MemoryStorage;
 use greenroom::prelude::*;
+use greenroom::unstable::journal::MemoryStorage;
 use greenroom_support::programs;
 use thirtyfour::prelude::*;
 
@@ -163,10 +163,7 @@ async fn check_failures(browser: &WebDriver) -> TestResult {
     let builder = Cluster::builder().toml(&format!("admin.token = '{TOKEN}'"));
     let builder = builder.storage(MemoryStorage::default(), MemoryStorage::default());
     let cluster = builder.start(&System::new("bank")).await?;
-    let config = DurableConfig {
-        max_attempts: 1,
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default().max_attempts(1);
     let accounts = cluster.durable_with(config, |_| Account).await?;
     let audit = async |_: FeedItem<Account>| Err(Failure::message("the archive is full"));
     cluster

@@ -1,48 +1,31 @@
-//! [`CacheConfig`]: the lifetimes and limits of a distributed cache.
+//! [`DistributedCacheConfig`]: the lifetimes and limits of a distributed cache.
 
 use std::time::Duration;
 
-use thiserror::Error;
+use crate::config_error::ConfigError;
 
 /// The configuration of a distributed cache. Use the same one on all nodes. If they differ, for
 /// example during a rolling upgrade, the longest `ttl` bounds the staleness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CacheConfig {
-    /// The lifetime of a value, measured from the start of its load. 1 ms to 365 days.
-    /// Default: 60 s.
-    pub ttl: Duration,
-    /// The number of nodes that store each value, or all hosts if there are fewer. 1 to 16.
-    /// Default: 2.
-    pub replication_factor: usize,
-    /// The capacity of each node, in bytes of keys, encoded values and estimated overhead. At least
-    /// 1 KiB more than `max_value_bytes`. Default: 64 MiB.
+#[must_use]
+#[non_exhaustive]
+pub struct DistributedCacheConfig {
+    pub(crate) ttl: Duration,
+    pub(crate) replication_factor: usize,
+    #[doc(hidden)]
     pub max_bytes: u64,
-    /// The size limit of an encoded value. 1 byte to 3 MiB. Default: 1 MiB.
+    #[doc(hidden)]
     pub max_value_bytes: usize,
-    /// The time after which a load is cancelled. 1 ms to 1 hour. Default: 3 s.
+    #[doc(hidden)]
     pub load_timeout: Duration,
-    /// The most loads that one node runs at a time. 1 to 8,192. Default: 1,024.
-    pub max_loads: usize,
-    /// The interval of heartbeats and of retransmitted invalidations. A load waits half an interval
-    /// for the other owners, an invalidation times out after 4 intervals, and a host is removed
-    /// after 10 intervals of silence. 10 ms to 1 minute. Default: 500 ms.
-    pub heartbeat_interval: Duration,
-    /// The number of its own invalidations that a node retains for hosts that missed them. A host
-    /// that has missed more clears its store. 1 to 8,192. Default: 4,096.
+    pub(crate) max_loads: usize,
+    pub(crate) heartbeat_interval: Duration,
+    #[doc(hidden)]
     pub retained_invalidations: usize,
-    /// The number of shards into which keys are hashed. 1 to 65,536. Default: 1,024.
-    pub shard_count: u32,
+    pub(crate) shard_count: u32,
 }
 
-/// The error returned when a field of a [`CacheConfig`] is out of range.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("invalid cache configuration: `{field}` must be {range}")]
-pub struct CacheConfigError {
-    field: &'static str,
-    range: &'static str,
-}
-
-impl Default for CacheConfig {
+impl Default for DistributedCacheConfig {
     fn default() -> Self {
         Self {
             ttl: Duration::from_secs(60),
@@ -58,20 +41,80 @@ impl Default for CacheConfig {
     }
 }
 
-impl CacheConfig {
+impl DistributedCacheConfig {
+    /// Sets the lifetime of a value, measured from the start of its load. 1 ms to 365 days.
+    /// Default: 60 s.
+    pub const fn ttl(mut self, duration: Duration) -> Self {
+        self.ttl = duration;
+        self
+    }
+
+    /// Sets the number of nodes that store each value, or all hosts if there are fewer. 1 to 16.
+    /// Default: 2.
+    pub const fn replication_factor(mut self, count: usize) -> Self {
+        self.replication_factor = count;
+        self
+    }
+
+    /// Sets the capacity of each node, in bytes of keys, encoded values and estimated overhead. At
+    /// least 1 KiB more than `max_value_bytes`. Default: 64 MiB.
+    pub const fn max_bytes(mut self, bytes: u64) -> Self {
+        self.max_bytes = bytes;
+        self
+    }
+
+    /// Sets the size limit of an encoded value. 1 byte to 3 MiB. Default: 1 MiB.
+    pub const fn max_value_bytes(mut self, bytes: usize) -> Self {
+        self.max_value_bytes = bytes;
+        self
+    }
+
+    /// Sets the time after which a load is cancelled. 1 ms to 1 hour. Default: 3 s.
+    pub const fn load_timeout(mut self, timeout: Duration) -> Self {
+        self.load_timeout = timeout;
+        self
+    }
+
+    /// Sets the most loads that one node runs at a time. 1 to 8,192. Default: 1,024.
+    pub const fn max_loads(mut self, count: usize) -> Self {
+        self.max_loads = count;
+        self
+    }
+
+    /// Sets the interval of heartbeats and of retransmitted invalidations. A load waits half an
+    /// interval for the other owners, an invalidation times out after 4 intervals, and a host is
+    /// removed after 10 intervals of silence. 10 ms to 1 minute. Default: 500 ms.
+    pub const fn heartbeat_interval(mut self, interval: Duration) -> Self {
+        self.heartbeat_interval = interval;
+        self
+    }
+
+    /// Sets the number of its own invalidations that a node retains for hosts that missed them. A
+    /// host that has missed more clears its store. 1 to 8,192. Default: 4,096.
+    pub const fn retained_invalidations(mut self, count: usize) -> Self {
+        self.retained_invalidations = count;
+        self
+    }
+
+    /// Sets the number of shards into which keys are hashed. 1 to 65,536. Default: 1,024.
+    pub const fn shard_count(mut self, count: u32) -> Self {
+        self.shard_count = count;
+        self
+    }
+
     /// The longest key, in bytes of text. With this limit, all retained invalidations fit into one
     /// remote message.
     pub const MAX_KEY_BYTES: usize = 256;
 
-    /// Checks that every field is within its documented range.
+    /// Checks that every setting is within its documented range.
     ///
     /// # Errors
     ///
-    /// Returns an error that names the first invalid field.
-    pub fn validate(&self) -> Result<(), CacheConfigError> {
-        let check = |field, value: u128, min, max, range| match (min..=max).contains(&value) {
+    /// Returns an error that names the first invalid setting.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        let check = |key, value: u128, min, max, range| match (min..=max).contains(&value) {
             true => Ok(()),
-            false => Err(CacheConfigError { field, range }),
+            false => Err(ConfigError::new("cache", key, &format!("must be {range}"))),
         };
         let (ttl, copies) = (self.ttl.as_millis(), self.replication_factor as u128);
         check("ttl", ttl, 1, 365 * 86_400_000, "1 ms to 365 days")?;

@@ -21,7 +21,7 @@ mod node;
 mod placement;
 mod store;
 
-pub use config::{CacheConfig, CacheConfigError};
+pub use config::DistributedCacheConfig;
 pub use message::{Input, LoadError, Message, Output};
 pub use node::{CacheNode, Stats};
 pub use placement::Placement;

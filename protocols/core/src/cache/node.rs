@@ -8,11 +8,12 @@ use std::{fmt, mem};
 
 use greenroom_machine::{Machine, Timers};
 
-use super::config::{CacheConfig, CacheConfigError};
+use super::config::DistributedCacheConfig;
 use super::invalidation::{InvalidationLog, Peer};
 use super::message::{Body, Input, LoadError, Message, Output};
 use super::placement::Placement;
 use super::store::{Entry, Store};
+use crate::config_error::ConfigError;
 
 /// The most callers that wait for loads on one node. It bounds their memory to tens of megabytes.
 const MAX_WAITERS: usize = 100_000;
@@ -71,7 +72,7 @@ pub struct CacheNode<N, S: Store, G, I> {
     id: N,
     /// The random ID of this generation. It does not order generations.
     generation: u64,
-    config: CacheConfig,
+    config: DistributedCacheConfig,
     store: S,
     members: BTreeSet<N>,
     peers: BTreeMap<N, Peer>,
@@ -103,9 +104,9 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
     pub fn new(
         id: N,
         generation: u64,
-        config: CacheConfig,
+        config: DistributedCacheConfig,
         store: S,
-    ) -> Result<Self, CacheConfigError> {
+    ) -> Result<Self, ConfigError> {
         config.validate()?;
         Ok(Self {
             placement: Arc::new(Placement::new(vec![id.clone()], &config)),

@@ -2,7 +2,7 @@
 
 use std::hash::Hash;
 
-use super::config::CacheConfig;
+use super::config::DistributedCacheConfig;
 use crate::sharding::{Hashing, WeightedNode, shard_of};
 
 /// The assignment of keys to hosts by [rendezvous hashing](Hashing::Rendezvous). When a host joins
@@ -15,7 +15,7 @@ pub struct Placement<N> {
 }
 
 impl<N: Hash> Placement<N> {
-    pub(super) fn new(hosts: Vec<N>, config: &CacheConfig) -> Self {
+    pub(super) fn new(hosts: Vec<N>, config: &DistributedCacheConfig) -> Self {
         let weighted = hosts.iter().map(|node| WeightedNode { node, weight: 1 });
         let weighted: Vec<_> = weighted.collect();
         let mut shards = Hashing::Rendezvous.preference_lists(config.shard_count, &weighted);

@@ -10,7 +10,7 @@ use greenroom_sim::{
     Coverage, Effect, Fault, FaultMix, Link, Node, NodeId, Received, Schedule, World, for_schedules,
 };
 
-use super::{CacheConfig, CacheNode, Entry, Input, LoadError, Message, Output, Store};
+use super::{CacheNode, DistributedCacheConfig, Entry, Input, LoadError, Message, Output, Store};
 use crate::test_support::ms;
 
 const NODES: [NodeId; 4] = [NodeId(0), NodeId(1), NodeId(2), NodeId(3)];
@@ -179,14 +179,14 @@ impl Scenario {
     fn new(seed: u64) -> Self {
         let link = Link::datagram(ms(0)..ms(60)).loss(0.03).duplicates(0.05);
         let (mut world, source) = (World::new(seed, link), Source::default());
-        let config = CacheConfig {
+        let config = DistributedCacheConfig {
             ttl: TTL,
             replication_factor: 2 + seed as usize % 2,
             load_timeout: 2 * TTL,
             heartbeat_interval: HEARTBEAT_INTERVAL,
             retained_invalidations: 3,
             shard_count: 8,
-            ..CacheConfig::default()
+            ..DistributedCacheConfig::default()
         };
         for _ in NODES {
             let source = Rc::clone(&source);

@@ -20,6 +20,7 @@ pub struct HybridTime {
     "remote timestamp is {offset:?} ahead of the local clock, limit {max_offset:?}: \
      synchronize the clocks of the two nodes"
 )]
+#[non_exhaustive]
 pub struct ClockSkewError {
     /// The amount by which the remote timestamp is ahead of the local wall clock.
     pub offset: Duration,

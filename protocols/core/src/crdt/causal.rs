@@ -15,13 +15,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::dot_ranges::DotRanges;
 use super::pruned::Pruned;
-use super::replicated::{Crdt, Data, Overflow, ReplicaId, Writer};
+use super::replicated::{CounterOverflow, Crdt, CrdtReplicaId, Data, Writer};
 
 /// The unique identifier of an entry: its writer and a sequence number.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Dot(ReplicaId, u64);
+pub struct Dot(CrdtReplicaId, u64);
 
 /// An index of the entries of a [`Causal`] type, which defines its operations and reads.
+///
+/// Only the stores of this module implement it.
 pub trait DotStore: Default + Clone + Send + Sync + 'static {
     /// The data that one dot identifies.
     type Entry: Data;
@@ -30,18 +32,23 @@ pub trait DotStore: Default + Clone + Send + Sync + 'static {
     type Op: Send + 'static;
 
     /// Returns the value of [`Crdt::kind`].
+    #[doc(hidden)]
     fn kind() -> String;
 
     /// Returns the entries that `op` adds, and appends the dots that it removes to `removed`.
+    #[doc(hidden)]
     fn plan(&self, op: Self::Op, removed: &mut Vec<Dot>) -> Vec<Self::Entry>;
 
     /// Adds an entry to the index.
+    #[doc(hidden)]
     fn index(&mut self, dot: Dot, entry: &Self::Entry);
 
     /// Removes an entry from the index, and returns whether the index is now empty.
+    #[doc(hidden)]
     fn unindex(&mut self, dot: &Dot, entry: &Self::Entry) -> bool;
 
     /// Appends the dots of all entries to `dots`.
+    #[doc(hidden)]
     fn collect_dots(&self, dots: &mut Vec<Dot>);
 }
 
@@ -63,7 +70,7 @@ impl<S: DotStore> MapValue for Causal<S> {
 #[derive(Debug, Clone)]
 pub struct Causal<S: DotStore> {
     store: S,
-    writers: BTreeMap<ReplicaId, Writes<S::Entry>>,
+    writers: BTreeMap<CrdtReplicaId, Writes<S::Entry>>,
 }
 
 /// The dots of one replica.
@@ -112,12 +119,12 @@ impl<S: DotStore> Crdt for Causal<S> {
         S::kind()
     }
 
-    fn delta(&self, op: S::Op, writer: &Writer) -> Result<Self, Overflow> {
+    fn delta(&self, op: S::Op, writer: &Writer) -> Result<Self, CounterOverflow> {
         let (mut delta, mut removed) = (Self::default(), Vec::new());
         let own = self.writers.get(&writer.replica);
         let mut number = own.map_or(0, |writes| writes.seen.highest());
         for entry in self.store.plan(op, &mut removed) {
-            number = number.checked_add(1).ok_or(Overflow)?;
+            number = number.checked_add(1).ok_or(CounterOverflow)?;
             let dot = Dot(writer.replica.clone(), number);
             delta.store.index(dot, &entry);
             let writes = delta.writers.entry(writer.replica.clone()).or_default();
@@ -153,7 +160,7 @@ impl<S: DotStore> Crdt for Causal<S> {
         is_changed
     }
 
-    fn replicas(&self) -> Vec<(ReplicaId, bool)> {
+    fn replicas(&self) -> Vec<(CrdtReplicaId, bool)> {
         // A replica with live entries cannot be pruned: giving them new dots would undo a
         // concurrent remove.
         let writers = self.writers.iter();
@@ -189,7 +196,8 @@ impl<S: DotStore> Serialize for Causal<S> {
 impl<'de, S: DotStore> Deserialize<'de> for Causal<S> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut causal = Self::default();
-        for (replica, seen, live) in Encoded::<ReplicaId, S::Entry>::deserialize(deserializer)? {
+        for (replica, seen, live) in Encoded::<CrdtReplicaId, S::Entry>::deserialize(deserializer)?
+        {
             let writes = causal.writers.entry(replica.clone()).or_default();
             if seen.is_empty() || seen.iter().any(|(first, last)| first > last) {
                 return Err(D::Error::custom("a causal context has an empty range"));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::pruned::Pruned;
-use super::replicated::{Crdt, Overflow, ReplicaId, Writer};
+use super::replicated::{CounterOverflow, Crdt, CrdtReplicaId, Writer};
 
 /// A grow-only counter (G-Counter). Its operation is the amount to add.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,11 +14,11 @@ pub struct GCounter {
     /// The sum of the slots of pruned replicas. Each copy is a lower bound of their true total, so
     /// merging by maximum cannot count an increment twice.
     base: u64,
-    slots: BTreeMap<ReplicaId, u64>,
+    slots: BTreeMap<CrdtReplicaId, u64>,
 }
 
 /// JSON allows only strings as the keys of a map, so the slots are a list.
-type Encoded = (u64, Vec<(ReplicaId, u64)>);
+type Encoded = (u64, Vec<(CrdtReplicaId, u64)>);
 
 impl From<Encoded> for GCounter {
     fn from((base, slots): Encoded) -> Self {
@@ -41,7 +41,7 @@ impl GCounter {
         counts.fold(self.base, u64::saturating_add)
     }
 
-    fn slot(&self, replica: &ReplicaId) -> u64 {
+    fn slot(&self, replica: &CrdtReplicaId) -> u64 {
         self.slots.get(replica).copied().unwrap_or(0)
     }
 }
@@ -53,8 +53,8 @@ impl Crdt for GCounter {
         "GCounter".to_owned()
     }
 
-    fn delta(&self, amount: u64, writer: &Writer) -> Result<Self, Overflow> {
-        self.value().checked_add(amount).ok_or(Overflow)?;
+    fn delta(&self, amount: u64, writer: &Writer) -> Result<Self, CounterOverflow> {
+        self.value().checked_add(amount).ok_or(CounterOverflow)?;
         let count = self.slot(&writer.replica) + amount;
         Ok(Self::from((0, vec![(writer.replica.clone(), count)])))
     }
@@ -71,7 +71,7 @@ impl Crdt for GCounter {
         is_changed
     }
 
-    fn replicas(&self) -> Vec<(ReplicaId, bool)> {
+    fn replicas(&self) -> Vec<(CrdtReplicaId, bool)> {
         self.slots.keys().map(|id| (id.clone(), true)).collect()
     }
 
@@ -102,7 +102,7 @@ impl Crdt for PnCounter {
         "PnCounter".to_owned()
     }
 
-    fn delta(&self, amount: i64, writer: &Writer) -> Result<Self, Overflow> {
+    fn delta(&self, amount: i64, writer: &Writer) -> Result<Self, CounterOverflow> {
         let magnitude = amount.unsigned_abs();
         Ok(match amount < 0 {
             false => Self(self.0.delta(magnitude, writer)?, GCounter::default()),
@@ -114,7 +114,7 @@ impl Crdt for PnCounter {
         self.0.merge(&other.0) | self.1.merge(&other.1)
     }
 
-    fn replicas(&self) -> Vec<(ReplicaId, bool)> {
+    fn replicas(&self) -> Vec<(CrdtReplicaId, bool)> {
         [self.0.replicas(), self.1.replicas()].concat()
     }
 

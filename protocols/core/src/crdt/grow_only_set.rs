@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use super::replicated::{Crdt, Data, Overflow, Writer};
+use super::replicated::{CounterOverflow, Crdt, Data, Writer};
 
 /// A grow-only set (G-Set). Its operation is the element to add. It dereferences to its elements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ impl<E: Data + Ord> Crdt for GSet<E> {
         "GSet".to_owned()
     }
 
-    fn delta(&self, element: E, _: &Writer) -> Result<Self, Overflow> {
+    fn delta(&self, element: E, _: &Writer) -> Result<Self, CounterOverflow> {
         Ok(Self(BTreeSet::from([element])))
     }
 

@@ -32,4 +32,4 @@ pub use dot_stores::{MapOp, MapStore, MvRegister, OrMap, OrSet, RegisterStore, S
 pub use grow_only_set::GSet;
 pub use lww_register::LwwRegister;
 pub use pruned::Pruned;
-pub use replicated::{Crdt, Data, Overflow, ReplicaId, Writer};
+pub use replicated::{CounterOverflow, Crdt, CrdtReplicaId, Data, Writer};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use greenroom_machine::NodeName;
 use serde::{Deserialize, Serialize};
 
-use super::replicated::ReplicaId;
+use super::replicated::CrdtReplicaId;
 
 /// A grow-only set of replicas whose metadata was removed from a value.
 ///
@@ -18,13 +18,13 @@ pub struct Pruned {
     /// The floor of all other nodes.
     default_floor: u64,
     /// The replicas below their floor that are not pruned.
-    except: BTreeSet<ReplicaId>,
+    except: BTreeSet<CrdtReplicaId>,
 }
 
 impl Pruned {
     /// Returns whether `replica` was pruned.
     #[must_use]
-    pub fn contains(&self, replica: &ReplicaId) -> bool {
+    pub fn contains(&self, replica: &CrdtReplicaId) -> bool {
         replica.started() < self.floor(replica.node()) && !self.except.contains(replica)
     }
 
@@ -53,8 +53,8 @@ impl Pruned {
     /// `known` nodes.
     pub(super) fn with<'a>(
         &self,
-        prune: &[ReplicaId],
-        keep: &[ReplicaId],
+        prune: &[CrdtReplicaId],
+        keep: &[CrdtReplicaId],
         known: impl Iterator<Item = &'a NodeName>,
     ) -> Self {
         let mut added = Self {

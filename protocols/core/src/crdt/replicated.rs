@@ -26,8 +26,8 @@ pub trait Crdt: Data + Default {
     ///
     /// # Errors
     ///
-    /// Returns [`Overflow`] if a counter would exceed `u64::MAX`.
-    fn delta(&self, op: Self::Op, writer: &Writer) -> Result<Self, Overflow>;
+    /// Returns [`CounterOverflow`] if a counter would exceed `u64::MAX`.
+    fn delta(&self, op: Self::Op, writer: &Writer) -> Result<Self, CounterOverflow>;
 
     /// Merges a state or a delta, and returns whether this state changed. It must be commutative,
     /// associative and idempotent, and should take time proportional to the size of `other`.
@@ -35,7 +35,7 @@ pub trait Crdt: Data + Default {
 
     /// Returns the replicas that have metadata in this state, each with whether it can be pruned
     /// once it has stopped. Default: none.
-    fn replicas(&self) -> Vec<(ReplicaId, bool)> {
+    fn replicas(&self) -> Vec<(CrdtReplicaId, bool)> {
         Vec::new()
     }
 
@@ -50,7 +50,7 @@ pub trait Crdt: Data + Default {
     /// # Errors
     ///
     /// Same as [`delta`](Self::delta). The state is unchanged.
-    fn apply(&mut self, op: Self::Op, writer: &Writer) -> Result<Self, Overflow> {
+    fn apply(&mut self, op: Self::Op, writer: &Writer) -> Result<Self, CounterOverflow> {
         let delta = self.delta(op, writer)?;
         self.merge(&delta);
         Ok(delta)
@@ -58,16 +58,25 @@ pub trait Crdt: Data + Default {
 }
 
 /// The error returned when an update would take a counter past `u64::MAX`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Error)]
 #[error("the update would overflow a 64-bit counter; use another key")]
-pub struct Overflow;
+#[non_exhaustive]
+pub struct CounterOverflow;
+
+impl CounterOverflow {
+    /// Creates the error, for an implementation of [`Crdt`].
+    #[must_use]
+    pub const fn new() -> Self {
+        Self
+    }
+}
 
 /// The identity under which one generation of a node writes. Each generation has its own, so a node
 /// that has lost its state cannot reuse a dot or a counter slot.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ReplicaId(NodeName, u64, u64);
+pub struct CrdtReplicaId(NodeName, u64, u64);
 
-impl ReplicaId {
+impl CrdtReplicaId {
     /// Creates the identity of the given `generation` of `node`.
     #[must_use]
     pub const fn new(node: NodeName, generation: NodeGeneration) -> Self {
@@ -100,7 +109,7 @@ impl ReplicaId {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Writer {
     /// The replica that makes the update.
-    pub replica: ReplicaId,
+    pub replica: CrdtReplicaId,
     /// Its wall-clock time, in milliseconds since the Unix epoch.
     pub unix_millis: u64,
 }

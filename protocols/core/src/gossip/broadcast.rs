@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::machine::{Event, Gossip, Phase, Timer};
+use super::machine::{Gossip, MembershipEvent, Phase, Timer};
 use super::member::MemberState;
 use super::member_table::LOCAL_INDEX;
 use super::message::{Body, Broadcast, BroadcastPayload, Update};
@@ -132,7 +132,7 @@ impl<A: Clone + Eq> Gossip<A> {
         };
         if is_drained || self.peer_count() == 0 {
             if self.phase == Phase::Leaving {
-                self.stop(Event::LeaveCompleted);
+                self.stop(MembershipEvent::LeaveCompleted);
             }
             return;
         }
@@ -177,7 +177,7 @@ impl<A: Clone + Eq> Gossip<A> {
             && entry.dedup.get_or_insert_default().insert(broadcast.seq)
             && index != LOCAL_INDEX
         {
-            self.emit(Event::BroadcastReceived(
+            self.emit(MembershipEvent::BroadcastReceived(
                 broadcast.from.clone(),
                 broadcast.payload.clone(),
             ));

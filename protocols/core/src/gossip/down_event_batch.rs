@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::machine::{Event, Gossip, Timer};
+use super::machine::{Gossip, MembershipEvent, Timer};
 use super::member::Member;
 
 /// Down members that have not been reported yet. Batching lets leader election and shard placement
@@ -24,8 +24,9 @@ impl<A> DownEventBatch<A> {
 }
 
 impl<A: Clone + Eq> Gossip<A> {
-    /// Emits the down members that have not been reported yet as one `Event::Down`. Unless `force`
-    /// is set, waits up to two probe intervals for outstanding suspicions to resolve.
+    /// Emits the down members that have not been reported yet as one `MembershipEvent::Down`.
+    /// Unless `force` is set, waits up to two probe intervals for outstanding suspicions to
+    /// resolve.
     pub(super) fn flush_down_events(&mut self, now: Duration, force: bool) {
         if self.pending_down.0.is_empty() {
             return;
@@ -39,6 +40,6 @@ impl<A: Clone + Eq> Gossip<A> {
         }
         self.timers.cancel(&Timer::FlushDownEvents);
         let members = std::mem::take(&mut self.pending_down.0);
-        self.emit(Event::Down(members));
+        self.emit(MembershipEvent::Down(members));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::config::GossipConfig;
-use super::machine::{Event, Gossip, Timer};
+use super::machine::{Gossip, MembershipEvent, Timer};
 use super::member::{Member, MemberId, MemberState};
 use super::message::{Body, Message, PROTOCOL_VERSION, RejectReason, Update};
 use super::probe::Relay;
@@ -14,11 +14,11 @@ use super::suspicion::Suspicion;
 impl<A: Clone + Eq> Gossip<A> {
     pub(super) fn handle_message(&mut self, now: Duration, from: A, message: Message<A>) {
         if let Body::Refused(reason) = message.body {
-            return self.emit(Event::Refused(from, reason));
+            return self.emit(MembershipEvent::Refused(from, reason.to_string()));
         }
         if let Some(reason) = self.reject_reason(&message) {
             self.stats.refused_messages += 1;
-            self.emit(Event::Refused(from.clone(), reason.clone()));
+            self.emit(MembershipEvent::Refused(from.clone(), reason.to_string()));
             return self.send_with_updates(from, Body::Refused(reason), Vec::new());
         }
         let sender = message.from;
@@ -179,7 +179,7 @@ impl<A: Clone + Eq> Gossip<A> {
             Update::Left(_) => {
                 let member = Arc::clone(&existing.member);
                 self.make_tombstone(now, index, MemberState::Left);
-                self.emit(Event::Left(member));
+                self.emit(MembershipEvent::Left(member));
             }
             _ => {}
         }
@@ -195,7 +195,7 @@ impl<A: Clone + Eq> Gossip<A> {
         }
         let index = self.add_member(now, Arc::clone(&member), incarnation);
         self.disseminate(now, index);
-        self.emit(Event::Joined(member));
+        self.emit(MembershipEvent::Joined(member));
     }
 
     /// Removes the oldest tombstone early to make room for a new member.
@@ -235,7 +235,7 @@ impl<A: Clone + Eq> Gossip<A> {
             .replace(index, Arc::clone(&member), incarnation, phi_accrual);
         self.match_seed(index);
         self.disseminate(now, index);
-        self.emit(Event::Joined(member));
+        self.emit(MembershipEvent::Joined(member));
     }
 
     fn handle_alive(
@@ -254,10 +254,10 @@ impl<A: Clone + Eq> Gossip<A> {
         self.table.set_state(index, MemberState::Alive);
         self.disseminate(now, index);
         if was_suspect {
-            self.emit(Event::Refuted(Arc::clone(&member)));
+            self.emit(MembershipEvent::Refuted(Arc::clone(&member)));
         }
         if previous != member {
-            self.emit(Event::Updated(member));
+            self.emit(MembershipEvent::Updated(member));
         }
     }
 
@@ -292,7 +292,7 @@ impl<A: Clone + Eq> Gossip<A> {
         }
         if !was_suspect {
             let member = Arc::clone(&self.table.get(index).member);
-            self.emit(Event::Suspect(member));
+            self.emit(MembershipEvent::Suspect(member));
         }
     }
 

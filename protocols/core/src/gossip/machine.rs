@@ -14,18 +14,17 @@ use greenroom_machine::{Machine, NodeGeneration, NodeName, SeededRng, Timers};
 use rand_chacha::ChaCha8Rng;
 
 use super::broadcast::BroadcastQueue;
-use super::config::{GossipConfig, GossipConfigError};
+use super::config::GossipConfig;
 use super::down_event_batch::DownEventBatch;
 use super::local_health::LocalHealth;
 use super::member::{Member, MemberId, MemberState};
 use super::member_table::{LOCAL_INDEX, MemberTable};
-use super::message::{
-    Body, BroadcastPayload, DecodeError, Message, PROTOCOL_VERSION, RejectReason, Update,
-};
+use super::message::{Body, BroadcastPayload, DecodeError, Message, PROTOCOL_VERSION, Update};
 use super::metadata::Metadata;
 use super::phi_accrual::PhiAccrual;
 use super::probe::Prober;
-use super::stats::Stats;
+use super::stats::GossipStats;
+use crate::config_error::ConfigError;
 
 /// An input to [`Gossip`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -54,7 +53,7 @@ pub enum Input<A> {
     /// Leaves the cluster gracefully.
     Leave,
     /// Reports that the member of this generation, which caused a [name
-    /// conflict](Event::NameConflict), is not running, so this node rejoins with a later
+    /// conflict](MembershipEvent::NameConflict), is not running, so this node rejoins with a later
     /// generation. Ignored unless a name conflict stopped this node.
     Reclaim(NodeGeneration),
     /// Replaces the seed addresses, and contacts up to `fanout` of the new ones at once. No member
@@ -68,12 +67,13 @@ pub enum Output<A> {
     /// A message to send to the given address.
     Send(A, Message<A>),
     /// An event to report to the application.
-    Event(Event<A>),
+    Event(MembershipEvent<A>),
 }
 
 /// A membership event. Member state changes are reported for peers only, never for the local node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Event<A> {
+#[non_exhaustive]
+pub enum MembershipEvent<A = String> {
     /// A new member joined, or a known node returned with a new generation.
     Joined(Arc<Member<A>>),
     /// A member changed its metadata.
@@ -92,9 +92,9 @@ pub enum Event<A> {
     /// generation.
     Rejoining(MemberId),
     /// The node at this address refused this node, or was refused by it, for the given reason.
-    Refused(A, RejectReason),
-    /// Bytes received from this address could not be decoded.
-    Malformed(A, DecodeError),
+    Refused(A, String),
+    /// Bytes received from this address could not be decoded, for the given reason.
+    Malformed(A, String),
     /// Another node has the same name and a later generation. This node is no longer a member.
     NameConflict(Arc<Member<A>>),
     /// This node has finished announcing its graceful leave.
@@ -178,7 +178,7 @@ pub struct Gossip<A> {
     /// Enough acks show that the rest of the cluster disagrees with that peer.
     pub(super) declared_down_by: Option<(NodeName, u32)>,
     pub(super) phase: Phase,
-    pub(super) stats: Stats,
+    pub(super) stats: GossipStats,
     /// The sequence number of this node's latest user broadcast since it started or rejoined.
     pub(super) broadcast_seq: u32,
     outputs: VecDeque<Output<A>>,
@@ -189,12 +189,12 @@ impl<A: Clone + Eq> Gossip<A> {
     ///
     /// # Errors
     ///
-    /// Returns a [`GossipConfigError`] if `config` is invalid.
+    /// Returns a [`ConfigError`] if `config` is invalid.
     pub fn new(
         local_member: Member<A>,
         config: GossipConfig,
         rng: ChaCha8Rng,
-    ) -> Result<Self, GossipConfigError> {
+    ) -> Result<Self, ConfigError> {
         config.validate()?;
         let mut rng = SeededRng::from(rng);
         Ok(Self {
@@ -212,7 +212,7 @@ impl<A: Clone + Eq> Gossip<A> {
             timers: Timers::new(),
             declared_down_by: None,
             phase: Phase::Active,
-            stats: Stats::default(),
+            stats: GossipStats::default(),
             broadcast_seq: 0,
             outputs: VecDeque::new(),
         })
@@ -277,7 +277,7 @@ impl<A: Clone + Eq> Gossip<A> {
 
     /// Returns the protocol counters of this node.
     #[must_use]
-    pub const fn stats(&self) -> Stats {
+    pub const fn stats(&self) -> GossipStats {
         self.stats
     }
 
@@ -320,7 +320,7 @@ impl<A: Clone + Eq> Gossip<A> {
         PhiAccrual::new(now, mean_interval)
     }
 
-    pub(super) fn emit(&mut self, event: Event<A>) {
+    pub(super) fn emit(&mut self, event: MembershipEvent<A>) {
         self.push_output(Output::Event(event));
     }
 
@@ -372,14 +372,14 @@ impl<A: Clone + Eq> Gossip<A> {
     }
 
     /// Emits `event` and stops the node, which suppresses all further output.
-    pub(super) fn stop(&mut self, event: Event<A>) {
+    pub(super) fn stop(&mut self, event: MembershipEvent<A>) {
         self.emit(event);
         self.phase = Phase::Stopped;
     }
 
-    /// Reports the members newly marked down in one `Event::Down`, unless others are still
-    /// suspected. If this node has stopped, cancels all timers instead. Runs after each input or
-    /// timeout.
+    /// Reports the members newly marked down in one `MembershipEvent::Down`, unless others are
+    /// still suspected. If this node has stopped, cancels all timers instead. Runs after each input
+    /// or timeout.
     fn flush(&mut self, now: Duration) {
         match self.phase {
             Phase::Stopped => self.timers = Timers::new(),
@@ -421,7 +421,7 @@ impl<A: Clone + Eq> Machine for Gossip<A> {
             Input::Received { from, message } => self.handle_message(now, from, message),
             Input::Malformed { from, error } => {
                 self.stats.refused_messages += 1;
-                self.emit(Event::Malformed(from, error));
+                self.emit(MembershipEvent::Malformed(from, error.to_string()));
             }
             Input::SetMetadata(metadata) => self.set_metadata(now, metadata),
             Input::Broadcast(payload) => self.broadcast(now, payload),

@@ -10,7 +10,7 @@ use super::metadata::Metadata;
 
 /// One generation of a node, as it is advertised to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Member<A> {
+pub struct Member<A = String> {
     /// The node's name and generation.
     pub id: MemberId,
     /// The address at which peers reach the node.

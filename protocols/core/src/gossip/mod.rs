@@ -28,15 +28,15 @@ mod self_updates;
 mod stats;
 mod suspicion;
 
-pub use config::{GossipConfig, GossipConfigError};
-pub use machine::{Event, Gossip, Input, Output};
+pub use config::GossipConfig;
+pub use machine::{Gossip, Input, MembershipEvent, Output};
 pub use member::{Member, MemberId, MemberState};
 pub use message::{
     Body, Broadcast, BroadcastPayload, BroadcastTooLarge, DecodeError, Message, RangeSummary,
     RejectReason, SyncRange, Update,
 };
 pub use metadata::{Metadata, MetadataTooLarge};
-pub use stats::Stats;
+pub use stats::GossipStats;
 
 #[cfg(test)]
 mod tests;

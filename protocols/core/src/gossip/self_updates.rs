@@ -17,7 +17,7 @@ use std::time::Duration;
 use greenroom_machine::{NodeGeneration, Timers};
 
 use super::broadcast::BroadcastQueue;
-use super::machine::{Event, Gossip, Phase, Timer};
+use super::machine::{Gossip, MembershipEvent, Phase, Timer};
 use super::member::{MemberId, MemberState};
 use super::member_table::{LOCAL_INDEX, MemberTable};
 use super::message::{Body, Update};
@@ -33,7 +33,7 @@ impl<A: Clone + Eq> Gossip<A> {
             (Ordering::Greater, Update::Alive(_, conflicting))
                 if conflicting.address != local.address =>
             {
-                self.stop(Event::NameConflict(Arc::clone(conflicting)));
+                self.stop(MembershipEvent::NameConflict(Arc::clone(conflicting)));
             }
             // A suspicion has no address. Wait for another update to tell which node it refers to.
             (Ordering::Greater, Update::Suspect(..)) => {}
@@ -186,7 +186,7 @@ impl<A: Clone + Eq> Gossip<A> {
             .filter(|member| member.id.name != local.id.name);
         peers.for_each(|peer| self.pending_down.push(peer));
         self.flush_down_events(now, true);
-        self.emit(Event::Rejoining(local.id.clone()));
+        self.emit(MembershipEvent::Rejoining(local.id.clone()));
         self.table = MemberTable::new(local);
         self.seeds
             .iter_mut()

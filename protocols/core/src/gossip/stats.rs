@@ -3,7 +3,7 @@
 /// Cumulative gossip counters of one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub struct Stats {
+pub struct GossipStats {
     /// The number of probes started.
     pub probes: u64,
     /// The number of probes that got neither a direct nor an indirect ack.

@@ -7,10 +7,11 @@ use std::time::Duration;
 use greenroom_machine::Machine;
 
 use super::authenticator::{Authenticator, Crypto};
-use super::config::{Config, InvalidConfig};
+use super::config::Config;
 use super::message::{
     Body, Digest, MemberId, Message, Payload, Reply, Request, Signed, SignedRequest, Timestamp,
 };
+use crate::config_error::ConfigError;
 
 /// The most operations that wait behind the one in flight.
 const MAX_QUEUED: usize = 1_024;
@@ -81,7 +82,7 @@ impl<T> Client<T> {
         config: Config,
         crypto: Arc<dyn Crypto>,
         session: u64,
-    ) -> Result<Self, InvalidConfig> {
+    ) -> Result<Self, ConfigError> {
         config.validate()?;
         Ok(Self {
             auth: Authenticator { id, config, crypto },

@@ -3,9 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use thiserror::Error;
-
 use super::message::MemberId;
+use crate::config_error::ConfigError;
 
 /// With [`MAX_CHECKPOINT_INTERVAL`], this keeps a new-view message under 2 MiB.
 const MAX_REPLICAS: u16 = 13;
@@ -43,11 +42,6 @@ pub struct Config {
     pub request_timeout: Duration,
 }
 
-/// The reason why a [`Config`] is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct InvalidConfig(&'static str);
-
 impl Config {
     /// Returns the default settings for `members` members, of which `replicas` are replicas.
     #[must_use]
@@ -69,27 +63,38 @@ impl Config {
     /// # Errors
     ///
     /// Returns the first limit that is violated.
-    pub fn validate(&self) -> Result<(), InvalidConfig> {
+    pub fn validate(&self) -> Result<(), ConfigError> {
         let (retransmit, view_change) = (self.retransmit_interval, self.view_change_timeout);
-        let durations = [retransmit, view_change, self.request_timeout];
-        let reason = if !(4..=MAX_REPLICAS).contains(&self.replicas) || self.replicas % 3 != 1 {
-            "the number of replicas must be 3f+1: 4, 7, 10 or 13"
+        let durations = [
+            ("retransmit_interval", retransmit),
+            ("view_change_timeout", view_change),
+            ("request_timeout", self.request_timeout),
+        ];
+        let refuse = |key, reason| Err(ConfigError::new("PBFT", key, reason));
+        // The keys are the setters of `PbftConfig`, through which users configure a group.
+        if !(4..=MAX_REPLICAS).contains(&self.replicas) || self.replicas % 3 != 1 {
+            refuse(
+                "replica",
+                "the number of replicas must be 3f+1: 4, 7, 10 or 13",
+            )
         } else if !(self.replicas..=MAX_MEMBERS).contains(&self.members) {
-            "the number of members, including the replicas, must be at most 256"
+            refuse("client", "a group has at most 256 replicas and clients")
         } else if !(1..=MAX_CHECKPOINT_INTERVAL).contains(&self.checkpoint_interval) {
-            "the checkpoint interval must be between 1 and 128"
+            refuse("checkpoint_interval", "must be between 1 and 128")
         } else if !(1..=MAX_PAYLOAD_SIZE).contains(&self.max_operation_size) {
-            "the size limit of a command must be between 1 byte and 1 MiB"
+            refuse("max_command_size", "must be between 1 byte and 1 MiB")
         } else if !(1..=MAX_PAYLOAD_SIZE).contains(&self.chunk_size) {
-            "the chunk size must be between 1 byte and 1 MiB"
-        } else if !durations.iter().all(|duration| TIMEOUTS.contains(duration)) {
-            "each interval and timeout must be between 1 ms and 1 hour"
+            refuse("chunk_size", "must be between 1 byte and 1 MiB")
+        } else if let Some(&(key, _)) = durations.iter().find(|(_, it)| !TIMEOUTS.contains(it)) {
+            refuse(key, "must be between 1 ms and 1 hour")
         } else if view_change < 2 * retransmit {
-            "the view change timeout must be at least twice the retransmit interval"
+            refuse(
+                "view_change_timeout",
+                "must be at least twice `retransmit_interval`",
+            )
         } else {
-            return Ok(());
-        };
-        Err(InvalidConfig(reason))
+            Ok(())
+        }
     }
 
     /// Returns the replica that is the primary in `view`.

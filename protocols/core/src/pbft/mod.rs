@@ -39,8 +39,8 @@ mod view_change;
 
 pub use authenticator::Crypto;
 pub use client::{Client, ClientInput, ClientOutput, InvokeError};
-pub use config::{Config, InvalidConfig};
+pub use config::Config;
 pub use message::{Digest, MemberId, Message, Signature};
 pub use output::{Event, Output};
 pub use record::Record;
-pub use replica::{Input, Replica, Service, Status};
+pub use replica::{Input, PbftStatus, Replica, Service};

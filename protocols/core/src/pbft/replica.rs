@@ -7,7 +7,7 @@ use std::time::Duration;
 use greenroom_machine::Machine;
 
 use super::authenticator::{Authenticator, Crypto, Verdict};
-use super::config::{Config, InvalidConfig};
+use super::config::Config;
 use super::message::{
     Body, Certificate, Digest, MemberId, Message, NewView, Payload, Signed, SignedRequest,
     Timestamp, ViewChange, seq_of,
@@ -17,6 +17,7 @@ use super::output::{Event, Output, OutputQueue};
 use super::record::{Entry, Record, Snapshot};
 use super::retransmission::Queries;
 use super::view_change::ViewTimer;
+use crate::config_error::ConfigError;
 
 /// The deterministic state machine that a [`Replica`] executes. An error from any method
 /// [halts](Event::Halted) the replica.
@@ -56,7 +57,7 @@ pub enum Input {
 /// The progress of a [`Replica`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Status {
+pub struct PbftStatus {
     /// The current view. Its primary is the replica at this index, modulo the number of replicas.
     pub view: u64,
     /// Whether the replica waits for `view` to start. It then executes requests but does not vote.
@@ -131,7 +132,7 @@ impl<S: Service> Replica<S> {
         service: S,
         session: u64,
         records: impl IntoIterator<Item = Record>,
-    ) -> Result<Self, InvalidConfig> {
+    ) -> Result<Self, ConfigError> {
         config.validate()?;
         assert!(id.0 < config.replicas, "expected the ID of a replica");
         let mut replica = Self {
@@ -200,8 +201,8 @@ impl<S: Service> Replica<S> {
     }
 
     /// Returns the progress of this replica.
-    pub fn status(&self) -> Status {
-        Status {
+    pub fn status(&self) -> PbftStatus {
+        PbftStatus {
             view: self.view,
             is_changing_view: !self.is_active,
             executed: self.executed,

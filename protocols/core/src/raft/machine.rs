@@ -7,7 +7,7 @@ use greenroom_machine::{Machine, SeededRng, Timers};
 use rand_chacha::ChaCha8Rng;
 use thiserror::Error;
 
-use super::config::{RaftConfig, RaftConfigError};
+use super::config::RaftConfig;
 use super::entry::EntryId;
 use super::follower_progress::FollowerState;
 use super::id::{GroupId, ReplicaId};
@@ -22,6 +22,7 @@ use super::role::Role;
 use super::snapshot::{PartialSnapshot, SnapshotMeta};
 use super::throttle::Throttle;
 use crate::Health;
+use crate::config_error::ConfigError;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Timer {
@@ -89,7 +90,7 @@ pub struct Raft<C> {
 pub enum RaftOpenError {
     /// The [`RaftConfig`] is invalid.
     #[error(transparent)]
-    InvalidConfig(#[from] RaftConfigError),
+    InvalidConfig(#[from] ConfigError),
     /// Entries are missing from the journal.
     #[error(transparent)]
     LogGap(#[from] LogGapError),
@@ -191,7 +192,6 @@ impl<C> Raft<C> {
     }
 
     /// Returns the timeouts and limits of this replica.
-    #[must_use]
     pub const fn config(&self) -> &RaftConfig {
         &self.config
     }

@@ -9,7 +9,6 @@ use super::id::ReplicaId;
 
 /// The kind of a member, which determines whether it votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(into = "EncodedKind", try_from = "EncodedKind")]
 pub enum MemberKind {
     /// A full member, which stores and applies the log, votes, and can become leader.
     Voter,
@@ -27,38 +26,6 @@ impl MemberKind {
     #[must_use]
     pub const fn is_voting(self) -> bool {
         matches!(self, Self::Voter)
-    }
-}
-
-/// A [`MemberKind`] in journals and messages, which identify a variant by its position.
-#[derive(Serialize, Deserialize)]
-enum EncodedKind {
-    Voter,
-    Reserved,
-    Learner,
-    Staging,
-}
-
-impl From<MemberKind> for EncodedKind {
-    fn from(kind: MemberKind) -> Self {
-        match kind {
-            MemberKind::Voter => Self::Voter,
-            MemberKind::Learner => Self::Learner,
-            MemberKind::Staging => Self::Staging,
-        }
-    }
-}
-
-impl TryFrom<EncodedKind> for MemberKind {
-    type Error = &'static str;
-
-    fn try_from(kind: EncodedKind) -> Result<Self, Self::Error> {
-        match kind {
-            EncodedKind::Voter => Ok(Self::Voter),
-            EncodedKind::Reserved => Err("a member that votes without a state is not supported"),
-            EncodedKind::Learner => Ok(Self::Learner),
-            EncodedKind::Staging => Ok(Self::Staging),
-        }
     }
 }
 
@@ -215,7 +182,6 @@ fn majority_value<V: Ord + Copy + Default>(
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use serde::de::value::{self, U32Deserializer};
 
     use super::*;
     use crate::Quorum;
@@ -237,25 +203,6 @@ mod tests {
         let kind = [MemberKind::Voter, MemberKind::Learner, MemberKind::Staging];
         let kind = proptest::sample::select(kind.to_vec());
         proptest::collection::vec(kind, 1..8)
-    }
-
-    #[test]
-    fn member_kinds_have_a_stable_encoding() {
-        for (kind, byte) in [
-            (MemberKind::Voter, 0_u8),
-            (MemberKind::Learner, 2),
-            (MemberKind::Staging, 3),
-        ] {
-            assert_eq!(postcard::to_allocvec(&kind).unwrap(), [byte]);
-            assert_eq!(postcard::from_bytes::<MemberKind>(&[byte]).unwrap(), kind);
-        }
-    }
-
-    #[test]
-    fn reserved_member_kind_is_refused() {
-        assert!(postcard::from_bytes::<MemberKind>(&[1]).is_err());
-        let error = MemberKind::deserialize(U32Deserializer::<value::Error>::new(1)).unwrap_err();
-        assert!(error.to_string().contains("votes without a state"));
     }
 
     proptest! {

@@ -27,7 +27,7 @@ mod slow_disk;
 mod snapshot;
 mod throttle;
 
-pub use config::{RaftConfig, RaftConfigError};
+pub use config::RaftConfig;
 pub use entry::{Entry, EntryId, Payload};
 pub use error::RequestError;
 pub use id::{GroupId, ReplicaId};

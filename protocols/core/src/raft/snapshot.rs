@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use crc32c::{crc32c, crc32c_append};
-use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::entry::EntryId;
 use super::membership_config::Configuration;
@@ -18,18 +17,7 @@ pub struct SnapshotMeta {
     /// The membership as of `last_included`.
     pub configuration: Configuration,
     /// The length and checksum of the data.
-    #[serde(serialize_with = "encode_digest", deserialize_with = "decode_digest")]
     pub digest: SnapshotDigest,
-}
-
-/// Journals and messages have the digest as an `Option` that is always `Some`.
-fn encode_digest<S: Serializer>(digest: &SnapshotDigest, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_some(digest)
-}
-
-fn decode_digest<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SnapshotDigest, D::Error> {
-    let digest = Option::<SnapshotDigest>::deserialize(deserializer)?;
-    digest.ok_or_else(|| D::Error::custom("a snapshot without data is not supported"))
 }
 
 /// The length and checksum of a snapshot's data, or of the prefix received so far.
@@ -107,36 +95,5 @@ impl PartialSnapshot {
             *checksum = crc32c_append(*checksum, &chunk.bytes);
         }
         is_next
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde::de::value::{self, UnitDeserializer};
-
-    use super::*;
-
-    #[test]
-    fn digest_is_encoded_as_an_option_and_none_is_refused() {
-        let snapshot = SnapshotMeta {
-            last_included: EntryId { term: 1, index: 9 },
-            configuration: Configuration::empty(),
-            digest: SnapshotDigest {
-                length: 6,
-                checksum: 7,
-            },
-        };
-        let encode = |digest: Option<SnapshotDigest>| {
-            let fields = (snapshot.last_included, &snapshot.configuration, digest);
-            postcard::to_allocvec(&fields).unwrap()
-        };
-        let decode = |bytes: &[u8]| postcard::from_bytes::<SnapshotMeta>(bytes);
-        let bytes = encode(Some(snapshot.digest));
-        assert_eq!(postcard::to_allocvec(&snapshot).unwrap(), bytes);
-        assert_eq!(decode(&bytes).unwrap(), snapshot);
-
-        assert!(decode(&encode(None)).is_err());
-        let error = decode_digest(UnitDeserializer::<value::Error>::new()).unwrap_err();
-        assert!(error.to_string().contains("without data"));
     }
 }

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use thiserror::Error;
-
 use super::RENEW_INTERVAL;
+use crate::config_error::ConfigError;
 
 /// The number of renewals whose permits must fit in the burst. Half of the burst is reserved for
 /// idle nodes, and the rest must hold both the current batches and the next ones.
@@ -21,26 +20,6 @@ pub struct GlobalRateLimitConfig {
     pub(super) max_cost: u32,
     pub(super) min_nodes: u32,
     pub(super) reclaim_after: Duration,
-}
-
-/// The error returned for an invalid [`GlobalRateLimitConfig`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum GlobalRateLimitConfigError {
-    /// The named setting is zero.
-    #[error("the `{0}` of a global rate limit must be greater than zero")]
-    Zero(&'static str),
-    /// The burst cannot hold the permits that are leased at the full rate, or one call.
-    #[error(
-        "the `burst` of a global rate limit is {burst}, but must cover `max_cost` and the permits \
-         of 500 ms: raise it to at least {minimum}"
-    )]
-    BurstTooSmall {
-        /// The configured burst.
-        burst: u32,
-        /// The smallest valid burst for this rate and `max_cost`.
-        minimum: u128,
-    },
 }
 
 impl GlobalRateLimitConfig {
@@ -99,7 +78,8 @@ impl GlobalRateLimitConfig {
     /// # Errors
     ///
     /// Returns an error if a setting other than `reclaim_after` is zero, or the burst is too small.
-    pub fn validate(&self) -> Result<(), GlobalRateLimitConfigError> {
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        let refuse = |key, reason: &str| Err(ConfigError::new("global rate limit", key, reason));
         let settings = [
             ("permits", self.permits == 0),
             ("period", self.period.is_zero()),
@@ -107,13 +87,17 @@ impl GlobalRateLimitConfig {
             ("min_nodes", self.min_nodes == 0),
         ];
         if let Some((name, _)) = settings.into_iter().find(|(_, is_zero)| *is_zero) {
-            return Err(GlobalRateLimitConfigError::Zero(name));
+            return refuse(name, "must be greater than zero");
         }
         let leased = u128::from(self.permits) * RENEW_INTERVAL.as_nanos() * MIN_BURST_RENEWALS;
         let leased = leased.div_ceil(self.period.as_nanos());
         let (burst, minimum) = (self.burst, leased.max(self.max_cost.into()));
         if u128::from(burst) < minimum {
-            return Err(GlobalRateLimitConfigError::BurstTooSmall { burst, minimum });
+            let reason = format!(
+                "{burst} does not cover `max_cost` and the permits of 500 ms; raise it to at least \
+                 {minimum}"
+            );
+            return refuse("burst", &reason);
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ mod tests;
 
 use std::time::Duration;
 
-pub use config::{GlobalRateLimitConfig, GlobalRateLimitConfigError};
+pub use config::GlobalRateLimitConfig;
 pub use message::Message;
 pub use node::{Input, Output, RateLimitNode, Usage};
 

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use greenroom_machine::{Machine, NodeName};
 
-use super::config::{GlobalRateLimitConfig, GlobalRateLimitConfigError};
+use super::config::GlobalRateLimitConfig;
 use super::message::{Body, Message, Request};
 use super::peers::Peers;
 use super::pool::Pool;
 use super::{LEASE_DURATION, UNITS_PER_PERMIT};
+use crate::config_error::ConfigError;
 
 /// The number of renewals per heartbeat. Heartbeats go to all members, so they are less frequent.
 const RENEWALS_PER_HEARTBEAT: u64 = 4;
@@ -82,7 +83,7 @@ impl RateLimitNode {
         config: GlobalRateLimitConfig,
         members: Vec<NodeName>,
         now: Duration,
-    ) -> Result<Self, GlobalRateLimitConfigError> {
+    ) -> Result<Self, ConfigError> {
         config.validate()?;
         let mut node = Self {
             coordinator: name.clone(),

@@ -12,23 +12,16 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// The retry limits and the timeout of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[must_use]
+#[non_exhaustive]
 pub struct StepConfig {
-    /// The delay before the first retry. It doubles with each attempt. Each delay varies at random
-    /// by up to half in either direction, so that sagas that failed together do not retry together.
-    /// Default: 100 ms.
+    #[doc(hidden)]
     pub initial_backoff: Duration,
-    /// The longest delay before a retry, apart from that variation. Default: 100 s.
+    #[doc(hidden)]
     pub max_backoff: Duration,
-    /// The number of attempts with an unknown outcome after which a compensatable step is abandoned
-    /// and the saga compensates. For the pivot (the irreversible step), the saga instead asks the
-    /// receiver to return the result, or to refuse the step permanently if it never executed. A
-    /// retriable step has no limit. Default: 10, which is about a minute of backoff.
-    pub max_attempts: u32,
-    /// The number of failed attempts after which a compensation is stuck and needs an operator.
-    /// Default: 45, which is about an hour of backoff.
-    pub max_compensation_attempts: u32,
-    /// The time after which an attempt is cancelled, and its outcome counts as unknown. For longer
-    /// work, start it in one step and wait for a signal in the next. Default: 60 s.
+    pub(crate) max_attempts: u32,
+    pub(crate) max_compensation_attempts: u32,
+    #[doc(hidden)]
     pub attempt_timeout: Duration,
 }
 
@@ -45,6 +38,43 @@ impl Default for StepConfig {
 }
 
 impl StepConfig {
+    /// Sets the delay before the first retry. It doubles with each attempt. Each delay varies at
+    /// random by up to half in either direction, so that sagas that failed together do not retry
+    /// together. Default: 100 ms.
+    pub const fn initial_backoff(mut self, duration: Duration) -> Self {
+        self.initial_backoff = duration;
+        self
+    }
+
+    /// Sets the longest delay before a retry, apart from its random variation. Default: 100 s.
+    pub const fn max_backoff(mut self, duration: Duration) -> Self {
+        self.max_backoff = duration;
+        self
+    }
+
+    /// Sets the number of attempts with an unknown outcome after which a compensatable step is
+    /// abandoned and the saga compensates. For the pivot (the irreversible step), the saga instead
+    /// asks the receiver to return the result, or to refuse the step permanently if it never
+    /// executed. A retriable step has no limit. Default: 10, which is about a minute of backoff.
+    pub const fn max_attempts(mut self, count: u32) -> Self {
+        self.max_attempts = count;
+        self
+    }
+
+    /// Sets the number of failed attempts after which a compensation is stuck and needs an
+    /// operator. Default: 45, which is about an hour of backoff.
+    pub const fn max_compensation_attempts(mut self, count: u32) -> Self {
+        self.max_compensation_attempts = count;
+        self
+    }
+
+    /// Sets the time after which an attempt is cancelled, and its outcome counts as unknown. For
+    /// longer work, start it in one step and wait for a signal in the next. Default: 60 s.
+    pub const fn attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.attempt_timeout = timeout;
+        self
+    }
+
     /// Returns the mean retry delay after `attempts` attempts.
     #[must_use]
     pub fn backoff(&self, attempts: u32) -> Duration {
@@ -66,26 +96,20 @@ impl StepConfig {
 
 /// The settings of all sagas of one definition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[must_use]
+#[non_exhaustive]
 pub struct SagaConfig {
-    /// The settings of each step that has none of its own.
+    #[doc(hidden)]
     pub steps: StepConfig,
-    /// The time, measured from the start of the saga, at which it is compensated unless it has
-    /// passed its pivot or started a retriable step. It does not limit the compensation. A change
-    /// applies only to new sagas. Default: `None`.
+    #[doc(hidden)]
     pub deadline: Option<Duration>,
-    /// How long the ID, the input, the signals and the result of a finished saga are kept. Until
-    /// then, repeating the ID returns the result; afterwards, it starts a new saga. It must exceed
-    /// the time for which any client retries. Default: 24 hours, like the idempotency keys of
-    /// payment APIs.
+    #[doc(hidden)]
     pub retention: Duration,
-    /// How long the history of a finished saga is kept. It is never kept longer than the ID.
-    /// Default: 1 hour.
+    #[doc(hidden)]
     pub history_retention: Duration,
-    /// The most sagas in memory in the whole cluster, beyond which new ones are refused. Sagas that
-    /// only wait do not count, and can wake up until there are twice as many. Default: 65,536.
+    #[doc(hidden)]
     pub max_running: usize,
-    /// The most due timers that a node keeps in memory. They are retried while their sagas have no
-    /// room to wake up, and further ones wait in the store meanwhile. Default: 8,192.
+    #[doc(hidden)]
     pub max_due_timers: usize,
 }
 
@@ -99,6 +123,52 @@ impl Default for SagaConfig {
             max_running: 65_536,
             max_due_timers: 8_192,
         }
+    }
+}
+
+impl SagaConfig {
+    /// Sets the settings of each step that has none of its own. Default: [`StepConfig::default`].
+    pub const fn steps(mut self, steps: StepConfig) -> Self {
+        self.steps = steps;
+        self
+    }
+
+    /// Sets the time, measured from the start of the saga, at which it is compensated unless it has
+    /// passed its pivot or started a retriable step. It does not limit the compensation. A change
+    /// applies only to new sagas. Default: `None`.
+    pub fn deadline(mut self, duration: impl Into<Option<Duration>>) -> Self {
+        self.deadline = duration.into();
+        self
+    }
+
+    /// Sets how long the ID, the input, the signals and the result of a finished saga are kept.
+    /// Until then, repeating the ID returns the result; afterwards, it starts a new saga. It must
+    /// exceed the time for which any client retries. Default: 24 hours, like the idempotency keys
+    /// of payment APIs.
+    pub const fn retention(mut self, duration: Duration) -> Self {
+        self.retention = duration;
+        self
+    }
+
+    /// Sets how long the history of a finished saga is kept. It is never kept longer than the ID.
+    /// Default: 1 hour.
+    pub const fn history_retention(mut self, duration: Duration) -> Self {
+        self.history_retention = duration;
+        self
+    }
+
+    /// Sets the most sagas in memory in the whole cluster, beyond which new ones are refused. Sagas
+    /// that only wait do not count, and can wake up until there are twice as many. Default: 65,536.
+    pub const fn max_running(mut self, count: usize) -> Self {
+        self.max_running = count;
+        self
+    }
+
+    /// Sets the most due timers that a node keeps in memory. They are retried while their sagas
+    /// have no room to wake up, and further ones wait in the store meanwhile. Default: 8,192.
+    pub const fn max_due_timers(mut self, count: usize) -> Self {
+        self.max_due_timers = count;
+        self
     }
 }
 
@@ -152,7 +222,6 @@ impl SagaPlan {
     /// # Panics
     ///
     /// Panics if the graph has no such step.
-    #[must_use]
     pub fn config(&self, step: usize) -> &StepConfig {
         &self.steps[step].0
     }

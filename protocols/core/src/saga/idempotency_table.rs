@@ -49,6 +49,7 @@ struct ExecutorState<R> {
 
 /// The reason why a receiver did not execute or compensate a step.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum ReceiverError {
     /// The receiver permanently refused the step, for the given reason.
     #[error("{0}")]

@@ -19,6 +19,7 @@ pub struct SemanticLocks<K: Ord>(BTreeMap<K, (String, u64)>);
 /// The error returned when another saga holds the lock.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("resource is locked by unfinished saga {saga} of executor {executor}")]
+#[non_exhaustive]
 pub struct LockConflict {
     /// The name of the executor (the process that runs sagas) whose saga holds the lock.
     pub executor: String,

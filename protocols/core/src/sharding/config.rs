@@ -7,39 +7,23 @@ use super::Hashing;
 /// The sharding configuration. Except for `shard_count`, it can be changed one node at a time.
 #[doc(alias = "ClusterShardingSettings")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[must_use]
+#[non_exhaustive]
 pub struct ShardingConfig {
-    /// The number of shards of each entity type, which cannot be changed later. Default: 256,
-    /// enough to keep each of 12 nodes within 10% of its fair share.
+    #[doc(hidden)]
     pub shard_count: u32,
-    /// The duration of a node's lease on its shards, and so the time for which the entities of a
-    /// crashed node are unavailable. Default: 1.5 s.
-    ///
-    /// A node that cannot renew its lease for over two thirds of this time, because it is paused or
-    /// unreachable or the log has no leader, may have to stop its entities. The duration must be at
-    /// least five times the slowest round trip, and should be at least 1.5 times the longest
-    /// election timeout. If the coordinator's node has a shorter one, that applies.
+    #[doc(hidden)]
     pub lease_duration: Duration,
-    /// The algorithm that ranks the nodes for each shard. Only the value on the coordinator's node
-    /// applies. Default: [`Hashing::Rendezvous`].
-    pub hashing: Hashing,
-    /// The first shard of each partition of the storage after the first one, in ascending order.
-    /// Each node then gets shards from as few partitions as possible, so that it writes larger
-    /// batches to fewer databases. In return, a node that joins or leaves also moves some shards
-    /// between other nodes. Only the value on the coordinator's node applies. A `Cluster` sets it
-    /// from `postgres.databases`. Default: empty.
+    pub(crate) hashing: Hashing,
+    #[doc(hidden)]
     pub partition_starts: Vec<u32>,
-    /// The number of messages that a node buffers for each shard of an entity type while the shard
-    /// has no owner or an entity's mailbox is full. One entity can take half of the buffer.
-    /// Default: 2,048.
+    #[doc(hidden)]
     pub buffer_size: usize,
-    /// How long a moving shard waits for one handler before that entity is killed. Default: 20 s.
+    #[doc(hidden)]
     pub handoff_timeout: Duration,
-    /// Replaces `handoff_timeout` while the node is [impaired](crate::Health::Impaired), because
-    /// its handlers may wait for the very thing that it cannot reach. Senders also wait only this
-    /// long for an impaired node to forward their earlier messages. Default: 500 ms.
+    #[doc(hidden)]
     pub impaired_handoff_timeout: Duration,
-    /// How far the node's wall clock may be from that of most nodes. Beyond it, the node logs a
-    /// warning, and its durable entities and sagas use the time of those nodes. Default: 5 s.
+    #[doc(hidden)]
     pub max_clock_offset: Duration,
 }
 
@@ -59,6 +43,72 @@ impl Default for ShardingConfig {
 }
 
 impl ShardingConfig {
+    /// Sets the number of shards of each actor type, which cannot be changed later. Default: 256,
+    /// enough to keep each of 12 nodes within 10% of its fair share.
+    pub const fn shard_count(mut self, count: u32) -> Self {
+        self.shard_count = count;
+        self
+    }
+
+    /// Sets the duration of a node's lease on its shards, and so the time for which the actors of a
+    /// crashed node are unavailable. Default: 1.5 s.
+    ///
+    /// A node that cannot renew its lease for over two thirds of this time, because it is paused or
+    /// unreachable or the log has no leader, may have to stop its actors. The duration must be at
+    /// least five times the slowest round trip, and should be at least 1.5 times the longest
+    /// election timeout. If the coordinator's node has a shorter one, that applies.
+    pub const fn lease_duration(mut self, duration: Duration) -> Self {
+        self.lease_duration = duration;
+        self
+    }
+
+    /// Sets the algorithm that ranks the nodes for each shard. Only the value on the coordinator's
+    /// node applies. Default: [`Hashing::Rendezvous`].
+    pub const fn hashing(mut self, hashing: Hashing) -> Self {
+        self.hashing = hashing;
+        self
+    }
+
+    /// Sets the first shard of each partition of the storage after the first one, in ascending
+    /// order. Each node then gets shards from as few partitions as possible, so that it writes
+    /// larger batches to fewer databases. In return, a node that joins or leaves also moves some
+    /// shards between other nodes. Only the value on the coordinator's node applies. A `Cluster`
+    /// sets it from `postgres.databases`. Default: empty.
+    pub fn partition_starts(mut self, starts: impl IntoIterator<Item = u32>) -> Self {
+        self.partition_starts = starts.into_iter().collect();
+        self
+    }
+
+    /// Sets the number of messages that a node buffers for each shard of an actor type while the
+    /// shard has no owner or an actor's mailbox is full. One actor can take half of the buffer.
+    /// Default: 2,048.
+    pub const fn buffer_size(mut self, count: usize) -> Self {
+        self.buffer_size = count;
+        self
+    }
+
+    /// Sets how long a moving shard waits for one handler before that actor is killed. Default:
+    /// 20 s.
+    pub const fn handoff_timeout(mut self, timeout: Duration) -> Self {
+        self.handoff_timeout = timeout;
+        self
+    }
+
+    /// Replaces `handoff_timeout` while the node is [impaired](crate::Health::Impaired), because
+    /// its handlers may wait for the very thing that it cannot reach. Senders also wait only this
+    /// long for an impaired node to forward their earlier messages. Default: 500 ms.
+    pub const fn impaired_handoff_timeout(mut self, timeout: Duration) -> Self {
+        self.impaired_handoff_timeout = timeout;
+        self
+    }
+
+    /// Sets how far the node's wall clock may be from that of most nodes. Beyond it, the node logs
+    /// a warning, and its durable entities and sagas use the time of those nodes. Default: 5 s.
+    pub const fn max_clock_offset(mut self, duration: Duration) -> Self {
+        self.max_clock_offset = duration;
+        self
+    }
+
     /// Returns how long the coordinator waits for further membership changes before it rebalances.
     pub(super) fn rebalance_delay(&self) -> Duration {
         self.lease_duration / 10

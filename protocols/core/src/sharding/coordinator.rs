@@ -10,7 +10,7 @@
 //! would not be enough, because a command that the old leader's node proposes is forwarded to the
 //! new leader.
 //!
-//! The target owners of an entity type are computed when its hosts change, and are then kept.
+//! The target owners of an actor type are computed when its hosts change, and are then kept.
 //! Shards are released in any order, and computing the targets again after each batch could choose
 //! other shards than those that are already stopping.
 
@@ -57,15 +57,15 @@ pub struct ShardCoordinator<N> {
     may_move: bool,
     /// Whether all owners had [exited](Self::end_leases) when this coordinator started.
     has_lost_all_owners: bool,
-    /// The target owners of each entity type that some node can take.
+    /// The target owners of each actor type that some node can take.
     plans: BTreeMap<String, Plan<N>>,
-    /// The entity types whose hosts may have changed, each with the time of its next rebalance.
+    /// The actor types whose hosts may have changed, each with the time of its next rebalance.
     rebalance_at: BTreeMap<String, Duration>,
     /// Whether the owners must be compared with the plans again.
     needs_reconcile: bool,
     /// The new owners in the [`Output::Assign`] that has not been committed yet, if any.
     assigning: Option<Batch<N>>,
-    /// The entity types in the shard map that no node can take.
+    /// The actor types in the shard map that no node can take.
     unhosted_types: BTreeSet<String>,
     outputs: VecDeque<Output<N>>,
 }
@@ -123,10 +123,10 @@ impl NodeState {
         }
     }
 
-    /// Returns the node's weight for `entity_type`, which is zero until the node has renewed.
-    fn weight_for(&self, entity_type: &str) -> u32 {
+    /// Returns the node's weight for `actor_type`, which is zero until the node has renewed.
+    fn weight_for(&self, actor_type: &str) -> u32 {
         let renewal = self.last_renewal.as_ref();
-        renewal.map_or(0, |renewal| renewal.weight_for(entity_type))
+        renewal.map_or(0, |renewal| renewal.weight_for(actor_type))
     }
 
     fn health(&self) -> Health {
@@ -142,13 +142,13 @@ impl NodeState {
     }
 }
 
-/// Shard numbers by entity type.
+/// Shard numbers by actor type.
 type Moves = BTreeMap<String, BTreeSet<u32>>;
 
-/// New owners by entity type and shard number.
+/// New owners by actor type and shard number.
 type Batch<N> = BTreeMap<String, BTreeMap<u32, N>>;
 
-/// The target owners of an entity type, and the hosts for which they were computed.
+/// The target owners of an actor type, and the hosts for which they were computed.
 #[derive(Debug, Clone)]
 struct Plan<N> {
     hosts: Vec<WeightedNode<N>>,
@@ -162,13 +162,13 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
     #[must_use]
     pub fn new(now: Duration, epoch: u64, shard_map: ShardMap<N>, config: ShardingConfig) -> Self {
         // If no shard was ever assigned, there are no earlier leases to wait for.
-        let is_first = shard_map.entity_types().next().is_none();
+        let is_first = shard_map.actor_types().next().is_none();
         // The owners also need a whole lease of this coordinator's duration to find it.
         let longest_lease = shard_map.longest_lease().max(config.lease_duration);
         let previous_leases_expiry = now + longest_lease * u32::from(!is_first);
         let nodes = shard_map
-            .entity_types()
-            .flat_map(|entity_type| shard_map.owners(entity_type))
+            .actor_types()
+            .flat_map(|actor_type| shard_map.owners(actor_type))
             .map(|owner| &owner.node);
         let nodes = nodes.collect::<BTreeSet<_>>().into_iter();
         let nodes = nodes.map(|node| (node.clone(), NodeState::new(previous_leases_expiry)));
@@ -202,15 +202,15 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
     /// Returns whether the sender of `renewal` has this coordinator's number of shards. Other
     /// renewals are ignored.
     ///
-    /// A renewal is also ignored if it has [too many](LeaseRenewal::MAX_ENTITY_TYPES) entity types
-    /// or [too long](LeaseRenewal::MAX_ENTITY_TYPE_LEN) a name, because the names are replicated.
+    /// A renewal is also ignored if it has [too many](LeaseRenewal::MAX_ACTOR_TYPES) actor types
+    /// or [too long](LeaseRenewal::MAX_ACTOR_TYPE_LEN) a name, because the names are replicated.
     #[must_use]
     pub fn accepts(&self, renewal: &LeaseRenewal) -> bool {
-        let is_short = |name: &String| name.len() <= LeaseRenewal::MAX_ENTITY_TYPE_LEN;
+        let is_short = |name: &String| name.len() <= LeaseRenewal::MAX_ACTOR_TYPE_LEN;
         renewal.shard_count == self.config.shard_count
             && !renewal.lease_duration.is_zero()
-            && renewal.entity_types.len() <= LeaseRenewal::MAX_ENTITY_TYPES
-            && renewal.entity_types.iter().all(is_short)
+            && renewal.actor_types.len() <= LeaseRenewal::MAX_ACTOR_TYPES
+            && renewal.actor_types.iter().all(is_short)
     }
 
     /// Returns the coordinator's copy of the shard map.
@@ -220,7 +220,6 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
     }
 
     /// Returns the configuration.
-    #[must_use]
     pub const fn config(&self) -> &ShardingConfig {
         &self.config
     }
@@ -241,6 +240,11 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
 
     fn handle_renewal(&mut self, now: Duration, node: N, renewal: LeaseRenewal) {
         let is_losing_shards = self.is_losing_shards(&node, &renewal);
+        if is_losing_shards {
+            // The driver would send a grant from before the expiry as the reply to this renewal.
+            self.outputs
+                .retain(|output| !matches!(output, Output::Grant(to, _) if *to == node));
+        }
         let state = self
             .nodes
             .entry(node)
@@ -263,10 +267,10 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         let has_changed = is_first
             || previous.weight != renewal.weight
             || previous.health != renewal.health
-            || previous.entity_types != renewal.entity_types;
+            || previous.actor_types != renewal.actor_types;
         if has_changed {
             let rebalance_at = now + self.config.rebalance_delay();
-            for name in previous.entity_types.union(&renewal.entity_types) {
+            for name in previous.actor_types.union(&renewal.actor_types) {
                 if previous.weight_for(name) != renewal.weight_for(name)
                     || previous.health != renewal.health
                 {
@@ -365,7 +369,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             self.may_move |= has_waited;
             // Failover does not wait for further changes, and the first moves must not follow a
             // plan that lacks a node which renewed just now.
-            let types = self.shard_map.entity_types();
+            let types = self.shard_map.actor_types();
             let types = types.chain(self.plans.keys().map(String::as_str));
             self.rebalance_at
                 .extend(types.map(|name| (name.to_owned(), now)));
@@ -373,8 +377,8 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         }
         if self.assigning.is_none() {
             let due = self.rebalance_at.extract_if(.., |_, at| *at <= now);
-            for (entity_type, _) in due.collect::<Vec<_>>() {
-                self.rebalance(entity_type);
+            for (actor_type, _) in due.collect::<Vec<_>>() {
+                self.rebalance(actor_type);
                 self.needs_reconcile = true;
             }
             if mem::take(&mut self.needs_reconcile) {
@@ -390,7 +394,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         let is_hosted = |name: &str| self.nodes.values().any(|node| node.weight_for(name) > 0);
         let unhosted = self
             .shard_map
-            .entity_types()
+            .actor_types()
             // An owner that has not renewed yet may host the type.
             .filter(|name| self.may_move && !is_hosted(name));
         self.unhosted_types = unhosted.map(str::to_owned).collect();
@@ -399,13 +403,13 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         }
     }
 
-    /// Returns the nodes that should own the shards of `entity_type`.
-    fn hosts(&self, entity_type: &str) -> Vec<WeightedNode<N>> {
-        let candidates = || (self.nodes.iter()).filter(|(_, it)| it.weight_for(entity_type) > 0);
+    /// Returns the nodes that should own the shards of `actor_type`.
+    fn hosts(&self, actor_type: &str) -> Vec<WeightedNode<N>> {
+        let candidates = || (self.nodes.iter()).filter(|(_, it)| it.weight_for(actor_type) > 0);
         let best = candidates().map(|(_, state)| state.health()).max();
         let (plan, owners) = (
-            self.plans.get(entity_type),
-            self.shard_map.owners(entity_type),
+            self.plans.get(actor_type),
+            self.shard_map.owners(actor_type),
         );
         let is_host = |node: &N| match plan.filter(|plan| plan.is_complete) {
             Some(plan) => plan.hosts.iter().any(|host| host.node == *node),
@@ -421,21 +425,21 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         }
         let weighted = |(node, state): (&N, &NodeState)| WeightedNode {
             node: node.clone(),
-            weight: state.weight_for(entity_type),
+            weight: state.weight_for(actor_type),
         };
         hosts.into_iter().map(weighted).collect()
     }
 
-    /// Computes the target owners of `entity_type`, unless its hosts are those of the current plan.
-    fn rebalance(&mut self, entity_type: String) {
-        let hosts = self.hosts(&entity_type);
-        let plan = self.plans.get(&entity_type);
+    /// Computes the target owners of `actor_type`, unless its hosts are those of the current plan.
+    fn rebalance(&mut self, actor_type: String) {
+        let hosts = self.hosts(&actor_type);
+        let plan = self.plans.get(&actor_type);
         if hosts.is_empty() {
-            self.plans.remove(&entity_type);
+            self.plans.remove(&actor_type);
         } else if plan.is_none_or(|plan| plan.hosts != hosts) {
             // Released shards count as unowned, so that they move in preference to running ones.
             let owner_of = |shard: usize| {
-                let owner = self.active_owner(&entity_type, shard as u32)?;
+                let owner = self.active_owner(&actor_type, shard as u32)?;
                 Some(&owner.node)
             };
             let targets = rebalance_partitions(&hosts, &self.config, owner_of);
@@ -445,18 +449,18 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                 targets,
                 is_complete,
             };
-            self.plans.insert(entity_type, plan);
-        } else if let Some(plan) = self.plans.get_mut(&entity_type) {
+            self.plans.insert(actor_type, plan);
+        } else if let Some(plan) = self.plans.get_mut(&actor_type) {
             plan.is_complete = self.may_move;
         }
     }
 
     /// Returns the owner of `shard`, unless it has released the shard or its lease has expired.
-    fn active_owner(&self, entity_type: &str, shard: u32) -> Option<&Owner<N>> {
-        let owner = self.shard_map.owners(entity_type).get(shard as usize)?;
+    fn active_owner(&self, actor_type: &str, shard: u32) -> Option<&Owner<N>> {
+        let owner = self.shard_map.owners(actor_type).get(shard as usize)?;
         let renewal = self.nodes.get(&owner.node)?.last_renewal.as_ref();
         let has_released =
-            renewal.is_some_and(|renewal| renewal.has_released(entity_type, shard, owner.epoch));
+            renewal.is_some_and(|renewal| renewal.has_released(actor_type, shard, owner.epoch));
         (!has_released).then_some(owner)
     }
 

@@ -10,6 +10,7 @@ use super::rebalance::WeightedNode;
 /// preferred node when a node joins or leaves.
 #[doc(alias = "ShardAllocationStrategy", alias = "PlacementStrategy")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[non_exhaustive]
 pub enum Hashing {
     /// Rendezvous hashing: a shard prefers the node with the highest hash score for it (Thaler and
     /// Ravishankar, *Using name-based mappings to increase hit rates*, 1998). Distributes evenly

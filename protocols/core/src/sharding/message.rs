@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::Health;
 
 /// A lease renewal request, which a region sends repeatedly to the coordinator. It also reports the
-/// entity types that the node hosts and the shards that it has released.
+/// actor types that the node hosts and the shards that it has released.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaseRenewal {
     /// The sender's [`shard_count`](super::ShardingConfig::shard_count), which must match on all
@@ -24,9 +24,9 @@ pub struct LeaseRenewal {
     pub weight: u32,
     /// The version of the [`ShardMap`](super::ShardMap) that the sender has.
     pub version: u64,
-    /// The entity types that the sender hosts. It gets shards of these types only.
-    pub entity_types: BTreeSet<String>,
-    /// The shards that the sender has given up, by entity type, each with the epoch in which it
+    /// The actor types that the sender hosts. It gets shards of these types only.
+    pub actor_types: BTreeSet<String>,
+    /// The shards that the sender has given up, by actor type, each with the epoch in which it
     /// owned the shard. Every renewal repeats an entry until the sender sees a higher epoch, so a
     /// release survives lost messages and a change of coordinator.
     pub released: BTreeMap<String, BTreeMap<u32, u64>>,
@@ -35,27 +35,27 @@ pub struct LeaseRenewal {
 }
 
 impl LeaseRenewal {
-    /// The maximum number of entity types that a node can host.
-    pub const MAX_ENTITY_TYPES: usize = 1_024;
-    /// The maximum length of an entity type's name, in bytes.
-    pub const MAX_ENTITY_TYPE_LEN: usize = 256;
+    /// The maximum number of actor types that a node can host.
+    pub const MAX_ACTOR_TYPES: usize = 1_024;
+    /// The maximum length of an actor type's name, in bytes.
+    pub const MAX_ACTOR_TYPE_LEN: usize = 256;
 
-    /// Returns the sender's weight for `entity_type`, which is zero if it does not host the type.
-    pub(super) fn weight_for(&self, entity_type: &str) -> u32 {
-        match self.entity_types.contains(entity_type) {
+    /// Returns the sender's weight for `actor_type`, which is zero if it does not host the type.
+    pub(super) fn weight_for(&self, actor_type: &str) -> u32 {
+        match self.actor_types.contains(actor_type) {
             true => self.weight,
             false => 0,
         }
     }
 
     /// Returns whether the sender has given up its ownership of `shard` in `epoch`.
-    pub(super) fn has_released(&self, entity_type: &str, shard: u32, epoch: u64) -> bool {
-        let released = self.released.get(entity_type);
+    pub(super) fn has_released(&self, actor_type: &str, shard: u32, epoch: u64) -> bool {
+        let released = self.released.get(actor_type);
         released.is_some_and(|shards| shards.get(&shard) == Some(&epoch))
     }
 }
 
-/// The new owners of each entity type, each with its `(shard, epoch)` pairs.
+/// The new owners of each actor type, each with its `(shard, epoch)` pairs.
 pub(super) type OwnerChanges<N> = BTreeMap<String, Vec<(N, Vec<(u32, u64)>)>>;
 
 /// The coordinator's reply to a [`LeaseRenewal`], which extends the region's lease.
@@ -67,13 +67,13 @@ pub struct LeaseGrant<N> {
     pub has_healthy_node: bool,
     /// The current version of the shard map.
     pub version: u64,
-    /// The changes since the region's version, by entity type: each new owner with its
+    /// The changes since the region's version, by actor type: each new owner with its
     /// `(shard, epoch)` pairs.
     pub owners: OwnerChanges<N>,
-    /// The shards that the recipient should release, by entity type. A later grant withdraws a move
+    /// The shards that the recipient should release, by actor type. A later grant withdraws a move
     /// by leaving it out.
     pub moves: BTreeMap<String, BTreeSet<u32>>,
-    /// The entity types in the shard map that no node with a positive weight hosts. Empty until
+    /// The actor types in the shard map that no node with a positive weight hosts. Empty until
     /// the coordinator has heard from all owners whose leases may be valid.
     pub unhosted_types: BTreeSet<String>,
     /// A hash of `moves` and `unhosted_types`, or zero if both are empty. The region sends it back,

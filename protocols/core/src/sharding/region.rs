@@ -20,18 +20,18 @@ const RELEASE_DELAY: Duration = Duration::from_millis(1);
 pub struct ShardRegion<N> {
     local_id: N,
     config: ShardingConfig,
-    /// The owners of each entity type, indexed by shard number.
+    /// The owners of each actor type, indexed by shard number.
     owners: BTreeMap<String, Vec<Option<Owner<N>>>>,
     /// The end of the region's lease, until which its copy of the shard owners can be trusted.
     lease_expiry: Duration,
     /// The duration of the latest lease, or the configured one before the first.
     lease_duration: Duration,
     has_healthy_node: bool,
-    /// Whether local entities may exist that must be evicted when the lease expires.
+    /// Whether local actors may exist that must be evicted when the lease expires.
     holds_lease: bool,
     /// The shards that the latest grant asks this node to release.
     moves: BTreeMap<String, BTreeSet<u32>>,
-    /// The entity types whose shards no node can take.
+    /// The actor types whose shards no node can take.
     unhosted_types: BTreeSet<String>,
     live_nodes: Vec<(N, bool)>,
     /// The next lease renewal request to send to the shard coordinator.
@@ -55,13 +55,13 @@ pub enum RegionInput<N> {
     Granted(u64, LeaseGrant<N>),
     /// The recipient of the renewal with this sequence number is not the leader.
     NotLeader(u64),
-    /// The node now hosts this entity type, and can own its shards.
+    /// The node now hosts this actor type, and can own its shards.
     Host(String),
-    /// The node has stopped the entities of a shard and gives it up. Ignored unless the node owns
+    /// The node has stopped the actors of a shard and gives it up. Ignored unless the node owns
     /// the shard in `epoch`.
     Released {
-        /// The entity type that the shard belongs to.
-        entity_type: String,
+        /// The actor type that the shard belongs to.
+        actor_type: String,
         /// The shard number.
         shard: u32,
         /// The epoch in which the node owned the shard.
@@ -78,11 +78,11 @@ pub enum RegionInput<N> {
 pub enum RegionOutput {
     /// Send this renewal, with its sequence number, to the coordinator.
     RenewLease(u64, LeaseRenewal),
-    /// Stop the entities of all local shards immediately. The lease has expired, so other nodes may
+    /// Stop the actors of all local shards immediately. The lease has expired, so other nodes may
     /// own them.
     Evict,
     /// Look up shard owners and [moves](ShardRegion::is_moving) again. The owners, the moves or the
-    /// unhosted entity types have changed, or the lease has become valid again.
+    /// unhosted actor types have changed, or the lease has become valid again.
     RefreshRoutes,
 }
 
@@ -123,25 +123,25 @@ impl<N: Clone + Ord> ShardRegion<N> {
     /// Call this for every use, with the current time: a paused node detects an expired lease only
     /// by reading its clock.
     #[must_use]
-    pub fn owned_epoch(&self, now: Duration, entity_type: &str, shard: u32) -> Option<u64> {
-        self.unreleased_epoch(entity_type, shard)
+    pub fn owned_epoch(&self, now: Duration, actor_type: &str, shard: u32) -> Option<u64> {
+        self.unreleased_epoch(actor_type, shard)
             .filter(|_| now < self.lease_expiry)
     }
 
     /// Returns the owner of `shard` according to the latest grant, even if the lease has expired or
     /// the owner has released the shard.
     #[must_use]
-    pub fn last_owner(&self, entity_type: &str, shard: u32) -> Option<&Owner<N>> {
-        self.owners.get(entity_type)?.get(shard as usize)?.as_ref()
+    pub fn last_owner(&self, actor_type: &str, shard: u32) -> Option<&Owner<N>> {
+        self.owners.get(actor_type)?.get(shard as usize)?.as_ref()
     }
 
-    /// Returns `true` if this node should stop the entities of `shard` and then report
+    /// Returns `true` if this node should stop the actors of `shard` and then report
     /// [`RegionInput::Released`]. A later grant can withdraw the move.
     #[must_use]
-    pub fn is_moving(&self, entity_type: &str, shard: u32) -> bool {
-        let moves = self.moves.get(entity_type);
+    pub fn is_moving(&self, actor_type: &str, shard: u32) -> bool {
+        let moves = self.moves.get(actor_type);
         moves.is_some_and(|shards| shards.contains(&shard))
-            && self.unreleased_epoch(entity_type, shard).is_some()
+            && self.unreleased_epoch(actor_type, shard).is_some()
     }
 
     /// Returns the [live nodes](LeaseGrant::live_nodes) of the latest grant that changed owners.
@@ -150,15 +150,15 @@ impl<N: Clone + Ord> ShardRegion<N> {
         &self.live_nodes
     }
 
-    /// Returns the entity types whose owners are known.
-    pub fn entity_types(&self) -> impl Iterator<Item = &str> {
+    /// Returns the actor types whose owners are known.
+    pub fn actor_types(&self) -> impl Iterator<Item = &str> {
         self.owners.keys().map(String::as_str)
     }
 
-    /// Returns whether no node could take the shards of `entity_type`, as of the latest grant.
+    /// Returns whether no node could take the shards of `actor_type`, as of the latest grant.
     #[must_use]
-    pub fn is_unhosted(&self, entity_type: &str) -> bool {
-        self.unhosted_types.contains(entity_type)
+    pub fn is_unhosted(&self, actor_type: &str) -> bool {
+        self.unhosted_types.contains(actor_type)
     }
 
     /// Returns `true` if the node need not wait for a handoff before leaving: no node can take any
@@ -167,8 +167,8 @@ impl<N: Clone + Ord> ShardRegion<N> {
     pub fn can_leave(&self, now: Duration) -> bool {
         let is_local = |owner: &Owner<N>| owner.node == self.local_id;
         now >= self.lease_expiry
-            || self.owners.iter().all(|(entity_type, owners)| {
-                self.unhosted_types.contains(entity_type) || !owners.iter().flatten().any(is_local)
+            || self.owners.iter().all(|(actor_type, owners)| {
+                self.unhosted_types.contains(actor_type) || !owners.iter().flatten().any(is_local)
             })
     }
 
@@ -199,16 +199,16 @@ impl<N: Clone + Ord> ShardRegion<N> {
     }
 
     /// Returns the epoch in which this node owns `shard`, unless it has released the shard.
-    fn unreleased_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
-        let Owner { node, epoch } = self.last_owner(entity_type, shard)?;
+    fn unreleased_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
+        let Owner { node, epoch } = self.last_owner(actor_type, shard)?;
         let is_owner =
-            *node == self.local_id && !self.renewal.has_released(entity_type, shard, *epoch);
+            *node == self.local_id && !self.renewal.has_released(actor_type, shard, *epoch);
         is_owner.then_some(*epoch)
     }
 
-    fn handle_released(&mut self, now: Duration, entity_type: String, shard: u32, epoch: u64) {
-        if self.unreleased_epoch(&entity_type, shard) == Some(epoch) {
-            let released = self.renewal.released.entry(entity_type).or_default();
+    fn handle_released(&mut self, now: Duration, actor_type: String, shard: u32, epoch: u64) {
+        if self.unreleased_epoch(&actor_type, shard) == Some(epoch) {
+            let released = self.renewal.released.entry(actor_type).or_default();
             released.insert(shard, epoch);
             self.next_renewal = self.next_renewal.min(now + RELEASE_DELAY);
         }
@@ -258,9 +258,9 @@ impl<N: Clone + Ord> ShardRegion<N> {
 
     /// Records new owners, and forgets the releases that they supersede.
     fn update_owners(&mut self, changes: OwnerChanges<N>) {
-        for (entity_type, changes) in changes {
-            let released = self.renewal.released.get_mut(&entity_type);
-            let owners = self.owners.entry(entity_type).or_default();
+        for (actor_type, changes) in changes {
+            let released = self.renewal.released.get_mut(&actor_type);
+            let owners = self.owners.entry(actor_type).or_default();
             owners.resize(self.config.shard_count as usize, None);
             for (node, shards) in changes {
                 for (shard, epoch) in shards {
@@ -293,7 +293,7 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
                     return;
                 };
                 self.unanswered.clear();
-                // After an expiry, local entities must be evicted before a grant is accepted.
+                // After an expiry, local actors must be evicted before a grant is accepted.
                 if !has_expired {
                     self.handle_grant(now, sent_at, grant);
                 }
@@ -305,15 +305,15 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
                     .next_renewal
                     .min(now + long_poll_timeout(self.lease_duration) / 2);
             }
-            RegionInput::Host(entity_type) => {
-                self.renewal.entity_types.insert(entity_type);
+            RegionInput::Host(actor_type) => {
+                self.renewal.actor_types.insert(actor_type);
                 self.renew(now);
             }
             RegionInput::Released {
-                entity_type,
+                actor_type,
                 shard,
                 epoch,
-            } => self.handle_released(now, entity_type, shard, epoch),
+            } => self.handle_released(now, actor_type, shard, epoch),
             RegionInput::SetWeight(weight) => {
                 self.renewal.weight = weight;
                 self.renew(now);

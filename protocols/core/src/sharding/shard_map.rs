@@ -16,9 +16,8 @@ pub struct ShardMap<N> {
     /// The epoch of the only coordinator that may assign shards.
     coordinator_epoch: u64,
     version: u64,
-    /// The owners of each entity type that has been assigned, indexed by shard number.
+    /// The owners of each actor type that has been assigned, indexed by shard number.
     owners: BTreeMap<String, Vec<Owner<N>>>,
-    #[serde(default)]
     longest_lease: Duration,
 }
 
@@ -37,7 +36,7 @@ pub struct Owner<N> {
 pub enum ShardMapCommand<N> {
     /// Starts a new coordinator epoch. Commands from earlier epochs are rejected from then on.
     ClaimCoordinator,
-    /// Assigns shards to nodes, by entity type, as the coordinator of this epoch. The first
+    /// Assigns shards to nodes, by actor type, as the coordinator of this epoch. The first
     /// assignment of a type must cover all its shards, and all types have equally many.
     Assign(u64, BTreeMap<String, BTreeMap<u32, N>>),
     /// Sets the [longest lease](ShardMap::longest_lease) as the coordinator of this epoch.
@@ -63,14 +62,14 @@ impl<N: Clone + Ord> ShardMap<N> {
         self.version
     }
 
-    /// Returns the owners of `entity_type`, indexed by shard. Empty until the type is assigned.
+    /// Returns the owners of `actor_type`, indexed by shard. Empty until the type is assigned.
     #[must_use]
-    pub fn owners(&self, entity_type: &str) -> &[Owner<N>] {
-        self.owners.get(entity_type).map_or(&[], Vec::as_slice)
+    pub fn owners(&self, actor_type: &str) -> &[Owner<N>] {
+        self.owners.get(actor_type).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the entity types whose shards have been assigned.
-    pub fn entity_types(&self) -> impl Iterator<Item = &str> {
+    /// Returns the actor types whose shards have been assigned.
+    pub fn actor_types(&self) -> impl Iterator<Item = &str> {
         self.owners.keys().map(String::as_str)
     }
 
@@ -113,19 +112,19 @@ impl<N: Clone + Ord> ShardMap<N> {
 
     fn assign(&mut self, types: BTreeMap<String, BTreeMap<u32, N>>) -> Result<(), ShardMapError> {
         let mut shard_count = self.owners.values().next().map(Vec::len);
-        for (entity_type, shards) in &types {
+        for (actor_type, shards) in &types {
             let shard_count = *shard_count.get_or_insert(shards.len());
             let is_complete = shard_count > 0 && shards.len() == shard_count;
             if shards.keys().any(|shard| *shard as usize >= shard_count)
-                || !(is_complete || self.owners.contains_key(entity_type))
+                || !(is_complete || self.owners.contains_key(actor_type))
             {
                 return Err(ShardMapError::ShardMismatch);
             }
         }
         self.version += 1;
         let epoch = self.version;
-        for (entity_type, shards) in types {
-            let owners = self.owners.entry(entity_type).or_default();
+        for (actor_type, shards) in types {
+            let owners = self.owners.entry(actor_type).or_default();
             for (shard, node) in shards {
                 match owners.get_mut(shard as usize) {
                     Some(owner) => *owner = Owner { node, epoch },
@@ -136,7 +135,7 @@ impl<N: Clone + Ord> ShardMap<N> {
         Ok(())
     }
 
-    /// Returns the nodes that were assigned shards after `version`, by entity type, each with its
+    /// Returns the nodes that were assigned shards after `version`, by actor type, each with its
     /// `(shard, epoch)` pairs. Types without changes are left out.
     #[must_use]
     pub fn changes_since(&self, version: u64) -> OwnerChanges<N> {
@@ -145,7 +144,7 @@ impl<N: Clone + Ord> ShardMap<N> {
         if version >= self.version {
             return types;
         }
-        for (entity_type, owners) in &self.owners {
+        for (actor_type, owners) in &self.owners {
             let mut changes: BTreeMap<N, Vec<_>> = BTreeMap::new();
             for (shard, owner) in (0..).zip(owners) {
                 if owner.epoch > version {
@@ -154,7 +153,7 @@ impl<N: Clone + Ord> ShardMap<N> {
                 }
             }
             if !changes.is_empty() {
-                types.insert(entity_type.clone(), changes.into_iter().collect());
+                types.insert(actor_type.clone(), changes.into_iter().collect());
             }
         }
         types

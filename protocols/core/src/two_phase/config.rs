@@ -9,29 +9,19 @@ use crate::backoff::{exponential_backoff, jittered};
 
 /// Timeouts, limits and protocol options for coordinators and participants.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[must_use]
+#[non_exhaustive]
 pub struct TwoPhaseConfig {
-    /// The delay before an unanswered message is resent. It doubles with each attempt, up to 16
-    /// times this value. From the second delay on, it varies at random by up to half in either
-    /// direction. Default: 100 ms, far longer than a round trip within a data center.
+    #[doc(hidden)]
     pub resend_interval: Duration,
-    /// The time that the coordinator waits for votes before it aborts the transaction. Default: 5
-    /// s, the same as the `ask` timeout.
+    #[doc(hidden)]
     pub prepare_timeout: Duration,
-    /// The protocol variant that the coordinator uses. Default: [`Presumption::Abort`].
+    #[doc(hidden)]
     pub presumption: Presumption,
-    /// Whether a participant skips the log write for a [`ReadOnly`](super::Vote::ReadOnly) vote
-    /// under presumed abort. Default: `false`.
-    ///
-    /// Such a participant may forget that it voted, so it cannot tell in-doubt participants that it
-    /// has not. Once enabled for a participant, this option must stay enabled.
-    pub read_only_optimization: bool,
-    /// The maximum number of concurrent transactions per coordinator or participant. Further
-    /// transactions are refused. Default: 5,000.
+    pub(crate) read_only_optimization: bool,
+    #[doc(hidden)]
     pub max_in_flight: usize,
-    /// The maximum number of coordinators whose transactions a participant remembers. It never
-    /// forgets one, so it refuses the transactions of further coordinators. A coordinator counts
-    /// again if it starts with another name or an empty journal. Default: 100,000.
-    pub max_coordinators: usize,
+    pub(crate) max_coordinators: usize,
 }
 
 impl Default for TwoPhaseConfig {
@@ -48,6 +38,52 @@ impl Default for TwoPhaseConfig {
 }
 
 impl TwoPhaseConfig {
+    /// Sets the delay before an unanswered message is resent. It doubles with each attempt, up to
+    /// 16 times this value. From the second delay on, it varies at random by up to half in either
+    /// direction. Default: 100 ms, far longer than a round trip within a data center.
+    pub const fn resend_interval(mut self, interval: Duration) -> Self {
+        self.resend_interval = interval;
+        self
+    }
+
+    /// Sets the time that the coordinator waits for votes before it aborts the transaction.
+    /// Default: 5 s, the same as the `ask` timeout.
+    pub const fn prepare_timeout(mut self, timeout: Duration) -> Self {
+        self.prepare_timeout = timeout;
+        self
+    }
+
+    /// Sets the protocol variant that the coordinator uses. Default: [`Presumption::Abort`].
+    pub const fn presumption(mut self, presumption: Presumption) -> Self {
+        self.presumption = presumption;
+        self
+    }
+
+    /// Sets whether a participant skips the log write for a [`ReadOnly`](super::Vote::ReadOnly)
+    /// vote under presumed abort. Default: `false`.
+    ///
+    /// Such a participant may forget that it voted, so it cannot tell in-doubt participants that it
+    /// has not. Once enabled for a participant, this option must stay enabled.
+    pub const fn read_only_optimization(mut self, enabled: bool) -> Self {
+        self.read_only_optimization = enabled;
+        self
+    }
+
+    /// Sets the maximum number of concurrent transactions per coordinator or participant. Further
+    /// transactions are refused. Default: 5,000.
+    pub const fn max_in_flight(mut self, count: usize) -> Self {
+        self.max_in_flight = count;
+        self
+    }
+
+    /// Sets the maximum number of coordinators whose transactions a participant remembers. It never
+    /// forgets one, so it refuses the transactions of further coordinators. A coordinator counts
+    /// again if it starts with another name or an empty journal. Default: 100,000.
+    pub const fn max_coordinators(mut self, count: usize) -> Self {
+        self.max_coordinators = count;
+        self
+    }
+
     /// Returns the resend delay after `attempts` attempts. The first one has no jitter, because a
     /// shorter one would resend messages that are only slow.
     pub(super) fn backoff(&self, attempts: u32, jitter: Option<&mut SeededRng>) -> Duration {

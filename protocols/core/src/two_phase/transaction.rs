@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The unique identifier of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct TransactionId<N> {
+pub struct TransactionId<N = Arc<str>> {
     /// The coordinator of the transaction.
     pub coordinator: N,
     /// The coordinator's epoch, which increases each time it starts.
@@ -36,6 +37,7 @@ pub enum Vote {
 
 /// The reason why a participant votes no.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum NoVoteReason {
     /// The participant declined the operation for the given reason.
     #[error("{0}")]

@@ -172,7 +172,11 @@ impl<R> Call<R> {
     /// the same entity within the [retention](crate::durable::DurableConfig::request_retention)
     /// gets that reply and has no effect. Another command with that ID fails with
     /// [`CommandError::Conflict`]. The command and the reply count toward the [size of the
-    /// commit](crate::durable#commits).
+    /// commit](crate::durable::guide#commits).
+    ///
+    /// A repeat is compared with the stored command after both are decoded, so it is still
+    /// recognized after a change of the schema. If the stored one cannot be decoded, as after some
+    /// rollbacks, a command with its ID fails with the reason, and has no effect.
     #[doc(alias = "idempotency_key")]
     pub fn request_id(mut self, id: impl Into<String>) -> Self {
         if let Some(unsent) = &mut self.unsent {

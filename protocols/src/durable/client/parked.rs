@@ -154,7 +154,7 @@ impl EntityRuntime {
         loop {
             let changed = sharding.routes_changed();
             if sharding.has_lease() {
-                return Ok(sharding.entity_types());
+                return Ok(sharding.actor_types());
             }
             if timeout_at(deadline, changed).await.is_err() && !sharding.has_lease() {
                 let text = "this node cannot reach the shard coordinator";

@@ -47,7 +47,7 @@ pub struct EntityInfo<Record> {
     pub is_truncated: bool,
 }
 
-/// A [timer](crate::durable#timers) in an [`EntityInfo`].
+/// A [timer](crate::durable::guide#timers) in an [`EntityInfo`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TimerInfo<Record> {
@@ -64,10 +64,11 @@ pub struct TimerInfo<Record> {
 impl EntityRuntime {
     /// Returns the state, the timers and the tasks of the entity `key`, on any node. It activates
     /// the entity. `convert` gets the state and each command as a record of the
-    /// [codec](greenroom::codec).
+    /// [codec](greenroom::codec::guide).
     ///
     /// ```
-    /// # async fn demo(runtime: greenroom::durable::EntityRuntime) -> greenroom::ActorResult {
+    /// # use greenroom::unstable::durable::EntityRuntime;
+    /// # async fn demo(runtime: EntityRuntime) -> greenroom::ActorResult {
     /// let cart = runtime.inspect_entity("carts", "ann", <[u8]>::to_vec).await?;
     /// if cart.error.is_some() {
     ///     runtime.rebuild_entity("carts", "ann").await?;
@@ -106,9 +107,9 @@ impl EntityRuntime {
         })
     }
 
-    /// [Rebuilds](crate::durable#rebuilding-a-state) the state of the entity `key` from its events,
-    /// with the release of the node that owns it. Its timers and tasks stay. Subscribers that are
-    /// waiting for a change get the new state.
+    /// [Rebuilds](crate::durable::guide#rebuilding-a-state) the state of the entity `key` from its
+    /// events, with the release of the node that owns it. Its timers and tasks stay. Subscribers
+    /// that are waiting for a change get the new state.
     ///
     /// # Errors
     ///
@@ -123,8 +124,8 @@ impl EntityRuntime {
         self.stored_entity(entity_type, key).rebuild().await
     }
 
-    /// [Deletes](crate::durable#deletion) the entity `key` as its handlers could, even if it cannot
-    /// be loaded.
+    /// [Deletes](crate::durable::guide#deletion) the entity `key` as its handlers could, even if it
+    /// cannot be loaded.
     ///
     /// # Errors
     ///

@@ -22,6 +22,16 @@ use crate::durable::wire::Updates;
 
 /// The durable changes of one entity, across passivation, moves and crashes. Created by
 /// [`EntityRef::subscribe`].
+///
+/// The first state includes every command that had replied before the call of [`next`](Self::next).
+/// Subscribers delay neither a shutdown nor a handoff. Those on one node share at most four
+/// requests at a time for each entity, so their number does not matter to its mailbox.
+///
+/// # Limits
+///
+/// The encoded state or one event can have 4,000,000 bytes. A node can follow 50,000 entities on
+/// each node, including itself. An entity whose subscribers have left counts until it changes or is
+/// passivated. Commands are not affected by these limits.
 pub struct Subscription<E> {
     entity: EntityRef<E>,
     /// The revision after the last event in `events`.
@@ -76,7 +86,7 @@ impl<E: DurableEntity> Subscription<E> {
     /// Fails if the entity cannot be loaded, or has been unavailable for 35 s at most, or if the
     /// [`Deadline`] of the current task passes. Fails with [`CommandError::Failed`] if the update
     /// is too large, and with [`CommandError::Overloaded`] if this node follows too many entities;
-    /// see the [limits](crate::durable#subscriptions). The next call continues at the same
+    /// see the [limits](Self#limits). The next call continues at the same
     /// position.
     ///
     /// # Cancel safety

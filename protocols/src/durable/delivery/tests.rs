@@ -23,14 +23,12 @@ const fn ms(millis: u64) -> Duration {
 }
 
 fn config(max_backlog: usize) -> DurableConfig {
-    DurableConfig {
-        max_backlog,
-        max_in_flight: MAX_IN_FLIGHT,
-        max_concurrent_recipients: MAX_RECIPIENTS,
-        max_attempts: MAX_ATTEMPTS,
-        retry_delays: ms(10)..=ms(100),
-        ..DurableConfig::default()
-    }
+    DurableConfig::default()
+        .max_backlog(max_backlog)
+        .max_in_flight(MAX_IN_FLIGHT)
+        .max_concurrent_recipients(MAX_RECIPIENTS)
+        .max_attempts(MAX_ATTEMPTS)
+        .retry_delays(ms(10)..=ms(100))
 }
 
 fn route(sender: u64, recipient: u64) -> Route {

@@ -204,17 +204,29 @@ impl<E: DurableEntity> EntityContext<E> {
         &self.state
     }
 
-    /// [Deletes](crate::durable#deletion) the entity with its events and timers, and cancels its
-    /// tasks. Its next command finds the default state. This command can still send messages and
-    /// start tasks, but must not change the state again.
+    /// [Deletes](crate::durable::guide#deletion) the entity with its events and timers, and cancels
+    /// its tasks. Its next command finds the default state. This command can still send messages
+    /// and start tasks, but must not change the state again.
+    ///
+    /// The feed of the projections keeps the key and the time of each commit until the event
+    /// retention has passed, or forever without one. The commands and replies of request IDs, and
+    /// the records of messages and saga steps, stay until they expire. Other replies stay for up to
+    /// 30 s after their calls have ended.
+    ///
+    /// One record remains, so that the numbers of the key's events never repeat. It has the bytes
+    /// of the key and 5 to 23 more, plus the store's overhead for a record.
     pub fn delete(&mut self) {
         self.scope.delete();
         self.state = E::State::default();
     }
 
-    /// Adds a [message](crate::durable#messages) for the entity `key` of type `T` to the commit.
-    /// Call the method of the recipient's handler on the result:
+    /// Adds a [message](crate::durable::guide#messages) for the entity `key` of type `T` to the
+    /// commit. Call the method of the recipient's handler on the result:
     /// `ctx.send::<Account>(&to).deposit(5)`.
+    ///
+    /// To recognize a repeat, a recipient keeps one small record for each sender. It is removed one
+    /// or two [retention periods](crate::durable::DurableConfig::request_retention) after the last
+    /// message, provided that the sender no longer has that.
     pub fn send<T: DurableEntity>(
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
@@ -237,9 +249,9 @@ impl<E: DurableEntity> EntityContext<E> {
         link.map_or(0, |it| cluster_id_of(it.ownership.owner.epoch))
     }
 
-    /// Sets the [timer](crate::durable#timers) `name`, which has 1 to 128 bytes, and replaces an
-    /// earlier one. Call the method of the handler on the result: `ctx.set_timer("idle",
-    /// when).expire()`.
+    /// Sets the [timer](crate::durable::guide#timers) `name`, which has 1 to 128 bytes, and
+    /// replaces an earlier one. Call the method of the handler on the result:
+    /// `ctx.set_timer("idle", when).expire()`.
     pub fn set_timer(&self, name: &str, schedule: Schedule) -> Outgoing<'_, E> {
         let target = || {
             if !(1..=MAX_NAME_LEN).contains(&name.len()) {

@@ -49,6 +49,9 @@ pub trait DurableEntity: Sized + Send + 'static {
 
     /// The schema version of replies, which are stored with request IDs and saga steps; see
     /// [`migrate_reply`](Self::migrate_reply). Default: 1.
+    ///
+    /// The arguments of a task are a command, and its result is a reply. A result that does not fit
+    /// into one commit together with its arguments is not migrated.
     const REPLY_VERSION: u32 = 1;
 
     /// The stored names of the `#[message]` methods.
@@ -73,11 +76,17 @@ pub trait DurableEntity: Sized + Send + 'static {
 
     /// Converts a state of another [`STATE_VERSION`](Self::STATE_VERSION).
     ///
+    /// Without a conversion, the entity replays its events, also after a rollback and when it moves
+    /// to a node of the other release. It handles nothing else meanwhile. Calls can time out, but
+    /// the replay continues, with one page of events in memory, and starts again if the entity
+    /// moves. It runs no handler, and changes no event, timer, task or projection. Subscribers keep
+    /// their position, and one that gets a state of the other version replays the history itself.
+    ///
     /// # Errors
     ///
     /// Returns [`state.unsupported()`](Stored::unsupported) by default. After that error,
-    /// the state is [rebuilt](crate::durable#rebuilding-a-state) from the events. After any other,
-    /// or without a complete history, the entity cannot be loaded.
+    /// the state is [rebuilt](crate::durable::guide#rebuilding-a-state) from the events. After any
+    /// other, or without a complete history, the entity cannot be loaded.
     fn migrate_state(state: Stored<'_>) -> Result<Self::State, CodecError> {
         state.unsupported()
     }
@@ -212,6 +221,21 @@ impl<T> TaskResult for Result<T, StepError> {
     }
 }
 
+/// An argument of a task. The trait exists for its error message.
+#[diagnostic::on_unimplemented(
+    message = "the arguments of a task are stored, but `{Self}` cannot be",
+    label = "this needs `Serialize` and `Deserialize`",
+    note = "if it is your data, derive both traits",
+    note = "if it is a client, make it a field of the entity, and use it through `self`"
+)]
+pub trait TaskArgument {
+    /// What the generated code names to require the trait.
+    const CHECK: () = ();
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: Serialize + DeserializeOwned> TaskArgument for T {}
+
 /// An outcome whose result is a record of the codec.
 #[derive(Debug)]
 pub struct EncodedOutcome {
@@ -252,6 +276,18 @@ pub trait CommandTarget<E: DurableEntity>: Sized {
     fn call_command<R>(self, command: E::Command) -> Self::Call<R>;
 }
 
+/// The reply of a handler. The trait exists for its error message.
+#[diagnostic::on_unimplemented(
+    message = "the reply of a handler is stored, but `{Self}` cannot be",
+    label = "this needs `Serialize` and `Deserialize`",
+    note = "for an error that fails the command, spell the return type `Result<T, Failure>`",
+    note = "for a value or an error that is the reply, use a type that derives both traits"
+)]
+pub trait HandlerReply: Serialize + DeserializeOwned {}
+
+#[diagnostic::do_not_recommend]
+impl<R: Serialize + DeserializeOwned> HandlerReply for R {}
+
 /// The encoded reply of a handler.
 #[derive(Debug)]
 pub struct Output {
@@ -266,7 +302,7 @@ impl Output {
     /// # Errors
     ///
     /// Fails if the caller could not decode it.
-    pub fn new<R: Serialize + DeserializeOwned>(
+    pub fn new<R: HandlerReply>(
         version: u32,
         reply: &R,
         rejection: Option<String>,

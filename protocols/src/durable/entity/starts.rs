@@ -74,8 +74,10 @@ pub trait Yields<T> {
 
 impl<T> Yields<T> for T {}
 
+#[diagnostic::do_not_recommend]
 impl<T> Yields<T> for ReplyOf<T> {}
 
+#[diagnostic::do_not_recommend]
 impl<T, E> Yields<T> for ReplyOf<Result<T, E>> {
     const IS_FLATTENED: bool = true;
 }
@@ -192,9 +194,23 @@ impl Scope {
 }
 
 impl<E: DurableEntity> EntityContext<E> {
-    /// Adds the [task](crate::durable#tasks) `name` to the commit, and cancels an earlier one. The
-    /// name has 1 to 128 bytes. Call the method of the task on the result, and then name the
-    /// handler of its outcome: `ctx.run("invoice").charge(500).then().charged()`.
+    /// Adds the [task](crate::durable::guide#tasks) `name` to the commit, and cancels an earlier
+    /// one. The name has 1 to 128 bytes. Call the method of the task on the result, and then name
+    /// the handler of its outcome: `ctx.run("invoice").charge(500).then().charged()`.
+    ///
+    /// # Concurrency limits
+    ///
+    /// Waiting tasks stay in the store, and use up neither attempts nor their timeout. Their keys
+    /// take turns. One node grants the permits for `max_concurrent` and `max_per_key`. A crash
+    /// leaks none, and the limits hold during a partition:
+    ///
+    /// - A node that loses its shard lease drops its attempts. The service may still be working on
+    ///   their requests.
+    /// - A node that only cannot reach the granting node finishes its attempts, keeps their
+    ///   permits, and starts no task that needs one.
+    /// - After the granting node has changed, no such task starts until the owners of all shards
+    ///   have reported to it. So the first tasks of an entity type wait for the end of their
+    ///   rollout if they have limits.
     pub fn run(&self, name: impl fmt::Display) -> NewTask<'_, E> {
         NewTask {
             scope: &self.scope,
@@ -205,6 +221,17 @@ impl<E: DurableEntity> EntityContext<E> {
 
     /// Cancels the task `name`, and returns whether there was one. A running attempt is dropped,
     /// and the handler gets [`Cancelled`](crate::durable::TaskError::Cancelled) in a later command.
+    ///
+    /// No other attempt begins. The outcome says whether one may have begun, even if that was about
+    /// to return its result.
+    ///
+    /// A new task with the same name also cancels a task, and its outcome can arrive first.
+    /// Deleting the entity cancels all tasks. Their handlers then find the default state, and
+    /// create the entity again only if they change that.
+    ///
+    /// The cancellations of one command must fit into its commit, each with about 400 bytes and the
+    /// arguments of its handler. Otherwise, cancel the tasks in several commands before deleting
+    /// the entity.
     pub fn cancel_task(&mut self, name: &str) -> bool {
         let was_pending = self.has_task(name);
         if was_pending {
@@ -230,8 +257,8 @@ impl<E: DurableEntity> EntityContext<E> {
         self.scope.outcome.as_ref()?.task.as_ref()
     }
 
-    /// Like [`send`](Self::send), for a message whose [outcome](crate::durable#outcomes) returns to
-    /// a handler: `ctx.ask::<Account>(&to).deposit(5).then().sent(5)`.
+    /// Like [`send`](Self::send), for a message whose [outcome](crate::durable::guide#outcomes)
+    /// returns to a handler: `ctx.ask::<Account>(&to).deposit(5).then().sent(5)`.
     pub fn ask<T: DurableEntity>(
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
@@ -245,7 +272,12 @@ impl<E: DurableEntity> EntityContext<E> {
 
     /// Adds the start of the saga `id` to the commit. It is delivered like a message, to the
     /// [sagas](crate::saga::Sagas) `name`. The command fails if this node has not started them, or
-    /// if `id` or `input` exceeds the [limits](crate::saga#limitations).
+    /// if `id` or `input` exceeds the [limits](crate::saga::guide#limitations).
+    ///
+    /// The saga starts after the command has replied, and has no status until then, but a signal to
+    /// it is kept. A repeated start is ignored only while the saga is
+    /// [retained](crate::saga::guide#retention). A start with the same ID and another input is
+    /// parked.
     pub fn start_saga<I: Serialize + DeserializeOwned, O>(
         &self,
         // Generic, so that `"typo".into()` does not compile.
@@ -292,8 +324,8 @@ impl<'a, E, R> Started<'a, E, R> {
         }
     }
 
-    /// Has the [outcome](crate::durable#outcomes) delivered, exactly once. Call the method of its
-    /// handler on the result.
+    /// Has the [outcome](crate::durable::guide#outcomes) delivered, exactly once. Call the method
+    /// of its handler on the result.
     pub const fn then(self) -> Then<'a, E, R> {
         Then(self)
     }

@@ -14,7 +14,7 @@ use crate::durable::sagas::SagaName;
 use crate::durable::schedule::{Tick, system_time, unix_millis};
 use crate::durable::store::records::{Address, Body, Destination, Position};
 
-/// Unit tests (feature `testkit`). See [testing](crate::durable#testing) for an example.
+/// Unit tests (feature `testkit`). See [testing](crate::durable::guide#testing) for an example.
 ///
 /// The context records what handlers do until a test takes it. Unlike in a running entity, an `Err`
 /// undoes nothing, and a call to another entity fails.
@@ -23,6 +23,7 @@ use crate::durable::store::records::{Address, Body, Destination, Position};
 ///
 /// Each `take` method panics if a handler has made an invalid change.
 #[expect(clippy::missing_panics_doc, reason = "the block documents them")]
+#[cfg(feature = "testkit")]
 impl<E: DurableEntity> EntityContext<E> {
     /// Creates the context of the entity `key`, with the default state, at the Unix epoch.
     pub fn for_test(key: &(impl ToOwned<Owned = E::Key> + ?Sized)) -> Self {

@@ -69,6 +69,7 @@ pub struct ProjectionStatus {
 /// What an operator does with a projection, in all shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum ProjectionAction {
     /// Stops the handler until the projection is resumed or rebuilt, even across restarts. It is
     /// complete once the running handlers have returned, and their messages have been handled.
@@ -151,11 +152,14 @@ impl<E: DurableEntity> ProjectionRef<E> {
     ///
     /// # Errors
     ///
-    /// Same as [`EntityRuntime::control_projection`].
+    /// Fails with [`CommandError::Invalid`] if no node has run the projection, and with
+    /// [`CommandError::Failed`] if a shard refuses a rebuild or a removal, which then changes
+    /// nothing. If a shard is unavailable, the action may have been applied to the others, so
+    /// repeat it. Before repeating a rebuild, pause the projection and clear its read model again.
     ///
     /// # Cancel safety
     ///
-    /// Same as [`EntityRuntime::control_projection`].
+    /// If the future is dropped, the action may have been applied to some shards.
     pub async fn control(&self, action: ProjectionAction) -> Result<(), CommandError> {
         self.runtime
             .control_projection(E::NAME, &self.name, action)
@@ -200,14 +204,11 @@ impl EntityRuntime {
     ///
     /// # Errors
     ///
-    /// Fails with [`CommandError::Invalid`] if no node has run the projection, and with
-    /// [`CommandError::Failed`] if a shard refuses a rebuild or a removal, which then changes
-    /// nothing. If a shard is unavailable, the action may have been applied to the others, so
-    /// repeat it. Before repeating a rebuild, pause the projection and clear its read model again.
+    /// Same as [`ProjectionRef::control`].
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the action may have been applied to some shards.
+    /// Same as [`ProjectionRef::control`].
     pub async fn control_projection(
         &self,
         entity_type: &str,

@@ -29,7 +29,7 @@ pub(super) type Handler<T> =
     dyn Fn(T, &Item) -> Result<BoxFuture<'static, ActorResult>, CodecError> + Send + Sync;
 
 /// A handler for all events of the entity type `E`, such as one that builds a read model. See
-/// [projections](crate::durable#projections) for an example and the guarantees.
+/// [projections](crate::durable::guide#projections) for an example and the guarantees.
 #[must_use = "a projection does nothing until it is started"]
 pub struct Projection<E> {
     definition: Definition,
@@ -72,7 +72,7 @@ pub struct FeedItem<E: DurableEntity> {
 pub enum Change<Event> {
     /// It has persisted this event, which has been migrated to the current version.
     Event(Event),
-    /// It was [deleted](crate::durable#deletion). Later events belong to a new entity.
+    /// It was [deleted](crate::durable::guide#deletion). Later events belong to a new entity.
     Deleted,
 }
 
@@ -106,17 +106,19 @@ impl<E: DurableEntity> Projection<E> {
     /// Defines the projection `name`, whose `handler` gets each item at least once. After a crash
     /// or a move of a shard, it gets those of about the last second again.
     ///
+    /// `handler` is cloned for each item, so it can own a client. Keep large values in an `Arc`.
+    ///
     /// The name has 1 to 64 ASCII letters, digits, hyphens, dots or underscores, and identifies the
     /// stored progress.
     pub fn at_least_once<F>(
         name: &str,
-        handler: impl Fn(FeedItem<E>) -> F + Send + Sync + 'static,
+        handler: impl FnOnce(FeedItem<E>) -> F + Clone + Send + Sync + 'static,
     ) -> Self
     where
         F: Future<Output = ActorResult> + Send + 'static,
     {
         let handler: Box<Handler<()>> =
-            Box::new(move |(), item| Ok(Box::pin(handler(FeedItem::decode(item)?))));
+            Box::new(move |(), item| Ok(Box::pin(handler.clone()(FeedItem::decode(item)?))));
         Self::new(name, Mode::AtLeastOnce(handler), 64)
     }
 
@@ -124,8 +126,9 @@ impl<E: DurableEntity> Projection<E> {
     /// with the progress, so each item takes effect exactly once, and once more after a rebuild.
     /// The handler can run again for an item, so it must have no other effects.
     ///
-    /// If a message fails, it is retried and [parked](crate::durable#messages), and holds up the
-    /// later items of its shard. See [projections](crate::durable#projections) for an example.
+    /// If a message fails, it is retried and [parked](crate::durable::guide#messages), and holds up
+    /// the later items of its shard. See [projections](crate::durable::guide#projections) for an
+    /// example.
     pub fn to_entities(
         name: &str,
         handler: impl Fn(FeedItem<E>, &Outbox) -> ActorResult + Send + Sync + 'static,
@@ -138,20 +141,36 @@ impl<E: DurableEntity> Projection<E> {
     /// Defines the projection `name`, whose `handler` runs in a transaction of the database
     /// `postgres` that also stores the progress. So what it does there takes effect exactly once.
     ///
+    /// `handler` is cloned for each item, so it can own a client. Keep large values in an `Arc`.
+    ///
     /// The progress is in the table `greenroom_projection_offsets`, which is created if it is
     /// missing. The database need not be the one that stores the entities. It is first used when
     /// the projection runs, so an outage delays only the projection.
+    ///
+    /// The progress counts the events of each shard and uses no transaction IDs of the server, so
+    /// the feed does not wait for unrelated open transactions or undecided two-phase commits.
+    ///
+    /// # After a restore
+    ///
+    /// - If the entities and the read model are from the same dump, the projection continues, also
+    ///   on another server. A dump from before a change of the shard count needs a rebuild.
+    /// - If only the read model is restored, it gets the lost items again, unless the retention has
+    ///   deleted them or their entities have been erased. A shard notices the restore at its next
+    ///   event, when it moves, or when the projection is resumed.
+    /// - If only the entities are, the projection fails in each shard in which the read model has
+    ///   items that were lost, even after further events. Pause it, clear the read model, and
+    ///   rebuild it.
     #[cfg(feature = "postgres")]
-    pub fn exactly_once<F>(
-        name: &str,
-        postgres: &Postgres,
-        handler: impl Fn(ProjectionTransaction, FeedItem<E>) -> F + Send + Sync + 'static,
-    ) -> Self
+    pub fn exactly_once<H, F>(name: &str, postgres: &Postgres, handler: H) -> Self
     where
+        H: FnOnce(ProjectionTransaction, FeedItem<E>) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = ActorResult> + Send + 'static,
     {
         let handler: Box<Handler<_>> = Box::new(move |transaction, item| {
-            Ok(Box::pin(handler(transaction, FeedItem::decode(item)?)))
+            Ok(Box::pin(handler.clone()(
+                transaction,
+                FeedItem::decode(item)?,
+            )))
         });
         let database = Box::new(Database::new(postgres, handler));
         Self::new(name, Mode::ExactlyOnce(database), 2)
@@ -183,6 +202,8 @@ impl<E: DurableEntity> Projection<E> {
     /// mode, each has a connection. The limit applies to each
     /// [partition](crate::durable::store::EntityStore::partition_of) of the store, so that one
     /// which hangs holds up no other. Default: 64, or 2 in exactly-once mode.
+    ///
+    /// Retries leave one handler to the other shards, unless there is only one.
     pub const fn concurrency(mut self, concurrency: usize) -> Self {
         self.definition.concurrency = concurrency;
         self

@@ -27,7 +27,7 @@ use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::shard::feed::Content;
 use crate::durable::store::provenance::{Origin, feed_id};
 use crate::durable::wire::Refusal;
-use crate::postgres_client::{Pool, Postgres, PostgresError, Transaction};
+use crate::postgres_client::{Postgres, PostgresError, PostgresPool, PostgresTransaction};
 
 const LOCK_TIMEOUT: &str = "10s";
 
@@ -58,7 +58,7 @@ const UPDATE_OFFSETS: &str = "
 ///
 /// The handler must not end the transaction, or keep it after it has returned.
 #[derive(Debug, Clone)]
-pub struct ProjectionTransaction(Arc<Transaction>);
+pub struct ProjectionTransaction(Arc<PostgresTransaction>);
 
 impl Deref for ProjectionTransaction {
     type Target = Client;
@@ -70,7 +70,7 @@ impl Deref for ProjectionTransaction {
 
 pub(super) struct Database {
     postgres: Postgres,
-    pool: OnceCell<Pool>,
+    pool: OnceCell<PostgresPool>,
     handler: Box<Handler<ProjectionTransaction>>,
 }
 
@@ -249,10 +249,10 @@ impl Database {
         partitions: usize,
         [entity_type, projection]: [&str; 2],
         parts: &[Part],
-    ) -> Result<(Transaction, Vec<Checkpoint>), PostgresError> {
+    ) -> Result<(PostgresTransaction, Vec<Checkpoint>), PostgresError> {
         let open = || async {
             let size = definition.concurrency.saturating_mul(partitions);
-            let mut pool = Pool::open(&self.postgres, size, LOCK_TIMEOUT).await?;
+            let mut pool = PostgresPool::open(&self.postgres, size, LOCK_TIMEOUT).await?;
             // The limit releases the locks of a frozen node, but a handler may wait as long.
             let idle = (definition.timeout.as_millis() + 1_000).min(i32::MAX as u128);
             pool.on_begin(&format!(
@@ -319,7 +319,7 @@ async fn resume(host: &HostedType, part: &mut Part, checkpoint: Checkpoint) -> R
 }
 
 async fn commit(
-    transaction: Transaction,
+    transaction: PostgresTransaction,
     [entity_type, projection]: [&str; 2],
     reached: &[Checkpoint],
 ) -> Result<(), PostgresError> {

@@ -23,7 +23,9 @@ use futures::future::{BoxFuture, Either, select};
 use greenroom::codec::CodecError;
 use greenroom::panic::catch_panic;
 use greenroom::remote::RemoteMessage;
-use greenroom::{Actor, ActorRef, AskError, Entities, EntityError, Failure, SpawnError, System};
+use greenroom::{
+    Actor, ActorRef, AskError, Failure, KeyedActorError, KeyedActors, SpawnError, System,
+};
 use parking_lot::RwLock;
 use smol_str::SmolStr;
 
@@ -80,25 +82,25 @@ pub(super) struct Shared {
 #[derive(Default)]
 struct Registry {
     /// The types that this node hosts or has sent to.
-    entities: BTreeMap<String, Box<dyn AnyEntities>>,
+    entities: BTreeMap<String, Box<dyn AnyKeyedActors>>,
     hosts: BTreeMap<String, Arc<HostedType>>,
     sagas: BTreeMap<String, Arc<dyn SagaRecipient>>,
 }
 
 impl Registry {
     /// Returns the entities `name`, if they take requests of type `M`.
-    fn entities<M: RemoteMessage>(&self, name: &str) -> Option<&Entities<SmolStr, M>> {
+    fn entities<M: RemoteMessage>(&self, name: &str) -> Option<&KeyedActors<SmolStr, M>> {
         let entities: &dyn Any = &**self.entities.get(name)?;
         entities.downcast_ref()
     }
 }
 
-/// [`Entities`] without the type of their requests, which is another one for sagas.
-trait AnyEntities: Any + Send + Sync {
+/// [`KeyedActors`] without the type of their requests, which is another one for sagas.
+trait AnyKeyedActors: Any + Send + Sync {
     fn stop_and_wait(&self) -> BoxFuture<'_, ()>;
 }
 
-impl<M: RemoteMessage> AnyEntities for Entities<SmolStr, M> {
+impl<M: RemoteMessage> AnyKeyedActors for KeyedActors<SmolStr, M> {
     fn stop_and_wait(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.stop();
@@ -228,14 +230,12 @@ impl EntityRuntime {
         entity_type: EntityType,
     ) -> BoxFuture<'a, Result<(), SpawnError>> {
         Box::pin(async move {
-            let zero = config
-                .zero_setting()
-                .map(|it| format!("`{it}` must not be 0"));
+            let settings = config.validate().map_err(|it| it.to_string());
             let kinds = entity_type
                 .task_kinds
                 .iter()
                 .try_for_each(TaskKind::validate);
-            if let Some(error) = zero.or_else(|| kinds.err()) {
+            if let Err(error) = settings.and(kinds) {
                 let text = format!("cannot start the entities {name:?}: {error}");
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
@@ -251,7 +251,7 @@ impl EntityRuntime {
         &self,
         host: Arc<HostedType>,
         actor: impl Fn(&str) -> A + Send + Sync + 'static,
-    ) -> Result<Entities<SmolStr, A::Msg>, SpawnError> {
+    ) -> Result<KeyedActors<SmolStr, A::Msg>, SpawnError> {
         let name = &*host.name;
         let config = &host.config;
         if let Some(hook) = self.shared.before_hosting.get() {
@@ -268,7 +268,7 @@ impl EntityRuntime {
             }
             actor(key)
         };
-        let entities = self.sharding().entities_with(name, actor, |options| {
+        let entities = self.sharding().sharded_actors_with(name, actor, |options| {
             let options = options.passivate_after(config.passivate_after);
             let options = options.max_active(config.max_active);
             options.mailbox(move |mailbox| mailbox.capacity(capacity))
@@ -298,7 +298,7 @@ impl EntityRuntime {
     fn spawn_tasks<M: RemoteMessage>(
         &self,
         host: &Arc<HostedType>,
-        entities: &Entities<SmolStr, M>,
+        entities: &KeyedActors<SmolStr, M>,
     ) {
         let host = || Arc::clone(host);
         let mut tasks = Vec::new();
@@ -321,7 +321,7 @@ impl EntityRuntime {
     /// Runs `task` as long as `entities`.
     pub(crate) fn spawn_task<M: RemoteMessage>(
         &self,
-        entities: &Entities<SmolStr, M>,
+        entities: &KeyedActors<SmolStr, M>,
         task: BoxFuture<'static, Infallible>,
     ) {
         let name = format!("a task of the entities {:?}", entities.name());
@@ -401,7 +401,7 @@ impl EntityRuntime {
         }
     }
 
-    pub(super) fn hosted_entities(&self, name: &str) -> Option<Entities<SmolStr, Request>> {
+    pub(super) fn hosted_entities(&self, name: &str) -> Option<KeyedActors<SmolStr, Request>> {
         self.shared.registry.read().entities(name).cloned()
     }
 
@@ -419,7 +419,7 @@ impl EntityRuntime {
         &self,
         name: &str,
         key: &str,
-    ) -> Result<ActorRef<M>, EntityError> {
+    ) -> Result<ActorRef<M>, KeyedActorError> {
         let get = || {
             let registry = self.shared.registry.read();
             let entities = registry.entities::<M>(name)?;
@@ -432,7 +432,7 @@ impl EntityRuntime {
         if let Some(entity) = get() {
             return entity;
         }
-        let client = Box::pin(self.sharding().entity_client::<SmolStr, M>(name)).await?;
+        let client = Box::pin(self.sharding().sharded_client::<SmolStr, M>(name)).await?;
         let entity = client.get(&key.into());
         self.shared
             .registry
@@ -470,7 +470,7 @@ impl EntityRuntime {
             .find::<M>(name, key)
             .await
             .map_err(|error| match error {
-                EntityError::Spawn(SpawnError::ShuttingDown | SpawnError::Stopped) => {
+                KeyedActorError::Spawn(SpawnError::ShuttingDown | SpawnError::Stopped) => {
                     unanswered(Refusal::Unavailable(error.to_string()), false)
                 }
                 error => unanswered(Refusal::failed(error), false),

@@ -18,7 +18,7 @@ use tokio_postgres::types::Type;
 use super::postgres::PostgresEntityStore;
 use crate::journal::PostgresStorage;
 use crate::postgres_client::placement::{self, ACTIVE, CREATED, Placement, Record};
-use crate::postgres_client::{Pool, Postgres, PostgresError, ShardRange, retry};
+use crate::postgres_client::{Postgres, PostgresError, PostgresPool, ShardRange, retry};
 use crate::replicated_log::external::PostgresLogStore;
 
 /// Without `pg_monitor`, a role sees that a standby is connected, but not which one it is.
@@ -32,7 +32,7 @@ const SELECT_WRITABILITY: &str = "
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One or more databases, each of which holds a fixed range of shards. Cheap to clone. The
-/// [module](crate::postgres#several-databases) describes them.
+/// [guide](crate::postgres::guide#several-databases) describes them.
 #[derive(Debug, Clone)]
 pub struct Databases {
     id: String,
@@ -88,7 +88,7 @@ impl Databases {
     ) -> BoxFuture<'a, Result<Self, PostgresError>> {
         Box::pin(async move {
             ShardRange::check_list(list.iter().map(|(_, shards)| *shards), shard_count)
-                .map_err(|error| PostgresError::config(error.to_string()))?;
+                .map_err(|error| PostgresError::config(error.reason()))?;
             let entries = list.iter().map(|(postgres, shards)| Entry {
                 shards: *shards,
                 catalog: Catalog::new(postgres),
@@ -350,14 +350,14 @@ async fn check_distinct(entries: &[Entry]) -> Result<String, PostgresError> {
 #[derive(Debug)]
 pub(super) struct Catalog {
     postgres: Postgres,
-    pub(super) pool: Pool,
+    pub(super) pool: PostgresPool,
 }
 
 impl Catalog {
     pub(super) fn new(postgres: &Postgres) -> Self {
         let mut postgres = postgres.clone();
         postgres.placement = None;
-        let mut pool = Pool::new(&postgres, 2, "10s");
+        let mut pool = PostgresPool::new(&postgres, 2, "10s");
         pool.detach_attempts();
         // A statement must see what was committed while an earlier one waited for a lock.
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");

@@ -231,6 +231,7 @@ pub(crate) const UNKNOWN_FORMAT: &str = "the entities are stored in a format tha
 
 /// The reason why a claim or a write had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Rejection {
     /// The shard has another owner, which has this epoch.
     #[error(

@@ -21,7 +21,7 @@
 //! | `ENTITIES`, partition, `UNFINISHED`, saga | nothing; the saga has not finished |
 //! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one tail |
 //! | `KEYS`, entity | nothing; the entity has a state |
-//! | `SAGAS`, ... | the records of [sagas](crate::saga) |
+//! | `SAGAS`, ... | the records of [sagas](crate::saga::guide) |
 //! | `TASKS` or `FAILING`, ... | the records of [tasks](super::task_records) |
 //! | `STARTS`, hash of a saga's name and ID, [`Position`] | nothing; the queue has its start |
 //!
@@ -44,9 +44,9 @@ use super::provenance::ImportedCursor;
 use super::task_records::{Callback, StoredOutcome};
 use crate::durable::schedule::Repeat;
 
-/// The version of this format. Raise those of `EntityStoreState` and of the SQL function
-/// `greenroom_read` with it, so that a node refuses an older store at its start.
-pub(crate) const FORMAT: u32 = 5;
+/// The version of this format, and of the commands and snapshots of `EntityStoreState`. Rename the
+/// SQL function `greenroom_read_v1` with it, so that a node refuses a newer database at its start.
+pub(crate) const FORMAT: u32 = 1;
 
 const HEAD: u8 = 0;
 pub(super) const REPLIES: u8 = 1;

@@ -13,7 +13,7 @@ use serde_bytes::Bytes;
 
 use super::bulk::{BulkRead, BulkWrite, Visit};
 use super::disk_map::{DiskMap, Excerpt, encode};
-use super::records::{FIRST_LASTING_KEY, encode_into};
+use super::records::{FIRST_LASTING_KEY, FORMAT, encode_into};
 use super::space_alarm::{AlarmChange, SpaceAlarm};
 use super::{Owner, Page, Rejection, Scan, ShardWrite, TAIL, UNKNOWN_FORMAT, has_tail};
 use crate::replicated_log::{SnapshotFile, SnapshotReader, SnapshotWriter, StateMachine};
@@ -26,7 +26,7 @@ const MAX_READ_SIZE: usize = 2 << 20;
 const BUFFER_SIZE: usize = 8 << 20;
 
 /// The replicated state machine behind [`ReplicatedEntityStore`](super::ReplicatedEntityStore). A
-/// replica keeps the records [on disk](crate::replicated_log#states-on-disk).
+/// replica keeps the records [on disk](crate::replicated_log::guide#states-on-disk).
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct EntityStoreState {
     types: BTreeMap<String, StoredType>,
@@ -456,9 +456,8 @@ impl StateMachine for EntityStoreState {
     type Command = EntityStoreCommand;
     type Response = Response;
 
-    // Earlier versions had other records, and are refused.
-    const VERSION: u32 = 5;
-    const STATE_VERSION: u32 = 5;
+    const VERSION: u32 = FORMAT;
+    const STATE_VERSION: u32 = FORMAT;
 
     fn migrate(command: Stored<'_>) -> Result<Self::Command, CodecError> {
         unknown_format(command)

@@ -185,11 +185,9 @@ async fn scenario(node: &TestNode, rng: &mut SeededRng) {
 
 #[test]
 fn projections_miss_and_reorder_nothing_under_random_faults() {
-    let config = DurableConfig {
-        snapshot_interval: 5,
-        event_retention: Some(ms(20)),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default()
+        .snapshot_interval(5)
+        .event_retention(ms(20));
     let coverage = for_nodes(0..4, &config, &scenario);
     coverage.require(["short page", "fenced write", "repeated item"].map(|it| (it, 1)));
     coverage.require(["wait", "trimmed feed"].map(|it| (it, 1)));

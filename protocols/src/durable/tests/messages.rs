@@ -59,13 +59,11 @@ async fn scenario(node: &TestNode, rng: &mut SeededRng) {
 
 #[test]
 fn messages_arrive_once_and_in_order_under_random_faults() {
-    let config = DurableConfig {
-        max_in_flight: 4,
-        max_concurrent_recipients: 2,
-        max_attempts: 2,
-        retry_delays: ms(5)..=ms(20),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default()
+        .max_in_flight(4)
+        .max_concurrent_recipients(2)
+        .max_attempts(2)
+        .retry_delays(ms(5)..=ms(20));
     let coverage = for_nodes(0..4, &config, &scenario);
     coverage.require(["lost response", "fenced write", "retried", "discarded"].map(|it| (it, 1)));
 }

@@ -98,10 +98,7 @@ pub(super) async fn start_sharding(system: &System) -> Sharding {
     let log = ReplicatedLog::<ShardMap<MemberId>>::builder(&node, "shards");
     let log = log.initial_member("shards".parse().expect("valid name"), MemberKind::Voter, "");
     let log = log.start(system, journal).await.expect("the log starts");
-    let config = ShardingConfig {
-        shard_count: SHARDS,
-        ..ShardingConfig::default()
-    };
+    let config = ShardingConfig::default().shard_count(SHARDS);
     let sharding = Sharding::builder(&node, "region").config(config);
     let sharding = sharding.coordinator_log(&log).start(system).await;
     sharding.expect("sharding starts")

@@ -123,10 +123,7 @@ async fn play(system: &System, seed: u64, faults: Faults, worker: Worker) -> Vec
     let store = Arc::new(FaultyStore::new(seed));
     let runtime = EntityRuntime::new(system, &sharding, Arc::<FaultyStore>::clone(&store));
     // With few slots, tasks also wait in the store.
-    let config = DurableConfig {
-        max_running_tasks: 3,
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default().max_running_tasks(3);
     let started = runtime.start::<Worker>(config, move |_| worker.clone());
     started.await.expect("the name is free");
     let workers = runtime.entities::<Worker>();

@@ -119,12 +119,10 @@ async fn check(node: &TestNode) {
 #[test]
 fn timers_fire_once_and_never_early_under_random_faults() {
     // With two recipients, only four due timers are read at once.
-    let config = DurableConfig {
-        max_concurrent_recipients: 2,
-        max_attempts: 2,
-        retry_delays: ms(5)..=ms(20),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default()
+        .max_concurrent_recipients(2)
+        .max_attempts(2)
+        .retry_delays(ms(5)..=ms(20));
     let coverage = for_nodes(0..4, &config, &scenario);
     coverage.require(["lost response", "fenced write", "discarded"].map(|it| (it, 1)));
     coverage.require(["replaced", "cancelled", "missed tick", "equal due time"].map(|it| (it, 1)));

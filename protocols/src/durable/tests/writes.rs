@@ -16,10 +16,7 @@ async fn scenario(node: &TestNode, rng: &mut SeededRng) {
 
 #[test]
 fn calls_take_effect_once_and_before_their_replies_under_random_faults() {
-    let config = DurableConfig {
-        snapshot_interval: 10,
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default().snapshot_interval(10);
     let coverage = for_nodes(0..4, &config, &scenario);
     coverage.require(["lost request", "repeated write", "fenced write"].map(|it| (it, 1)));
 }

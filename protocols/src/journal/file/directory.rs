@@ -163,7 +163,8 @@ impl Directory for OsDirectory {
         let describe = |entry: io::Result<fs::DirEntry>| {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            Ok((name, entry.metadata()?.len()))
+            // On Windows, the length in a directory entry can be out of date.
+            Ok((name, fs::symlink_metadata(entry.path())?.len()))
         };
         fs::read_dir(&self.path)?.map(describe).collect()
     }

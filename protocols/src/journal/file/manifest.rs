@@ -6,7 +6,7 @@ use super::frame::{self, SECTOR};
 pub(super) const MANIFEST: &str = "manifest";
 
 /// The start of the file, which names the format.
-const MAGIC: &[u8] = b"greenroom log 1\n";
+const MAGIC: &[u8] = b"greenroom wal 1\n";
 
 /// A limit on sector numbers that keeps byte positions from overflowing. It allows 2 EiB of writes.
 pub(super) const MAX_SECTOR: u64 = 1 << 52;

@@ -40,7 +40,7 @@ const COMPACTION_STEPS: u64 = 128;
 ///
 /// ```
 /// use greenroom::System;
-/// use greenroom::journal::{FileStorage, JournalStore};
+/// use greenroom::unstable::journal::{FileStorage, JournalStore};
 ///
 /// # async fn example(system: &System) -> Result<(), Box<dyn std::error::Error>> {
 /// let journals = JournalStore::open(system, "journals", FileStorage::open("journals")?).await?;

@@ -59,6 +59,8 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// Starts a replica of the [external log](crate::replicated_log::external) `name` in `store`.
     /// It catches up in the background, and runs until `system` stops or all handles are dropped.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// `token_floor` is passed to [`StateMachine::raise_tokens`] on all replicas before the first
     /// command from this one, and soon after it has caught up if there is none. Use 0, unless the
     /// store was restored from a backup.
@@ -70,6 +72,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// # Panics
     ///
     /// Panics if called outside of a tokio runtime.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub fn from_store(
         system: &System,
         name: &str,

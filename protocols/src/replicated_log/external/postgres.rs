@@ -13,7 +13,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 
 use super::store::{LogStore, Page, Position, StoreError};
-use crate::postgres_client::{Pool, PooledConnection, Postgres, PostgresError};
+use crate::postgres_client::{PooledConnection, Postgres, PostgresError, PostgresPool};
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_logs (log text PRIMARY KEY, last_index bigint NOT NULL);
@@ -80,7 +80,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// itself, and works behind PgBouncer.
 #[derive(Debug)]
 pub struct PostgresLogStore {
-    pool: Pool,
+    pool: PostgresPool,
     name: String,
     /// The quoted schema. The pool selects it only within transactions.
     schema: Option<String>,
@@ -101,7 +101,7 @@ impl PostgresLogStore {
     ///
     /// If cancelled, the tables may have been created.
     pub async fn open(postgres: &Postgres, name: &str) -> Result<Self, PostgresError> {
-        let pool = Pool::open(postgres, 2, "10s").await?;
+        let pool = PostgresPool::open(postgres, 2, "10s").await?;
         pool.create_table("greenroom_log_snapshots", SCHEMA_SQL)
             .await?;
         Ok(Self {

@@ -47,8 +47,8 @@ const MAX_ID_LEN: usize = 512;
 /// The start of the name of each step's entity type.
 pub(crate) const STEP_TYPE_PREFIX: &str = "greenroom.steps.";
 
-/// A handle to one service in a [choreographed](super#choreography) saga, which has no central
-/// orchestrator. Cheap to clone.
+/// A handle to one service in a [choreographed](super::guide#choreography) saga, which has no
+/// central orchestrator. Cheap to clone.
 ///
 /// Each service has the whole definition but runs only its own steps. It executes a step once it
 /// learns that all of the step's dependencies have completed, and compensates the step once it
@@ -65,6 +65,18 @@ pub(crate) const STEP_TYPE_PREFIX: &str = "greenroom.steps.";
 /// let outcome = trips.run("trip-1", 3).await?;
 /// # Ok(()) }
 /// ```
+///
+/// # Limits
+///
+/// - A saga needs the store of the entities, and waits while no node runs one of its steps.
+///   `greenroom tasks` lists the steps that fail.
+/// - With *n* steps, it sends about *n*² messages. Its ID is retained for at least a minute.
+/// - Its input and each result are limited to a quarter of a commit, divided by *n* + 1: about 60
+///   kB for three steps in a replicated log. A step with a larger result completes and logs an
+///   error. A later step that reads the result fails until a release stops reading it.
+/// - To change the steps, first give all services the new definition as a
+///   [previous version](SagaDefinition::with_previous_version), and swap the two in the next
+///   release. A node that lacks the definition of a saga parks its messages.
 pub struct Choreography<I> {
     runtime: EntityRuntime,
     service: Arc<Service>,
@@ -84,6 +96,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
     /// Runs the named `steps` of the sagas `name` on this node. Nodes that have the same step share
     /// its work, and take over from each other.
     ///
+    /// **Unstable** (feature `unstable`): any release can change it.
+    ///
     /// # Errors
     ///
     /// Returns a [`SagaError`] if `name` is invalid, this node already runs one of `steps`, or
@@ -92,6 +106,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
     /// # Cancel safety
     ///
     /// If the future is dropped, some of the steps may run on this node.
+    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     pub async fn open<O>(
         runtime: &EntityRuntime,
         name: &str,

@@ -89,12 +89,10 @@ impl SagaHost {
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
             let client = SagaClient::new(runtime, name);
-            let config = DurableConfig {
-                max_backlog: config.max_due_timers,
+            let config = DurableConfig::default()
+                .max_backlog(config.max_due_timers)
                 // An outcome fails only while no node hosts its entity, which parks it if need be.
-                max_attempts: u32::MAX,
-                ..DurableConfig::default()
-            };
+                .max_attempts(u32::MAX);
             let capabilities = definitions.iter().map(|it| it.capability()).collect();
             let host =
                 HostedType::without_entities(runtime, client.entity_type(), config, capabilities);
@@ -320,7 +318,7 @@ async fn refuse_during<T>(
     }
 }
 
-/// The sharded entity that passes requests to the task of its partition.
+/// The sharded actor that passes requests to the task of its partition.
 struct PartitionActor {
     sagas: Arc<SagaHost>,
     partition: Option<u8>,

@@ -28,7 +28,7 @@ fn sample(count: u64, size: usize) -> Vec<u8> {
 fn forge(length: u32, body: &[u8]) -> Vec<u8> {
     let length = length.to_le_bytes();
     let checksums = [&length[..], body].map(|bytes| crc32c(bytes).to_le_bytes());
-    let header = b"GRBACKUP\x02\0\0\0";
+    let header = b"GROOMBAK\x01\0\0\0";
     [header, &length[..], &checksums[0], body, &checksums[1]].concat()
 }
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, ops};
 
-use greenroom::durable::store::{EntityStore, EntityStoreState, ReplicatedEntityStore};
 use greenroom::remote::Node;
 use greenroom::testkit::MemoryNetwork;
+use greenroom::unstable::durable::store::{EntityStore, EntityStoreState, ReplicatedEntityStore};
 use greenroom::{Failure, System};
 use greenroom_protocols::backup::{self, Restore};
 use greenroom_protocols::inspect::{JournalItem, dump_journal};

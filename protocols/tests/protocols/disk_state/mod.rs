@@ -10,11 +10,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use greenroom::durable::EntityRuntime;
-use greenroom::durable::store::{
+use greenroom::remote::{Node, NodeBuilder};
+use greenroom::unstable::durable::EntityRuntime;
+use greenroom::unstable::durable::store::{
     EntityStore, EntityStoreState, Owner, Rejection, ReplicatedEntityStore, Scan, ShardWrite,
 };
-use greenroom::remote::{Node, NodeBuilder};
 use greenroom::{System, testkit};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, StorageError};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};

@@ -5,13 +5,14 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::store::{
-    EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture, run_conformance_suite,
-};
-use greenroom::durable::{DurableConfig, EntityRuntime, FeedItem, Projection};
-use greenroom::journal::StorageError;
+use greenroom::durable::{DurableConfig, FeedItem, Projection};
 use greenroom::prelude::*;
 use greenroom::testkit;
+use greenroom::unstable::durable::EntityRuntime;
+use greenroom::unstable::durable::store::{
+    EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture, run_conformance_suite,
+};
+use greenroom::unstable::journal::StorageError;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -168,10 +169,7 @@ fn custom_store_passes_conformance_suite() {
 /// Stores five events of the entity `ann`, and waits until it is passivated.
 async fn five_events(system: &System, store: Arc<CustomStore>) -> EntityRuntime {
     let runtime = start_runtime(system, store).await;
-    let config = DurableConfig {
-        passivate_after: Duration::from_secs(1),
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default().passivate_after(Duration::from_secs(1));
     let sums = runtime.start(config, |_| Sum).await;
     let sum = sums.expect("the name is free").get("ann");
     for _ in 0..5 {
@@ -225,7 +223,7 @@ fn projection_does_not_skip_a_missing_record() {
 }
 
 #[test]
-fn empty_shards_stay_empty_if_another_one_has_an_earlier_format() {
+fn empty_shards_stay_empty_if_another_one_has_a_newer_format() {
     testkit::run(1, async |system| {
         let store = Arc::new(CustomStore::default());
         store

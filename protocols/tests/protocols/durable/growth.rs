@@ -38,12 +38,10 @@ fn only_the_number_of_its_last_event_remains_of_a_deleted_entity() {
     testkit::run(1, async |system| {
         let store = Arc::new(CustomStore::default());
         let runtime = start_sharded_runtime(&system, store.clone(), 2).await;
-        let config = DurableConfig {
-            event_retention: Some(MINUTE),
-            request_retention: MINUTE,
-            snapshot_interval: 10,
-            ..DurableConfig::default()
-        };
+        let config = DurableConfig::default()
+            .event_retention(MINUTE)
+            .request_retention(MINUTE)
+            .snapshot_interval(10);
         let sums = runtime.start(config.clone(), |_| Sum).await.unwrap();
         let carts = runtime.start(config, |_| Cart).await.unwrap();
         let projection = Projection::to_entities("items", |_: FeedItem<Cart>, outbox| {
@@ -51,10 +49,7 @@ fn only_the_number_of_its_last_event_remains_of_a_deleted_entity() {
             Ok(())
         });
         runtime.project(projection).unwrap();
-        let config = SagaConfig {
-            retention: MINUTE,
-            ..SagaConfig::default()
-        };
+        let config = SagaConfig::default().retention(MINUTE);
         let key = |step: &StepContext<()>| step.id().to_owned();
         let order = SagaDefinition::builder("order")
             .config(config)

@@ -9,16 +9,19 @@ mod store_calls;
 use std::sync::Arc;
 
 use greenroom::codec::{CodecError, Stored};
-use greenroom::durable::store::{EntityStore, ReplicatedEntityStore, run_conformance_suite};
-use greenroom::durable::{
-    Call, CommandError, DurableConfig, DurableEntity, EntityRef, EntityRuntime,
-};
-use greenroom::journal::{JournalStore, MemoryDisk, MemoryStorage};
+use greenroom::durable::{Call, CommandError, DurableConfig, DurableEntity, EntityRef};
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom::replicated_log::{MemberKind, ReplicatedLog};
-use greenroom::sharding::{Sharding, ShardingConfig};
+use greenroom::replicated_log::ReplicatedLog;
+use greenroom::sharding::ShardingConfig;
 use greenroom::testkit;
+use greenroom::unstable::durable::EntityRuntime;
+use greenroom::unstable::durable::store::{
+    EntityStore, ReplicatedEntityStore, run_conformance_suite,
+};
+use greenroom::unstable::journal::{JournalStore, MemoryDisk, MemoryStorage};
+use greenroom::unstable::replicated_log::MemberKind;
+use greenroom::unstable::sharding::Sharding;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -52,10 +55,7 @@ async fn start_sharded_runtime(
     shard_count: u32,
 ) -> EntityRuntime {
     let (node, log) = start_log(system, "shards", &MemoryDisk::default()).await;
-    let config = ShardingConfig {
-        shard_count,
-        ..ShardingConfig::default()
-    };
+    let config = ShardingConfig::default().shard_count(shard_count);
     let sharding = Sharding::builder(&node, "region").config(config);
     let sharding = sharding.coordinator_log(&log).start(system).await;
     EntityRuntime::new(system, &sharding.expect("sharding starts"), store)

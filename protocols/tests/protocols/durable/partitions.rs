@@ -4,13 +4,13 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::store::{
-    EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture,
-};
 use greenroom::durable::{DurableConfig, FeedItem, Projection, Schedule};
-use greenroom::journal::StorageError;
 use greenroom::prelude::*;
 use greenroom::testkit;
+use greenroom::unstable::durable::store::{
+    EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture,
+};
+use greenroom::unstable::journal::StorageError;
 use greenroom_protocols_core::sharding::shard_of;
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -123,12 +123,10 @@ async fn check_outage(system: System, delay: Duration) {
     let store = Arc::new(Halves::default());
     let runtime = start_sharded_runtime(&system, store.clone(), SHARDS).await;
     // What waits for the second partition exceeds each of these limits.
-    let config = DurableConfig {
-        max_backlog: 200,
-        max_concurrent_recipients: 2,
-        max_attempts: 5,
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default()
+        .max_backlog(200)
+        .max_concurrent_recipients(2)
+        .max_attempts(5);
     let relays = runtime.start(config, |_| Relay).await.unwrap();
     let ([sender, hub, ann, bob], down) = (keys(&store, 0), keys::<20>(&store, 1));
     let pass = async |from: &String, path: &[&String]| {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::store::{EntityStore, ReplicatedEntityStore};
 use greenroom::durable::{CommandError, DurableConfig, Schedule};
-use greenroom::journal::MemoryDisk;
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaError, Sagas, StepContext};
 use greenroom::testkit;
+use greenroom::unstable::durable::store::{EntityStore, ReplicatedEntityStore};
+use greenroom::unstable::journal::MemoryDisk;
 use tokio::time::sleep;
 
 use super::{start_log, start_runtime};
@@ -57,11 +57,9 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
         let (_, log) = start_log(&system, "events", &MemoryDisk::default()).await;
         let store = ReplicatedEntityStore::new(&log);
         let runtime = start_runtime(&system, Arc::new(store.clone())).await;
-        let config = DurableConfig {
-            event_retention: Some(60 * SECOND),
-            snapshot_interval: 5,
-            ..DurableConfig::default()
-        };
+        let config = DurableConfig::default()
+            .event_retention(60 * SECOND)
+            .snapshot_interval(5);
         let tallies = runtime.start(config, |_| Tally);
         let tallies = tallies.await.unwrap();
         let key = |step: &StepContext<()>| step.id().to_owned();

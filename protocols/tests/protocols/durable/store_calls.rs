@@ -5,19 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use greenroom::durable::store::{
-    EntityStore, Owner, Page, Rejection, ReplicatedEntityStore, Scan, ShardWrite, StoreFuture,
-};
-use greenroom::durable::{
-    DurableConfig, EntityRuntime, FeedItem, Projection, ProjectionAction, Schedule,
-};
-use greenroom::journal::{MemoryDisk, StorageError};
+use greenroom::durable::{DurableConfig, FeedItem, Projection, ProjectionAction, Schedule};
 use greenroom::prelude::*;
 use greenroom::testkit;
+use greenroom::unstable::durable::EntityRuntime;
+use greenroom::unstable::durable::store::{
+    EntityStore, Owner, Page, Rejection, ReplicatedEntityStore, Scan, ShardWrite, StoreFuture,
+};
+use greenroom::unstable::journal::{MemoryDisk, StorageError};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{Sum, SumCalls as _, start_log, start_sharded_runtime};
+
+/// The default of `DurableConfig::passivate_after`.
+const PASSIVATE_AFTER: Duration = Duration::from_secs(120);
 
 /// The time that a write takes.
 const LATENCY: Duration = Duration::from_millis(20);
@@ -251,7 +253,7 @@ fn loads_do_not_read_the_large_commands_of_request_ids() {
             let call = rig.notes.get(&(100 + number % 8)).note("x".repeat(20_000));
             call.request_id(number.to_string()).await.unwrap();
         }
-        sleep(3 * config.passivate_after).await;
+        sleep(3 * PASSIVATE_AFTER).await;
         rig.take_calls();
         for key in 100..108 {
             rig.notes.get(&key).tick(0).await.unwrap();
@@ -264,10 +266,7 @@ fn loads_do_not_read_the_large_commands_of_request_ids() {
 #[test]
 fn request_ids_are_looked_up_only_if_they_may_be_stored() {
     for (max_cached_request_ids, lookups) in [(1_000, 1..=3), (10, 200..=250)] {
-        let config = DurableConfig {
-            max_cached_request_ids,
-            ..DurableConfig::default()
-        };
+        let config = DurableConfig::default().max_cached_request_ids(max_cached_request_ids);
         Rig::run(&config, async |rig| {
             let call = |id: u64| {
                 rig.notes
@@ -286,7 +285,7 @@ fn request_ids_are_looked_up_only_if_they_may_be_stored() {
                     for id in 1..=*ids.end() {
                         assert_eq!(call(id).await, Ok(id));
                     }
-                    sleep(3 * config.passivate_after).await;
+                    sleep(3 * PASSIVATE_AFTER).await;
                 }
                 rig.take_calls();
             }
@@ -302,7 +301,7 @@ fn load_is_one_read_without_the_events_that_the_snapshot_has() {
         for _ in 0..399 {
             call().await.unwrap();
         }
-        sleep(3 * config.passivate_after).await;
+        sleep(3 * PASSIVATE_AFTER).await;
         rig.take_calls();
         assert_eq!(call().request_id("new").await, Ok(400));
         let calls = rig.take_calls();
@@ -312,10 +311,7 @@ fn load_is_one_read_without_the_events_that_the_snapshot_has() {
 
 #[test]
 fn projection_reads_only_what_exceeds_its_buffer_and_stores_few_cursors() {
-    let config = DurableConfig {
-        projection_buffer_size: 100_000,
-        ..DurableConfig::default()
-    };
+    let config = DurableConfig::default().projection_buffer_size(100_000);
     Rig::run(&config, async |rig| {
         let audit = Projection::at_least_once("audit", |_: FeedItem<Notes>| ready(Ok(())));
         let audit = rig.runtime.project(audit).unwrap();

@@ -2,8 +2,8 @@
 
 use greenroom::testkit;
 use greenroom_protocols::journal::{
-    CorruptRecord, CorruptionKind, Journal, JournalError, JournalStore, MemoryDisk, MemoryStorage,
-    RecordKey, WriteBatch,
+    CorruptionKind, Journal, JournalError, JournalStore, MemoryDisk, MemoryStorage, RecordKey,
+    WriteBatch,
 };
 
 fn record_key(index: u64) -> RecordKey {
@@ -59,13 +59,12 @@ fn misdirected_write_is_reported_with_its_original_key() {
         record_key(3),
         CorruptionKind::MisdirectedWrite(record_key(1)),
     );
+    let Err(JournalError::Corrupt(record)) = error else {
+        panic!("expected a corrupt record: {error:?}");
+    };
     assert_eq!(
-        error,
-        Err(JournalError::Corrupt(CorruptRecord {
-            journal: "5".into(),
-            key,
-            kind
-        }))
+        (&*record.journal, record.key, record.kind),
+        ("5", key, kind)
     );
 }
 

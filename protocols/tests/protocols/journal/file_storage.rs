@@ -44,6 +44,26 @@ fn regular_file_is_refused() {
 }
 
 #[test]
+fn newer_format_is_refused_and_left_untouched() {
+    let dir = TempDir::new().unwrap();
+    let mut storage = FileStorage::open(&dir).unwrap();
+    storage.write(put(1, 1, 10)).unwrap();
+    drop(storage);
+    let paths = ["manifest", "0000000000000000.segment"].map(|it| dir.path().join(it));
+    let mut manifest = fs::read(&paths[0]).unwrap();
+    manifest[..16].copy_from_slice(b"greenroom wal 2\n");
+    let (body, checksum) = manifest.split_last_chunk_mut().unwrap();
+    *checksum = crc32c::crc32c(body).to_le_bytes();
+    fs::write(&paths[0], manifest).unwrap();
+
+    let contents = || paths.each_ref().map(|it| fs::read(it).unwrap());
+    let before = contents();
+    let error = refusal(dir.path());
+    assert!(error.contains("newer release"), "{error}");
+    assert!(contents() == before);
+}
+
+#[test]
 fn one_writer_or_many_readers_open_a_storage() {
     let dir = TempDir::new().unwrap();
     FileStorage::open_read_only(&dir).unwrap_err();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use greenroom::testkit::run_cluster;
 use greenroom_protocols::membership::{
-    BroadcastPayload, Event, MemberId, MemberState, Membership, Metadata, NotAMember,
+    BroadcastPayload, MemberId, MemberState, Membership, MembershipEvent, Metadata, NotAMember,
 };
 use tokio::time::{sleep, timeout};
 
@@ -32,12 +32,12 @@ fn broadcast_and_metadata_update_reach_every_member_once() {
         for name in &NODES[1..] {
             let events = members.get(name).take_events();
             let is_ann = |sender: &MemberId| sender.name.as_str() == "ann";
-            let is_broadcast = |event: &&Event| {
-                matches!(event, Event::BroadcastReceived(sender, received)
+            let is_broadcast = |event: &&MembershipEvent| {
+                matches!(event, MembershipEvent::BroadcastReceived(sender, received)
                     if is_ann(sender) && *received == payload)
             };
-            let is_update = |event: &&Event| {
-                matches!(event, Event::Updated(member)
+            let is_update = |event: &&MembershipEvent| {
+                matches!(event, MembershipEvent::Updated(member)
                     if member.metadata == metadata)
             };
             assert_eq!(
@@ -62,7 +62,10 @@ fn graceful_leave_is_reported_as_left_and_allows_rejoin() {
         ann.take_events();
         let eve = members.get("eve");
         eve.membership.leave().await.expect("eve is a member");
-        assert_eq!(eve.membership.members().await, Err(NotAMember));
+        assert!(matches!(
+            eve.membership.members().await,
+            Err(NotAMember { .. })
+        ));
         members
             .wait_for_convergence(&NODES[..4], Duration::from_secs(1))
             .await;
@@ -75,7 +78,10 @@ fn graceful_leave_is_reported_as_left_and_allows_rejoin() {
             "{state:?}"
         );
         let events = ann.take_events();
-        assert!(matches!(&events[..], [Event::Left(_)]), "{events:?}");
+        assert!(
+            matches!(&events[..], [MembershipEvent::Left(_)]),
+            "{events:?}"
+        );
         // The node stays reachable after it has left the cluster.
         ann.lookup_greeter("eve")
             .await
@@ -111,7 +117,10 @@ fn system_shutdown_leaves_the_cluster_gracefully() {
             .expect("shutdown succeeds");
         sleep(Duration::from_secs(60)).await;
         let events = ann.take_events();
-        assert!(matches!(&events[..], [Event::Left(_)]), "{events:?}");
+        assert!(
+            matches!(&events[..], [MembershipEvent::Left(_)]),
+            "{events:?}"
+        );
     });
 }
 

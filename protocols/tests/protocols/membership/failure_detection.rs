@@ -5,7 +5,7 @@ use std::time::Duration;
 use greenroom::StopReason;
 use greenroom::prelude::*;
 use greenroom::testkit::{for_seeds, run_cluster};
-use greenroom_protocols::membership::Event;
+use greenroom_protocols::membership::MembershipEvent;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::support::{GreeterCalls, GreeterMsg, NODES, TestMembers};
@@ -15,9 +15,9 @@ const fn secs(secs: u64) -> Duration {
 }
 
 /// Returns the names of the members in all `Down` events.
-fn down_names(events: &[Event]) -> Vec<&str> {
+fn down_names(events: &[MembershipEvent]) -> Vec<&str> {
     let down = events.iter().filter_map(|event| match event {
-        Event::Down(members) => Some(members),
+        MembershipEvent::Down(members) => Some(members),
         _ => None,
     });
     down.flatten()
@@ -68,9 +68,10 @@ fn restarted_node_has_new_generation_and_old_refs_stay_dead() {
         assert_ne!(members.view("ann").await, before);
         let events = ann.take_events();
         assert_eq!(down_names(&events), ["cal"]);
-        assert!(
-            matches!(events.last(), Some(Event::Joined(member)) if member.id.name.as_str() == "cal")
-        );
+        assert!(matches!(
+            events.last(),
+            Some(MembershipEvent::Joined(member)) if member.id.name.as_str() == "cal"
+        ));
         assert_node_lost(&greeter).await;
         ann.lookup_greeter("cal")
             .await

@@ -10,7 +10,7 @@ use greenroom::SlowSubscriber;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, NodeBuilder};
 use greenroom::testkit::TestCluster;
-use greenroom_protocols::membership::{Event, Membership};
+use greenroom_protocols::membership::{Membership, MembershipEvent};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -27,12 +27,12 @@ impl Greeter {
 }
 
 /// An actor that records the membership events of its node.
-struct EventRecorder(Arc<Mutex<Vec<Event>>>);
+struct EventRecorder(Arc<Mutex<Vec<MembershipEvent>>>);
 
 impl Actor for EventRecorder {
-    type Msg = Event;
+    type Msg = MembershipEvent;
 
-    async fn handle(&mut self, event: Event, _: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, event: MembershipEvent, _: &mut Context<Self>) -> ActorResult {
         self.0.lock().push(event);
         Ok(())
     }
@@ -44,7 +44,7 @@ pub(crate) struct TestMember {
     pub(crate) system: System,
     pub(crate) node: Node,
     pub(crate) membership: Membership,
-    events: Arc<Mutex<Vec<Event>>>,
+    events: Arc<Mutex<Vec<MembershipEvent>>>,
 }
 
 /// All members of a test's cluster, by name.
@@ -142,7 +142,7 @@ impl TestMember {
     }
 
     /// Returns the events received since the previous call.
-    pub(crate) fn take_events(&self) -> Vec<Event> {
+    pub(crate) fn take_events(&self) -> Vec<MembershipEvent> {
         std::mem::take(&mut self.events.lock())
     }
 }

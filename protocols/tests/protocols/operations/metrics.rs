@@ -94,13 +94,7 @@ fn trips() -> SagaDefinition<u8> {
         _ => ready(Ok(())),
     };
     let definition = SagaDefinition::builder("trips")
-        .config(SagaConfig {
-            steps: StepConfig {
-                max_compensation_attempts: 1,
-                ..StepConfig::default()
-            },
-            ..SagaConfig::default()
-        })
+        .config(SagaConfig::default().steps(StepConfig::default().max_compensation_attempts(1)))
         .compensatable("hotel", [], |_: StepContext<u8>| ready(Ok(())), cancel)
         .compensatable("flight", ["hotel"], book, cancel);
     definition.build().expect("the definition is valid")
@@ -231,7 +225,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
     let text = recorder.handle().render();
     let reported = metric_names(&text);
     let rules = fs::read_to_string(repository_file("deploy/alerts.yml")).unwrap();
-    let docs = fs::read_to_string(repository_file("docs/operations.md")).unwrap();
+    let docs = fs::read_to_string(repository_file("docs/metrics.md")).unwrap();
     let rows = docs
         .lines()
         .filter(|line| line.starts_with("| `greenroom_"));
@@ -268,7 +262,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
         let has_prefix = |prefix: &&str| name["greenroom_".len()..].starts_with(prefix);
         let name = name.trim_end_matches("_sum").trim_end_matches("_count");
         let is_documented = documented.contains(name) || other_pages.iter().any(has_prefix);
-        assert!(is_documented, "{name} is not in docs/operations.md");
+        assert!(is_documented, "{name} is not in docs/metrics.md");
     }
 }
 

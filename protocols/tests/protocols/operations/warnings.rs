@@ -20,6 +20,7 @@ impl Warnings {
         Self(Arc::default(), Some(level))
     }
 
+    #[cfg(unix)]
     pub(super) fn clear(&self) {
         self.0.lock().clear();
     }

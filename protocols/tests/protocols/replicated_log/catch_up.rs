@@ -19,12 +19,10 @@ const SECOND: Duration = Duration::from_secs(1);
 fn run(max_follower_lag: Option<usize>, latency: Option<Duration>) -> ([u64; 2], u64) {
     const LATENCY: Duration = Duration::from_millis(20);
     testkit::run_cluster(1, async |cluster| {
-        let config = RaftConfig {
-            max_size_per_msg: 2 << 10,
-            max_inflight_msgs: 2,
-            max_follower_lag,
-            ..RaftConfig::default()
-        };
+        let config = RaftConfig::default()
+            .max_size_per_msg(2 << 10)
+            .max_inflight_msgs(2)
+            .max_follower_lag(max_follower_lag);
         let replicas = TestReplicas::<KeyValue>::default();
         let kinds = NODES.map(|name| (name, MemberKind::Voter));
         let disk = MemoryDisk::default;

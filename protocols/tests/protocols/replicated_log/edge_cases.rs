@@ -339,11 +339,11 @@ fn invalid_config_is_rejected_without_waiting_for_peers() {
         let log = log
             .initial_member(ann, MemberKind::Voter, "")
             .initial_member(bea, MemberKind::Voter, "");
-        let log = log.config(RaftConfig {
-            election_timeout_min: ms(500),
-            election_timeout_max: ms(400),
-            ..RaftConfig::default()
-        });
+        let log = log.config(
+            RaftConfig::default()
+                .election_timeout_min(ms(500))
+                .election_timeout_max(ms(400)),
+        );
         let started = timeout(ms(100), log.start(&system, store.journal(1))).await;
         let error = started.expect("no timeout").expect_err("invalid config");
         assert!(matches!(error, StartError::Replica(_)), "{error}");
@@ -406,12 +406,10 @@ fn replicas_with_different_timeouts_keep_one_leader_with_a_lease() {
         let start = NODES.map(|name| {
             // The heartbeats of the others are too rare for cal, unless they adapt.
             let factor = if name == "cal" { 1 } else { 20 };
-            let config = RaftConfig {
-                heartbeat_interval: ms(50 * factor),
-                election_timeout_min: ms(500 * factor),
-                election_timeout_max: ms(1_000 * factor),
-                ..RaftConfig::default()
-            };
+            let config = RaftConfig::default()
+                .heartbeat_interval(ms(50 * factor))
+                .election_timeout_min(ms(500 * factor))
+                .election_timeout_max(ms(1_000 * factor));
             replicas.add_with_disk(cluster, name, kinds.clone(), MemoryDisk::default(), config)
         });
         join_all(start).await;

@@ -2,9 +2,10 @@
 
 use futures::future::join_all;
 use greenroom::System;
-use greenroom::journal::Journal;
 use greenroom::remote::Node;
-use greenroom::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom::replicated_log::ReplicatedLog;
+use greenroom::unstable::journal::Journal;
+use greenroom::unstable::replicated_log::MemberKind;
 
 use super::support::{Command, NODES, Registers};
 

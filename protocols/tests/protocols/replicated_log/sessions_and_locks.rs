@@ -8,7 +8,7 @@ use greenroom::testkit::{for_seeds, run_cluster};
 use greenroom_protocols::inspect::Inspector;
 use greenroom_protocols::lock::{self, LockError, Locks};
 use greenroom_protocols::replicated_log::{
-    KeyValue, KvCommand, ProposeError, SessionRequest, Sessions, VersionConflict,
+    KeyValue, KvCommand, ProposeError, SessionRequest, Sessions,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -85,7 +85,7 @@ fn compare_and_swap_rejects_stale_version() {
         let stale = ann
             .propose(KvCommand::CompareAndSwap(key(), version, None))
             .await;
-        assert_eq!(stale, Ok(Err(VersionConflict(new_version))));
+        assert_eq!(stale.unwrap().unwrap_err().0, new_version);
         let entry = replicas
             .log("cal")
             .read(|sessions| sessions.state_machine().get("price").cloned())

@@ -12,8 +12,8 @@ use greenroom_protocols::journal::{
     Journal, JournalStore, MemoryDisk, MemoryStorage, Storage, WriteBatch,
 };
 use greenroom_protocols::replicated_log::{
-    KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicaId, ReplicatedLog,
-    SnapshotReader, StateMachine, Status,
+    KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, RaftStatus, ReplicaId,
+    ReplicatedLog, SnapshotReader, StateMachine,
 };
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::Semaphore;
@@ -49,17 +49,14 @@ async fn start_with_journal<A: StateMachine>(
     }
     let journal = open_journal(&system, storage).await;
     // This also limits the entries that a leader keeps for a follower that is behind.
-    let config = RaftConfig {
-        max_uncommitted_size: 8 << 20,
-        ..RaftConfig::default()
-    };
+    let config = RaftConfig::default().max_uncommitted_size(8 << 20);
     let log = log.config(config).snapshot_every(snapshot_every);
     let log = log.start(&system, journal.clone());
     let log = log.await.expect("the log starts");
     ((system, log), journal)
 }
 
-async fn status<A: StateMachine>(log: &ReplicatedLog<A>) -> Status {
+async fn status<A: StateMachine>(log: &ReplicatedLog<A>) -> RaftStatus {
     let raft = log.raft_handle().expect("the log uses Raft");
     raft.status().await.expect("the replica runs")
 }

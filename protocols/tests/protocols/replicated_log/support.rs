@@ -6,10 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use greenroom::System;
-use greenroom::journal::{JournalStore, MemoryDisk, MemoryStorage, Storage};
 use greenroom::remote::{Node, NodeBuilder};
-use greenroom::replicated_log::{MemberKind, RaftConfig, ReplicatedLog, StateMachine};
+use greenroom::replicated_log::{RaftConfig, ReplicatedLog, StateMachine};
 use greenroom::testkit::{MemoryNetwork, TestCluster};
+use greenroom::unstable::journal::{JournalStore, MemoryDisk, MemoryStorage, Storage};
+use greenroom::unstable::replicated_log::MemberKind;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

@@ -1,4 +1,4 @@
-//! An entity type for tests that need only shards.
+//! An actor type for tests that need only shards.
 
 use greenroom::prelude::*;
 use greenroom_protocols::sharding::Sharding;
@@ -11,8 +11,8 @@ impl Idle {
     fn ping(&mut self) {}
 }
 
-/// Makes the node a host of the entity type `idle`.
+/// Makes the node a host of the actor type `idle`.
 pub(crate) async fn host_idle(sharding: Sharding) -> Result<Sharding, SpawnError> {
-    sharding.entities("idle", |_: &u32, _| Idle).await?;
+    sharding.sharded_actors("idle", |_: &u32, _| Idle).await?;
     Ok(sharding)
 }

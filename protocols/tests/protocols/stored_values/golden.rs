@@ -1,4 +1,4 @@
-//! Pins the stored format. `GREENROOM_GOLDEN=write` rewrites the files, which breaks existing data.
+//! Pins the stored format. `GREENROOM_GOLDEN=write` creates only the files that are missing.
 
 use std::{env, fs};
 
@@ -25,7 +25,9 @@ fn hex(bytes: &[u8]) -> String {
 
 fn golden(name: &str, generate: impl FnOnce() -> String) -> String {
     let path = format!("golden/{name}.txt");
-    if env::var("GREENROOM_GOLDEN").is_ok_and(|mode| mode == "write") {
+    if env::var("GREENROOM_GOLDEN").is_ok_and(|mode| mode == "write")
+        && !fs::exists(&path).expect(&path)
+    {
         fs::write(&path, generate()).expect(&path);
     }
     fs::read_to_string(&path).expect(&path)

@@ -11,15 +11,13 @@ use std::time::Duration;
 
 use cases::{New, Old, Plain, Untagged, cases, unstorable};
 use greenroom::codec::{CodecError, Stored};
-use greenroom::durable::store::EntityStoreState;
 use greenroom::durable::{DurableConfig, EntityContext, entity};
+use greenroom::unstable::durable::store::EntityStoreState;
 use greenroom_protocols::journal::MemoryDisk;
 use greenroom_protocols::replicated_log::StateMachine;
 use greenroom_protocols::saga::{Choreography, SagaDefinition, SagaError, SagaOutcome, Sagas};
 use serde::{Deserialize, Serialize};
 use stores::{Payload, STORES, Store, on_disk, open_log, open_runtime};
-
-use crate::replicated_log::support::{Command, Registers};
 
 impl Payload for Old {}
 impl Payload for New {}
@@ -184,19 +182,35 @@ fn nothing_is_compacted_behind_an_unreadable_snapshot() {
     }
 }
 
+/// Stands for the entity store of a later release.
+#[derive(Default, Serialize, Deserialize)]
+struct NextFormat(u64);
+
+impl StateMachine for NextFormat {
+    type Command = u64;
+    type Response = ();
+
+    const VERSION: u32 = 2;
+    const STATE_VERSION: u32 = 2;
+
+    fn apply(&mut self, amount: u64) {
+        self.0 += amount;
+    }
+}
+
 #[test]
-fn entity_store_refuses_a_log_of_version_1_and_keeps_its_data() {
+fn entity_store_refuses_a_newer_log_and_keeps_its_data() {
     // Without and with a snapshot.
     for count in [1, 25] {
         let disk = MemoryDisk::default();
         let add = |writes: u64| {
             on_disk(&disk, async |system, journal_store| {
-                let log = open_log::<Registers>(system, &journal_store).await?;
+                let log = open_log::<NextFormat>(system, &journal_store).await?;
                 for _ in 0..writes {
-                    log.propose(&Command::Add(0, 1)).await?;
+                    log.propose(&1).await?;
                 }
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                Ok(log.read(|registers| registers.value(0)).await?)
+                Ok(log.read(|state| state.0).await?)
             })
         };
         assert_eq!(add(count).unwrap(), count);
@@ -205,7 +219,7 @@ fn entity_store_refuses_a_log_of_version_1_and_keeps_its_data() {
             Ok(log.read(|_| ()).await?)
         });
         let error = opened.unwrap_err().to_string();
-        assert!(error.contains("no migration from version 1"), "{error}");
+        assert!(error.contains("no migration from version 2"), "{error}");
         assert_eq!(add(0).unwrap(), count);
     }
 }

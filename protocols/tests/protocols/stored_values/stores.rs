@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::codec::{CodecError, Stored};
-use greenroom::durable::store::ReplicatedEntityStore;
-use greenroom::durable::{
-    CommandTarget, DurableConfig, DurableEntity, EntityContext, EntityRuntime, Output,
-};
+use greenroom::durable::{CommandTarget, DurableConfig, DurableEntity, EntityContext, Output};
+use greenroom::unstable::durable::EntityRuntime;
+use greenroom::unstable::durable::store::ReplicatedEntityStore;
 use greenroom::{ActorResult, Failure, System};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, Sessions, StateMachine};
@@ -241,11 +240,9 @@ impl Store {
             input: value,
             seen: Arc::clone(&seen),
         };
-        let config = DurableConfig {
-            snapshot_interval: if self == Self::EntitySnapshot { 1 } else { 100 },
-            max_attempts: 1,
-            ..DurableConfig::default()
-        };
+        let config = DurableConfig::default()
+            .snapshot_interval(if self == Self::EntitySnapshot { 1 } else { 100 })
+            .max_attempts(1);
         let runtime = open_runtime(system, journal_store).await?;
         let ann = runtime
             .start(config, move |_| keeper.clone())

@@ -179,12 +179,10 @@ fn oldest_replacements_are_retired_and_their_epochs_are_not_reused() {
     testkit::run(1, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
         let node = start_sole_node(&system, "ann").await;
-        let config = RaftConfig {
-            heartbeat_interval: Duration::from_secs(5),
-            election_timeout_min: Duration::from_secs(20),
-            election_timeout_max: Duration::from_secs(40),
-            ..RaftConfig::default()
-        };
+        let config = RaftConfig::default()
+            .heartbeat_interval(Duration::from_secs(5))
+            .election_timeout_min(Duration::from_secs(20))
+            .election_timeout_max(Duration::from_secs(40));
         let log = ReplicatedLog::<DecisionLog>::builder(&node, "decisions");
         let log = log
             .initial_member("ann".parse().unwrap(), MemberKind::Voter, "")

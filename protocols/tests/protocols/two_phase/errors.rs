@@ -79,7 +79,7 @@ fn abort_error_names_the_participant_and_reason() {
         assert_eq!(one_phase, Err(TransactionError::Unknown));
         let invalid_key = ParticipantKey::from_static("x'; DROP TABLE accounts; --");
         let message = commit_error(coordinator.begin().enlist(&invalid_key, &adjust(5))).await;
-        let expected = "invalid participant or coordinator name";
+        let expected = "invalid two-phase commit configuration: `name`";
         assert!(message.contains(expected), "{message}");
     });
 }
@@ -93,7 +93,8 @@ fn names_are_validated_and_journals_have_one_owner() {
         let result = ParticipantKey::from_static("a/b")
             .open(&system, table, TwoPhaseConfig::default())
             .await;
-        let expected = "actor failed to start: invalid participant or coordinator name \"a/b\": \
+        let expected = "actor failed to start: invalid two-phase commit configuration: `name`: \
+                        \"a/b\" is not a participant or coordinator name: \
                         use 1 to 30 ASCII letters, digits, hyphens, dots or underscores";
         assert_eq!(result.map(drop).map_err(error), Err(expected.to_owned()));
         open_coordinator(&system, &store).await;

@@ -6,8 +6,6 @@ mod state;
 use std::time::Duration;
 
 use super::state_machine::AdaptiveLimiterCore;
-use super::{
-    AdaptiveLimiter, AdaptiveLimiterConfig, AdaptiveLimiterConfigError, LimitExceeded, Permit,
-};
+use super::{AdaptiveLimiter, AdaptiveLimiterConfig, AdaptivePermit, LimitExceeded};
 use crate::classification::Classification;
 use crate::test_support::ms;

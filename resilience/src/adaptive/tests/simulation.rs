@@ -18,7 +18,7 @@ struct Simulation {
     /// Mean time to process a call, excluding queueing.
     service_time: Duration,
     /// Calls in flight, ordered by completion time.
-    in_flight: BTreeMap<(Duration, u64), (Permit, Duration)>,
+    in_flight: BTreeMap<(Duration, u64), (AdaptivePermit, Duration)>,
     next_id: u64,
     /// The concurrency that the callers would reach without a limit.
     demand: usize,

@@ -10,7 +10,7 @@ use super::*;
 /// A limiter core with the permits of its calls in flight, oldest first.
 struct Harness {
     core: AdaptiveLimiterCore,
-    in_flight: VecDeque<Permit>,
+    in_flight: VecDeque<AdaptivePermit>,
     now: Duration,
 }
 
@@ -252,31 +252,36 @@ fn zero_latency_calls_grow_limit_by_bounded_steps() {
 fn invalid_config_is_rejected() {
     let error = |config: AdaptiveLimiterConfig| config.validate().expect_err("config is invalid");
     assert_eq!(
-        error(aimd().limit_range(0..=9)),
-        AdaptiveLimiterConfigError::ZeroMin
+        error(aimd().limit_range(0..=9)).key(),
+        "adaptive_concurrency.min_limit"
     );
     let empty = std::ops::RangeInclusive::new(9, 8);
-    let expected = AdaptiveLimiterConfigError::EmptyRange { min: 9, max: 8 };
-    assert_eq!(error(aimd().limit_range(empty)), expected);
-    let (initial, min, max) = (20, 30, 40);
-    let expected = AdaptiveLimiterConfigError::InitialOutOfBounds { initial, min, max };
-    assert_eq!(error(aimd().limit_range(30..=40)), expected);
     assert_eq!(
-        error(aimd().window(ms(0))),
-        AdaptiveLimiterConfigError::EmptyWindow
+        error(aimd().limit_range(empty)).key(),
+        "adaptive_concurrency.max_limit"
+    );
+    assert_eq!(
+        error(aimd().limit_range(30..=40)).key(),
+        "adaptive_concurrency.initial_limit"
+    );
+    assert_eq!(
+        error(aimd().window(ms(0))).key(),
+        "adaptive_concurrency.window"
     );
     for rate in [0.0, -1.0, 1.1] {
-        let expected = AdaptiveLimiterConfigError::InvalidFailureRate { rate };
-        assert_eq!(error(aimd().failure_rate(rate)), expected);
+        assert_eq!(
+            error(aimd().failure_rate(rate)).key(),
+            "adaptive_concurrency.failure_rate"
+        );
     }
     assert!(aimd().failure_rate(f64::NAN).validate().is_err());
     assert_eq!(
-        error(aimd().latency_threshold(ms(0))),
-        AdaptiveLimiterConfigError::ZeroLatencyThreshold
+        error(aimd().latency_threshold(ms(0))).key(),
+        "adaptive_concurrency.latency_threshold"
     );
     assert_eq!(
-        error(AdaptiveLimiterConfig::vegas().latency_threshold(ms(9))),
-        AdaptiveLimiterConfigError::UnusedLatencyThreshold
+        error(AdaptiveLimiterConfig::vegas().latency_threshold(ms(9))).key(),
+        "adaptive_concurrency.latency_threshold"
     );
     assert!(AdaptiveLimiter::new(aimd().limit_range(0..=9)).is_err());
 }

@@ -1,11 +1,8 @@
 //! Unit tests of the circuit breaker state machine.
 
 use super::*;
-use crate::backoff::{Backoff, BackoffError, Jitter};
-use crate::breaker::{
-    BreakerState, CircuitBreakerConfigError, Counts, ManualControl, OnCancel, StateTransition,
-    Window,
-};
+use crate::backoff::{Backoff, Jitter};
+use crate::breaker::{BreakerState, Counts, ManualControl, OnCancel, StateTransition, Window};
 
 #[test]
 fn count_window_trips_after_long_success_history() {
@@ -311,10 +308,9 @@ fn tolerates_backward_and_jumping_clock() {
 fn invalid_config_is_rejected() {
     let error = |config: CircuitBreakerConfig| config.validate().expect_err("config is invalid");
     for rate in [0.0, -0.1, 1.1, f64::INFINITY] {
-        let name = "failure rate";
         assert_eq!(
-            error(CircuitBreakerConfig::failure_rate(rate)),
-            CircuitBreakerConfigError::InvalidRate { name, rate }
+            error(CircuitBreakerConfig::failure_rate(rate)).key(),
+            "circuit_breaker.failure_rate"
         );
     }
     assert!(
@@ -324,51 +320,53 @@ fn invalid_config_is_rejected() {
     );
     let base = || CircuitBreakerConfig::failure_rate(0.5);
     assert_eq!(
-        error(CircuitBreakerConfig::consecutive_failures(0)),
-        CircuitBreakerConfigError::ZeroConsecutiveFailures
+        error(CircuitBreakerConfig::consecutive_failures(0)).key(),
+        "circuit_breaker.consecutive_failures"
     );
     assert_eq!(
-        error(base().slow_calls(ms(0), 0.5)),
-        CircuitBreakerConfigError::ZeroSlowCallThreshold
-    );
-    assert!(matches!(
-        error(base().slow_calls(ms(1), 2.0)),
-        CircuitBreakerConfigError::InvalidRate { .. }
-    ));
-    assert_eq!(
-        error(base().min_calls(0)),
-        CircuitBreakerConfigError::ZeroMinCalls
+        error(base().slow_calls(ms(0), 0.5)).key(),
+        "circuit_breaker.slow_calls.duration_threshold"
     );
     assert_eq!(
-        error(base().open_duration(ms(0))),
-        CircuitBreakerConfigError::ZeroOpenDuration
+        error(base().slow_calls(ms(1), 2.0)).key(),
+        "circuit_breaker.slow_calls.rate_threshold"
+    );
+    assert_eq!(
+        error(base().min_calls(0)).key(),
+        "circuit_breaker.min_calls"
+    );
+    assert_eq!(
+        error(base().open_duration(ms(0))).key(),
+        "circuit_breaker.open_duration"
     );
     let inverted = Backoff::exponential(ms(2)..=ms(1));
-    let (min, max) = (ms(2), ms(1));
-    let expected = CircuitBreakerConfigError::OpenBackoff(BackoffError::InvertedRange { min, max });
-    assert_eq!(error(base().open_backoff(inverted)), expected);
     assert_eq!(
-        error(base().half_open(HalfOpen::Calls(0))),
-        CircuitBreakerConfigError::ZeroHalfOpenCalls
+        error(base().open_backoff(inverted)).key(),
+        "circuit_breaker.open_duration.max"
     );
     assert_eq!(
-        error(base().half_open(HalfOpen::Ramp(ms(0)))),
-        CircuitBreakerConfigError::ZeroHalfOpenCalls
+        error(base().half_open(HalfOpen::Calls(0))).key(),
+        "circuit_breaker.half_open"
     );
     assert_eq!(
-        error(base().half_open_timeout(ms(0))),
-        CircuitBreakerConfigError::ZeroHalfOpenTimeout
+        error(base().half_open(HalfOpen::Ramp(ms(0)))).key(),
+        "circuit_breaker.half_open"
+    );
+    assert_eq!(
+        error(base().half_open_timeout(ms(0))).key(),
+        "circuit_breaker.half_open_timeout"
     );
     for window in [Window::calls(0), Window::time(ms(0))] {
-        assert_eq!(
-            error(base().window(window)),
-            CircuitBreakerConfigError::EmptyWindow
-        );
+        assert_eq!(error(base().window(window)).key(), "circuit_breaker.window");
     }
     let calls = u32::MAX;
-    let expected = CircuitBreakerConfigError::WindowTooLarge { calls };
-    assert_eq!(error(base().window(Window::calls(calls))), expected);
-    let (min_calls, window) = (20, 10);
-    let expected = CircuitBreakerConfigError::MinCallsExceedWindow { min_calls, window };
-    assert_eq!(error(base().window(Window::calls(window))), expected);
+    assert_eq!(
+        error(base().window(Window::calls(calls))).key(),
+        "circuit_breaker.window"
+    );
+    let window = 10;
+    assert_eq!(
+        error(base().window(Window::calls(window))).key(),
+        "circuit_breaker.min_calls"
+    );
 }

@@ -12,9 +12,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, advance, sleep};
 
 use super::super::semaphore::Admission;
-use super::super::{
-    Acquire, AcquireError, Bulkhead, BulkheadConfig, BulkheadConfigError, BulkheadPermit,
-};
+use super::super::{Acquire, AcquireError, Bulkhead, BulkheadConfig, BulkheadPermit};
 use crate::test_support::ms;
 
 fn bulkhead(max_concurrent: usize, max_queued: usize) -> Bulkhead {
@@ -76,15 +74,14 @@ fn uncontended_acquire_needs_no_runtime() {
 #[test]
 fn invalid_config_is_rejected() {
     let result = Bulkhead::new(&BulkheadConfig::max_concurrent_calls(0));
-    assert_eq!(result.unwrap_err(), BulkheadConfigError::ZeroConcurrency);
+    assert_eq!(result.unwrap_err().key(), "bulkhead.max_concurrent_calls");
     let bulkhead = Bulkhead::new(&BulkheadConfig::max_concurrent_calls(2)).unwrap();
     assert_eq!(
-        bulkhead.resize(0),
-        Err(BulkheadConfigError::ZeroConcurrency)
+        bulkhead.resize(0).unwrap_err().key(),
+        "bulkhead.max_concurrent_calls"
     );
     let changed = bulkhead.reconfigure(&BulkheadConfig::max_concurrent_calls(5).max_queued(1));
-    let expected = Err(BulkheadConfigError::QueueWithoutWait { max_queued: 1 });
-    assert_eq!(changed, expected);
+    assert_eq!(changed.unwrap_err().key(), "bulkhead.max_queued");
     assert_eq!(bulkhead.occupancy().max_concurrent, 2);
 }
 

@@ -242,7 +242,7 @@ async fn entry_count_is_bounded_by_capacity() {
 #[test]
 fn invalid_config_is_rejected() {
     let error = Cache::<String, u32, ()>::new(&CacheConfig::new(10)).unwrap_err();
-    assert_eq!(error, CacheConfigError::MissingTtl);
+    assert_eq!(error.key(), "cache.ttl");
 }
 
 #[tokio::test(start_paused = true)]

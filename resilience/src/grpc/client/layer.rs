@@ -26,6 +26,7 @@ pub struct GrpcClientLayer {
     pub(super) max_replay_bytes: usize,
 }
 
+#[cfg(feature = "tonic")]
 impl Pipeline {
     /// Wraps a tonic `channel` in this pipeline, with the default settings. Pass the result to the
     /// `new` function of a generated client; see [`grpc::client`](crate::grpc::client).

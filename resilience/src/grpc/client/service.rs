@@ -17,7 +17,7 @@ use super::layer::GrpcClientLayer;
 use super::response_body;
 use crate::deadline::{self, Deadline};
 use crate::grpc::parse_timeout;
-use crate::pipeline::{Call, CallOptions};
+use crate::pipeline::{CallFuture, CallOptions};
 
 /// A tonic channel wrapped in a [`Pipeline`](crate::Pipeline). Created by
 /// [`Pipeline::grpc_client`](crate::Pipeline::grpc_client); see the [module documentation](super).
@@ -67,7 +67,7 @@ where
             let attempts = AttemptFactory::new(channel, request, &layer, respond);
             let call = async move {
                 let options = options.enforce_deadline(&layer.pipeline);
-                Call::new(layer.pipeline, options, FailureClassifier, attempts).await
+                CallFuture::new(layer.pipeline, options, FailureClassifier, attempts).await
             };
             // The call keeps the deadline that it started with, in whichever scope its response
             // stream is read.

@@ -29,6 +29,7 @@ pub struct GrpcServerLayer {
     pub(super) classify: Arc<dyn Fn(Code) -> Classification + Send + Sync>,
 }
 
+#[cfg(feature = "tonic")]
 impl Pipeline {
     /// Returns a layer that applies this pipeline to the calls that a [gRPC server](crate::grpc)
     /// receives. Pass it to `layer` on tonic's server builder, or apply it to a single service.

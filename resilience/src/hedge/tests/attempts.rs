@@ -17,7 +17,7 @@ use crate::call_effect::Outcome;
 use crate::classification::Classification;
 use crate::hedge::HedgeConfig;
 use crate::pipeline::{
-    Call, CallBuilder, CallError, CallOptions, MakeAttempt, Pipeline, PipelineBuilder,
+    CallBuilder, CallError, CallFuture, CallOptions, MakeAttempt, Pipeline, PipelineBuilder,
     RejectReason, Unclassified,
 };
 use crate::retry::{RetryBudgetConfig, RetryConfig};
@@ -388,7 +388,7 @@ async fn hedging_stops_when_no_more_attempts_can_be_created() {
             remaining,
             more_flags,
         };
-        let call = Call::new(&pipeline, CallOptions::new(), Unclassified, &mut attempts);
+        let call = CallFuture::new(&pipeline, CallOptions::new(), Unclassified, &mut attempts);
         let Err(CallError::Rejected(rejected, _)) = call.await else {
             panic!("expected a timeout, because all attempts hang");
         };
@@ -423,7 +423,7 @@ impl MakeAttempt<u32, &'static str> for UnsentAttempts {
 #[tokio::test(start_paused = true)]
 async fn unsent_attempts_have_refused_outcome() {
     let pipeline = build(builder().hedge(HedgeConfig::delay(ms(20))));
-    let call = Call::new(&pipeline, CallOptions::new(), Unclassified, UnsentAttempts);
+    let call = CallFuture::new(&pipeline, CallOptions::new(), Unclassified, UnsentAttempts);
     let error = CallError::Inner("no connection", Outcome::Refused);
     assert_eq!(call.await, Err(error));
 }

@@ -1,7 +1,7 @@
 //! Tests of hedge configuration validation and defaults.
 
 use super::*;
-use crate::hedge::{HedgeConfig, HedgeConfigError};
+use crate::hedge::HedgeConfig;
 use crate::retry::RetryBudgetConfig;
 
 #[test]
@@ -9,8 +9,8 @@ fn invalid_config_is_rejected() {
     let validate_quantile = |quantile| HedgeConfig::quantile(quantile).validate();
     for quantile in [0.0, -0.5, 0.991, 1.0, f64::INFINITY] {
         assert_eq!(
-            validate_quantile(quantile),
-            Err(HedgeConfigError::InvalidQuantile { quantile })
+            validate_quantile(quantile).unwrap_err().key(),
+            "hedge.quantile"
         );
     }
     assert!(validate_quantile(f64::NAN).is_err());
@@ -20,26 +20,25 @@ fn invalid_config_is_rejected() {
     );
     let hedge = || HedgeConfig::delay(ms(5));
     for attempts in [0, 1, 6, u32::MAX] {
-        let error = Err(HedgeConfigError::InvalidAttempts { attempts });
-        assert_eq!(hedge().max_attempts(attempts).validate(), error);
+        assert_eq!(
+            hedge().max_attempts(attempts).validate().unwrap_err().key(),
+            "hedge.max_attempts"
+        );
     }
     assert_eq!(hedge().max_attempts(5).validate(), Ok(()));
     let zero_delay = HedgeConfig::quantile(0.5).min_delay(ms(0));
-    assert_eq!(zero_delay.validate(), Err(HedgeConfigError::ZeroDelay));
+    assert_eq!(zero_delay.validate().unwrap_err().key(), "hedge.min_delay");
     assert_eq!(
-        HedgeConfig::delay(ms(0)).validate(),
-        Err(HedgeConfigError::ZeroDelay)
+        HedgeConfig::delay(ms(0)).validate().unwrap_err().key(),
+        "hedge.delay"
     );
     let ratio = 1.1;
     let budget = hedge().budget(RetryBudgetConfig::ratio(ratio));
-    assert_eq!(
-        budget.validate(),
-        Err(HedgeConfigError::InvalidBudgetRatio { ratio })
-    );
+    assert_eq!(budget.validate().unwrap_err().key(), "hedge.budget.ratio");
     let empty_budget = RetryBudgetConfig::ratio(0.0).min_per_second(0);
     assert_eq!(
-        hedge().budget(empty_budget).validate(),
-        Err(HedgeConfigError::EmptyBudget)
+        hedge().budget(empty_budget).validate().unwrap_err().key(),
+        "hedge.budget"
     );
 }
 

@@ -11,11 +11,11 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::sync::broadcast;
 
-use super::event::{Event, EventKind};
+use super::event::{EventKind, PipelineEvent};
 use super::log::EventLogger;
 #[cfg(feature = "metrics")]
 use super::metrics::Counters;
-use super::subscription::Events;
+use super::subscription::PipelineEvents;
 #[cfg(feature = "metrics")]
 use crate::pipeline::policy_state::Completion;
 use crate::retry::GiveUpReason;
@@ -31,7 +31,7 @@ pub(in crate::pipeline) struct EventBus {
     /// The number of subscribers, plus one once metrics are in use. While it is zero, `emit` reads
     /// nothing else.
     listeners: AtomicUsize,
-    sender: OnceLock<broadcast::Sender<Event>>,
+    sender: OnceLock<broadcast::Sender<PipelineEvent>>,
     log: EventLogger,
     #[cfg(feature = "metrics")]
     counters: OnceLock<Counters>,
@@ -96,7 +96,7 @@ impl EventBus {
         }
         if let Some(sender) = self.sender.get() {
             let pipeline = Arc::clone(&self.pipeline_name);
-            let event = Event {
+            let event = PipelineEvent {
                 pipeline,
                 policy,
                 kind,
@@ -106,13 +106,13 @@ impl EventBus {
         }
     }
 
-    pub(in crate::pipeline) fn subscribe(self: &Arc<Self>) -> Events {
+    pub(in crate::pipeline) fn subscribe(self: &Arc<Self>) -> PipelineEvents {
         let sender = self
             .sender
             .get_or_init(|| broadcast::Sender::new(EVENT_BUFFER_CAPACITY));
         let receiver = sender.subscribe();
         self.add_listener();
-        Events::new(receiver, Arc::downgrade(self))
+        PipelineEvents::new(receiver, Arc::downgrade(self))
     }
 
     /// Returns the call and event counters for metrics. Counting starts on the first call of this

@@ -1,4 +1,4 @@
-//! [`Event`]: a state change or decision of a policy.
+//! [`PipelineEvent`]: a state change or decision of a policy.
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::retry::GiveUpReason;
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Event {
+pub struct PipelineEvent {
     /// The name of the pipeline that emitted the event.
     pub pipeline: Arc<str>,
     /// The policy that emitted the event, named after its builder method. It is `deadline` for the
@@ -39,7 +39,7 @@ pub struct Event {
     pub kind: EventKind,
 }
 
-/// The type and details of an [`Event`].
+/// The type and details of a [`PipelineEvent`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EventKind {
@@ -165,7 +165,7 @@ impl fmt::Display for EventKind {
     }
 }
 
-impl fmt::Display for Event {
+impl fmt::Display for PipelineEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {} {}", self.pipeline, self.policy, self.kind)
     }

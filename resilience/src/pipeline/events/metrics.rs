@@ -2,7 +2,7 @@
 //!
 //! # Design
 //!
-//! Gauges are read from a `Snapshot` when metrics are reported. A gauge that is updated on each
+//! Gauges are read from a snapshot when metrics are reported. A gauge that is updated on each
 //! change becomes wrong as soon as one code path omits the update.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::breaker::BreakerState;
 use crate::pipeline::policy_state::Completion;
-use crate::pipeline::{KeyedPipeline, Pipeline, Snapshot};
+use crate::pipeline::{KeyedPipeline, Pipeline, PipelineSnapshot};
 use crate::registry::Registry;
 
 /// The values of the `result` label, in the order of [`Counters::calls`].
@@ -216,7 +216,7 @@ impl<K> KeyedPipeline<K> {
     }
 }
 
-impl Snapshot {
+impl PipelineSnapshot {
     /// Returns the gauge values of the policies that the pipeline has.
     fn gauges(&self) -> Vec<(GaugeKey, f64)> {
         let breaker = self.breaker.as_ref().map(|breaker| {
@@ -245,10 +245,11 @@ impl Snapshot {
                 ("greenroom_bulkhead_queued", bulkhead.queued as f64),
             ]
         });
-        let adaptive = self.adaptive.as_ref().map(|adaptive| {
+        let adaptive = self.adaptive_limit.zip(self.adaptive_in_flight);
+        let adaptive = adaptive.map(|(limit, in_flight)| {
             [
-                ("greenroom_adaptive_limit", adaptive.limit as f64),
-                ("greenroom_adaptive_in_flight", adaptive.in_flight as f64),
+                ("greenroom_adaptive_limit", limit as f64),
+                ("greenroom_adaptive_in_flight", in_flight as f64),
             ]
         });
         let scalars = [

@@ -10,8 +10,8 @@ mod metrics;
 mod subscription;
 
 pub(super) use bus::EventBus;
-pub use event::{Event, EventKind};
-pub use subscription::Events;
+pub use event::{EventKind, PipelineEvent};
+pub use subscription::PipelineEvents;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

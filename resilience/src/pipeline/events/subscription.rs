@@ -1,4 +1,4 @@
-//! [`Events`]: a subscription to the events of a pipeline.
+//! [`PipelineEvents`]: a subscription to the events of a pipeline.
 
 use std::sync::Weak;
 
@@ -6,7 +6,7 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 use super::bus::EventBus;
-use super::event::Event;
+use super::event::PipelineEvent;
 
 /// A subscription that receives a pipeline's events in order. Created by
 /// [`subscribe`](crate::Pipeline::subscribe).
@@ -16,14 +16,14 @@ use super::event::Event;
 #[derive(Debug)]
 #[must_use = "dropping the subscription unsubscribes"]
 #[doc(alias = "EventPublisher")]
-pub struct Events {
-    receiver: Receiver<Event>,
+pub struct PipelineEvents {
+    receiver: Receiver<PipelineEvent>,
     event_bus: Weak<EventBus>,
     missed: u64,
 }
 
-impl Events {
-    pub(super) fn new(receiver: Receiver<Event>, event_bus: Weak<EventBus>) -> Self {
+impl PipelineEvents {
+    pub(super) fn new(receiver: Receiver<PipelineEvent>, event_bus: Weak<EventBus>) -> Self {
         Self {
             receiver,
             event_bus,
@@ -37,7 +37,7 @@ impl Events {
     /// # Cancel safety
     ///
     /// This method is cancel safe. Dropping the future loses no event.
-    pub async fn recv(&mut self) -> Option<Event> {
+    pub async fn recv(&mut self) -> Option<PipelineEvent> {
         loop {
             match self.receiver.recv().await {
                 Ok(event) => return Some(event),
@@ -48,7 +48,7 @@ impl Events {
     }
 
     /// Returns the next event without waiting, or `None` if no event is buffered.
-    pub fn try_recv(&mut self) -> Option<Event> {
+    pub fn try_recv(&mut self) -> Option<PipelineEvent> {
         loop {
             match self.receiver.try_recv() {
                 Ok(event) => return Some(event),
@@ -66,7 +66,7 @@ impl Events {
     }
 }
 
-impl Drop for Events {
+impl Drop for PipelineEvents {
     fn drop(&mut self) {
         if let Some(event_bus) = self.event_bus.upgrade() {
             event_bus.remove_listener();

@@ -152,7 +152,7 @@ async fn breaker_records_a_timeout_at_once_and_limiters_count_the_thread() {
     let (pipeline, service) = (pipeline.build().unwrap(), Service::default());
     let load = || {
         let snapshot = pipeline.snapshot();
-        (snapshot.adaptive.unwrap().in_flight, snapshot.utilization)
+        (snapshot.adaptive_in_flight.unwrap(), snapshot.utilization)
     };
     service.time_out(&pipeline).await;
     assert_eq!(pipeline.breaker().unwrap().state(), BreakerState::Open);

@@ -4,7 +4,7 @@ use futures::poll;
 
 use super::*;
 use crate::breaker::OnCancel;
-use crate::bulkhead::{AcquireError, BulkheadConfig, BulkheadConfigError};
+use crate::bulkhead::{AcquireError, BulkheadConfig};
 
 /// Returns a bulkhead with one permit, a queue of one and a maximum wait of 100 ms.
 fn single_permit_bulkhead() -> BulkheadConfig {
@@ -155,9 +155,5 @@ fn invalid_bulkhead_config_fails_validation() {
         .bulkhead(BulkheadConfig::max_concurrent_calls(1).max_queued(5))
         .build();
     let error = invalid.expect_err("the configuration is invalid");
-    let expected = matches!(
-        error,
-        PipelineError::Bulkhead(BulkheadConfigError::QueueWithoutWait { .. })
-    );
-    assert!(expected, "{error}");
+    assert_eq!(error.key(), "bulkhead.max_queued", "{error}");
 }

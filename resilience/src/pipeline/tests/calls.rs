@@ -26,7 +26,7 @@ async fn clones_share_breaker_and_open_breaker_skips_the_call() {
     });
     let rejected = expect_rejected(response.await);
     assert!(!called.get());
-    assert_eq!(&*rejected.pipeline, "shop");
+    assert_eq!(rejected.pipeline(), "shop");
     assert_eq!(rejected.reason, RejectReason::Breaker(BreakerState::Open));
     assert_eq!(rejected.reason.policy(), "circuit_breaker");
     assert_eq!(rejected.retry_after, Some(ms(700)));

@@ -221,7 +221,7 @@ async fn check_all_combinations(fault: Fault) {
         let leaked = [
             Rc::strong_count(&service.running) - 1,
             (snapshot.bulkhead).map_or(0, |bulkhead| bulkhead.in_use + bulkhead.queued),
-            snapshot.adaptive.map_or(0, |adaptive| adaptive.in_flight),
+            snapshot.adaptive_in_flight.unwrap_or(0),
             usize::from(snapshot.utilization > Some(0.0)),
         ];
         assert_eq!(leaked, [0; 4], "{policies:?}");

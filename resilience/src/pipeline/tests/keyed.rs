@@ -233,7 +233,7 @@ fn invalid_policies_or_capacity_fail_at_construction() {
     let valid = || builder().bulkhead(BulkheadConfig::max_concurrent_calls(1));
     for capacity in [0, u32::MAX as usize, usize::MAX] {
         let error = KeyedPipeline::<u32>::new(valid(), capacity).unwrap_err();
-        assert_eq!(error, PipelineError::InvalidCapacity { capacity });
+        assert_eq!(error.key(), "capacity");
     }
     assert!(KeyedPipeline::<u32>::new(valid(), u32::MAX as usize - 1).is_ok());
     let invalid = builder().timeout(ms(0));

@@ -50,7 +50,7 @@ async fn call(builder: PipelineBuilder, remaining: u32, reaches_service: bool) -
         reaches_service,
         may_retry_count,
     };
-    let result = Call::new(&pipeline, CallOptions::new(), Unclassified, factory).await;
+    let result = CallFuture::new(&pipeline, CallOptions::new(), Unclassified, factory).await;
     (expect_rejected(result), may_retry_count.get())
 }
 

@@ -4,13 +4,13 @@ use futures::future::join_all;
 use futures::poll;
 
 use super::*;
-use crate::adaptive::{AdaptiveLimiterConfig, AdaptiveLimiterConfigError};
+use crate::adaptive::AdaptiveLimiterConfig;
 use crate::backoff::Jitter;
 use crate::bulkhead::BulkheadConfig;
 use crate::rate_limit::RateLimiterConfig;
 use crate::retry::RetryConfig;
-use crate::shed::{Criticality, LoadShedderConfig, LoadShedderConfigError, ShedReason, Watermarks};
-use crate::throttle::{ThrottleConfig, ThrottleConfigError};
+use crate::shed::{Criticality, LoadShedderConfig, ShedReason};
+use crate::throttle::ThrottleConfig;
 
 fn build(builder: PipelineBuilder) -> Pipeline {
     builder.build().expect("the policies are valid")
@@ -109,8 +109,8 @@ async fn queue_delay_is_reset_for_each_retry() {
 
 #[tokio::test(start_paused = true)]
 async fn in_flight_calls_are_counted_until_completed_or_dropped() {
-    let watermarks = Watermarks::default().with_range(Criticality::Critical, 0.95..=1.0);
-    let pipeline = build(builder().load_shed(LoadShedderConfig::InFlight(3, watermarks)));
+    let config = LoadShedderConfig::in_flight(3).watermarks(Criticality::Critical, 0.95..=1.0);
+    let pipeline = build(builder().load_shed(config));
     for _ in 0..3 {
         let mut calls: Vec<_> = (0..3)
             .map(|_| Box::pin(pipeline.call(pending::<ServiceResult>)))
@@ -274,16 +274,10 @@ fn invalid_overload_policies_fail_validation() {
     let retry = || RetryConfig::constant(ms(10));
     let policy = "throttle";
     let misordered = builder().throttle(ThrottleConfig::default()).retry(retry());
-    assert_eq!(
-        error(misordered),
-        PipelineError::PolicyOutsideRetry { policy }
-    );
+    assert_eq!(error(misordered).key(), policy);
     let policy = "adaptive_concurrency";
     let misordered = builder().adaptive_concurrency(AdaptiveLimiterConfig::vegas());
-    assert_eq!(
-        error(misordered.retry(retry())),
-        PipelineError::PolicyOutsideRetry { policy }
-    );
+    assert_eq!(error(misordered.retry(retry())).key(), policy);
     let shed = || LoadShedderConfig::queue_delay(ms(10));
     for without_queue in [
         builder(),
@@ -292,21 +286,16 @@ fn invalid_overload_policies_fail_validation() {
         builder().rate_limit(RateLimiterConfig::per_second(1)),
     ] {
         assert_eq!(
-            error(without_queue.load_shed(shed())),
-            PipelineError::ShedWithoutQueue
+            error(without_queue.load_shed(shed())).key(),
+            "load_shed.target_delay"
         );
     }
     let misordered = builder().load_shed(shed()).bulkhead(queueing_bulkhead());
-    assert_eq!(error(misordered), PipelineError::ShedWithoutQueue);
+    assert_eq!(error(misordered).key(), "load_shed.target_delay");
     let invalid = builder().load_shed(LoadShedderConfig::in_flight(0));
-    assert_eq!(
-        error(invalid),
-        PipelineError::LoadShed(LoadShedderConfigError::ZeroLimit)
-    );
+    assert_eq!(error(invalid).key(), "load_shed.max_in_flight");
     let invalid = builder().throttle(ThrottleConfig::default().window(ms(0)));
-    let expected = PipelineError::Throttle(ThrottleConfigError::EmptyWindow);
-    assert_eq!(error(invalid), expected);
+    assert_eq!(error(invalid).key(), "throttle.window");
     let invalid = builder().adaptive_concurrency(AdaptiveLimiterConfig::aimd().window(ms(0)));
-    let expected = PipelineError::Adaptive(AdaptiveLimiterConfigError::EmptyWindow);
-    assert_eq!(error(invalid), expected);
+    assert_eq!(error(invalid).key(), "adaptive_concurrency.window");
 }

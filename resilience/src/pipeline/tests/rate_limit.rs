@@ -4,7 +4,7 @@ use futures::future::join_all;
 use futures::poll;
 
 use super::*;
-use crate::rate_limit::{RateLimiterConfig, RateLimiterConfigError};
+use crate::rate_limit::RateLimiterConfig;
 
 /// Returns a limit of ten calls per second with a burst of one.
 fn ten_per_second() -> RateLimiterConfig {
@@ -101,9 +101,5 @@ fn invalid_rate_limit_config_fails_validation() {
         .rate_limit(RateLimiterConfig::per_second(0))
         .build();
     let error = invalid.expect_err("the configuration is invalid");
-    let is_zero_rate = matches!(
-        error,
-        PipelineError::RateLimit(RateLimiterConfigError::ZeroRate { .. })
-    );
-    assert!(is_zero_rate, "{error}");
+    assert_eq!(error.key(), "rate_limit.permits", "{error}");
 }

@@ -1,4 +1,4 @@
-//! Tests for `Call::try_now`, which completes a call only if it does not have to wait.
+//! Tests for `CallFuture::try_now`, which completes a call only if it does not have to wait.
 
 use std::pin::pin;
 
@@ -66,7 +66,7 @@ async fn try_now_does_not_displace_queued_calls() {
     let mut waiting = Box::pin(pipeline.call(|| async { ServiceResult::Ok(7) }));
     assert!(poll!(&mut waiting).is_pending());
     let urgent = CallOptions::new().priority(3);
-    let mut immediate = pin!(Call::new(&pipeline, urgent, Unclassified, || async {
+    let mut immediate = pin!(CallFuture::new(&pipeline, urgent, Unclassified, || async {
         ServiceResult::Ok(8)
     }));
     let refused = immediate.as_mut().try_now();

@@ -1,11 +1,11 @@
 //! Tests for pipeline validation.
 
 use super::*;
-use crate::breaker::CircuitBreakerConfigError;
-use crate::hedge::{HedgeConfig, HedgeConfigError};
-use crate::retry::{RetryBudgetConfig, RetryConfig, RetryConfigError};
+use crate::config_error::ConfigError;
+use crate::hedge::HedgeConfig;
+use crate::retry::{RetryBudgetConfig, RetryConfig};
 
-fn build_error(builder: PipelineBuilder) -> PipelineError {
+fn build_error(builder: PipelineBuilder) -> ConfigError {
     builder.build().expect_err("the configuration is invalid")
 }
 
@@ -21,70 +21,58 @@ fn builder() -> PipelineBuilder {
 fn incompatible_policies_fail_validation() {
     let (attempt_timeout, timeout) = (ms(100), ms(100));
     assert_eq!(
-        build_error(builder().timeout(timeout).attempt_timeout(attempt_timeout)),
-        PipelineError::AttemptTimeoutTooLong {
-            attempt_timeout,
-            timeout
-        }
+        build_error(builder().timeout(timeout).attempt_timeout(attempt_timeout)).key(),
+        "attempt_timeout"
     );
-    let outer = "circuit_breaker";
     assert_eq!(
         build_error(
             builder()
                 .circuit_breaker(sensitive_breaker())
                 .timeout(timeout)
-        ),
-        PipelineError::TimeoutNotOutermost { outer }
+        )
+        .key(),
+        "timeout"
     );
-    let inner = "circuit_breaker";
     assert_eq!(
         build_error(
             builder()
                 .attempt_timeout(attempt_timeout)
                 .circuit_breaker(sensitive_breaker())
-        ),
-        PipelineError::AttemptTimeoutNotInnermost { inner }
+        )
+        .key(),
+        "attempt_timeout"
     );
     let misordered = builder()
         .circuit_breaker(sensitive_breaker())
         .retry(retry());
     let policy = "circuit_breaker";
-    assert_eq!(
-        build_error(misordered),
-        PipelineError::PolicyOutsideRetry { policy }
-    );
+    assert_eq!(build_error(misordered).key(), policy);
     let unspecified = || builder().retry(retry()).attempt_timeout(attempt_timeout);
-    assert_eq!(
-        build_error(unspecified()),
-        PipelineError::IdempotencyUnspecified(attempt_timeout)
-    );
+    assert_eq!(build_error(unspecified()).key(), "idempotent");
     assert!(unspecified().idempotent().build().is_ok());
     assert!(unspecified().non_idempotent().build().is_ok());
     let policy = "circuit_breaker";
     let duplicate = builder().circuit_breaker(sensitive_breaker());
     assert_eq!(
-        build_error(duplicate.circuit_breaker(sensitive_breaker())),
-        PipelineError::DuplicatePolicy { policy }
+        build_error(duplicate.circuit_breaker(sensitive_breaker())).key(),
+        policy
     );
 }
 
 #[test]
 fn hedge_must_be_innermost_and_requires_declared_idempotency() {
     let hedge = || HedgeConfig::delay(ms(20));
-    let inner = "attempt_timeout";
     assert_eq!(
         build_error(
             builder()
                 .hedge(hedge())
                 .attempt_timeout(ms(100))
                 .idempotent()
-        ),
-        PipelineError::HedgeNotInnermost { inner }
+        )
+        .key(),
+        "hedge"
     );
-    assert_eq!(
-        build_error(builder().hedge(hedge())),
-        PipelineError::HedgeRequiresIdempotent
-    );
+    assert_eq!(build_error(builder().hedge(hedge())).key(), "idempotent");
     assert!(builder().hedge(hedge()).non_idempotent().build().is_ok());
     let with_attempt_timeout = || builder().attempt_timeout(ms(100)).idempotent();
     assert!(with_attempt_timeout().hedge(hedge()).build().is_ok());
@@ -96,42 +84,35 @@ fn hedge_must_be_innermost_and_requires_declared_idempotency() {
                 .attempt_timeout(attempt_timeout)
                 .idempotent()
                 .hedge(hedge())
-        ),
-        PipelineError::AttemptTimeoutTooLong {
-            attempt_timeout,
-            timeout
-        }
+        )
+        .key(),
+        "attempt_timeout"
     );
     for budget in [
         hedge().budget(RetryBudgetConfig::default()),
         hedge().no_budget(),
     ] {
         let both = builder().retry(retry()).idempotent().hedge(budget);
-        assert_eq!(build_error(both), PipelineError::HedgeBudgetWithRetry);
+        assert_eq!(build_error(both).key(), "hedge.budget");
         assert!(builder().idempotent().hedge(budget).build().is_ok());
     }
     let invalid = builder().idempotent().hedge(hedge().max_attempts(1));
-    let attempts = HedgeConfigError::InvalidAttempts { attempts: 1 };
-    assert_eq!(build_error(invalid), PipelineError::Hedge(attempts));
+    assert_eq!(build_error(invalid).key(), "hedge.max_attempts");
 }
 
 #[test]
 fn invalid_policy_config_fails_validation() {
     let policy = "timeout";
-    assert_eq!(
-        build_error(builder().timeout(ms(0))),
-        PipelineError::ZeroTimeout { policy }
-    );
+    assert_eq!(build_error(builder().timeout(ms(0))).key(), policy);
     let policy = "attempt_timeout";
     let zero = builder().attempt_timeout(ms(0));
-    assert_eq!(build_error(zero), PipelineError::ZeroTimeout { policy });
+    assert_eq!(build_error(zero).key(), policy);
     let invalid = builder().retry(retry().max_attempts(0));
-    let expected = PipelineError::Retry(RetryConfigError::ZeroAttempts);
-    assert_eq!(build_error(invalid), expected);
+    assert_eq!(build_error(invalid).key(), "retry.max_attempts");
     let invalid = builder().circuit_breaker(CircuitBreakerConfig::consecutive_failures(0));
     assert_eq!(
-        build_error(invalid),
-        PipelineError::Breaker(CircuitBreakerConfigError::ZeroConsecutiveFailures)
+        build_error(invalid).key(),
+        "circuit_breaker.consecutive_failures"
     );
 }
 

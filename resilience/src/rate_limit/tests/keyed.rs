@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::{THIRTY_YEARS, ms};
 use crate::rate_limit::state_machine::RateLimiterCore;
-use crate::rate_limit::{KeyedRateLimiter, RateLimited, RateLimiterConfig, RateLimiterConfigError};
+use crate::rate_limit::{KeyedRateLimiter, RateLimited, RateLimiterConfig};
 
 fn keyed(config: &RateLimiterConfig, capacity: usize) -> KeyedRateLimiter<u32> {
     KeyedRateLimiter::with_capacity(config, capacity).expect("the config is valid")
@@ -183,13 +183,10 @@ fn per_key_bucket_is_size_of_duration() {
 #[test]
 fn invalid_config_or_capacity_is_rejected() {
     let error = KeyedRateLimiter::<u32>::new(&RateLimiterConfig::per_second(0)).unwrap_err();
-    assert!(matches!(error, RateLimiterConfigError::ZeroRate { .. }));
+    assert_eq!(error.key(), "rate_limit.permits");
     let error =
         KeyedRateLimiter::<u32>::with_capacity(&RateLimiterConfig::per_second(1), 0).unwrap_err();
-    assert_eq!(
-        error,
-        RateLimiterConfigError::InvalidCapacity { capacity: 0 }
-    );
+    assert_eq!(error.key(), "rate_limit.capacity");
 }
 
 proptest! {

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use toml::{Table, Value};
 
 use super::diagnostic::Diagnostic;
-use super::error::ConfigError;
+use super::error::ConfigFileError;
 use super::format::Format;
 use super::settings::{InvalidSetting, Settings};
 use crate::pipeline::PipelineBuilder;
@@ -41,8 +41,8 @@ pub(super) struct Instance {
 pub(super) type Instances = BTreeMap<String, Instance>;
 
 /// Parses and validates `text` in the format given by the extension of `file`.
-pub(super) fn parse(file: &Arc<str>, text: &str) -> Result<Instances, ConfigError> {
-    let unknown_format = || ConfigError::UnknownFormat { file: file.clone() };
+pub(super) fn parse(file: &Arc<str>, text: &str) -> Result<Instances, ConfigFileError> {
+    let unknown_format = || ConfigFileError::UnknownFormat { file: file.clone() };
     let format = Format::of(file).ok_or_else(unknown_format)?;
     // Names and types are checked before merging, which loses locations and drops unused sets.
     format.deserialize::<Document<Settings>>(file, text)?;

@@ -1,4 +1,4 @@
-//! [`ConfigError`]: the error for a configuration file that could not be loaded.
+//! [`ConfigFileError`]: the error for a configuration file that could not be loaded.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::read_file::MAX_FILE_SIZE;
 /// The error for a configuration file that could not be loaded. The registry is unchanged.
 #[derive(Debug, Error)]
 #[non_exhaustive]
-pub enum ConfigError {
+pub enum ConfigFileError {
     /// The file could not be read, for example because it is missing or permission was denied.
     #[error("{file}: failed to read configuration file: {error}")]
     Read {

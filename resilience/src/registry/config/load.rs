@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::changes::{ConfigChange, ConfigChanges};
 use super::diagnostic::Diagnostic;
 use super::document::{self, Instances};
-use super::error::ConfigError;
+use super::error::ConfigFileError;
 use super::read_file;
 use super::watcher::ConfigWatcher;
 use crate::pipeline::Pipeline;
@@ -19,6 +19,7 @@ pub(in crate::registry) struct FileConfig {
     settings: toml::Table,
 }
 
+#[cfg(feature = "config")]
 impl Registry {
     /// Creates an empty registry that uses `seed` as the [RNG
     /// seed](crate::pipeline::PipelineBuilder::seed) of every pipeline loaded from a file.
@@ -44,9 +45,9 @@ impl Registry {
     ///
     /// # Errors
     ///
-    /// Returns a [`ConfigError`] if the file cannot be read or is invalid. The registry is then
+    /// Returns a [`ConfigFileError`] if the file cannot be read or is invalid. The registry is then
     /// unchanged.
-    pub fn load(&self, path: impl AsRef<Path>) -> Result<ConfigChanges, ConfigError> {
+    pub fn load(&self, path: impl AsRef<Path>) -> Result<ConfigChanges, ConfigFileError> {
         let path = path.as_ref();
         let text = read_file::read(path)?;
         self.load_str(&read_file::display_name(path), &text)
@@ -57,7 +58,7 @@ impl Registry {
     ///
     /// # Errors
     ///
-    /// Returns a [`ConfigError`] if the configuration is invalid. The registry is then unchanged.
+    /// Returns a [`ConfigFileError`] if the configuration is invalid. The registry is unchanged.
     ///
     /// # Examples
     ///
@@ -72,13 +73,13 @@ impl Registry {
     ///      expected a duration such as \"250ms\" or false",
     /// );
     /// ```
-    pub fn load_str(&self, name: &str, text: &str) -> Result<ConfigChanges, ConfigError> {
+    pub fn load_str(&self, name: &str, text: &str) -> Result<ConfigChanges, ConfigFileError> {
         let file: Arc<str> = name.into();
         if text.len() as u64 > read_file::MAX_FILE_SIZE {
-            return Err(ConfigError::TooLarge { file });
+            return Err(ConfigFileError::TooLarge { file });
         }
         if text.trim().is_empty() {
-            return Err(ConfigError::Empty { file });
+            return Err(ConfigFileError::Empty { file });
         }
         let instances = document::parse(&file, text)?;
         let names: Vec<_> = instances.keys().cloned().collect();
@@ -96,7 +97,11 @@ impl Registry {
 
     /// Adds, updates and removes the pipelines of `file` to match `instances`. Fails and changes
     /// nothing if a name is already defined in code or another file.
-    fn apply(&self, file: &Arc<str>, instances: Instances) -> Result<ConfigChanges, ConfigError> {
+    fn apply(
+        &self,
+        file: &Arc<str>,
+        instances: Instances,
+    ) -> Result<ConfigChanges, ConfigFileError> {
         let mut entries = self.shared.entries.lock();
         let is_from_this_file = |entry: &Entry| {
             let owner = entry.file_config.as_ref();

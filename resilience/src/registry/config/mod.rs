@@ -20,7 +20,7 @@ mod watcher;
 
 pub use changes::{ConfigChange, ConfigChanges};
 pub use diagnostic::Diagnostic;
-pub use error::ConfigError;
+pub use error::ConfigFileError;
 pub(super) use load::FileConfig;
 pub use read_file::MAX_FILE_SIZE;
 pub use watcher::ConfigWatcher;

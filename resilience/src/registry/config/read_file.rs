@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, absolute};
 use std::sync::Arc;
 
-use super::error::ConfigError;
+use super::error::ConfigFileError;
 
 /// The maximum size of a configuration file in bytes: 1 MiB, enough for thousands of pipelines.
 pub const MAX_FILE_SIZE: u64 = 1 << 20;
@@ -24,30 +24,30 @@ pub(super) fn is_same_path(a: &str, b: &str) -> bool {
 
 /// Reads a non-empty UTF-8 file. The file is opened once, so a concurrent rename cannot mix two
 /// versions.
-pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
+pub(super) fn read(path: &Path) -> Result<String, ConfigFileError> {
     let file = display_name(path);
-    let read_error = |error| ConfigError::Read {
+    let read_error = |error| ConfigFileError::Read {
         file: Arc::clone(&file),
         error,
     };
     // Check the type first, because opening a FIFO blocks until it has a writer.
     if !fs::metadata(path).map_err(read_error)?.is_file() {
-        return Err(ConfigError::NotAFile { file });
+        return Err(ConfigFileError::NotAFile { file });
     }
     let mut bytes = Vec::new();
     let opened = File::open(path).map_err(read_error)?;
     let read_result = opened.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes);
     read_result.map_err(read_error)?;
     if bytes.len() as u64 > MAX_FILE_SIZE {
-        return Err(ConfigError::TooLarge { file });
+        return Err(ConfigFileError::TooLarge { file });
     }
     let text = String::from_utf8(bytes).map_err(|error| {
         let valid_up_to = error.utf8_error().valid_up_to();
         let file = Arc::clone(&file);
-        ConfigError::InvalidUtf8 { file, valid_up_to }
+        ConfigFileError::InvalidUtf8 { file, valid_up_to }
     })?;
     if text.trim().is_empty() {
-        return Err(ConfigError::Empty { file });
+        return Err(ConfigFileError::Empty { file });
     }
     Ok(text)
 }

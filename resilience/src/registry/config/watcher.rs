@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 use super::changes::ConfigChanges;
-use super::error::ConfigError;
+use super::error::ConfigFileError;
 use super::read_file;
 use crate::registry::Registry;
 
@@ -90,7 +90,7 @@ impl ConfigWatcher {
     ///
     /// # Errors
     ///
-    /// Returns a [`ConfigError`] if the file cannot be read or is invalid. The registry is then
+    /// Returns a [`ConfigFileError`] if the file cannot be read or is invalid. The registry is then
     /// unchanged, and the file is loaded again when its contents change.
     ///
     /// # Panics
@@ -100,7 +100,7 @@ impl ConfigWatcher {
     /// # Cancel safety
     ///
     /// This method is cancel safe. Dropping the future and calling it again loses no change.
-    pub async fn changed(&mut self) -> Result<ConfigChanges, ConfigError> {
+    pub async fn changed(&mut self) -> Result<ConfigChanges, ConfigFileError> {
         loop {
             let next_poll = *self.next_poll.get_or_insert_with(Instant::now);
             sleep_until(next_poll).await;
@@ -118,8 +118,8 @@ impl ConfigWatcher {
 
     fn handle_read(
         &mut self,
-        read: Result<String, ConfigError>,
-    ) -> Option<Result<ConfigChanges, ConfigError>> {
+        read: Result<String, ConfigFileError>,
+    ) -> Option<Result<ConfigChanges, ConfigFileError>> {
         let current = match &read {
             Ok(text) => Ok(text.clone()),
             Err(error) => Err(error.to_string()),

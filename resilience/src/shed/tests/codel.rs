@@ -115,25 +115,30 @@ fn lifo_queue_detects_overload_from_oldest_call() {
 fn invalid_config_is_rejected() {
     let error = |config: LoadShedderConfig| config.validate().expect_err("config is invalid");
     assert_eq!(
-        error(LoadShedderConfig::queue_delay(ms(0))),
-        LoadShedderConfigError::ZeroTarget
+        error(LoadShedderConfig::queue_delay(ms(0))).key(),
+        "load_shed.target_delay"
     );
-    let (target, interval) = (ms(100), ms(100));
-    let expected = LoadShedderConfigError::IntervalTooShort { target, interval };
-    assert_eq!(error(LoadShedderConfig::queue_delay(target)), expected);
+    let target = ms(100);
     assert_eq!(
-        error(LoadShedderConfig::in_flight(0)),
-        LoadShedderConfigError::ZeroLimit
+        error(LoadShedderConfig::queue_delay(target)).key(),
+        "load_shed.interval"
+    );
+    assert_eq!(
+        error(LoadShedderConfig::in_flight(0)).key(),
+        "load_shed.max_in_flight"
     );
     assert!(LoadShedder::new(&LoadShedderConfig::in_flight(0), 1).is_err());
-    let watermarks = Watermarks::default().with_range(Critical, 0.0..=0.0);
-    let (criticality, low, high) = (Critical, 0.0, 0.0);
-    let expected = LoadShedderConfigError::InvalidWatermarks {
-        criticality,
-        low,
-        high,
-    };
-    assert_eq!(error(LoadShedderConfig::InFlight(9, watermarks)), expected);
+    let (by_count, by_delay) = (LoadShedderConfig::in_flight, LoadShedderConfig::queue_delay);
+    for (config, key) in [
+        (by_count(9).watermarks(Critical, 0.0..=0.0), "watermarks"),
+        (
+            by_delay(ms(5)).watermarks(Critical, 0.8..=0.9),
+            "watermarks",
+        ),
+        (by_count(9).interval(ms(100)), "interval"),
+    ] {
+        assert_eq!(error(config).key(), format!("load_shed.{key}"));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,8 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
 use super::Criticality::{Critical, CriticalPlus, Sheddable, SheddablePlus};
-use super::{
-    Codel, CodelConfig, Criticality, LoadShedder, LoadShedderConfig, LoadShedderConfigError,
-    ShedReason, Watermarks,
-};
+use super::codel::Codel;
+use super::shed_probability::Watermarks;
+use super::{CodelConfig, Criticality, LoadShedder, LoadShedderConfig, ShedReason};
 use crate::test_support::ms;

@@ -60,22 +60,19 @@ fn invalid_or_inverted_watermarks_are_rejected() {
         (0.5, f64::NAN),
     ] {
         let watermarks = Watermarks::default().with_range(Critical, low..=high);
-        let is_invalid = matches!(
-            watermarks.validate(),
-            Err(LoadShedderConfigError::InvalidWatermarks { .. })
+        assert_eq!(
+            watermarks.validate().unwrap_err().key(),
+            "load_shed.watermarks",
+            "{low} {high}"
         );
-        assert!(is_invalid, "{low} {high}");
     }
-    let (criticality, less_critical) = (Critical, SheddablePlus);
-    let expected = Err(LoadShedderConfigError::InvertedWatermarks {
-        criticality,
-        less_critical,
-    });
     assert_eq!(
         Watermarks::default()
             .with_range(Critical, 0.5..=0.95)
-            .validate(),
-        expected
+            .validate()
+            .unwrap_err()
+            .key(),
+        "load_shed.watermarks"
     );
     let reversed = Watermarks::default().with_range(Critical, 0.8..=0.79);
     assert!(reversed.validate().is_err());
@@ -107,13 +104,11 @@ fn last_permits_are_reserved_for_critical_calls() {
 
 #[test]
 fn in_flight_never_exceeds_limit() {
-    let never_shed = [0, 1, 2, 3].map(|at| (Criticality::ALL[at], 2.0..=2.0));
-    let watermarks = never_shed.into_iter().fold(
-        Watermarks::default(),
-        |watermarks, (criticality, never_shed)| watermarks.with_range(criticality, never_shed),
-    );
-    let shedder =
-        LoadShedder::new(&LoadShedderConfig::InFlight(5, watermarks), 1).expect("valid config");
+    let mut config = LoadShedderConfig::in_flight(5);
+    for criticality in Criticality::ALL {
+        config = config.watermarks(criticality, 2.0..=2.0);
+    }
+    let shedder = LoadShedder::new(&config, 1).expect("valid config");
     let admitted = (0..10).filter(|_| shedder.try_acquire(Critical, ms(0)).is_ok());
     assert_eq!(admitted.count(), 5);
 }

@@ -1,7 +1,6 @@
 //! Tests for the sharing of policy state among services, clones and closures.
 
 use super::*;
-use crate::shed::Watermarks;
 use crate::{AdaptiveLimiterConfig, HedgeConfig, LoadShedderConfig, ThrottleConfig};
 
 /// Returns a service that fails if the request is `true`, and otherwise responds with 7.
@@ -78,7 +77,7 @@ async fn closures_and_services_share_pipeline_state() {
         expect_rejected(pipeline.call(|| async { ServiceResult::Ok(7) }).await),
         expect_rejected(service.clone().oneshot(false).await),
     ] {
-        assert_eq!(&*rejected.pipeline, "shop");
+        assert_eq!(rejected.pipeline(), "shop");
         assert_eq!(rejected.reason.policy(), "circuit_breaker");
     }
     advance(ms(1_000)).await;
@@ -93,7 +92,7 @@ fn layer_of_invalid_policy_fails_validation() {
         .unwrap_err();
     assert_eq!(
         error.to_string(),
-        "bulkhead: bulkhead `max_concurrent_calls` must be at least 1"
+        "invalid setting `bulkhead.max_concurrent_calls`: must be at least 1"
     );
     assert!(
         RetryConfig::constant(ms(1))
@@ -111,7 +110,7 @@ fn layer_of_invalid_policy_fails_validation() {
 
 #[tokio::test(start_paused = true)]
 async fn overload_policies_work_as_layers() {
-    let full = || LoadShedderConfig::InFlight(1, Watermarks::default());
+    let full = || LoadShedderConfig::in_flight(1);
     let stuck = || service_fn(|_: bool| pending::<ServiceResult>());
     let limit = AdaptiveLimiterConfig::aimd()
         .limit_range(1..=1)

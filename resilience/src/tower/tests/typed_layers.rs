@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use super::*;
 use crate::Deadline;
-#[cfg(feature = "cache")]
+#[cfg(feature = "local-cache")]
 use crate::cache::{Cache, CacheConfig};
 use crate::coalesce::{SingleFlight, SingleFlightConfig};
 
@@ -46,7 +46,7 @@ async fn concurrent_identical_requests_are_coalesced() {
     assert_eq!(single_flight.stats().coalesced, 2);
 }
 
-#[cfg(feature = "cache")]
+#[cfg(feature = "local-cache")]
 #[tokio::test(start_paused = true)]
 async fn cache_layer_serves_until_invalidated_or_expired() {
     let config = CacheConfig::new(10).ttl(ms(1_000));

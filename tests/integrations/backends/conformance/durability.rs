@@ -1,26 +1,30 @@
 //! Every durable component keeps its data when all nodes restart, on every backend.
 
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
+use std::{env, fs};
 
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all, try_join_all};
 use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::consistency::SessionToken;
-use greenroom::crdt::{Consistency, GCounter, ReplicatorConfig};
+use greenroom::crdt::{CrdtConsistency, GCounter, ReplicatorConfig};
 use greenroom::durable::{EntityContext, Schedule, entity};
-use greenroom::journal::WriteBatch;
 use greenroom::pbft::{PbftConfig, SigningKey};
 use greenroom::replicated_log::StateMachine;
 use greenroom::testkit::MemoryNetwork;
 use greenroom::two_phase::{ParticipantKey, TableOperation, TableTransaction, TransactionalTable};
-use greenroom::{ActorResult, Failure};
+use greenroom::unstable::journal::WriteBatch;
+use greenroom::{ActorResult, Failure, System};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::orders::Services;
-use crate::shop::{VOTERS, add, counters, eventually, start, stop, wait_until_ready};
+use crate::shop::{VOTERS, add, counters, eventually, start_in, stop, wait_until_ready};
 
 /// PBFT needs four.
 const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
@@ -176,42 +180,61 @@ async fn replicator(nodes: &[Cluster]) -> Result<u64, Failure> {
     let start =
         |node| Cluster::replicator::<u8, GCounter>(node, "hits", ReplicatorConfig::durable());
     let hits = try_join_all(nodes.iter().map(start)).await?;
-    hits[0].update(0, 1, Consistency::Local).await?;
-    let has_majority = async || hits[0].keys(Consistency::Majority).await.is_ok();
+    hits[0].update(0, 1, CrdtConsistency::Local).await?;
+    let has_majority = async || hits[0].keys(CrdtConsistency::Majority).await.is_ok();
     eventually("the replicator has a majority", has_majority).await;
-    Ok(hits[0].get(0, Consistency::Local).await?.value())
+    Ok(hits[0].get(0, CrdtConsistency::Local).await?.value())
 }
 
-/// Runs the cluster twice, and checks all components but those that the backend `refuses`.
-async fn check(backend: impl Fn(ClusterBuilder) -> ClusterBuilder, refuses: &[&str]) {
-    let (directory, mut runs) = (TempDir::new().expect("create a directory"), Vec::new());
+/// The result of [`Advance`] for each component.
+type Values = BTreeMap<String, u64>;
+
+/// Starts the cluster in `directory`, advances all components but those that the backend `refuses`,
+/// and stops it.
+async fn run_cluster(
+    directory: &Path,
+    run: u64,
+    system: &dyn Fn() -> System,
+    backend: &dyn Fn(ClusterBuilder) -> ClusterBuilder,
+    refuses: &[&str],
+) -> Values {
     let mut components = COMPONENTS.to_vec();
     components.retain(|(name, _)| !refuses.contains(name));
-    for run in 0..2 {
-        let network = MemoryNetwork::default();
-        let nodes = NODES.map(|name| {
-            let (network, builder) = (network.clone(), Cluster::builder().toml(SHARDING));
-            let builder = builder.node_name(name).listen(format!("{name}:7000"));
-            let builder = builder.data_dir(directory.path().join(name));
-            // The components start only once the nodes are ready.
-            let builder = builder.toml("health.allow_stranded = true");
-            start(backend(builder).configure_node(move |node| node.with_network(&network)))
-        });
-        let nodes = join_all(nodes).await;
-        wait_until_ready(&nodes).await;
-        let values = components.iter().map(async |(name, advance)| {
-            match timeout(DEADLINE, advance(&nodes, run)).await {
-                Ok(Ok(value)) => value,
-                failed => panic!("{name} failed in run {run}: {failed:?}"),
-            }
-        });
-        runs.push(join_all(values).await);
-        join_all(nodes.iter().map(stop)).await;
-    }
-    let values = components.iter().zip(runs[0].iter().zip(&runs[1]));
-    let lost = values.filter(|(_, (before, after))| after <= before);
-    let lost: Vec<_> = lost.map(|((name, _), _)| name).collect();
+    let network = MemoryNetwork::default();
+    let nodes = NODES.map(|name| {
+        let (network, builder) = (network.clone(), Cluster::builder().toml(SHARDING));
+        let builder = builder.node_name(name).listen(format!("{name}:7000"));
+        let builder = builder.data_dir(directory.join(name));
+        // The components start only once the nodes are ready.
+        let builder = builder.toml("health.allow_stranded = true");
+        let builder = backend(builder).configure_node(move |node| node.with_network(&network));
+        start_in(system(), builder)
+    });
+    let nodes = join_all(nodes).await;
+    wait_until_ready(&nodes).await;
+    let values = components.iter().map(async |(name, advance)| {
+        match timeout(DEADLINE, advance(&nodes, run)).await {
+            Ok(Ok(value)) => ((*name).to_owned(), value),
+            failed => panic!("{name} failed in run {run}: {failed:?}"),
+        }
+    });
+    let values = join_all(values).await;
+    join_all(nodes.iter().map(stop)).await;
+    Values::from_iter(values)
+}
+
+fn assert_advanced(before: &Values, after: &Values) {
+    let lost = Vec::from_iter(before.keys().filter(|&name| after[name] <= before[name]));
     assert!(lost.is_empty(), "these have lost their data: {lost:?}");
+}
+
+/// Runs the cluster twice.
+async fn check(backend: impl Fn(ClusterBuilder) -> ClusterBuilder, refuses: &[&str]) {
+    let directory = TempDir::new().expect("create a directory");
+    let system = || System::new("shop");
+    let before = run_cluster(directory.path(), 0, &system, &backend, refuses).await;
+    let after = run_cluster(directory.path(), 1, &system, &backend, refuses).await;
+    assert_advanced(&before, &after);
 }
 
 fn embedded(builder: ClusterBuilder) -> ClusterBuilder {
@@ -228,6 +251,36 @@ fn postgres() -> greenroom_support::postgres::Server {
 #[tokio::test]
 async fn embedded_raft() {
     check(embedded, &[]).await;
+}
+
+/// The first run was made by the release that wrote the archive. Never change that.
+#[tokio::test]
+async fn released_formats_of_all_components_stay_readable() {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("formats/components-1.tar.gz");
+    let tar = |directory: &TempDir, options: &[&str]| {
+        let mut command = Command::new("tar");
+        command.args(options).arg(&archive).arg(".");
+        assert!(command.current_dir(directory).status().unwrap().success());
+    };
+    let run = async |directory: &TempDir, run: u64| {
+        // The dates are fixed, so that no timer fires and no saga expires between the runs.
+        let date = UNIX_EPOCH + Duration::from_secs(1_800_000_000 + 300 * run);
+        let started = Instant::now();
+        let clock = move || date + started.elapsed();
+        let system = || System::builder("shop").wall_clock(clock).build();
+        run_cluster(directory.path(), run, &system, &embedded, &[]).await
+    };
+    if env::var("GREENROOM_GOLDEN").is_ok_and(|it| it == "write") && !archive.exists() {
+        let directory = TempDir::new().unwrap();
+        let values = serde_json::to_vec(&run(&directory, 0).await).unwrap();
+        fs::write(directory.path().join("values.json"), values).unwrap();
+        tar(&directory, &["--owner=0", "--group=0", "-czf"]);
+    }
+    let directory = TempDir::new().unwrap();
+    tar(&directory, &["-xzf"]);
+    let before = fs::read(directory.path().join("values.json")).unwrap();
+    let after = run(&directory, 1).await;
+    assert_advanced(&serde_json::from_slice(&before).unwrap(), &after);
 }
 
 #[tokio::test]

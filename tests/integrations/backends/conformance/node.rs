@@ -156,10 +156,10 @@ async fn compete_for_state(
     grants: &Grants,
 ) -> Result<(), ClusterError> {
     let shards = grants.clone();
-    let entity = move |_: &String, lease: ShardLease| Worker {
+    let worker = move |_: &String, lease: ShardLease| Worker {
         _running: shards.add(Resource::Shard, id, move || Some(lease.epoch()?.number())),
     };
-    let workers = cluster.entities("workers", entity).await?;
+    let workers = cluster.sharded_actors("workers", worker).await?;
     tokio::spawn(async move {
         loop {
             if let Ok(worker) = workers.get(&"only".to_owned()) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use greenroom::cluster::{Cluster, ClusterBuilder};
-use greenroom::journal::{MemoryDisk, MemoryStorage};
+use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 
 use super::grants::{Grants, Holder, Resource};
 use super::node::Node;
@@ -18,6 +18,15 @@ struct Suite<'a> {
     grants: Grants,
     nodes: BTreeMap<usize, Node>,
     processes: usize,
+}
+
+impl Drop for Suite<'_> {
+    /// Tells a resource that nobody got from one whose worker has outlived its lease.
+    fn drop(&mut self) {
+        for &resource in self.resources.iter().filter(|_| std::thread::panicking()) {
+            eprintln!("{resource:?} has {} workers", self.grants.running(resource));
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +88,8 @@ impl<'a> Suite<'a> {
     async fn holder(&self, resource: Resource, condition: impl Fn(Holder) -> bool) -> Holder {
         let found = std::cell::Cell::new(None);
         let is_found = async || {
+            // A node that has failed would otherwise show only as a timeout.
+            self.nodes.values().for_each(|node| drop(node.election()));
             let holder = self.grants.holder(resource);
             found.set(holder.filter(|holder| condition(*holder)));
             found.get().is_some()

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use greenroom::journal::WriteBatch;
-use greenroom::postgres::{Databases, MoveStep, Postgres, ShardRange, move_shards};
-use greenroom::replicated_log::external::{LogStore, Position, PostgresLogStore};
+use greenroom::postgres::Postgres;
+use greenroom::unstable::journal::WriteBatch;
+use greenroom::unstable::postgres::{Databases, MoveStep, ShardRange, move_shards};
+use greenroom::unstable::replicated_log::external::{LogStore, Position, PostgresLogStore};
 use tokio::sync::Notify;
 
 use super::fixture::{Shards, Shop, TIMEOUT, connect, create_database, list, server};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use greenroom::cluster::Cluster;
-use greenroom::journal::WriteBatch;
+use greenroom::unstable::journal::WriteBatch;
 use greenroom_support::postgres::Server;
 
 use super::fixture::{Shards, Shop, connect, list, server};

@@ -133,10 +133,7 @@ async fn child_process() {
     let run = async {
         let cluster = start_in(system.clone(), Cluster::builder().toml(&config)).await;
         let node = cluster.node().name().to_owned();
-        let config = DurableConfig {
-            max_attempts: 2,
-            ..DurableConfig::default()
-        };
+        let config = DurableConfig::default().max_attempts(2);
         let peers = cluster.durable_with(config, move |_| Peer { node: node.clone() });
         peers.await.unwrap();
         system.failed().await

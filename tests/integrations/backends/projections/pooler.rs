@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::cluster::Cluster;
 use greenroom::durable::{FeedItem, Projection, ProjectionTransaction};
-use greenroom::journal::MemoryStorage;
 use greenroom::postgres::Postgres;
+use greenroom::unstable::journal::MemoryStorage;
 use tokio_postgres::types::Type;
 
 use super::fixture::{connect, server};

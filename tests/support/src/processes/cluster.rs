@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::net::Net;
 use super::node_spec::{NODE_SPEC_ENV, node_name};
-use super::signal::{Signal, send_signal};
+use super::signal;
 
 /// The time limit for a node process to shut down gracefully.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -135,14 +135,17 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         let spec = [node.to_string(), self.net.listen_address(node)];
         let spec: Vec<_> = spec.into_iter().chain(peer_addresses).collect();
         let mut child = self.net.command(node, &self.program);
+        // A separate process group keeps Ctrl-C from reaching the nodes. The parent stops them.
+        #[cfg(unix)]
+        child.process_group(0);
+        #[cfg(windows)]
+        child.creation_flags(0x200); // CREATE_NEW_PROCESS_GROUP
         let mut child = child
             .env(NODE_SPEC_ENV, spec.join(" "))
             .current_dir(&self.data_dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
-            // A separate process group keeps Ctrl-C from reaching the nodes. The parent stops them.
-            .process_group(0)
             .spawn()?;
         let piped = || io::Error::other("stdin and stdout of the node are not piped");
         let stdin = child.stdin.take().ok_or_else(piped)?;
@@ -210,14 +213,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         let pid = handle.process.as_ref().and_then(|(child, _)| child.id());
         // Always send SIGCONT, because `is_paused` is not set for a node that paused itself.
         if let Some(pid) = pid.filter(|_| !is_paused || !handle.is_paused) {
-            send_signal(
-                pid,
-                if is_paused {
-                    Signal::STOP
-                } else {
-                    Signal::CONT
-                },
-            )?;
+            signal::set_paused(pid, is_paused)?;
             handle.is_paused = is_paused;
         }
         Ok(())
@@ -234,12 +230,12 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
             throttle_task.abort();
             // Wait for the task, so that it cannot send another SIGSTOP after the SIGCONT below.
             let _ = throttle_task.await;
-            let _ = pid.map(|pid| send_signal(pid, Signal::CONT));
+            let _ = pid.map(|pid| signal::set_paused(pid, false));
         } else if let Some(pid) = pid {
             handle.throttle_task = Some(tokio::spawn(async move {
-                for next in [Signal::STOP, Signal::CONT].into_iter().cycle() {
+                for is_paused in [true, false].into_iter().cycle() {
                     // The process may have exited.
-                    let _ = send_signal(pid, next);
+                    let _ = signal::set_paused(pid, is_paused);
                     sleep(Duration::from_millis(50)).await;
                 }
             }));

@@ -4,6 +4,7 @@ use std::env;
 use std::error::Error;
 use std::process::Stdio;
 
+use rustix::process::{Signal, getpid, kill_process};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
@@ -16,28 +17,25 @@ pub fn current_job<J: DeserializeOwned>() -> Option<J> {
     serde_json::from_str(&env::var(JOB_ENV).ok()?).ok()
 }
 
-/// The result of a job's process.
-pub struct JobOutput {
-    pub was_killed: bool,
-    /// The lines that the process printed before it exited or was killed.
-    pub stdout_lines: Vec<String>,
+/// Sends SIGKILL to this process, so that no destructor runs and no buffer is flushed.
+pub fn kill_self() -> ! {
+    kill_process(getpid(), Signal::KILL).expect("send SIGKILL to this process");
+    loop {
+        std::thread::park();
+    }
 }
 
-/// Runs `job` in a child process and waits until the process exits or is killed.
-pub async fn run_job(job: &impl Serialize) -> Result<JobOutput, Box<dyn Error>> {
+/// Runs `job` in a child process. Returns what it printed, or `None` if it was killed.
+pub async fn run_job(job: &impl Serialize) -> Result<Option<String>, Box<dyn Error>> {
     let output = Command::new(env::current_exe()?)
         .env(JOB_ENV, serde_json::to_string(job)?)
         .stderr(Stdio::inherit())
         .output();
     let output = output.await?;
     // A process that was killed by a signal has no exit code.
-    let code = output.status.code();
-    if code.is_some_and(|code| code != 0) {
-        return Err(format!("the job's process failed: {}", output.status).into());
+    match output.status.code() {
+        None => Ok(None),
+        Some(0) => Ok(Some(str::from_utf8(&output.stdout)?.trim_end().to_owned())),
+        Some(_) => Err(format!("the job's process failed: {}", output.status).into()),
     }
-    let stdout = String::from_utf8(output.stdout)?;
-    Ok(JobOutput {
-        was_killed: code.is_none(),
-        stdout_lines: stdout.lines().map(str::to_owned).collect(),
-    })
 }

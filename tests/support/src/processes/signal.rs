@@ -1,21 +1,36 @@
-//! Unix signals for pausing, resuming and stopping processes.
+//! Signals for pausing, resuming and stopping processes. Only Unix can pause a process.
 
-use std::io;
+use std::{io, process};
 
-pub(super) use rustix::process::Signal;
-use rustix::process::{Pid, getpid, kill_process};
 use tokio::signal::ctrl_c;
-use tokio::signal::unix::{self, SignalKind};
 
-/// Sends `signal` to the process `pid`.
-pub(super) fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
+/// Sends SIGSTOP or SIGCONT to the process `pid`.
+#[cfg(unix)]
+pub(super) fn set_paused(pid: u32, is_paused: bool) -> io::Result<()> {
+    use rustix::process::{Pid, Signal, kill_process};
+
     let pid = Pid::from_raw(pid as i32).ok_or(io::ErrorKind::NotFound)?;
+    let signal = match is_paused {
+        true => Signal::STOP,
+        false => Signal::CONT,
+    };
     Ok(kill_process(pid, signal)?)
 }
 
+#[cfg(not(unix))]
+pub(super) fn set_paused(_pid: u32, is_paused: bool) -> io::Result<()> {
+    match is_paused {
+        true => Err(io::Error::other("pausing a process needs Unix")),
+        false => Ok(()),
+    }
+}
+
 /// Waits for Ctrl-C or SIGTERM.
+#[cfg(unix)]
 pub async fn wait_for_shutdown_signal() -> io::Result<()> {
-    let mut term = unix::signal(SignalKind::terminate())?;
+    use tokio::signal::unix::{SignalKind, signal};
+
+    let mut term = signal(SignalKind::terminate())?;
     tokio::select! {
         biased;
         result = ctrl_c() => result,
@@ -23,8 +38,14 @@ pub async fn wait_for_shutdown_signal() -> io::Result<()> {
     }
 }
 
+/// Waits for Ctrl-C.
+#[cfg(not(unix))]
+pub async fn wait_for_shutdown_signal() -> io::Result<()> {
+    ctrl_c().await
+}
+
 /// Pauses the whole process with SIGSTOP until it receives SIGCONT. This simulates a VM migration
 /// or a stall under memory pressure.
 pub fn pause_self() -> io::Result<()> {
-    Ok(kill_process(getpid(), Signal::STOP)?)
+    set_paused(process::id(), true)
 }

@@ -144,6 +144,8 @@ fn heartbeat_timeout_below_two_intervals_is_rejected() {
         ..SessionConfig::default()
     };
     let error = config.validate().expect_err("the timeout is too short");
+    assert_eq!(error.key(), "heartbeat_timeout");
+    let error = error.reason();
     assert!(
         error.contains("4s") && error.contains("every 3s"),
         "{error}"

@@ -1,6 +1,6 @@
 //! Benchmarks sagas, and two-phase commit against plain PostgreSQL.
 //!
-//! `benches/services.md` has the method and results.
+//! `benches/services.md` has the command.
 
 mod sagas;
 mod two_phase;

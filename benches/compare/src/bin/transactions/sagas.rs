@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ::greenroom::cluster::Cluster;
-use ::greenroom::journal::{FileStorage, MemoryStorage, Storage};
 use ::greenroom::saga::{AdmissionConfig, SagaDefinition, Sagas, StepContext, StepError};
+use ::greenroom::unstable::journal::{FileStorage, MemoryStorage, Storage};
 use greenroom::System;
 use greenroom_benches::{BoxError, check_eq};
 
@@ -39,10 +39,7 @@ async fn run(tasks: usize, duration: Duration, storage: impl Storage) -> Result<
         definition = definition.compensatable(pair[1], [pair[0]], reserve, cancel);
     }
     let trips = cluster.sagas("trips", definition.build()?).await?;
-    trips.set_admission(&AdmissionConfig {
-        concurrency: tasks..=tasks,
-        ..AdmissionConfig::default()
-    })?;
+    trips.set_admission(&AdmissionConfig::default().concurrency(tasks..=tasks))?;
     // Waits for the partitions.
     trips.in_flight().await?;
     let book = async |trips: Sagas<u64, u64>, task, iteration| {

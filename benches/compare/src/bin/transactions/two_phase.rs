@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::greenroom::journal::{FileStorage, Journal, JournalStore, MemoryStorage};
 use ::greenroom::postgres::Postgres;
 use ::greenroom::two_phase::{
     Coordinator, ParticipantKey, PostgresResource, SqlOperation, TableOperation, TableTransaction,
     TransactionalTable, TwoPhaseConfig,
 };
+use ::greenroom::unstable::journal::{FileStorage, Journal, JournalStore, MemoryStorage};
 use greenroom::{ActorResult, System};
 use greenroom_benches::BoxError;
 use greenroom_support::postgres::Server;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use greenroom_machine::NodeName;
-use thiserror::Error;
+
+use crate::config_error::ConfigError;
 
 /// The largest chunk, which leaves room for the headers in a remote message of 4 MiB.
 const MAX_CHUNK_BYTES: usize = 2 << 20;
@@ -13,30 +14,21 @@ const MAX_DURATION: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// The configuration of a replicator. Use the same one on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use]
 #[non_exhaustive]
 pub struct ReplicatorConfig {
-    /// Whether the values are written to this node's disk before a write is acknowledged. Default:
-    /// `false`.
+    #[doc(hidden)]
     pub is_durable: bool,
-    /// The voters. They count toward quorums even before this node has heard of them, and every
-    /// quorum contains a majority of them. Default: none.
+    #[doc(hidden)]
     pub initial_nodes: Vec<NodeName>,
-    /// The time limit for a read or a write. Default: 5 s.
+    #[doc(hidden)]
     pub request_timeout: Duration,
-    /// The delay before an unacknowledged message is sent again. Default: 250 ms.
-    pub retransmit_interval: Duration,
-    /// The time from the restart or the removal of a node until its earlier metadata can be pruned.
-    /// It must exceed the difference between any two wall clocks. Default: 1 hour.
-    pub prune_after: Duration,
-    /// The largest encoded delta of one update. Default: 1 MiB.
-    pub max_update_bytes: usize,
-    /// The size of the recent deltas that are kept for peers that are behind. Default: 4 MiB.
-    pub max_log_bytes: usize,
-    /// The most data in one message, at most 2 MiB. Larger transfers are split. Default: 256 KiB.
-    pub chunk_bytes: usize,
-    /// The largest transfer that this node accepts, which limits the encoded size of a value. At
-    /// least twice the sum of the three sizes above. Default: 256 MiB.
-    pub max_transfer_bytes: usize,
+    pub(crate) retransmit_interval: Duration,
+    pub(crate) prune_after: Duration,
+    pub(crate) max_update_bytes: usize,
+    pub(crate) max_log_bytes: usize,
+    pub(crate) chunk_bytes: usize,
+    pub(crate) max_transfer_bytes: usize,
 }
 
 impl Default for ReplicatorConfig {
@@ -55,17 +47,9 @@ impl Default for ReplicatorConfig {
     }
 }
 
-/// The error returned for an invalid [`ReplicatorConfig`].
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("invalid replicator configuration: `{field}` must be {requirement}")]
-pub struct InvalidConfig {
-    field: &'static str,
-    requirement: &'static str,
-}
-
 impl ReplicatorConfig {
-    /// Returns the default configuration with [`is_durable`](Self::is_durable) set.
-    #[must_use]
+    /// Returns the default configuration, except that the values are written to this node's disk
+    /// before a write is acknowledged. By default, they are only in memory.
     pub fn durable() -> Self {
         Self {
             is_durable: true,
@@ -73,18 +57,78 @@ impl ReplicatorConfig {
         }
     }
 
-    pub(super) fn validate(&self) -> Result<(), InvalidConfig> {
-        let check = |is_valid: bool, field, requirement| match is_valid {
+    /// Sets the voters. They count toward quorums even before this node has heard of them, and
+    /// every quorum contains a majority of them. Default: none.
+    ///
+    /// All nodes must agree on the voters, so to replace one, change the list on all of them.
+    pub fn initial_nodes(mut self, nodes: impl IntoIterator<Item = NodeName>) -> Self {
+        self.initial_nodes = nodes.into_iter().collect();
+        self
+    }
+
+    /// Sets the time limit for a read or a write. Default: 5 s.
+    pub const fn request_timeout(mut self, timeout: Duration) -> Self {
+        self.request_timeout = timeout;
+        self
+    }
+
+    /// Sets the delay before an unacknowledged message is sent again. Default: 250 ms.
+    pub const fn retransmit_interval(mut self, interval: Duration) -> Self {
+        self.retransmit_interval = interval;
+        self
+    }
+
+    /// Sets the time from the restart or the removal of a node until its earlier metadata can be
+    /// pruned. It must exceed the difference between any two wall clocks. Default: 1 hour.
+    pub const fn prune_after(mut self, duration: Duration) -> Self {
+        self.prune_after = duration;
+        self
+    }
+
+    /// Sets the largest encoded delta of one update, in bytes. Default: 1 MiB.
+    pub const fn max_update_bytes(mut self, bytes: usize) -> Self {
+        self.max_update_bytes = bytes;
+        self
+    }
+
+    /// Sets the size of the recent deltas that are kept for peers that are behind, in bytes.
+    /// Default: 4 MiB.
+    pub const fn max_log_bytes(mut self, bytes: usize) -> Self {
+        self.max_log_bytes = bytes;
+        self
+    }
+
+    /// Sets the most bytes of data in one message, at most 2 MiB. Larger transfers are split.
+    /// Default: 256 KiB.
+    pub const fn chunk_bytes(mut self, bytes: usize) -> Self {
+        self.chunk_bytes = bytes;
+        self
+    }
+
+    /// Sets the largest transfer that this node accepts, which limits the encoded size of a value.
+    /// At least twice the sum of `max_update_bytes`, `max_log_bytes` and `chunk_bytes`. Default:
+    /// 256 MiB.
+    pub const fn max_transfer_bytes(mut self, bytes: usize) -> Self {
+        self.max_transfer_bytes = bytes;
+        self
+    }
+
+    pub(super) fn validate(&self) -> Result<(), ConfigError> {
+        let check = |is_valid: bool, key, requirement| match is_valid {
             true => Ok(()),
-            false => Err(InvalidConfig { field, requirement }),
+            false => Err(ConfigError::new(
+                "replicator",
+                key,
+                &format!("must be {requirement}"),
+            )),
         };
-        for (field, duration) in [
+        for (key, duration) in [
             ("request_timeout", self.request_timeout),
             ("retransmit_interval", self.retransmit_interval),
             ("prune_after", self.prune_after),
         ] {
             let is_valid = (Duration::from_millis(1)..=MAX_DURATION).contains(&duration);
-            check(is_valid, field, "between 1 ms and 10 years")?;
+            check(is_valid, key, "between 1 ms and 10 years")?;
         }
         let is_valid = (1..=MAX_CHUNK_BYTES).contains(&self.chunk_bytes);
         check(is_valid, "chunk_bytes", "between 1 byte and 2 MiB")?;

@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use greenroom_machine::{Machine, NodeName};
 
-use super::config::{InvalidConfig, ReplicatorConfig};
+use super::config::ReplicatorConfig;
 use super::delta_log::DeltaLog;
 use super::message::{Bytes, Codec, Content, Message};
 use super::persistence::Persistence;
 use super::pruning::PruningRound;
-use super::requests::{Consistency, Request, RequestError};
+use super::requests::{CrdtConsistency, ReplicatorError, Request};
 use super::roster::{Generation, Roster};
 use super::streams::Peer;
 use super::value::Value;
-use crate::crdt::{Pruned, ReplicaId};
+use crate::config_error::ConfigError;
+use crate::crdt::{CrdtReplicaId, Pruned};
 
 /// An input of a [`Replicator`] with keys `K` and operations `O`.
 #[derive(Debug, Clone)]
@@ -29,14 +30,14 @@ pub enum Input<K, O> {
         /// The operation to apply.
         op: O,
         /// The nodes that must have the update.
-        consistency: Consistency,
+        consistency: CrdtConsistency,
     },
     /// Fetches the updates of other nodes. Read the value after [`Output::Done`].
     Read {
         /// The caller's identifier of the request.
         id: u64,
         /// The nodes whose updates to fetch.
-        consistency: Consistency,
+        consistency: CrdtConsistency,
     },
     /// The nodes that are currently reachable. Messages are exchanged only with them.
     Members(BTreeSet<NodeName>),
@@ -60,7 +61,7 @@ pub enum Output<K> {
     /// Delete what is stored below this index.
     Discard(u64),
     /// The request with this identifier has finished.
-    Done(u64, Result<(), RequestError>),
+    Done(u64, Result<(), ReplicatorError>),
     /// The state of this key has changed.
     Changed(K),
     /// Data could not be exchanged with a node or stored, for this reason.
@@ -105,7 +106,7 @@ impl<T: Value> Entry<T> {
 pub struct Replicator<K, T> {
     pub(super) config: ReplicatorConfig,
     pub(super) codec: Codec<K, T>,
-    pub(super) replica: ReplicaId,
+    pub(super) replica: CrdtReplicaId,
     /// The wall-clock time at which the machine's clock was zero.
     pub(super) boot_millis: u64,
     pub(super) now: Duration,
@@ -138,13 +139,13 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     ///
     /// # Errors
     ///
-    /// Returns [`InvalidConfig`] if a field of `config` is out of range.
+    /// Returns [`ConfigError`] if a field of `config` is out of range.
     pub fn new(
-        replica: ReplicaId,
+        replica: CrdtReplicaId,
         boot_millis: u64,
         config: ReplicatorConfig,
         codec: Codec<K, T>,
-    ) -> Result<Self, InvalidConfig> {
+    ) -> Result<Self, ConfigError> {
         config.validate()?;
         let initial = config.initial_nodes.iter();
         let roster = Roster(

@@ -23,8 +23,8 @@ mod roster;
 mod streams;
 mod value;
 
-pub use config::{InvalidConfig, ReplicatorConfig};
+pub use config::ReplicatorConfig;
 pub use machine::{Input, Output, Replicator, Stats};
 pub use message::{Codec, Message, Record};
-pub use requests::{Consistency, RequestError};
+pub use requests::{CrdtConsistency, ReplicatorError};
 pub use value::Value;

@@ -15,10 +15,10 @@ use greenroom_machine::NodeName;
 
 use super::machine::Replicator;
 use super::message::Bytes;
-use super::requests::{Awaits, Consistency};
+use super::requests::{Awaits, CrdtConsistency};
 use super::roster::{Generation, Roster};
 use super::value::Value;
-use crate::crdt::{Pruned, ReplicaId};
+use crate::crdt::{CrdtReplicaId, Pruned};
 
 /// An attempt to prune, which waits for the updates of all nodes.
 pub(super) struct PruningRound {
@@ -31,7 +31,7 @@ pub(super) struct PruningRound {
 }
 
 impl PruningRound {
-    fn has_ended(&self, replica: &ReplicaId) -> bool {
+    fn has_ended(&self, replica: &CrdtReplicaId) -> bool {
         match self.roster.0.get(replica.node()) {
             Some(latest) => replica.started() < latest.started && latest.started < self.cutoff,
             None => replica.started() < self.cutoff,
@@ -117,7 +117,9 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let Some(sync) = self.pruning.as_ref().map(|round| round.sync) else {
             return;
         };
-        let has_all_updates = self.quorum(Consistency::All, Awaits::Sync(sync)).is_ok();
+        let has_all_updates = self
+            .quorum(CrdtConsistency::All, Awaits::Sync(sync))
+            .is_ok();
         let Some(round) = self.pruning.take_if(|_| has_all_updates) else {
             return;
         };

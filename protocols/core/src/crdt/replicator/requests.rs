@@ -8,14 +8,15 @@ use thiserror::Error;
 use super::machine::{Entry, Output, Replicator};
 use super::streams::Peer;
 use super::value::Value;
-use crate::crdt::{Overflow, Writer};
+use crate::crdt::{CounterOverflow, Writer};
 
 /// The most requests in progress. It bounds the memory that they use while a quorum is unreachable.
 const MAX_REQUESTS: usize = 4096;
 
 /// The nodes that take part in a read or a write. Unreachable nodes count until they are removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Consistency {
+#[non_exhaustive]
+pub enum CrdtConsistency {
     /// Only this node, so the request succeeds during a partition.
     Local,
     /// More than half of the nodes, including this one, and more than half of the
@@ -28,7 +29,7 @@ pub enum Consistency {
 /// An error from a read or a write of replicated data.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
-pub enum RequestError {
+pub enum ReplicatorError {
     /// Too few nodes responded in time. A write was applied locally and still spreads to the other
     /// nodes, so repeating an increment would count it twice.
     #[error(
@@ -69,7 +70,7 @@ pub enum RequestError {
 pub(super) struct Request {
     id: u64,
     pub(super) deadline: Duration,
-    consistency: Consistency,
+    consistency: CrdtConsistency,
     awaits: Awaits,
 }
 
@@ -91,11 +92,17 @@ impl Awaits {
 }
 
 impl<K: Clone + Ord, T: Value> Replicator<K, T> {
-    pub(super) fn start_update(&mut self, id: u64, key: K, op: T::Op, consistency: Consistency) {
+    pub(super) fn start_update(
+        &mut self,
+        id: u64,
+        key: K,
+        op: T::Op,
+        consistency: CrdtConsistency,
+    ) {
         // An update that has timed out is no longer a request, but still waits for a stalled disk.
         let applied = match self.disk.unwritten_updates < 2 * MAX_REQUESTS {
             true => self.check_capacity(consistency, self.config.is_durable),
-            false => Err(RequestError::Overloaded),
+            false => Err(ReplicatorError::Overloaded),
         };
         match applied.and_then(|()| self.apply(key, op, consistency)) {
             // An update without effect waits too, because the earlier update that made it redundant
@@ -105,9 +112,9 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         }
     }
 
-    pub(super) fn start_read(&mut self, id: u64, consistency: Consistency) {
+    pub(super) fn start_read(&mut self, id: u64, consistency: CrdtConsistency) {
         let result = self.check_capacity(consistency, false);
-        if result.is_err() || consistency == Consistency::Local {
+        if result.is_err() || consistency == CrdtConsistency::Local {
             return self.outputs.push_back(Output::Done(id, result));
         }
         self.last_sync += 1;
@@ -116,24 +123,30 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
 
     fn check_capacity(
         &self,
-        consistency: Consistency,
+        consistency: CrdtConsistency,
         is_stored: bool,
-    ) -> Result<(), RequestError> {
-        let waits = is_stored || consistency != Consistency::Local;
+    ) -> Result<(), ReplicatorError> {
+        let waits = is_stored || consistency != CrdtConsistency::Local;
         // Local writes have their own limit, so that they succeed while no quorum is reachable.
         let is_similar = |request: &&Request| {
-            (request.consistency == Consistency::Local) == (consistency == Consistency::Local)
+            (request.consistency == CrdtConsistency::Local)
+                == (consistency == CrdtConsistency::Local)
         };
         let is_full = waits
             && self.requests.len() >= MAX_REQUESTS
             && self.requests.iter().filter(is_similar).count() >= MAX_REQUESTS;
         match is_full {
-            true => Err(RequestError::Overloaded),
+            true => Err(ReplicatorError::Overloaded),
             false => Ok(()),
         }
     }
 
-    fn apply(&mut self, key: K, op: T::Op, consistency: Consistency) -> Result<(), RequestError> {
+    fn apply(
+        &mut self,
+        key: K,
+        op: T::Op,
+        consistency: CrdtConsistency,
+    ) -> Result<(), ReplicatorError> {
         let writer = Writer {
             replica: self.replica.clone(),
             unix_millis: self.unix_millis(),
@@ -141,18 +154,19 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let empty = Entry::default();
         let entry = self.entries.get(&key).unwrap_or(&empty);
         let delta = entry.value.delta(op, &writer);
-        let delta = delta.map_err(|Overflow| RequestError::Invalid(Overflow.to_string()))?;
+        let delta = delta
+            .map_err(|CounterOverflow| ReplicatorError::Invalid(CounterOverflow.to_string()))?;
         let bytes = self.codec.encode_content(entry.content(key, delta));
-        let bytes = bytes.map_err(RequestError::Invalid)?;
+        let bytes = bytes.map_err(ReplicatorError::Invalid)?;
         let (size, limit) = (bytes.len(), self.config.max_update_bytes);
         if size > limit {
-            return Err(RequestError::TooLarge { size, limit });
+            return Err(ReplicatorError::TooLarge { size, limit });
         }
         // Merges the delta as the other nodes will decode it.
-        let record = (self.codec.decode)(&bytes).map_err(RequestError::Invalid)?;
+        let record = (self.codec.decode)(&bytes).map_err(ReplicatorError::Invalid)?;
         let head = self.log.head();
         self.merge(record.0, bytes.clone(), None);
-        if self.log.head() == head && consistency != Consistency::Local {
+        if self.log.head() == head && consistency != CrdtConsistency::Local {
             // A peer does not acknowledge the records that it sent itself, and it may not have
             // stored them yet. This record makes it acknowledge.
             self.append(bytes, None);
@@ -164,7 +178,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         Ok(())
     }
 
-    fn enqueue(&mut self, id: u64, consistency: Consistency, awaits: Awaits) {
+    fn enqueue(&mut self, id: u64, consistency: CrdtConsistency, awaits: Awaits) {
         self.requests.push_back(Request {
             id,
             deadline: self.now + self.config.request_timeout,
@@ -176,26 +190,26 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     /// Returns whether `awaits` has arrived from as many nodes as `consistency` requires.
     pub(super) fn quorum(
         &self,
-        consistency: Consistency,
+        consistency: CrdtConsistency,
         awaits: Awaits,
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), ReplicatorError> {
         let local = match awaits {
             Awaits::Acks(position) => usize::from(self.is_stored(position)),
             Awaits::Sync(_) => 1,
         };
         let (mut responded, mut required) = (local, 1);
-        if consistency != Consistency::Local {
+        if consistency != CrdtConsistency::Local {
             let nodes = self.nodes();
             let peers = nodes.iter().filter_map(|node| self.peers.get(*node));
             responded += peers.filter(|peer| awaits.is_met_by(peer)).count();
             required = match consistency {
-                Consistency::All => nodes.len(),
+                CrdtConsistency::All => nodes.len(),
                 _ => nodes.len() / 2 + 1,
             };
         }
         match local == 1 && responded >= required {
             true => Ok(()),
-            false => Err(RequestError::Timeout {
+            false => Err(ReplicatorError::Timeout {
                 responded,
                 required,
             }),
@@ -206,9 +220,9 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     ///
     /// A majority of the nodes is not enough. The sides of a partition can count different nodes,
     /// because a node that starts on one side is unknown on the other.
-    fn outcome(&self, request: &Request) -> Result<(), RequestError> {
+    fn outcome(&self, request: &Request) -> Result<(), ReplicatorError> {
         self.quorum(request.consistency, request.awaits)?;
-        if request.consistency == Consistency::Local || self.voters.is_empty() {
+        if request.consistency == CrdtConsistency::Local || self.voters.is_empty() {
             return Ok(());
         }
         let has_responded = |voter: &&NodeName| {
@@ -219,7 +233,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let required = self.voters.len() / 2 + 1;
         match responded >= required {
             true => Ok(()),
-            false => Err(RequestError::Timeout {
+            false => Err(ReplicatorError::Timeout {
                 responded,
                 required,
             }),

@@ -1,6 +1,6 @@
 //! [`Value`]: what a replicator needs of a CRDT.
 
-use crate::crdt::{Crdt, Overflow, Pruned, ReplicaId, Writer};
+use crate::crdt::{CounterOverflow, Crdt, CrdtReplicaId, Pruned, Writer};
 
 /// A [`Crdt`] without its encoding. A host implements it for a boxed CRDT, so that the replicator
 /// is not compiled again for each type.
@@ -12,14 +12,14 @@ pub trait Value: Clone + Default {
     ///
     /// # Errors
     ///
-    /// Returns [`Overflow`] if `op` would overflow a counter.
-    fn delta(&self, op: Self::Op, writer: &Writer) -> Result<Self, Overflow>;
+    /// Returns [`CounterOverflow`] if `op` would overflow a counter.
+    fn delta(&self, op: Self::Op, writer: &Writer) -> Result<Self, CounterOverflow>;
 
     /// See [`Crdt::merge`].
     fn merge(&mut self, other: &Self) -> bool;
 
     /// See [`Crdt::replicas`].
-    fn replicas(&self) -> Vec<(ReplicaId, bool)>;
+    fn replicas(&self) -> Vec<(CrdtReplicaId, bool)>;
 
     /// See [`Crdt::prune`].
     fn prune(&mut self, pruned: &Pruned);
@@ -28,7 +28,7 @@ pub trait Value: Clone + Default {
 impl<T: Crdt> Value for T {
     type Op = <T as Crdt>::Op;
 
-    fn delta(&self, op: Self::Op, writer: &Writer) -> Result<Self, Overflow> {
+    fn delta(&self, op: Self::Op, writer: &Writer) -> Result<Self, CounterOverflow> {
         Crdt::delta(self, op, writer)
     }
 
@@ -36,7 +36,7 @@ impl<T: Crdt> Value for T {
         Crdt::merge(self, other)
     }
 
-    fn replicas(&self) -> Vec<(ReplicaId, bool)> {
+    fn replicas(&self) -> Vec<(CrdtReplicaId, bool)> {
         Crdt::replicas(self)
     }
 

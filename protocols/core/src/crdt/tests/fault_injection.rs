@@ -10,7 +10,9 @@ use greenroom_sim::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::super::replicator::{Consistency, Input, Message, Output, Replicator, ReplicatorConfig};
+use super::super::replicator::{
+    CrdtConsistency, Input, Message, Output, Replicator, ReplicatorConfig,
+};
 use super::*;
 use crate::test_support::ms;
 
@@ -46,7 +48,7 @@ impl Crdt for Probe {
         "Probe".to_owned()
     }
 
-    fn delta(&self, op: Op, writer: &Writer) -> Result<Self, Overflow> {
+    fn delta(&self, op: Op, writer: &Writer) -> Result<Self, CounterOverflow> {
         let mut delta = Self::default();
         match op {
             Op::Increment(_) => delta.counter = self.counter.delta(1, writer)?,
@@ -64,7 +66,7 @@ impl Crdt for Probe {
             | self.history.merge(&other.history)
     }
 
-    fn replicas(&self) -> Vec<(ReplicaId, bool)> {
+    fn replicas(&self) -> Vec<(CrdtReplicaId, bool)> {
         [self.counter.replicas(), self.set.replicas()].concat()
     }
 
@@ -124,7 +126,7 @@ impl SimNode {
         let codec = postcard_codec();
         let started = BOOT_MILLIS + boot.now.as_millis() as u64;
         let generation = NodeGeneration::new(started, 0, boot.seed % 1_000_000);
-        let replica = ReplicaId::new(node_name(boot.node.index()), generation);
+        let replica = CrdtReplicaId::new(node_name(boot.node.index()), generation);
         let members = Input::Members(config.initial_nodes.iter().cloned().collect());
         let mut machine = Replicator::new(replica, BOOT_MILLIS, config, codec).expect("valid");
         for stored in &boot.disk {
@@ -203,7 +205,7 @@ struct Scenario {
     rng: SeededRng,
     last_id: u64,
     /// The increments and adds in progress.
-    writes: BTreeMap<u64, (Op, Consistency)>,
+    writes: BTreeMap<u64, (Op, CrdtConsistency)>,
     /// The majority reads in progress, and the operations that each must observe.
     reads: BTreeMap<u64, Vec<Op>>,
     acknowledged: Vec<Op>,
@@ -212,7 +214,7 @@ struct Scenario {
 }
 
 impl Scenario {
-    fn update(&mut self, node: NodeId, op: impl Fn(u64) -> Op, consistency: Consistency) {
+    fn update(&mut self, node: NodeId, op: impl Fn(u64) -> Op, consistency: CrdtConsistency) {
         self.last_id += 3;
         let id = self.last_id + u64::from(node.0);
         let op = op(id);
@@ -231,7 +233,7 @@ impl Scenario {
     }
 
     fn random_request(&mut self) {
-        use Consistency::{All, Local, Majority};
+        use CrdtConsistency::{All, Local, Majority};
         let node = NODES[self.rng.random_below(3) as usize];
         let consistency = [Local, Majority, Majority, All][self.rng.random_below(4) as usize];
         let set = self.world.node(node).0.get(&SET_KEY);
@@ -254,7 +256,7 @@ impl Scenario {
         for (id, seen) in self.world.take_events().into_iter().filter_map(|e| e.2) {
             if let Some((op, consistency)) = self.writes.remove(&id) {
                 self.acknowledged.push(op);
-                if consistency != Consistency::Local {
+                if consistency != CrdtConsistency::Local {
                     self.acknowledged_by_quorum.push(op);
                 }
             } else if let Some(expected) = self.reads.remove(&id)
@@ -332,7 +334,7 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
     let before = scenario.converge();
     // Every node can write again, including one whose identity was pruned.
     for node in NODES {
-        scenario.update(node, Op::Increment, Consistency::Local);
+        scenario.update(node, Op::Increment, CrdtConsistency::Local);
     }
     assert_eq!(scenario.converge(), before + 3);
     let history = scenario.world.node(ABSENT).history();

@@ -16,7 +16,7 @@ fn node_name(node: usize) -> NodeName {
 
 fn writer(node: usize, unix_millis: u64) -> Writer {
     Writer {
-        replica: ReplicaId::new(node_name(node), NodeGeneration::new(1, 0, 0)),
+        replica: CrdtReplicaId::new(node_name(node), NodeGeneration::new(1, 0, 0)),
         unix_millis,
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use greenroom_machine::Machine;
 
-use super::super::replicator::Consistency::{self, All, Local};
-use super::super::replicator::{Input, Output, Replicator, ReplicatorConfig, RequestError};
+use super::super::replicator::CrdtConsistency::{self, All, Local};
+use super::super::replicator::{Input, Output, Replicator, ReplicatorConfig, ReplicatorError};
 use super::*;
 
 struct Pair<T> {
@@ -17,13 +17,14 @@ struct Pair<T> {
     /// The disk write in flight on each node.
     writes: [Option<u64>; 2],
     last_id: u64,
-    results: BTreeMap<u64, Result<(), RequestError>>,
+    results: BTreeMap<u64, Result<(), ReplicatorError>>,
 }
 
 impl<T: Crdt> Pair<T> {
     fn connect() -> Self {
         let nodes = [0, 1].map(|node| {
-            let replica = ReplicaId::new(node_name(node), NodeGeneration::new(1, 0, node as u64));
+            let replica =
+                CrdtReplicaId::new(node_name(node), NodeGeneration::new(1, 0, node as u64));
             let machine =
                 Replicator::new(replica, 1, ReplicatorConfig::durable(), postcard_codec());
             let mut machine = machine.expect("a valid configuration");
@@ -43,7 +44,7 @@ impl<T: Crdt> Pair<T> {
     }
 
     /// Starts an update of key 0, and returns its identifier.
-    fn update(&mut self, node: usize, op: T::Op, consistency: Consistency) -> u64 {
+    fn update(&mut self, node: usize, op: T::Op, consistency: CrdtConsistency) -> u64 {
         self.last_id += 1;
         let (id, key) = (self.last_id, 0);
         let update = Input::Update {
@@ -136,7 +137,10 @@ fn updates_that_timed_out_do_not_accumulate_behind_a_stalled_disk() {
         pair.nodes[0].handle_timeout(pair.now);
         pair.run();
     }
-    assert_eq!(pair.results[&pair.last_id], Err(RequestError::Overloaded));
+    assert_eq!(
+        pair.results[&pair.last_id],
+        Err(ReplicatorError::Overloaded)
+    );
     // The first 3,000 updates are in the write in flight, so they do not count toward the limit.
     assert_eq!(pair.nodes[0].get(&0).unwrap().value(), 3000 + 8192);
 

@@ -37,13 +37,14 @@ fn later_write_wins_and_the_node_breaks_a_tie() {
 fn counter_overflow_is_refused() {
     let mut counter = GCounter::default();
     counter.apply(u64::MAX, &writer(0, 0)).unwrap();
-    assert_eq!(counter.apply(1, &writer(1, 0)), Err(Overflow));
+    assert_eq!(counter.apply(1, &writer(1, 0)), Err(CounterOverflow));
     assert_eq!(counter.value(), u64::MAX);
 }
 
 #[test]
 fn pruned_set_does_not_grow_with_the_number_of_departed_nodes() {
-    let replica = |node| ReplicaId::new(node_name(node), NodeGeneration::new(node as u64, 0, 0));
+    let replica =
+        |node| CrdtReplicaId::new(node_name(node), NodeGeneration::new(node as u64, 0, 0));
     let (survivor, mut pruned, mut sizes) = (replica(1), Pruned::default(), Vec::new());
     for node in 200..300 {
         pruned = pruned.with(&[replica(node)], &[], [survivor.node()].into_iter());

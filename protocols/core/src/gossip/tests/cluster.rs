@@ -56,7 +56,7 @@ impl Machine for Peer {
 
 impl Node for Peer {
     type Message = Message<NodeId>;
-    type Event = Event<NodeId>;
+    type Event = MembershipEvent<NodeId>;
     type Record = ();
 
     fn received(received: Received<Message<NodeId>>) -> PeerInput {
@@ -68,7 +68,7 @@ impl Node for Peer {
         }
     }
 
-    fn effect(output: Output<NodeId>) -> Effect<Message<NodeId>, Event<NodeId>> {
+    fn effect(output: Output<NodeId>) -> Effect<Message<NodeId>, MembershipEvent<NodeId>> {
         match output {
             Output::Send(to, message) => Effect::Send { to, message },
             Output::Event(event) => Effect::Event(event),
@@ -188,7 +188,10 @@ impl Cluster {
     }
 
     /// Runs the simulation for `duration` and returns the events emitted.
-    pub(super) fn run(&mut self, duration: Duration) -> Vec<(Duration, usize, Event<NodeId>)> {
+    pub(super) fn run(
+        &mut self,
+        duration: Duration,
+    ) -> Vec<(Duration, usize, MembershipEvent<NodeId>)> {
         let (checkers, mut events) = (&mut self.checkers, Vec::new());
         let mut observe = |world: &mut World<Peer>| {
             for (at, node, event) in world.take_events() {

@@ -48,8 +48,8 @@ fn packet_loss_alone_marks_no_member_down() {
         let mut cluster = Cluster::new(seed, 12, 0.1);
         for (_, _, event) in cluster.run(secs(400)) {
             match event {
-                Event::Suspect(_) => suspected += 1,
-                Event::Refuted(_) => {}
+                MembershipEvent::Suspect(_) => suspected += 1,
+                MembershipEvent::Refuted(_) => {}
                 other => panic!("{other:?}"),
             }
         }

@@ -101,7 +101,7 @@ fn least_transmitted_then_newest_update_is_sent_first() {
 fn duplicate_broadcast_is_delivered_once() {
     let mut node = TestNode::with_peers(9);
     node.take_events();
-    let received = || Event::BroadcastReceived(member_id(3), payload("prices"));
+    let received = || MembershipEvent::BroadcastReceived(member_id(3), payload("prices"));
     for seq in [2, 1, 2, 1] {
         node.receive_update(broadcast(3, seq));
     }
@@ -123,8 +123,9 @@ fn broadcast_from_a_newly_joined_node_is_delivered() {
     let (_, message) = joiner.take_sent().remove(0);
     let mut node = TestNode::new(5, vec![member(6)], GossipConfig::default());
     node.receive(0, message.body, message.updates);
-    let received =
-        |event: &Event<_>| *event == Event::BroadcastReceived(member_id(0), payload("prices"));
+    let received = |event: &MembershipEvent<_>| {
+        *event == MembershipEvent::BroadcastReceived(member_id(0), payload("prices"))
+    };
     assert_eq!(node.take_events().into_iter().filter(received).count(), 1);
     assert_ne!(restarted_id(1), member_id(1));
 }
@@ -157,7 +158,7 @@ fn many_broadcasts_reach_almost_all_nodes_without_duplicates() {
         let events = cluster.run(secs(30)).into_iter();
         let received: Vec<_> = events
             .filter_map(|(_, receiver, event)| match event {
-                Event::BroadcastReceived(_, data) => Some((receiver, data.to_vec())),
+                MembershipEvent::BroadcastReceived(_, data) => Some((receiver, data.to_vec())),
                 _ => None,
             })
             .collect();

@@ -26,7 +26,11 @@ impl EventChecker {
     }
 
     /// Checks and applies `event`. A change of `boot_count` resets the view.
-    pub(super) fn observe<A: std::fmt::Debug>(&mut self, boot_count: u32, event: &Event<A>) {
+    pub(super) fn observe<A: std::fmt::Debug>(
+        &mut self,
+        boot_count: u32,
+        event: &MembershipEvent<A>,
+    ) {
         if boot_count != self.boot_count {
             *self = Self {
                 boot_count,
@@ -34,7 +38,7 @@ impl EventChecker {
             };
         }
         match event {
-            Event::Joined(member) => {
+            MembershipEvent::Joined(member) => {
                 assert!(
                     !self.departed.contains(&member.id),
                     "departed generation joined again: {event:?}"
@@ -44,11 +48,13 @@ impl EventChecker {
                     .insert(member.id.name.clone(), member.id.clone());
                 assert_eq!(previous, None, "{event:?}");
             }
-            Event::Down(members) => members
+            MembershipEvent::Down(members) => members
                 .iter()
                 .for_each(|member| self.remove_member(&member.id)),
-            Event::Left(member) => self.remove_member(&member.id),
-            Event::Suspect(member) | Event::Refuted(member) | Event::Updated(member) => {
+            MembershipEvent::Left(member) => self.remove_member(&member.id),
+            MembershipEvent::Suspect(member)
+            | MembershipEvent::Refuted(member)
+            | MembershipEvent::Updated(member) => {
                 assert_eq!(
                     self.active.get(&member.id.name),
                     Some(&member.id),
@@ -56,16 +62,16 @@ impl EventChecker {
                 );
             }
             // A new generation starts with an empty view.
-            Event::Rejoining(_) => {
+            MembershipEvent::Rejoining(_) => {
                 assert!(self.active.is_empty());
                 self.departed.clear();
             }
             // A broadcast may arrive after its sender has departed.
-            Event::BroadcastReceived(..)
-            | Event::Refused(..)
-            | Event::Malformed(..)
-            | Event::NameConflict(_)
-            | Event::LeaveCompleted => {}
+            MembershipEvent::BroadcastReceived(..)
+            | MembershipEvent::Refused(..)
+            | MembershipEvent::Malformed(..)
+            | MembershipEvent::NameConflict(_)
+            | MembershipEvent::LeaveCompleted => {}
         }
     }
 

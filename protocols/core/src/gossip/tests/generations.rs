@@ -27,8 +27,8 @@ fn declared_down(generation: NodeGeneration, member_count: u32) -> Body<u64> {
     }
 }
 
-fn is_rejoining(event: &Event<u64>) -> bool {
-    matches!(event, Event::Rejoining(_))
+fn is_rejoining(event: &MembershipEvent<u64>) -> bool {
+    matches!(event, MembershipEvent::Rejoining(_))
 }
 
 #[test]
@@ -39,7 +39,10 @@ fn down_is_final_for_a_generation_but_a_newer_one_can_join() {
     assert_eq!(node.take_events(), []);
     node.receive_update(Update::Alive(0, restarted_member(4)));
     assert_eq!(node.state(4), Some(MemberState::Alive));
-    assert_eq!(node.take_events(), [Event::Joined(restarted_member(4))]);
+    assert_eq!(
+        node.take_events(),
+        [MembershipEvent::Joined(restarted_member(4))]
+    );
     // Updates about the earlier generation are ignored.
     node.receive_update(Update::Down(9, member_id(4)));
     node.receive_update(suspect(4, 9, &[1]));
@@ -54,8 +57,8 @@ fn undetected_restart_emits_down_before_joined() {
     node.take_events();
     node.receive_update(Update::Alive(0, restarted_member(4)));
     let expected = [
-        Event::Down(vec![member(4)]),
-        Event::Joined(restarted_member(4)),
+        MembershipEvent::Down(vec![member(4)]),
+        MembershipEvent::Joined(restarted_member(4)),
     ];
     assert_eq!(node.take_events(), expected);
 }
@@ -97,7 +100,10 @@ fn node_declared_down_rejoins_with_new_generation() {
     let all = (1..=9).map(member).collect();
     assert_eq!(
         node.take_events(),
-        [Event::Down(all), Event::Rejoining(local.id)]
+        [
+            MembershipEvent::Down(all),
+            MembershipEvent::Rejoining(local.id)
+        ]
     );
     assert_eq!(node.gossip.members().count(), 1);
     let (to, message) = node.take_sent().remove(0);
@@ -315,7 +321,10 @@ fn name_conflict_stops_the_older_generation() {
     node.receive(1, Body::Ping { seq: 1, generation }, updates);
     assert_eq!(
         node.take_events(),
-        [Event::Joined(member(9)), Event::NameConflict(conflicting)]
+        [
+            MembershipEvent::Joined(member(9)),
+            MembershipEvent::NameConflict(conflicting)
+        ]
     );
     // The stopped node produces no further output.
     assert_eq!(node.gossip.poll_timeout(), None);
@@ -356,7 +365,7 @@ fn leaving_node_announces_leave_and_then_stops() {
         node.receive(3, declared_down(member_id(0).generation, 9), Vec::new());
         node.run(Duration::from_millis(200));
     }
-    assert_eq!(node.take_events(), [Event::LeaveCompleted]);
+    assert_eq!(node.take_events(), [MembershipEvent::LeaveCompleted]);
     let notified = node.take_sent().into_iter();
     let notified: BTreeSet<_> = notified
         .filter(|(_, message)| message.updates.contains(&Update::Left(member_id(0))))
@@ -374,7 +383,7 @@ fn left_member_is_removed_after_tombstone_timeout() {
     };
     let mut node = TestNode::with_config(9, config);
     node.receive_update(Update::Left(member_id(4)));
-    assert_eq!(node.take_events(), [Event::Left(member(4))]);
+    assert_eq!(node.take_events(), [MembershipEvent::Left(member(4))]);
     node.receive_update(Update::Alive(5, member(4)));
     node.receive_update(Update::Down(5, member_id(4)));
     node.run(secs(599));

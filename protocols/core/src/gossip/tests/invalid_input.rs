@@ -14,7 +14,7 @@ fn expect_refused(node: &mut TestNode, message: Message<u64>) -> RejectReason {
     };
     assert_eq!(
         node.take_events().pop(),
-        Some(Event::Refused(55, reason.clone()))
+        Some(MembershipEvent::Refused(55, reason.to_string()))
     );
     reason
 }
@@ -65,8 +65,11 @@ fn ineligible_node_is_refused_with_the_reason() {
         from: 3,
         message: restarted,
     });
-    let joined = Event::Joined(restarted_member(3));
-    assert_eq!(node.take_events(), [Event::Down(vec![member(3)]), joined]);
+    let joined = MembershipEvent::Joined(restarted_member(3));
+    assert_eq!(
+        node.take_events(),
+        [MembershipEvent::Down(vec![member(3)]), joined]
+    );
 }
 
 #[test]
@@ -80,7 +83,10 @@ fn refusal_is_reported_and_not_answered() {
         Body::Refused(reason.clone()),
         vec![Update::Alive(0, member(9))],
     );
-    assert_eq!(node.take_events(), [Event::Refused(7, reason)]);
+    assert_eq!(
+        node.take_events(),
+        [MembershipEvent::Refused(7, reason.to_string())]
+    );
     assert!(node.take_sent().is_empty());
     assert_eq!(node.state(9), None);
 }
@@ -94,7 +100,10 @@ fn invalid_config_is_rejected() {
     };
     assert_eq!(validate(|_| {}), Ok(()));
     let error = validate(|invalid| invalid.max_piggyback_bytes = 0).unwrap_err();
-    assert_eq!(error, "`max_piggyback_bytes` must be greater than zero");
+    assert_eq!(
+        error,
+        "invalid gossip configuration: `max_piggyback_bytes`: must be greater than zero"
+    );
     let error = validate(|invalid| invalid.probe_interval = invalid.probe_timeout).unwrap_err();
     assert!(error.contains("500ms"), "{error}");
     let error = validate(|invalid| invalid.tombstone_timeout = secs(100)).unwrap_err();

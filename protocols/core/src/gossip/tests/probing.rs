@@ -92,7 +92,7 @@ fn unresponsive_member_is_suspected_after_the_probe_interval() {
     run_until_probe_of(&mut node, 4);
     node.take_events();
     node.run(PROBE_INTERVAL);
-    assert_eq!(node.take_events(), [Event::Suspect(member(4))]);
+    assert_eq!(node.take_events(), [MembershipEvent::Suspect(member(4))]);
     // Every indirect prober returned a nack, so local health is unaffected.
     assert_eq!(node.gossip.local_health_multiplier(), 1);
 }

@@ -81,7 +81,7 @@ fn expired_tombstones_do_not_resurrect_members() {
         let seeds = vec![cluster.nodes[0]];
         cluster.input(12, Input::Join(seeds));
         for (_, _, event) in cluster.run(secs(200)) {
-            if let Event::Joined(member) = event {
+            if let MembershipEvent::Joined(member) = event {
                 assert!(![3, 4].contains(&member.address.index()));
             }
         }
@@ -107,20 +107,22 @@ fn degraded_nodes_do_not_bring_healthy_ones_down() {
         let events = cluster.run(secs(200));
         let sent = cluster.messages_sent();
         assert!(sent < 200 * 30 * 20, "{sent} messages");
-        let count = |predicate: fn(usize, &Event<NodeId>) -> bool| {
+        let count = |predicate: fn(usize, &MembershipEvent<NodeId>) -> bool| {
             let events = events
                 .iter()
                 .filter(|(_, observer, event)| predicate(*observer, event));
             events.count()
         };
-        let down_events = count(|observer, event| observer < 3 && matches!(event, Event::Down(_)));
+        let down_events =
+            count(|observer, event| observer < 3 && matches!(event, MembershipEvent::Down(_)));
         assert!(
             down_events > 3,
             "expected degraded nodes to mark peers down"
         );
         // A healthy node rejoins if two degraded nodes both declare it down.
-        let rejoins =
-            count(|observer, event| observer >= 3 && matches!(event, Event::Rejoining(_)));
+        let rejoins = count(|observer, event| {
+            observer >= 3 && matches!(event, MembershipEvent::Rejoining(_))
+        });
         assert!(rejoins <= 2, "{rejoins}");
     });
 }
@@ -134,7 +136,10 @@ fn briefly_isolated_node_is_not_marked_down() {
         for node in 0..5 {
             cluster.partition_for(&[node], secs(3));
             for (_, observer, event) in cluster.run(secs(40)) {
-                assert!(!matches!(event, Event::Down(_)), "{event:?} to {observer}");
+                assert!(
+                    !matches!(event, MembershipEvent::Down(_)),
+                    "{event:?} to {observer}"
+                );
             }
         }
     });
@@ -151,7 +156,7 @@ fn rack_partition_rarely_makes_majority_nodes_rejoin() {
         let events = cluster.run(secs(90));
         assert!(cluster.has_converged(node_indexes(30)));
         let others = events.iter().filter(|(_, observer, _)| *observer >= 8);
-        let rejoins = others.filter(|(_, _, event)| matches!(event, Event::Rejoining(_)));
+        let rejoins = others.filter(|(_, _, event)| matches!(event, MembershipEvent::Rejoining(_)));
         assert!(rejoins.count() <= 2);
     });
 }
@@ -164,7 +169,7 @@ fn rack_failure_is_reported_in_batched_down_events() {
         (0..8).for_each(|node| cluster.crash(node));
         let events = cluster.run(secs(40));
         let mut batch_sizes = events.iter().filter_map(|(_, _, event)| match event {
-            Event::Down(members) => Some(members.len()),
+            MembershipEvent::Down(members) => Some(members.len()),
             _ => None,
         });
         let (batches, down_members) = (

@@ -65,7 +65,7 @@ fn only_a_higher_incarnation_refutes_a_suspicion() {
     assert_eq!(node.state(4), Some(MemberState::Suspect));
     node.receive_update(Update::Alive(4, member(4)));
     assert_eq!(node.state(4), Some(MemberState::Alive));
-    assert_eq!(node.take_events(), [Event::Refuted(member(4))]);
+    assert_eq!(node.take_events(), [MembershipEvent::Refuted(member(4))]);
     node.receive_update(suspect(4, 3, &[1]));
     assert_eq!(node.state(4), Some(MemberState::Alive));
     node.run(MAX_TIMEOUT * 2);
@@ -163,7 +163,7 @@ fn concurrent_failures_are_batched_into_one_down_event() {
     node.run(secs(7));
     assert_eq!(
         node.take_events(),
-        [Event::Down([3, 5, 8].map(member).to_vec())]
+        [MembershipEvent::Down([3, 5, 8].map(member).to_vec())]
     );
 
     // The batch does not wait for a suspicion with a much longer timeout.
@@ -172,7 +172,7 @@ fn concurrent_failures_are_batched_into_one_down_event() {
     node.receive_update(suspect(10, 0, &[20]));
     node.take_events();
     node.run(secs(7));
-    let is_down = |event: &Event<_>| *event == Event::Down(vec![member(9)]);
+    let is_down = |event: &MembershipEvent<_>| *event == MembershipEvent::Down(vec![member(9)]);
     assert!(node.take_events().iter().any(is_down));
     assert_eq!(node.state(10), Some(MemberState::Suspect));
 }

@@ -13,7 +13,7 @@ pub(super) struct TestNode {
     /// The peers that do not respond to any message.
     pub(super) unresponsive: BTreeSet<u64>,
     sent: Vec<(u64, Message<u64>)>,
-    events: Vec<Event<u64>>,
+    events: Vec<MembershipEvent<u64>>,
 }
 
 pub(super) fn member_id(node: u64) -> MemberId {
@@ -187,7 +187,7 @@ impl TestNode {
     }
 
     /// Drains the emitted events.
-    pub(super) fn take_events(&mut self) -> Vec<Event<u64>> {
+    pub(super) fn take_events(&mut self) -> Vec<MembershipEvent<u64>> {
         std::mem::take(&mut self.events)
     }
 

@@ -65,7 +65,7 @@ impl Simulation {
         condition(self)
     }
 
-    fn correct_replicas(&self) -> impl Iterator<Item = Status> {
+    fn correct_replicas(&self) -> impl Iterator<Item = PbftStatus> {
         let peers = self.world.nodes().map(|(_, peer)| peer);
         let correct = peers.filter(|peer| peer.adversary.is_none());
         correct.flat_map(|peer| &peer.replica).map(Replica::status)

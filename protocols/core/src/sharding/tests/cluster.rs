@@ -164,13 +164,7 @@ impl Cluster {
     fn check_leases_are_recorded(&self) {
         let (now, recorded) = (self.world.now(), self.shard_map.longest_lease());
         for (node, (_, expiry)) in &self.claims {
-            let knows_owners = self
-                .world
-                .node(*node)
-                .region
-                .entity_types()
-                .next()
-                .is_some();
+            let knows_owners = self.world.node(*node).region.actor_types().next().is_some();
             assert!(
                 !knows_owners || *expiry <= now + recorded,
                 "{node} has a lease until {expiry:?} at {now:?}, but the record is {recorded:?}"
@@ -202,7 +196,7 @@ impl Cluster {
             let mut owned_shards = BTreeSet::new();
             for (node, peer) in peers() {
                 let mut owned = peer.owned_shards();
-                owned.retain(|(entity_type, ..)| *entity_type == name);
+                owned.retain(|(actor_type, ..)| *actor_type == name);
                 let owned_count = owned.len() as f64;
                 assert!(
                     (owned_count - fair_share).abs() <= fair_share * 0.1 + 1.0,

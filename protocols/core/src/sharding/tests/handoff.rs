@@ -113,7 +113,7 @@ fn region_with_expired_lease_evicts_before_accepting_a_grant() {
     assert_eq!(region.owned_epoch(ms(5_000), CART, 0), None);
     assert_eq!(region.poll_output(), Some(RegionOutput::Evict));
     let mut expected = renewal(1);
-    expected.entity_types.clear();
+    expected.actor_types.clear();
     assert_eq!(
         region.poll_output(),
         Some(RegionOutput::RenewLease(3, expected))

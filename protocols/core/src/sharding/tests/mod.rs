@@ -16,9 +16,9 @@ mod moves;
 mod peer;
 mod scenarios;
 
-/// The entity type that every node hosts, unless a test says otherwise.
+/// The actor type that every node hosts, unless a test says otherwise.
 const CART: &str = "cart";
-/// An entity type that only some nodes host.
+/// An actor type that only some nodes host.
 const USER: &str = "user";
 
 /// Returns a grant of shard 0 of [`CART`] to node 1, in `epoch`.
@@ -56,7 +56,7 @@ fn renewal(version: u64) -> LeaseRenewal {
         lease_duration,
         weight: 1,
         version,
-        entity_types: [CART.to_owned()].into(),
+        actor_types: [CART.to_owned()].into(),
         ..LeaseRenewal::default()
     }
 }

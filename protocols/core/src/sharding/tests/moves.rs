@@ -1,4 +1,4 @@
-//! Placement by entity type and the release of single shards, without network faults.
+//! Placement by actor type and the release of single shards, without network faults.
 
 use super::cluster::{SHARDS, test_config};
 use super::*;
@@ -15,7 +15,7 @@ struct Group {
 }
 
 impl Group {
-    /// Starts one node for each list of entity types, and waits for the first assignment.
+    /// Starts one node for each list of actor types, and waits for the first assignment.
     fn new(nodes: &[&[&str]]) -> Self {
         let mut group = Self {
             now: ms(0),
@@ -48,11 +48,11 @@ impl Group {
         let epoch = self
             .epoch(node, name, shard)
             .expect("the node owns the shard");
-        let entity_type = name.to_owned();
+        let actor_type = name.to_owned();
         self.input(
             node,
             RegionInput::Released {
-                entity_type,
+                actor_type,
                 shard,
                 epoch,
             },
@@ -129,7 +129,7 @@ fn type_is_placed_only_on_its_hosts() {
     let counts = |group: &Group, name| [0, 1, 2].map(|node| group.owned(node, name).len());
     assert_eq!(counts(&group, CART), [12, 0, 0]);
     assert_eq!(counts(&group, USER), [0, 12, 0]);
-    assert!(group.regions[2].entity_types().eq([CART, USER]));
+    assert!(group.regions[2].actor_types().eq([CART, USER]));
     assert_eq!(
         group.regions[2].live_nodes(),
         [0, 1, 2].map(|it| (it, false))
@@ -256,11 +256,11 @@ fn release_of_another_epoch_is_ignored() {
     let mut region = ShardRegion::new(ms(0), 1, 1, test_config());
     region.handle(ms(0), RegionInput::Granted(1, grant(2)));
     for epoch in [1, 3] {
-        let (entity_type, shard) = (CART.to_owned(), 0);
+        let (actor_type, shard) = (CART.to_owned(), 0);
         region.handle(
             ms(0),
             RegionInput::Released {
-                entity_type,
+                actor_type,
                 shard,
                 epoch,
             },
@@ -268,4 +268,20 @@ fn release_of_another_epoch_is_ignored() {
     }
     assert_eq!(region.owned_epoch(ms(0), CART, 0), Some(2));
     assert_eq!(region.poll_timeout(), Some(ms(1_000)));
+}
+
+/// The driver handles several inputs before it takes the outputs, and can stall between them.
+#[test]
+fn unsent_grant_does_not_answer_a_renewal_after_the_expiry() {
+    let mut group = Group::new(&[&[CART], &[CART]]);
+    let expiry = group.now + test_config().lease_duration;
+    for (now, node) in [(group.now, 0), (expiry, 1), (expiry, 0)] {
+        let input = Input::RenewLease(node, renewal(0));
+        group.coordinator.handle(now, input);
+    }
+    let outputs = Vec::from_iter(std::iter::from_fn(|| group.coordinator.poll_output()));
+    assert!(
+        matches!(outputs[..], [Output::Assign(_), Output::Grant(1, _)]),
+        "{outputs:?}"
+    );
 }

@@ -13,12 +13,12 @@ pub(super) type MemberId = (NodeId, u32);
 /// The number of nodes that can become leader, starting from node 0.
 pub(super) const LEADER_CANDIDATES: u32 = 3;
 
-/// An entity type, a shard number and an epoch.
+/// An actor type, a shard number and an epoch.
 pub(super) type OwnedShard = (&'static str, u32, u64);
 
-/// Returns whether `node` hosts `entity_type`. Only nodes with odd IDs host [`USER`].
-pub(super) fn hosts(node: NodeId, entity_type: &str) -> bool {
-    entity_type == CART || node.0 % 2 == 1
+/// Returns whether `node` hosts `actor_type`. Only nodes with odd IDs host [`USER`].
+pub(super) fn hosts(node: NodeId, actor_type: &str) -> bool {
+    actor_type == CART || node.0 % 2 == 1
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -57,7 +57,7 @@ pub(super) struct Peer {
     /// The node that this peer believes to be the leader.
     leader: NodeId,
     pub(super) now: Duration,
-    /// The shards whose entities are stopping, each with the time at which they have stopped.
+    /// The shards whose actors are stopping, each with the time at which they have stopped.
     stopping: BTreeMap<OwnedShard, Duration>,
     effects: VecDeque<Effect<PeerMessage, Event>>,
 }
@@ -210,7 +210,7 @@ impl Machine for Peer {
         // A shard is released even if its move has been withdrawn or its epoch has ended.
         for ((name, shard, epoch), _) in self.stopping.extract_if(.., |_, at| *at <= now) {
             let released = RegionInput::Released {
-                entity_type: name.to_owned(),
+                actor_type: name.to_owned(),
                 shard,
                 epoch,
             };

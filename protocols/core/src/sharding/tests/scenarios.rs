@@ -131,7 +131,7 @@ fn renewal_with_too_many_types_or_too_long_a_name_is_not_accepted() {
     let coordinator = TestCoordinator::new(assigned_map(|_| 0)).0;
     let accepts = |count: usize, len: usize| {
         coordinator.accepts(&LeaseRenewal {
-            entity_types: (0..count).map(|index| format!("{index:0len$}")).collect(),
+            actor_types: (0..count).map(|index| format!("{index:0len$}")).collect(),
             ..renewal(0)
         })
     };
@@ -156,7 +156,7 @@ fn rejected_assignment_changes_nothing() {
     }
 }
 
-/// akka/akka-core#29185: after a network partition, the same entity ran on both sides.
+/// akka/akka-core#29185: after a network partition, the same actor ran on both sides.
 #[test]
 fn partitioned_nodes_lose_their_shards_to_the_majority() {
     let mut cluster = Cluster::new(1, 5, 0.0);

@@ -15,7 +15,8 @@
 //! on the replica's actor, so they delay heartbeats, and a stalled disk can cause an election. A
 //! query only takes an [`Excerpt`] there, and reads the files on another thread.
 //!
-//! `benches/services.md` has the measurements behind the choice of `lsm-tree`.
+//! The tree is `lsm-tree`. A B-tree such as redb writes far more, because each batch touches the
+//! whole key range. fjall does not expose the files of a version, which a snapshot must link.
 
 mod map;
 mod reclaim;

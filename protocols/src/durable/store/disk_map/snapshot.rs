@@ -20,7 +20,7 @@ const BLOCK_SIZE: usize = 64 << 10;
 
 /// The version of the records and of the tables. A block is a series of postcard pairs of a key
 /// and an optional value, and an empty one ends a buffer.
-const VERSION: u32 = 2;
+const VERSION: u32 = 1;
 
 impl DiskMap {
     /// Writes `maps` to a snapshot. Waits for the buffers that are being written.

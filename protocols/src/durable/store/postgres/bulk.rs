@@ -22,7 +22,7 @@ use crate::durable::store::bulk::{BulkRead, BulkWrite, Visit};
 use crate::durable::store::databases::Catalog;
 use crate::durable::store::{TAIL, has_tail};
 use crate::postgres_client::placement::{ACTIVE, IMPORTING, Placement, Record};
-use crate::postgres_client::{Pool, Postgres, ShardRange, Transaction};
+use crate::postgres_client::{Postgres, PostgresPool, PostgresTransaction, ShardRange};
 
 /// The size of the rows in one message of a `COPY`.
 const COPY_SIZE: usize = 256 << 10;
@@ -64,7 +64,7 @@ struct BulkDatabase {
     shards: ShardRange,
     /// It stays open, so that the server stores rows while the next ones are prepared.
     copy: Option<Pin<Box<CopyInSink<Bytes>>>>,
-    transaction: Transaction,
+    transaction: PostgresTransaction,
     /// The rows for the next message of `copy`.
     rows: Vec<u8>,
     /// The type whose tails were read last.
@@ -82,20 +82,20 @@ fn run<T>(
     result.map_err(|error| format!("the database for shards {shards}: {error:#}").into())
 }
 
-fn pool(postgres: &Postgres, mode: &str) -> Pool {
-    let mut pool = Pool::new(&postgres.for_tool(), 1, "10s");
+fn pool(postgres: &Postgres, mode: &str) -> PostgresPool {
+    let mut pool = PostgresPool::new(&postgres.for_tool(), 1, "10s");
     pool.on_begin(&format!(
         "SET TRANSACTION ISOLATION LEVEL {mode}; {SETTINGS}"
     ));
     pool
 }
 
-async fn has_rows(transaction: &Transaction, table: &str) -> Result<bool, Failure> {
+async fn has_rows(transaction: &PostgresTransaction, table: &str) -> Result<bool, Failure> {
     let query = format!("SELECT EXISTS (SELECT FROM {table})");
     Ok(transaction.query_typed_one(&query, &[]).await?.try_get(0)?)
 }
 
-async fn check_stopped(pool: &Pool, name: &str) -> Result<(), Failure> {
+async fn check_stopped(pool: &PostgresPool, name: &str) -> Result<(), Failure> {
     for delay in [Duration::ZERO, QUIET_TIME] {
         tokio::time::sleep(delay).await;
         let parameters: [(&(dyn ToSql + Sync), _); _] = [
@@ -155,7 +155,7 @@ impl BulkDatabases {
 
     /// Ends the snapshots of `list`. Fails if a node has written since they began.
     pub(crate) fn check_unchanged(self, list: &[(Postgres, ShardRange)]) -> Result<(), Failure> {
-        let count = async |transaction: Transaction| {
+        let count = async |transaction: PostgresTransaction| {
             let row = transaction.query_typed_one(COUNT_WRITES, &[]).await?;
             transaction.finish("ROLLBACK").await?;
             Ok::<i64, Failure>(row.try_get(0)?)
@@ -249,7 +249,7 @@ impl BulkDatabases {
 }
 
 impl BulkDatabase {
-    const fn new(shards: ShardRange, transaction: Transaction) -> Self {
+    const fn new(shards: ShardRange, transaction: PostgresTransaction) -> Self {
         Self {
             shards,
             copy: None,
@@ -412,7 +412,9 @@ impl BulkWrite for BulkDatabases {
 }
 
 /// Returns the name and the number of shards of each entity type.
-async fn select_entity_types(transaction: &Transaction) -> Result<Vec<(String, u32)>, Failure> {
+async fn select_entity_types(
+    transaction: &PostgresTransaction,
+) -> Result<Vec<(String, u32)>, Failure> {
     let query = "SELECT entity_type, shard_count FROM greenroom_entity_types";
     let mut types = Vec::new();
     for row in transaction.query_typed(query, &[]).await? {

@@ -18,7 +18,7 @@ use super::{CONNECTIONS, SCHEMA_SQL};
 use crate::durable::store::records::successor;
 use crate::durable::store::{Owner, Page, Rejection, Scan, ShardWrite, UNKNOWN_FORMAT, has_tail};
 use crate::postgres_client::placement::{self, Placement};
-use crate::postgres_client::{Pool, Postgres, PostgresError, Transaction, retry};
+use crate::postgres_client::{Postgres, PostgresError, PostgresPool, PostgresTransaction, retry};
 
 /// The size of a response after which a read adds no more records.
 const MAX_READ_SIZE: i64 = 4 << 20;
@@ -54,7 +54,7 @@ type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 #[derive(Debug)]
 pub(super) struct Database {
-    pool: Pool,
+    pool: PostgresPool,
     /// The quoted name of the schema.
     schema: Option<String>,
     placement: Option<Arc<Placement>>,
@@ -85,7 +85,7 @@ enum Purpose<'a> {
 
 impl Database {
     pub(super) fn new(system: &System, postgres: &Postgres) -> Self {
-        let mut pool = Pool::new(postgres, CONNECTIONS, LOCK_TIMEOUT);
+        let mut pool = PostgresPool::new(postgres, CONNECTIONS, LOCK_TIMEOUT);
         pool.on_begin(TRANSACTION_SETTINGS);
         let call = |function: &str, parameters: usize| {
             let schema = postgres.schema.as_ref().map(|it| format!("{it}."));
@@ -105,8 +105,8 @@ impl Database {
             pool,
             schema: postgres.schema.clone(),
             placement: postgres.placement.clone(),
-            write_sql: format!("SELECT {}", call("greenroom_write_v2", 21)),
-            read_sql: format!("SELECT * FROM {}", call("greenroom_read_v2", 13)),
+            write_sql: format!("SELECT {}", call("greenroom_write_v1", 21)),
+            read_sql: format!("SELECT * FROM {}", call("greenroom_read_v1", 13)),
             id,
             writer: Mutex::default(),
             turn: RwLock::default(),
@@ -123,7 +123,7 @@ impl Database {
         self.read("", &[]).await.map(drop)
     }
 
-    async fn begin(&self) -> Result<Transaction, PostgresError> {
+    async fn begin(&self) -> Result<PostgresTransaction, PostgresError> {
         retry(RECONNECT_TIMEOUT, || self.pool.begin()).await
     }
 
@@ -166,7 +166,7 @@ impl Database {
     async fn merge(
         &self,
         _turn: &RwLockWriteGuard<'_, ()>,
-        transaction: Transaction,
+        transaction: PostgresTransaction,
         purpose: Purpose<'_>,
     ) -> Result<Option<u32>, PostgresError> {
         let (mut name, mut count) = (None, None);
@@ -431,7 +431,7 @@ impl Database {
                 .call(&self.read_sql, &parameters, RECONNECT_TIMEOUT)
         };
         let row = match call().await {
-            Err(PostgresError::Request(error)) if error.is_closed() => call().await,
+            Err(error) if error.client_error().is_some_and(|it| it.is_closed()) => call().await,
             row => row,
         };
         row.map_err(|error| explain(error, expected))
@@ -482,7 +482,7 @@ fn check_count(stored: i64, expected: &Expected) -> Result<(), PostgresError> {
 
 /// Converts the errors that report missing transactions, or the schema of another release.
 fn explain(error: PostgresError, expected: &Expected) -> PostgresError {
-    let PostgresError::Request(cause) = &error else {
+    let Some(cause) = error.client_error() else {
         return error;
     };
     if cause.code() == Some(&SqlState::UNDEFINED_FUNCTION) {

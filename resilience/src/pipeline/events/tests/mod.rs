@@ -36,7 +36,7 @@ async fn fail(pipeline: &Pipeline) -> PipelineResult {
 }
 
 /// Returns all buffered events, formatted as strings.
-fn drain_events(events: &mut Events) -> Vec<String> {
+fn drain_events(events: &mut PipelineEvents) -> Vec<String> {
     let lines = std::iter::from_fn(|| events.try_recv());
     lines.map(|event| event.to_string()).collect()
 }

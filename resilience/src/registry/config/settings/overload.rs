@@ -5,7 +5,7 @@ use serde::Deserialize;
 use super::invalid::{InvalidSetting, required};
 use super::values::{HumanDuration, Off, Or, Set, enabled, variant};
 use crate::adaptive::AdaptiveLimiterConfig;
-use crate::shed::{CodelConfig, LoadShedderConfig};
+use crate::shed::LoadShedderConfig;
 use crate::throttle::ThrottleConfig;
 
 #[derive(Clone, Copy, Deserialize)]
@@ -58,8 +58,8 @@ impl LoadShedSettings {
         let interval = enabled(self.interval);
         match (enabled(self.target_delay), enabled(self.max_in_flight)) {
             (Some(target), None) => {
-                let codel = CodelConfig::target(target.into()).set(interval, CodelConfig::interval);
-                Ok(LoadShedderConfig::QueueDelay(codel))
+                let config = LoadShedderConfig::queue_delay(target.into());
+                Ok(config.set(interval, LoadShedderConfig::interval))
             }
             (None, Some(_)) if interval.is_some() => Err(InvalidSetting(
                 "load_shed.interval".to_owned(),

@@ -64,10 +64,10 @@ adaptive_concurrency = { algorithm = "vegas", latency_threshold = "1s" } # .late
 hedge = {}
 hedge = { delay = "1s", quantile = 0.9 }
 hedge = { quantile = 0.9, max_attempts = 9 } # .max_attempts
-hedge = { quantile = 0.9, min_delay = "0s" }
+hedge = { quantile = 0.9, min_delay = "0s" } # .min_delay
 hedge = { quantile = 0.9, budget = { ratio = 2 } } # .budget.ratio
 hedge = { quantile = 0.9, budget = { ratio = 0, min_per_second = 0 } } # .budget
-hedge = { delay = "0s" }
+hedge.delay = "0s"
 hedge.quantile = 1
 hedge = { quantile = 0.9, budget = {} }; retry = {} # .budget
 bulkhead = { max_queued = 4 }
@@ -160,12 +160,12 @@ fn errors_name_the_file_key_and_remedy() {
         ),
         (
             "defaults.default.timeout = \"0s\"\n[instances.a]",
-            ": defaults.default.timeout: timeout duration must be greater than zero (inherited by \
+            ": defaults.default.timeout: must be greater than zero (inherited by \
              instances.a)",
         ),
         (
             "defaults.default.timeout = \"1s\"\ninstances.a.timeout = \"0s\"",
-            ": instances.a.timeout: timeout duration must be greater than zero",
+            ": instances.a.timeout: must be greater than zero",
         ),
         (
             "instances.a = { retry = {}, attempt_timeout = \"1s\" }",

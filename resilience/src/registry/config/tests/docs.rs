@@ -66,12 +66,12 @@ fn documented_defaults_match_actual_defaults() {
 #[test]
 fn every_setting_affects_the_pipeline() {
     for [path, types, _] in rows() {
-        let value = match types.split(" or ").next().unwrap() {
-            "a table" => continue,
+        let value = match types.split(", ").next().unwrap() {
+            "table" => continue,
             "true" => "false",
-            "a non-negative integer" => "77",
-            "a number" => "0.7",
-            "a duration such as \"250ms\"" => "\"777ms\"",
+            "integer" => "77",
+            "number" => "0.7",
+            "duration" => "\"777ms\"",
             _last_variant => types.rsplit(' ').next().unwrap(),
         };
         let (policy, key) = path.split_once('.').unwrap_or(("", path));

@@ -12,7 +12,7 @@ mod watcher;
 
 use std::time::Duration;
 
-use super::{ConfigChanges, ConfigError, document};
+use super::{ConfigChanges, ConfigFileError, document};
 use crate::pipeline::{CallError, Pipeline, PipelineBuilder, RejectReason};
 use crate::registry::Registry;
 use crate::test_support::ms;
@@ -43,7 +43,7 @@ fn error_for(text: &str) -> String {
 fn error_for_file(file: &str, text: &str) -> String {
     let result = Registry::new().load_str(file, text);
     let error = result.expect_err("the configuration is invalid");
-    assert!(matches!(error, ConfigError::Invalid(_)), "{error:?}");
+    assert!(matches!(error, ConfigFileError::Invalid(_)), "{error:?}");
     error.to_string()
 }
 

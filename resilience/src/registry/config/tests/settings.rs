@@ -8,7 +8,7 @@ use crate::bulkhead::BulkheadConfig;
 use crate::hedge::HedgeConfig;
 use crate::rate_limit::RateLimiterConfig;
 use crate::retry::{RetryBudgetConfig, RetryConfig};
-use crate::shed::{CodelConfig, LoadShedderConfig};
+use crate::shed::LoadShedderConfig;
 use crate::throttle::ThrottleConfig;
 
 fn shop_builder() -> PipelineBuilder {
@@ -163,9 +163,7 @@ fn every_overload_policy_option_is_configurable() {
                 .max_queued(9)
                 .max_wait(secs(1)),
         )
-        .load_shed(LoadShedderConfig::QueueDelay(
-            CodelConfig::target(ms(5)).interval(ms(70)),
-        ))
+        .load_shed(LoadShedderConfig::queue_delay(ms(5)).interval(ms(70)))
         .adaptive_concurrency(limit)
         .hedge(hedge)
         .idempotent();

@@ -42,7 +42,7 @@ impl Fixture {
     /// Returns the watcher's next result, or `None` if there is none within 10 s.
     async fn next_change(&mut self) -> Option<Result<String, String>> {
         let result = timeout(secs(10), self.watcher.changed()).await.ok()?;
-        let text = |error: ConfigError| error.to_string();
+        let text = |error: ConfigFileError| error.to_string();
         Some(result.map(|changes| changes.to_string()).map_err(text))
     }
 

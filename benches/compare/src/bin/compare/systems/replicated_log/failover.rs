@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ::greenroom::journal::{JournalStore, MemoryStorage};
 use ::greenroom::replicated_log::{MemberKind, ReplicatedLog};
 use ::greenroom::testkit::{TestCluster, run_cluster};
+use ::greenroom::unstable::journal::{JournalStore, MemoryStorage};
 use futures::future::try_join_all;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};

@@ -1,9 +1,9 @@
 //! Adapter for greenroom's replicated log, with three replicas in one actor system.
 
 use ::greenroom::System as Greenroom;
-use ::greenroom::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
 use ::greenroom::remote::Node;
 use ::greenroom::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogBuilder, StateMachine};
+use ::greenroom::unstable::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
 use futures::FutureExt;
 use futures::future::{select_all, try_join_all};
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use ::greenroom::journal::MemoryStorage;
 use ::greenroom::remote::TestCa;
+use ::greenroom::unstable::journal::MemoryStorage;
 
 use super::NODE_NAMES;
 use super::greenroom::{CommandCounter, propose_all};

@@ -10,10 +10,10 @@ use std::time::Duration;
 use std::{env, process, thread};
 
 use ::greenroom::System as Greenroom;
-use ::greenroom::journal::{JournalStore, Storage};
 use ::greenroom::remote::IssuedCertificate;
 use ::greenroom::remote::Node;
 use ::greenroom::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
+use ::greenroom::unstable::journal::{JournalStore, Storage};
 use tokio::time::sleep;
 
 use super::NODE_NAMES;

@@ -3,11 +3,11 @@
 use std::future::pending;
 
 use ::greenroom::ActorRef;
-use ::greenroom::journal::FileStorage;
 use ::greenroom::remote::TestCa;
 use ::greenroom::replicated_log::{
     KvActor, KvActorCalls as _, KvActorMsg, KvCommand, SessionRequest, SessionResponse,
 };
+use ::greenroom::unstable::journal::FileStorage;
 
 use super::super::NODE_NAMES;
 use super::super::replica_process::{

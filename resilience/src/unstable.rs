@@ -1,0 +1,14 @@
+//! Items for the other Greenroom crates and their tests. They can change in any release.
+
+#[cfg(feature = "tonic")]
+pub use crate::grpc::timeout_header::{InvalidTimeout, parse_timeout};
+pub use crate::rate_limit::leased::LeaseUsage;
+pub use crate::retry::budget::RetryBudget;
+pub use crate::retry::decision::{Decision, FailedAttempt};
+pub use crate::shed::codel::Codel;
+
+/// The limits on configuration text.
+#[cfg(feature = "parsing")]
+pub mod parsing {
+    pub use crate::parsing::{MAX_NESTING, duration, excessive_nesting, rename_types};
+}

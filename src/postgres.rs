@@ -1,0 +1,6 @@
+//! Connections to PostgreSQL for journals, entities and two-phase commit (feature `postgres`).
+//!
+//! Start with the [guide].
+
+#[doc(inline)]
+pub use greenroom_protocols::postgres::{Postgres, PostgresError, guide};

@@ -1,0 +1,20 @@
+//! The most common items of the enabled features. Import them with `use greenroom::prelude::*;`.
+
+#[doc(no_inline)]
+pub use greenroom_actor::prelude::{
+    Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Pool, Reply, Routing,
+    SendError, Signal, SpawnError, StopReason, System, Target, Terminated, TrySendError, actor,
+    message, signal, started, stopped, supervision,
+};
+
+#[cfg(feature = "cluster")]
+#[doc(no_inline)]
+pub use crate::cluster::Cluster;
+#[cfg(feature = "protocols")]
+#[doc(no_inline)]
+pub use crate::durable::{DurableEntities, EntityContext, entity};
+#[cfg(feature = "protocols")]
+#[doc(no_inline)]
+pub use crate::replicated_log::StateMachine;
+#[doc(no_inline)]
+pub use crate::resilience::Pipeline;

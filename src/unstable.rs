@@ -1,0 +1,120 @@
+//! What the authors of stores, protocols and tools need. Any release can change it.
+//!
+//! Services need none of this. If you enable the feature `unstable`, require an exact version of
+//! Greenroom, such as `=0.1.0`. Some methods of stable types are also marked with that feature.
+
+#[cfg(all(feature = "axum", feature = "cluster"))]
+#[doc(inline)]
+pub use greenroom_cluster::admin;
+#[cfg(feature = "protocols")]
+#[doc(inline)]
+pub use greenroom_protocols::{backup, inspect, journal};
+#[cfg(feature = "testkit")]
+#[doc(inline)]
+pub use greenroom_sim as sim;
+
+/// The building blocks of a protocol of your own: write it as a sans-I/O [`Machine`], and run it as
+/// an actor with a [`Driver`].
+///
+/// [`Machine`]: machine::Machine
+/// [`Driver`]: machine::Driver
+#[cfg(feature = "protocols")]
+pub mod machine {
+    #[doc(inline)]
+    pub use greenroom_machine::{Machine, SeededRng, Timers};
+    #[doc(inline)]
+    pub use greenroom_protocols::{Driver, DriverMsg, Host, QueryFn};
+}
+
+/// The encodings that stores and protocols use.
+#[cfg(feature = "remote")]
+pub mod codec {
+    #[doc(inline)]
+    pub use greenroom_actor::codec::{
+        RawValue, canonical, decode_key, encode_key, encode_unverified, round_trip,
+    };
+}
+
+/// A replicator without a `Cluster`.
+#[cfg(feature = "crdt")]
+pub mod crdt {
+    #[doc(inline)]
+    pub use greenroom_protocols::crdt::{StartError, VoterSource};
+}
+
+/// The stores of entities, and the runtime that a `Cluster` hosts them in.
+#[cfg(feature = "protocols")]
+pub mod durable {
+    #[doc(inline)]
+    pub use greenroom_protocols::durable::{
+        EntityInfo, EntityRuntime, ParkedMessage, TaskInfo, TimerInfo, store,
+    };
+}
+
+/// The state of the gossip protocol.
+#[cfg(feature = "protocols")]
+pub mod membership {
+    #[doc(inline)]
+    pub use greenroom_protocols::membership::{GossipStats, SplitBrainDecision};
+}
+
+/// A Paxos register without a `Cluster`.
+#[cfg(feature = "paxos")]
+pub mod paxos {
+    #[doc(inline)]
+    pub use greenroom_protocols::paxos::StartError;
+}
+
+/// A PBFT replica without a `Cluster`.
+#[cfg(feature = "pbft")]
+pub mod pbft {
+    #[doc(inline)]
+    pub use greenroom_protocols::pbft::StartError;
+}
+
+/// Connections for stores, and the assignment of shards to databases.
+#[cfg(feature = "postgres")]
+pub mod postgres {
+    #[doc(inline)]
+    pub use greenroom_protocols::postgres::{
+        Database, Databases, MoveStep, PostgresPool, PostgresTransaction, ShardRange, move_shards,
+    };
+}
+
+/// Logs without a `Cluster`, their Raft state, and logs in an external store.
+#[cfg(feature = "protocols")]
+pub mod replicated_log {
+    #[doc(inline)]
+    pub use greenroom_protocols::replicated_log::{
+        Configuration, ConfigurationError, LeaderElection, LeaderLease, LogProxy, MemberKind,
+        RaftEvent, RaftHandle, RaftStatus, ReplicaId, ReplicatedLogBuilder, SharedHeartbeats,
+        StartError, external, has_replica, has_stored_replica,
+    };
+}
+
+/// Sagas of any type, for tools.
+#[cfg(feature = "protocols")]
+pub mod saga {
+    #[doc(inline)]
+    pub use greenroom_protocols::saga::AnySagas;
+}
+
+/// Sharding without a `Cluster`.
+#[cfg(feature = "protocols")]
+pub mod sharding {
+    #[doc(inline)]
+    pub use greenroom_protocols::sharding::{ShardMap, Sharding, ShardingBuilder};
+}
+
+/// The records of coordinators and resource managers.
+#[cfg(feature = "protocols")]
+pub mod two_phase {
+    #[cfg(feature = "testkit")]
+    #[doc(inline)]
+    pub use greenroom_protocols::two_phase::run_conformance_suite;
+    #[doc(inline)]
+    pub use greenroom_protocols::two_phase::{
+        CoordinatorState, DecisionLog, DecisionLogCommand, ParticipantLog, ParticipantRecord,
+        TransactionsInfo, Vote, enable_discovery, run_coordinator_failover,
+    };
+}
