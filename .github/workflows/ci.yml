@@ -1,4 +1,4 @@
-# Installs the tools that need root, and calls `.ci/run`, which defines all checks.
+# Installs the tools that need root, and calls `.ci/run`, which defines all checks on Linux.
 name: CI
 
 on:
@@ -8,6 +8,7 @@ on:
   schedule:
     - cron: "17 3 * * *"
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
@@ -28,12 +29,7 @@ jobs:
         with:
           persist-credentials: false
 
-      # The expected compile errors depend on the compiler's version.
-      - name: Install Rust
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
-          rustup default "$version"
+      - uses: ./.github/actions/rust
 
       # The tests start their own servers, so the policy file keeps the packages from starting any.
       # `prometheus` provides promtool.
@@ -49,3 +45,50 @@ jobs:
           init-shell: none
 
       - run: .ci/run "$TIER"
+
+      - if: github.ref_type == 'tag'
+        run: .ci/run docs book package
+      - if: github.ref_type == 'tag'
+        uses: actions/upload-pages-artifact@v4
+        with:
+          path: target/book/html
+
+  # The merge gate has no time for these steps of the full tier.
+  api:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/rust
+      - run: sudo apt-get update -q && sudo apt-get install -y -q libprotobuf-dev protobuf-compiler
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run api dependencies
+
+  # What a new user runs. `.ci/run` needs Linux.
+  readme:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-24.04, macos-15, windows-2025]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 90
+    env:
+      CARGO_INCREMENTAL: 0
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/rust
+      - run: |
+          [ "$RUNNER_OS" != macOS ] || ulimit -n 4096
+          cargo run --profile demo -p greenroom-cluster-example --example cluster -- --headless
+          cargo test --no-fail-fast
+          cargo run -p greenroom-cli -- new ../shop
+          cargo test --manifest-path ../shop/Cargo.toml
