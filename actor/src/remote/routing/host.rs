@@ -312,6 +312,8 @@ impl Host {
                 });
             }
         }
+        // The pump may end now, and only a new key starts it again.
+        self.held.retain(|_, held| !held.messages.is_empty());
     }
 
     /// Returns the held messages, to be forwarded to the next owner.

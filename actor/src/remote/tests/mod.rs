@@ -11,6 +11,7 @@ mod permissions;
 mod reconnect;
 mod references;
 mod returned_refs;
+mod routing;
 mod sharing;
 mod tls;
 mod transports;

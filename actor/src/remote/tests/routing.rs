@@ -1,0 +1,60 @@
+//! Tests of the router of sharded actors, with routes and leases that are set by hand.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::time::{Instant, sleep};
+
+use super::*;
+use crate::remote::routing::{
+    RouterConfig, ShardOwner, ShardRoute, ShardRouter, route_keyed_actors,
+};
+
+/// Routes one shard, which the node "there" owns. Returns one of its actors, and the router.
+async fn route(TestNode { system, node }: &TestNode) -> (ActorRef<Msg>, Arc<dyn ShardRouter>) {
+    let config = RouterConfig {
+        shard_count: 1,
+        shard_of: |_, _| 0,
+        buffer_size: 16,
+        handoff_timeout: ms(1_000),
+    };
+    let actors = system.keyed_actors("sums", |_: &u32| Counter::default());
+    let routed = route_keyed_actors(node, actors.mailbox(|it| it.capacity(1)), config).await;
+    let (actors, router) = routed.expect("the actors start");
+    let route = ShardRoute {
+        owner: Some(ShardOwner {
+            node: "there".to_owned(),
+            epoch: 1,
+            is_local: node.name() == "there",
+        }),
+        is_moving: false,
+    };
+    Arc::clone(&router).set_routes(vec![route], BTreeMap::new());
+    Arc::clone(&router).set_lease(Instant::now() + ms(60_000));
+    (actors.get(&0).expect("the key is valid"), router)
+}
+
+#[tokio::test(start_paused = true)]
+async fn actor_is_reachable_after_all_its_held_messages_have_expired() {
+    let mut unreachable = Vec::new();
+    for (cause, lease, slow_asks) in [("no lease", ms(0), 0), ("full mailbox", ms(60_000), 2)] {
+        let pair = NodePair::new().await;
+        let (counter, _) = route(&pair.local).await;
+        let (_, owner) = route(&pair.remote).await;
+        Arc::clone(&owner).set_lease(Instant::now() + lease);
+        for _ in 0..slow_asks {
+            let slow = counter.ask(|reply| Msg::Slow(1_000, reply));
+            assert!(slow.timeout(ms(10)).await.is_err());
+        }
+        assert!(counter.ask(Msg::Get).timeout(ms(100)).await.is_err());
+        assert_eq!(owner.stats().buffered, 1, "{cause}");
+        sleep(ms(3_000)).await;
+        assert_eq!(owner.stats().buffered, 0, "{cause}");
+
+        owner.set_lease(Instant::now() + ms(60_000));
+        if let Err(error) = counter.ask(Msg::Get).await {
+            unreachable.push((cause, error));
+        }
+    }
+    assert!(unreachable.is_empty(), "{unreachable:?}");
+}
