@@ -13,7 +13,7 @@ use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::{Layer, registry};
 
 use super::hosts::{Hosts, NODES, SECOND};
-use crate::shop::{Deployment, add, counters, eventually, start, stop};
+use crate::shop::{Deployment, VOTERS, add, counters, eventually, stop};
 
 /// The captured log lines, each with its level and its fields.
 #[derive(Clone, Default)]
@@ -147,11 +147,14 @@ async fn restart_does_not_warn_of_messages_that_are_resent() {
     let lines = Lines::default();
     let _guard = lines.capture();
     let (mut deployment, mut dead_letters) = (Deployment::default(), 0);
-    for run in 1..=3 {
-        let node = start(deployment.builder("n1").voters([("n1", "n1:7000")])).await;
-        assert_eq!(add(&counters(&node).await, "runs", 1).await, run);
-        stop(&node).await;
-        dead_letters += node.system().dead_letter_counts().total();
+    for run in 1..=2 {
+        let nodes = deployment.start_all(&VOTERS).await;
+        let counters = join_all(nodes.iter().map(counters)).await;
+        assert_eq!(add(&counters[0], "runs", 1).await, run);
+        for node in &nodes {
+            stop(node).await;
+            dead_letters += node.system().dead_letter_counts().total();
+        }
     }
     assert!(dead_letters > 0, "the scenario must cause dead letters");
     lines.assert_count(&["WARN", "dead letter"], 0);
