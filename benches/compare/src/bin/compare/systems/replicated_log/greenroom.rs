@@ -2,8 +2,9 @@
 
 use ::greenroom::System as Greenroom;
 use ::greenroom::remote::Node;
-use ::greenroom::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogBuilder, StateMachine};
+use ::greenroom::replicated_log::{ReplicatedLog, StateMachine};
 use ::greenroom::unstable::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
+use ::greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogBuilder};
 use futures::FutureExt;
 use futures::future::{select_all, try_join_all};
 use serde::{Deserialize, Serialize};

@@ -12,8 +12,9 @@ use std::{env, process, thread};
 use ::greenroom::System as Greenroom;
 use ::greenroom::remote::IssuedCertificate;
 use ::greenroom::remote::Node;
-use ::greenroom::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
+use ::greenroom::replicated_log::{ReplicatedLog, StateMachine};
 use ::greenroom::unstable::journal::{JournalStore, Storage};
+use ::greenroom::unstable::replicated_log::MemberKind;
 use tokio::time::sleep;
 
 use super::NODE_NAMES;
