@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use greenroom::prelude::*;
+use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::RestartType;
+use serde::{Deserialize, Serialize};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::set_default;
@@ -24,7 +26,7 @@ struct SpanRecord {
 struct Recording {
     spans: Vec<SpanRecord>,
     entered: Vec<u64>,
-    /// The id of the enclosing span and the fields of each event.
+    /// The id of the enclosing span, and the level and fields, of each event.
     events: Vec<(Option<u64>, String)>,
 }
 
@@ -113,7 +115,7 @@ impl Subscriber for Recorder {
     }
 
     fn event(&self, event: &Event<'_>) {
-        let mut fields = Fields(String::new());
+        let mut fields = Fields(event.metadata().level().to_string());
         event.record(&mut fields);
         self.with(|recording| {
             let span_id = recording.entered.last().copied();
@@ -343,6 +345,49 @@ async fn dead_letter_log_is_rate_limited_and_counts_suppressed_lines() {
     assert_eq!(lines.len(), 1);
     assert!(lines[0].contains("suppressed=90"), "{lines:?}");
     assert_eq!(system.dead_letter_counts().total(), 101);
+}
+
+#[derive(Serialize, Deserialize)]
+struct Heartbeat;
+
+impl RemoteMessage for Heartbeat {
+    const NAME: &'static str = "heartbeat@1";
+    const IS_LOSS_TOLERANT: bool = true;
+}
+
+struct Follower;
+
+impl Actor for Follower {
+    type Msg = Heartbeat;
+
+    async fn handle(&mut self, _: Heartbeat, _: &mut Context<Self>) -> ActorResult {
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_letter_of_a_published_loss_tolerant_type_is_no_warning() {
+    type Publish = fn(&Node, ActorRef<Heartbeat>);
+    let cases: [(&str, Publish); 3] = [
+        ("WARN", |_, _| {}),
+        ("DEBUG", |node, actor| node.publish("a", &actor)),
+        ("DEBUG", |node, actor| {
+            node.publish_prefix("a", move |_| Some(actor.clone()));
+        }),
+    ];
+    for (level, publish) in cases {
+        let recorder = Recorder::default();
+        let _recording = recorder.install();
+        let system = System::new("logged");
+        let node = Node::builder("n1", "127.0.0.1:0").without_listener();
+        let node = node.start(&system).await.expect("node starts");
+        let follower = system.spawn("a", || Follower).await.expect("actor starts");
+        publish(&node, follower.clone());
+        follower.try_tell(Heartbeat).expect("tell succeeds");
+        follower.kill();
+        follower.terminated().await;
+        recorder.span_of_event(&format!("{level} message=dead letter target=/user/a"));
+    }
 }
 
 struct Archive;
