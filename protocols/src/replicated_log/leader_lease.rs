@@ -154,7 +154,7 @@ impl LeaderLease {
 
     /// Sets the expiry time, measured from the clock origin. A quorum must have promised not to
     /// elect another leader before `expires_at`. It can be earlier than the previous value, because
-    /// a leadership transfer gives up the rest of the lease.
+    /// a leadership transfer or a membership change can give up the rest of the lease.
     pub fn extend(&self, expires_at: Duration) {
         let previous = replace(&mut self.state.lock().expires_at, expires_at);
         let is_continuous = (self.clock_origin.elapsed()..=expires_at).contains(&previous);

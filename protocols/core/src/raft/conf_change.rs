@@ -89,7 +89,7 @@ impl<C> Raft<C> {
 
     /// Appends the final configuration once the joint configuration is committed, even if a
     /// previous leader started the change.
-    pub(super) fn maybe_leave_joint(&mut self) {
+    pub(super) fn maybe_leave_joint(&mut self, now: Duration) {
         let configuration = self.log.configuration();
         if !configuration.is_joint() || self.commit_index < self.log.configuration_index() {
             return;
@@ -97,6 +97,9 @@ impl<C> Raft<C> {
         let final_configuration = configuration.leave_joint();
         let index = self.append_entry(0, Payload::Configuration(final_configuration));
         self.sync_progress();
+        if !self.can_hold_lease() {
+            self.end_lease(now);
+        }
         if let Role::Leader(leader) = &mut self.role
             && let Some(id) = leader.pending_change.take()
         {
@@ -227,12 +230,9 @@ impl<C> Raft<C> {
         }
         transfer.timeout_now_sent = true;
         leader.transfer_seq += 1;
-        if self.timers.cancel(&Timer::LeaseExpiry) {
-            self.outputs.emit(Event::LeaseExtended(now));
-        }
-        let message = ImmediateMessage::TimeoutNow(leader.transfer_seq);
-        self.outputs
-            .send(self.hard_state.term, &transfer.to, message);
+        let (to, transfer_seq) = (transfer.to.clone(), leader.transfer_seq);
+        self.end_lease(now);
+        self.send(&to, ImmediateMessage::TimeoutNow(transfer_seq));
     }
 
     /// Aborts a leadership transfer that has timed out. `TimeoutNow` may still be in flight, so the

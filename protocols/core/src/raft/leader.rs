@@ -179,10 +179,24 @@ impl<C> Raft<C> {
         self.confirm_leadership(now);
     }
 
+    /// Returns whether this leader can have a lease. It cannot while another replica is the sole
+    /// voter, because that one campaigns at once after a restart, whatever it has acknowledged.
+    pub(super) fn can_hold_lease(&self) -> bool {
+        let sole_voter = self.log.configuration().sole_voter();
+        sole_voter.is_none_or(|voter| *voter == self.local_id)
+    }
+
+    pub(super) fn end_lease(&mut self, now: Duration) {
+        if self.timers.cancel(&Timer::LeaseExpiry) {
+            self.outputs.emit(Event::LeaseExtended(now));
+        }
+    }
+
     /// Finds the latest heartbeat round that a quorum has acknowledged, and confirms the reads that
     /// wait for it. Extends the lease (thesis, 6.4.1) and the CheckQuorum deadline (thesis, 6.2),
     /// both measured from when that round was sent.
     fn confirm_leadership(&mut self, now: Duration) {
+        let can_hold_lease = self.can_hold_lease();
         let timeout = self.shorter_follower_timeout();
         let lease = (self.config).lease_for(timeout.unwrap_or(self.config.election_timeout_min));
         let Role::Leader(leader) = &mut self.role else {
@@ -200,7 +214,7 @@ impl<C> Raft<C> {
         if let Some(quorum_deadline) = self.timers.get(&Timer::HeartbeatRound(round)) {
             self.timers.set(Timer::CheckQuorum, quorum_deadline);
             let lease_expiry = quorum_deadline + lease - self.config.election_timeout_max;
-            if lease_expiry > now && leader.can_extend_lease(round) {
+            if can_hold_lease && lease_expiry > now && leader.can_extend_lease(round) {
                 self.timers.set(Timer::LeaseExpiry, lease_expiry);
                 self.outputs.emit(Event::LeaseExtended(lease_expiry));
             }
@@ -251,7 +265,7 @@ impl<C> Raft<C> {
         {
             self.broadcast_heartbeat(now);
         }
-        self.maybe_leave_joint();
+        self.maybe_leave_joint(now);
         self.maybe_transfer_leader(now);
         self.send_timeout_now(now);
         self.advance_throttle(now);

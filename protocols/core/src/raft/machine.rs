@@ -110,8 +110,8 @@ impl<C> Raft<C> {
     /// The replica starts as a follower and ignores vote requests for `election_timeout_min`. It
     /// may have acknowledged a heartbeat just before the restart, and the leader's lease depends on
     /// that acknowledgment. If it had a longer timeout then, call
-    /// [`extend_startup_grace`](Self::extend_startup_grace). A sole voter has made no such promise,
-    /// and campaigns at once.
+    /// [`extend_startup_grace`](Self::extend_startup_grace). No lease depends on a sole voter,
+    /// so it campaigns at once.
     ///
     /// # Errors
     ///

@@ -128,6 +128,18 @@ impl Configuration {
         kinds.any(|kind| kind.is_voting())
     }
 
+    /// Returns the voter, if there is exactly one. A joint configuration counts only its outgoing
+    /// voters, which may not have stored it yet.
+    pub(super) fn sole_voter(&self) -> Option<&ReplicaId> {
+        let members = match self.is_joint() {
+            true => &self.outgoing,
+            false => &self.members,
+        };
+        let mut voters = members.iter().filter(|(_, kind)| kind.is_voting());
+        let (first, _) = voters.next()?;
+        voters.next().is_none().then_some(first)
+    }
+
     /// Returns the joint configuration for a change from this configuration to `next`.
     pub(super) fn enter_joint(&self, next: Self) -> Self {
         Self {

@@ -93,7 +93,7 @@ pub enum Event {
     BecameLeader(Epoch<GroupId>),
     /// The leader lease now ends at this time on the local clock; until then no other replica can
     /// become leader. Emitted on every renewal, and with the current time when a leadership
-    /// transfer ends the lease early.
+    /// transfer, or a change that makes another replica the sole voter, ends the lease early.
     LeaseExtended(Duration),
     /// This replica is no longer the leader.
     SteppedDown(StepDownReason),

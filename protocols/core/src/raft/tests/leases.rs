@@ -117,3 +117,37 @@ fn sole_voter_campaigns_at_once_unless_its_configuration_is_uncommitted() {
         assert_eq!(node.raft.poll_timeout() == Some(ms(0)), is_alone);
     }
 }
+
+/// A sole voter campaigns at once after a restart, so its acknowledgments promise nothing.
+#[test]
+fn leader_has_no_lease_while_another_replica_can_be_the_sole_voter() {
+    let mut leader = TestNode::leader(2);
+    let accept = |leader: &mut TestNode, index| {
+        leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(index));
+    };
+    let mut round = 1;
+    let mut renews = |leader: &mut TestNode| {
+        round += 1;
+        leader.raft.broadcast_heartbeat(leader.now);
+        leader.receive_immediate(1, 1, heartbeat_response(round, 1));
+        let expiry = leader.now + RaftConfig::default().lease_duration();
+        let extended = Output::Event(Event::LeaseExtended(expiry));
+        leader.take_outputs().contains(&extended)
+    };
+    accept(&mut leader, 1);
+    let members = Configuration::new([(replica(1, 1), MemberKind::Voter)]).expect("has a voter");
+    leader.input(Input::ChangeMembership { id: 1, members });
+    assert!(renews(&mut leader));
+
+    accept(&mut leader, 2);
+    let ended = Output::Event(Event::LeaseExtended(leader.now));
+    assert!(leader.take_outputs().contains(&ended));
+    assert!(!renews(&mut leader));
+
+    // The sole voter can acknowledge heartbeats before it has stored this entry.
+    let joint = leader.raft.configuration().enter_joint(voters(2));
+    leader.raft.append_entry(0, Payload::Configuration(joint));
+    assert!(!renews(&mut leader));
+    accept(&mut leader, 4);
+    assert!(renews(&mut leader));
+}
