@@ -28,16 +28,29 @@ const BRANCHING_FACTOR: usize = 16;
 const RANGE_OVERHEAD: usize = 12;
 
 impl<A: Clone + Eq> Gossip<A> {
-    /// Starts a sync with down members and unreached seeds, so that the sides of a network
-    /// partition, or two clusters that started separately, merge.
+    /// Starts a sync with down members, former members and unreached seeds, so that the sides of a
+    /// network partition, or two clusters that started separately, merge.
     pub(super) fn reconnect(&mut self, now: Duration) {
         self.timers.set(
             Timer::Reconnect,
             now.saturating_add(self.config.reconnect_interval),
         );
-        for address in self.reconnect_candidates() {
+        for address in [self.reconnect_candidates(), self.missing_former_members()].concat() {
             self.start_sync(address);
         }
+    }
+
+    /// Returns the addresses that this node knew before it rejoined, and has not found since. If
+    /// all other members have rejoined too, none has a tombstone for them.
+    fn missing_former_members(&self) -> Vec<A> {
+        if self.timers.get(&Timer::FormerMembers).is_none() {
+            return Vec::new();
+        }
+        let mut addresses = self.rejoin_addresses.clone();
+        addresses.retain(|address| {
+            !self.table.has_address(address) && self.seeds.iter().all(|(seed, _)| seed != address)
+        });
+        addresses
     }
 
     /// Returns up to `fanout` addresses of down members and unreached seeds. If there are no more

@@ -131,7 +131,8 @@ impl GossipConfig {
 
     /// Sets the time for which a member that is down or has left is remembered, so that the same
     /// generation is not readmitted as a new member. Reconnect attempts to down members continue
-    /// for as long. Default: 24 h, as in similar systems.
+    /// for as long. A node that rejoins forgets its members, but keeps trying a sample of them for
+    /// this time again. Default: 24 h, as in similar systems.
     pub const fn tombstone_timeout(mut self, timeout: Duration) -> Self {
         self.tombstone_timeout = timeout;
         self

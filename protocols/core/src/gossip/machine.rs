@@ -107,6 +107,8 @@ pub(super) enum Timer {
     ProbeTimeout,
     Gossip,
     Reconnect,
+    /// The time until which reconnecting includes the members that a rejoin has discarded.
+    FormerMembers,
     FlushDownEvents,
     Relay(u32),
     Suspicion(u32),
@@ -393,6 +395,9 @@ impl<A: Clone + Eq> Gossip<A> {
             Timer::ProbeTimeout => self.send_ping_reqs(),
             Timer::Gossip => self.gossip(now),
             Timer::Reconnect => self.reconnect(now),
+            // A node without peers needs them to find its cluster.
+            Timer::FormerMembers if self.peer_count() == 0 => {}
+            Timer::FormerMembers => self.rejoin_addresses.clear(),
             Timer::FlushDownEvents => self.flush_down_events(now, true),
             Timer::Relay(seq) => self.handle_relay_timeout(seq),
             Timer::Suspicion(index) => self.mark_down(now, index),

@@ -162,6 +162,14 @@ impl<A> MemberTable<A> {
             .map(|position| self.by_name[position])
     }
 
+    /// Returns whether a member or a tombstone has `address`. Scans the whole table.
+    pub(super) fn has_address(&self, address: &A) -> bool
+    where
+        A: Eq,
+    {
+        self.iter().any(|entry| entry.member.address == *address)
+    }
+
     /// Adds a member whose name is not in the table yet, and returns its index.
     pub(super) fn add(
         &mut self,

@@ -159,6 +159,7 @@ impl<A: Clone + Eq> Gossip<A> {
     pub(super) fn rejoin_via(&mut self, now: Duration, to: A) {
         if self.phase == Phase::Active {
             self.rejoin(now, self.local_member().id.generation);
+            self.rejoin_addresses.retain(|address| *address != to);
             self.rejoin_addresses.insert(0, to.clone());
             self.start_sync(to);
         }
@@ -173,10 +174,13 @@ impl<A: Clone + Eq> Gossip<A> {
             self.random_members(fanout, MemberState::is_active),
             self.random_members(fanout, |state| state == MemberState::Down),
         );
+        // Keep room for the members that are still missing since an earlier rejoin.
+        self.rejoin_addresses
+            .retain(|address| !self.table.has_address(address));
         let indexes = active.into_iter().chain(down);
         let addresses = indexes.map(|index| self.table.get(index).member.address.clone());
         self.rejoin_addresses.splice(..0, addresses);
-        self.rejoin_addresses.truncate(fanout * 2);
+        self.rejoin_addresses.truncate(fanout * 3);
         let members: Vec<_> = self.members().cloned().collect();
         let mut local = self.local_member().clone();
         let highest = previous.number().max(local.id.generation.number());
@@ -201,6 +205,10 @@ impl<A: Clone + Eq> Gossip<A> {
         self.timers.set(
             Timer::Reconnect,
             now.saturating_add(self.config.reconnect_interval),
+        );
+        self.timers.set(
+            Timer::FormerMembers,
+            now.saturating_add(self.config.tombstone_timeout),
         );
         self.disseminate(now, LOCAL_INDEX);
     }

@@ -392,3 +392,29 @@ fn left_member_is_removed_after_tombstone_timeout() {
     assert_eq!(node.state(4), None);
     assert_eq!(node.take_events(), []);
 }
+
+/// A down member may restart without seeds, while all the others rejoin and discard its tombstone.
+#[test]
+fn members_from_before_a_rejoin_are_contacted_until_the_tombstone_timeout() {
+    let rejoin = |node: &mut TestNode| {
+        let local = node.gossip.local_member().id.clone();
+        node.receive_update(Update::Left(local));
+        assert!(node.take_events().iter().any(is_rejoining));
+        (1..20).for_each(|peer| node.receive_update(Update::Alive(0, member(peer))));
+    };
+    let contacted_later = |node: &mut TestNode| {
+        node.run(secs(900));
+        node.take_sent();
+        node.run(node.gossip.config.reconnect_interval);
+        node.take_recipients(|body| matches!(body, Body::Sync(_)))
+    };
+    for rejoins in [1, 10] {
+        let mut node = node_with_down_peers(20, &[20]);
+        node.gossip.config.tombstone_timeout = secs(1_000);
+        (0..rejoins).for_each(|_| rejoin(&mut node));
+        assert_eq!(contacted_later(&mut node), [20], "{rejoins} rejoins");
+        assert!(contacted_later(&mut node).is_empty());
+        rejoin(&mut node);
+        assert!(contacted_later(&mut node).is_empty());
+    }
+}
