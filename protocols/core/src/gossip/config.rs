@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::suspicion::Suspicion;
-use crate::config_error::ConfigError;
+use crate::config_error::{ConfigError, ConfigErrorExt};
 
 /// Timeouts, intervals and size limits of the gossip protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -122,8 +122,8 @@ impl GossipConfig {
         self
     }
 
-    /// Sets the interval between attempts to contact down members and seeds that are not members,
-    /// so that the cluster merges after a network partition. Default: 30 s.
+    /// Sets the interval between attempts to contact down members, former members and seeds that
+    /// are not members, so that the cluster merges after a network partition. Default: 30 s.
     pub const fn reconnect_interval(mut self, interval: Duration) -> Self {
         self.reconnect_interval = interval;
         self

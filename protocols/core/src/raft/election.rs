@@ -35,7 +35,8 @@ impl<C> Raft<C> {
     }
 
     /// Returns whether this replica is the sole voter. A voter that an uncommitted entry removes
-    /// counts too, because it may still be the leader.
+    /// counts too, because it may still be the leader. A sole voter campaigns at once after a
+    /// restart, so `can_hold_lease` denies one to every other replica.
     pub(super) fn is_only_possible_leader(&self) -> bool {
         let has_other_voter = |configuration: &Configuration| {
             let mut members = configuration.members();
