@@ -23,6 +23,7 @@ pub mod durable;
 pub mod lock;
 #[cfg(feature = "protocols")]
 pub mod membership;
+pub mod panic;
 #[cfg(feature = "paxos")]
 pub mod paxos;
 #[cfg(feature = "pbft")]
@@ -37,12 +38,15 @@ pub mod reexports;
 pub mod remote;
 #[cfg(feature = "protocols")]
 pub mod replicated_log;
+pub mod resilience;
 #[cfg(feature = "protocols")]
 pub mod saga;
 #[cfg(feature = "protocols")]
 pub mod sharding;
+pub mod supervision;
 #[cfg(feature = "testkit")]
 pub mod testkit;
+pub mod trace;
 #[cfg(feature = "protocols")]
 pub mod two_phase;
 #[cfg(feature = "unstable")]
@@ -62,17 +66,17 @@ pub use greenroom_actor::{
     ShutdownError, ShutdownPhase, Signal, SlowSubscriber, Snapshot, Spawn, SpawnError,
     SpawnKeyedActors, SpawnPool, StashFull, StopReason, StreamEvent, System, SystemBuilder, Target,
     Tell, Terminated, TimerError, TooManyTasks, Topic, TopicError, TrySendError, ValueFactory,
-    actor, guide, message, panic, signal, started, stopped, supervision, trace,
+    actor, guide, message, signal, started, stopped,
 };
+// The root of that crate also has a module of this name.
+#[doc(inline)]
+pub use greenroom_actor::prelude::supervision;
 #[cfg(feature = "tower")]
 #[doc(inline)]
 pub use greenroom_actor::{ActorService, ServiceAsk};
 #[cfg(feature = "protocols")]
 #[doc(inline)]
 pub use greenroom_protocols::{Epoch, FenceError, FenceGuard, Fenced, Health};
-// This crate is also used alone, so all of it is stable.
-#[doc(inline)]
-pub use greenroom_resilience as resilience;
 
 /// Runs the README's examples as doctests.
 #[cfg(all(doctest, feature = "cluster"))]

@@ -5,8 +5,8 @@
 #[doc(inline)]
 pub use greenroom_protocols::two_phase::{
     Coordinator, Decision, EndpointName, InDoubt, NoVoteReason, Participant, ParticipantKey,
-    Presumption, ResourceManager, RowLocked, TableOperation, TableTransaction, Transaction,
-    TransactionError, TransactionId, TransactionalTable, TwoPhaseConfig, guide,
+    Presumption, RowLocked, TableOperation, TableTransaction, Transaction, TransactionError,
+    TransactionId, TransactionalTable, TwoPhaseConfig, guide,
 };
 #[cfg(feature = "postgres")]
 #[doc(inline)]

@@ -1,7 +1,7 @@
 //! What the authors of stores, protocols and tools need. Any release can change it.
 //!
 //! Services need none of this. If you enable the feature `unstable`, require an exact version of
-//! Greenroom, such as `=0.1.0`. Some methods of stable types are also marked with that feature.
+//! Greenroom, such as `=0.1.0`. The traits whose names end in `Ext` add methods to stable types.
 
 #[cfg(all(feature = "axum", feature = "cluster"))]
 #[doc(inline)]
@@ -9,6 +9,8 @@ pub use greenroom_cluster::admin;
 #[cfg(feature = "protocols")]
 #[doc(inline)]
 pub use greenroom_protocols::{backup, inspect, journal};
+#[doc(hidden)] // For the `greenroom` command and the tests.
+pub use greenroom_resilience::unstable as resilience;
 #[cfg(feature = "testkit")]
 #[doc(inline)]
 pub use greenroom_sim as sim;
@@ -26,6 +28,20 @@ pub mod machine {
     pub use greenroom_protocols::{Driver, DriverMsg, Host, QueryFn};
 }
 
+/// A cache without a `Cluster`.
+#[cfg(feature = "cache")]
+pub mod cache {
+    #[doc(inline)]
+    pub use greenroom_protocols::cache::DistributedCacheExt;
+}
+
+/// The storage and the components of a `Cluster`.
+#[cfg(feature = "cluster")]
+pub mod cluster {
+    #[doc(inline)]
+    pub use greenroom_cluster::{ClusterBuilderExt, ClusterExt};
+}
+
 /// The encodings that stores and protocols use.
 #[cfg(feature = "remote")]
 pub mod codec {
@@ -39,7 +55,7 @@ pub mod codec {
 #[cfg(feature = "crdt")]
 pub mod crdt {
     #[doc(inline)]
-    pub use greenroom_protocols::crdt::{StartError, VoterSource};
+    pub use greenroom_protocols::crdt::{ReplicatorExt, StartError, VoterSource};
 }
 
 /// The stores of entities, and the runtime that a `Cluster` hosts them in.
@@ -55,21 +71,23 @@ pub mod durable {
 #[cfg(feature = "protocols")]
 pub mod membership {
     #[doc(inline)]
-    pub use greenroom_protocols::membership::{GossipStats, SplitBrainDecision};
+    pub use greenroom_protocols::membership::{
+        GossipStats, MembershipExt, SplitBrainDecision, SplitBrainStrategyExt,
+    };
 }
 
 /// A Paxos register without a `Cluster`.
 #[cfg(feature = "paxos")]
 pub mod paxos {
     #[doc(inline)]
-    pub use greenroom_protocols::paxos::StartError;
+    pub use greenroom_protocols::paxos::{PaxosRegisterExt, StartError};
 }
 
 /// A PBFT replica without a `Cluster`.
 #[cfg(feature = "pbft")]
 pub mod pbft {
     #[doc(inline)]
-    pub use greenroom_protocols::pbft::StartError;
+    pub use greenroom_protocols::pbft::{PbftExt, StartError};
 }
 
 /// Connections for stores, and the assignment of shards to databases.
@@ -81,22 +99,36 @@ pub mod postgres {
     };
 }
 
+/// A global rate limiter without a `Cluster`.
+#[cfg(feature = "rate-limit")]
+pub mod rate_limit {
+    #[doc(inline)]
+    pub use greenroom_protocols::rate_limit::GlobalRateLimiterExt;
+}
+
+/// A node without a listener.
+#[cfg(feature = "remote")]
+pub mod remote {
+    #[doc(inline)]
+    pub use greenroom_actor::remote::NodeBuilderExt;
+}
+
 /// Logs without a `Cluster`, their Raft state, and logs in an external store.
 #[cfg(feature = "protocols")]
 pub mod replicated_log {
     #[doc(inline)]
     pub use greenroom_protocols::replicated_log::{
-        Configuration, ConfigurationError, LeaderElection, LeaderLease, LogProxy, MemberKind,
-        RaftEvent, RaftHandle, RaftStatus, ReplicaId, ReplicatedLogBuilder, SharedHeartbeats,
-        StartError, external, has_replica, has_stored_replica,
+        Configuration, ConfigurationError, LeaderElection, LeaderLease, LogElectionExt, LogProxy,
+        MemberKind, RaftEvent, RaftHandle, RaftStatus, ReplicaId, ReplicatedLogBuilder,
+        ReplicatedLogExt, SharedHeartbeats, StartError, external, has_replica, has_stored_replica,
     };
 }
 
-/// Sagas of any type, for tools.
+/// Sagas without a `Cluster`, and sagas of any type for tools.
 #[cfg(feature = "protocols")]
 pub mod saga {
     #[doc(inline)]
-    pub use greenroom_protocols::saga::AnySagas;
+    pub use greenroom_protocols::saga::{AnySagas, ChoreographyExt, SagasExt};
 }
 
 /// Sharding without a `Cluster`.
@@ -104,6 +136,13 @@ pub mod saga {
 pub mod sharding {
     #[doc(inline)]
     pub use greenroom_protocols::sharding::{ShardMap, Sharding, ShardingBuilder};
+}
+
+/// The disks and faults of a simulated cluster, and the report of a schema check.
+#[cfg(all(feature = "cluster", feature = "testkit"))]
+pub mod testkit {
+    #[doc(inline)]
+    pub use greenroom_cluster::testkit::{SchemaExt, SimulatedClusterExt};
 }
 
 /// The records of coordinators and resource managers.
@@ -114,7 +153,8 @@ pub mod two_phase {
     pub use greenroom_protocols::two_phase::run_conformance_suite;
     #[doc(inline)]
     pub use greenroom_protocols::two_phase::{
-        CoordinatorState, DecisionLog, DecisionLogCommand, ParticipantLog, ParticipantRecord,
-        TransactionsInfo, Vote, enable_discovery, run_coordinator_failover,
+        CoordinatorExt, CoordinatorState, DecisionLog, DecisionLogCommand, ParticipantKeyExt,
+        ParticipantLog, ParticipantRecord, ResourceManager, TransactionsInfo, Vote,
+        enable_discovery, run_coordinator_failover,
     };
 }

@@ -58,9 +58,9 @@ pub use failure::{ActorResult, Failure, panic};
 pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
 pub use greenroom_resilience::Outcome;
 pub use id::{ActorId, ActorPath};
-#[cfg(feature = "axum")]
-pub use inspect::AdminToken;
 pub use inspect::{ActorInfo, Snapshot};
+#[cfg(feature = "axum")]
+pub use inspect::{AdminToken, DashboardExt};
 pub use keyed::{KeyedActorError, KeyedActors, SpawnKeyedActors};
 pub use mailbox::{MailboxConfig, Overflow};
 pub use pool::{Autoscale, BroadcastReport, Pool, PoolError, Routing, SpawnPool};
@@ -74,7 +74,7 @@ pub use refs::{ActorService, ServiceAsk};
 pub use runtime::{AsyncFactory, Spawn, SpawnError, ValueFactory};
 pub use shutdown_hooks::{ShutdownError, ShutdownPhase};
 pub use signal::{Signal, StopReason, Terminated};
-pub use system::{System, SystemBuilder};
+pub use system::{System, SystemBuilder, SystemExt};
 pub use tree::ActorState;
 
 /// The most commonly used items of this crate, which `greenroom::prelude` extends.

@@ -57,7 +57,7 @@ pub(crate) struct Client {
 pub(crate) struct Unauthorized(String);
 
 fn parse_timeout(text: &str) -> Result<Duration> {
-    let timeout = greenroom::resilience::unstable::parsing::duration(text);
+    let timeout = greenroom::unstable::resilience::parsing::duration(text);
     let timeout = timeout.context("use a duration with a unit, such as 30s")?;
     let is_valid = !timeout.is_zero() && timeout <= Duration::from_hours(24);
     ensure!(is_valid, "use a duration above 0 and up to 24 hours");

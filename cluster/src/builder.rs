@@ -8,7 +8,7 @@ use std::{fmt, fs};
 
 use futures::future::BoxFuture;
 use greenroom::System;
-use greenroom::remote::{Node, NodeBuilder, NodeError, TlsIdentity};
+use greenroom::remote::{Node, NodeBuilder, NodeBuilderExt, NodeError, TlsIdentity};
 use greenroom_protocols::Membership;
 use greenroom_protocols::journal::Storage;
 use greenroom_protocols::membership::{GossipConfig, Metadata};
@@ -253,19 +253,6 @@ impl ClusterBuilder {
         self
     }
 
-    /// Stores the replicas of the logs in `replicated` and the node's own journals in `local`,
-    /// instead of in the data directory. Tests in virtual time use
-    /// [`MemoryStorage`](greenroom_protocols::journal::MemoryStorage).
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// The working copies of events and sagas are then in [`std::env::temp_dir`].
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub fn storage(mut self, replicated: impl Storage, local: impl Storage) -> Self {
-        self.storage = Some(storage::custom(replicated, local));
-        self
-    }
-
     /// Adjusts the remoting node just before it starts, for options that have no key, such as
     /// [`map_address`](NodeBuilder::map_address) or an in-memory network.
     pub fn configure_node(
@@ -335,6 +322,23 @@ impl ClusterBuilder {
             crate::admin::start(&cluster, admin, token).await?;
             Ok(cluster)
         })
+    }
+}
+
+/// Runs a cluster on storage of your own.
+pub trait ClusterBuilderExt {
+    /// Stores the replicas of the logs in `replicated` and the node's own journals in `local`,
+    /// instead of in the data directory. Tests in virtual time use
+    /// [`MemoryStorage`](greenroom_protocols::journal::MemoryStorage).
+    ///
+    /// The working copies of events and sagas are then in [`std::env::temp_dir`].
+    fn storage(self, replicated: impl Storage, local: impl Storage) -> Self;
+}
+
+impl ClusterBuilderExt for ClusterBuilder {
+    fn storage(mut self, replicated: impl Storage, local: impl Storage) -> Self {
+        self.storage = Some(storage::custom(replicated, local));
+        self
     }
 }
 

@@ -8,7 +8,6 @@ use greenroom::System;
 use greenroom::remote::Node;
 use greenroom_protocols::Membership;
 use greenroom_protocols::durable::EntityRuntime;
-use greenroom_protocols::inspect::{ClusterInfo, Inspector};
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::release::ReleaseCheck;
 use greenroom_protocols::saga::AnySagas;
@@ -95,28 +94,7 @@ impl Cluster {
         self.backend().journal(name)
     }
 
-    /// Returns this node's view of the members and of all components. Takes at most 1 s.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: it has no side effects.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn inspect(&self) -> ClusterInfo {
-        self.inspector().snapshot().await
-    }
-
-    /// Returns an inspector of the components that have started so far.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    #[must_use]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub fn inspector(&self) -> Inspector {
-        self.registry().inspector()
-    }
-
-    /// Adds the circuit breaker of `pipeline` to [`inspect`](Self::inspect), and the pipeline to
+    /// Adds the circuit breaker of `pipeline` to `GET /cluster`, and the pipeline to
     /// the node's metrics. Call it once for each pipeline.
     pub fn register_pipeline(&self, pipeline: &Pipeline) {
         self.registry().pipelines.lock().push(pipeline.clone());

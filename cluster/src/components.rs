@@ -10,25 +10,36 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 #[cfg(feature = "testkit")]
 use greenroom::codec::reflection::MessageType;
+#[cfg(feature = "testkit")]
+use greenroom::remote::NodeExt;
 use greenroom::remote::RemoteMessage;
 use greenroom::{Actor, Failure, KeyedActors, SpawnError, SpawnKeyedActors};
 #[cfg(feature = "cache")]
-use greenroom_protocols::cache::{DistributedCache, DistributedCacheConfig};
+use greenroom_protocols::cache::{DistributedCache, DistributedCacheConfig, DistributedCacheExt};
 #[cfg(feature = "consistency")]
 use greenroom_protocols::consistency::{ConsistencyError, ConsistentLog};
 #[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig};
 use greenroom_protocols::durable::EntityRuntime;
+use greenroom_protocols::inspect::{ClusterInfo, Inspector};
 #[cfg(feature = "paxos")]
-use greenroom_protocols::paxos::PaxosRegister;
+use greenroom_protocols::paxos::{PaxosRegister, PaxosRegisterExt};
 #[cfg(feature = "pbft")]
-use greenroom_protocols::pbft::{Pbft, PbftConfig};
+use greenroom_protocols::pbft::{Pbft, PbftConfig, PbftExt};
 #[cfg(feature = "rate-limit")]
-use greenroom_protocols::rate_limit::{GlobalRateLimitConfig, GlobalRateLimiter};
+use greenroom_protocols::rate_limit::{
+    GlobalRateLimitConfig, GlobalRateLimiter, GlobalRateLimiterExt,
+};
 use greenroom_protocols::replicated_log::{Leadership, ReplicatedLog, StateMachine};
-use greenroom_protocols::saga::{AnySagas, Choreography, SagaDefinition, SagaName, Sagas};
+#[cfg(feature = "testkit")]
+use greenroom_protocols::saga::reflection::SagaDefinitionExt;
+use greenroom_protocols::saga::{
+    AnySagas, Choreography, ChoreographyExt, SagaDefinition, SagaName, Sagas, SagasExt,
+};
 use greenroom_protocols::sharding::{ShardLease, Sharding};
-use greenroom_protocols::two_phase::{Coordinator, Participant, ParticipantKey, ResourceManager};
+use greenroom_protocols::two_phase::{
+    Coordinator, CoordinatorExt, Participant, ParticipantKey, ParticipantKeyExt, ResourceManager,
+};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -340,15 +351,6 @@ impl Cluster {
         self.start_component("choreography", name, start).await
     }
 
-    /// Returns the handles to all [sagas](Self::sagas) that this node has started, by name.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    #[must_use]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub fn all_sagas(&self) -> BTreeMap<String, AnySagas> {
-        self.0.sagas.lock().clone()
-    }
-
     /// Runs the actor that `factory` creates on the [leader](crate::Election), and on the next
     /// leader if that one fails. Call it on every node that can be elected. In the release that
     /// adds it, it runs once the leader has been upgraded.
@@ -475,23 +477,6 @@ impl Cluster {
 }
 
 impl Cluster {
-    /// Returns the runtime of all durable entities, which handles parked messages and controls
-    /// projections. The first call opens the store.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ClusterError`] if the store cannot be opened, or the node has stopped.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: it can be called again.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn entity_runtime(&self) -> Result<EntityRuntime, ClusterError> {
-        self.entity_runtime_boxed().await
-    }
-
     fn entity_runtime_boxed(&self) -> BoxFuture<'_, Result<EntityRuntime, ClusterError>> {
         Box::pin(async move {
             self.backend().require_logs()?;
@@ -519,6 +504,54 @@ impl Cluster {
 
     pub(crate) fn started_entity_runtime(&self) -> Option<EntityRuntime> {
         self.0.entity_runtime.get().cloned()
+    }
+}
+
+/// What tools need from a [`Cluster`].
+pub trait ClusterExt {
+    /// Returns this node's view of the members and of all components. Takes at most 1 s.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    fn inspect(&self) -> impl Future<Output = ClusterInfo> + Send;
+
+    /// Returns an inspector of the components that have started so far.
+    #[must_use]
+    fn inspector(&self) -> Inspector;
+
+    /// Returns the handles to all [sagas](Self::sagas) that this node has started, by name.
+    #[must_use]
+    fn all_sagas(&self) -> BTreeMap<String, AnySagas>;
+
+    /// Returns the runtime of all durable entities, which handles parked messages and controls
+    /// projections. The first call opens the store.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if the store cannot be opened, or the node has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it can be called again.
+    fn entity_runtime(&self) -> impl Future<Output = Result<EntityRuntime, ClusterError>> + Send;
+}
+
+impl ClusterExt for Cluster {
+    async fn inspect(&self) -> ClusterInfo {
+        self.inspector().snapshot().await
+    }
+
+    fn inspector(&self) -> Inspector {
+        self.registry().inspector()
+    }
+
+    fn all_sagas(&self) -> BTreeMap<String, AnySagas> {
+        self.0.sagas.lock().clone()
+    }
+
+    async fn entity_runtime(&self) -> Result<EntityRuntime, ClusterError> {
+        self.entity_runtime_boxed().await
     }
 }
 

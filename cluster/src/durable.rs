@@ -5,6 +5,7 @@ use greenroom_protocols::durable::{
 };
 
 use crate::cluster::Cluster;
+use crate::components::ClusterExt;
 use crate::error::ClusterError;
 #[cfg(feature = "testkit")]
 use crate::stored_types::Registered;

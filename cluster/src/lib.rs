@@ -32,8 +32,9 @@ mod stored_types;
 pub mod testkit;
 mod transfer;
 
-pub use builder::ClusterBuilder;
+pub use builder::{ClusterBuilder, ClusterBuilderExt};
 pub use cluster::Cluster;
+pub use components::ClusterExt;
 pub use election::Election;
 pub use error::ClusterError;
 #[doc(inline)]

@@ -7,6 +7,7 @@ use greenroom::Failure;
 use greenroom_protocols::release::{CheckedNode, Retired};
 
 use crate::cluster::Cluster;
+use crate::components::ClusterExt;
 #[cfg(feature = "testkit")]
 use crate::stored_types::Registered;
 

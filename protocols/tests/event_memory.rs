@@ -21,7 +21,7 @@ use greenroom_protocols::durable::store::{
     EntityStore, EntityStoreState, Owner, ReplicatedEntityStore, Scan, ShardWrite,
 };
 use greenroom_protocols::journal::{FileStorage, JournalStore};
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogExt};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The number of events of each entity.

@@ -159,7 +159,7 @@ pub trait Actor: Sized + Send + 'static {
         type_name::<Self::Msg>()
     }
 
-    /// Returns whether `message` gets a [span](crate::trace) if the actor traces its messages.
+    /// Returns whether `message` gets a [span](crate::trace::guide) if the actor traces messages.
     /// Default: `true`. Override it for messages that belong to no request, such as heartbeats.
     /// `#[actor(untraced)]` generates an implementation that returns `false`.
     fn is_traced(message: &Self::Msg) -> bool {

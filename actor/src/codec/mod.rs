@@ -178,19 +178,25 @@ impl<'a> Stored<'a> {
         CodecError::new(format!("cannot decode `{name}`: {}", self.no_migration()))
     }
 
-    /// Returns whether `error` comes from [`unsupported`](Self::unsupported), for any type. The
-    /// text decides, because an error is stored and sent as nothing else.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_unsupported(self, error: &CodecError) -> bool {
-        error.to_string().ends_with(&self.no_migration())
-    }
-
     fn no_migration(self) -> String {
         format!(
             "no migration from version {}; add one, or run the release that wrote the record",
             self.version
         )
+    }
+}
+
+/// Tells a missing migration from a failed one.
+pub trait StoredExt {
+    /// Returns whether `error` comes from [`unsupported`](Self::unsupported), for any type. The
+    /// text decides, because an error is stored and sent as nothing else.
+    #[must_use]
+    fn is_unsupported(self, error: &CodecError) -> bool;
+}
+
+impl StoredExt for Stored<'_> {
+    fn is_unsupported(self, error: &CodecError) -> bool {
+        error.to_string().ends_with(&self.no_migration())
     }
 }
 

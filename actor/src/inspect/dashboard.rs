@@ -44,10 +44,21 @@ impl System {
     pub fn dashboard(&self, token: Option<AdminToken>) -> Router {
         self.dashboard_with(token, get(async || Json(())), Router::new())
     }
+}
 
+/// Lets a cluster add its own views to a system's dashboard.
+pub trait DashboardExt {
     /// Adds a cluster's `state`, and routes for the holder of the token.
-    #[doc(hidden)]
-    pub fn dashboard_with(
+    fn dashboard_with(
+        &self,
+        token: Option<AdminToken>,
+        state: MethodRouter,
+        private: Router,
+    ) -> Router;
+}
+
+impl DashboardExt for System {
+    fn dashboard_with(
         &self,
         token: Option<AdminToken>,
         state: MethodRouter,

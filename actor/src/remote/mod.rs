@@ -25,8 +25,8 @@ pub use messages::lookup::RemoteLookupError;
 pub use messages::remote_message::RemoteMessage;
 pub use messages::versions::Versions;
 pub use node::{
-    ActorSpec, ConnectError, Node, NodeBuilder, NodeError, Peer, PeerEvent, ReconnectingRef,
-    RemoteSpawnError, ResolveError, ShareError,
+    ActorSpec, ConnectError, Node, NodeBuilder, NodeBuilderExt, NodeError, Peer, PeerEvent,
+    ReconnectingRef, RemoteSpawnError, ResolveError, ShareError,
 };
 pub use stream::{RemoteStream, StreamError};
 pub use transport::{IdentityError, TlsIdentity};
@@ -42,7 +42,7 @@ pub(crate) use transport::memory::LinkModel;
 pub use warning_limiter::WarningLimiter;
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
-pub use {messages::reflection::DetachedPeer, transport::memory::MemoryNetwork};
+pub use {messages::reflection::DetachedPeer, node::NodeExt, transport::memory::MemoryNetwork};
 
 /// The guide to this module.
 ///

@@ -117,7 +117,7 @@ impl SystemBuilder {
         self
     }
 
-    /// Creates a [span](crate::trace) for each message of all actors, durable entities and sagas.
+    /// Creates a [span](crate::trace::guide) for each message of all actors, entities and sagas.
     /// Default: disabled, because a span costs more than most handlers.
     pub fn trace_messages(mut self) -> Self {
         self.tracer.enable();

@@ -367,14 +367,6 @@ impl System {
         self.environment().dead_letters.counts()
     }
 
-    /// Logs the dead letters of type `M` at DEBUG, because their senders recover from the loss.
-    #[doc(hidden)]
-    pub fn tolerate_loss<M>(&self) {
-        self.environment()
-            .dead_letters
-            .tolerate_loss(std::any::type_name::<M>());
-    }
-
     pub(crate) fn root(&self) -> &Arc<dyn AnyCell> {
         &self.root
     }
@@ -386,7 +378,7 @@ impl System {
         self.environment().random()
     }
 
-    /// Returns the system's [tracing](crate::trace) settings.
+    /// Returns the system's [tracing](crate::trace::guide) settings.
     #[must_use]
     pub fn tracer(&self) -> &Tracer {
         &self.environment().tracer
@@ -424,6 +416,20 @@ impl System {
 
     pub(crate) fn environment(&self) -> &Arc<Environment> {
         &self.root.header().environment
+    }
+}
+
+/// What the hosts of protocols need from a [`System`].
+pub trait SystemExt {
+    /// Logs the dead letters of type `M` at DEBUG, because their senders recover from the loss.
+    fn tolerate_loss<M>(&self);
+}
+
+impl SystemExt for System {
+    fn tolerate_loss<M>(&self) {
+        self.environment()
+            .dead_letters
+            .tolerate_loss(std::any::type_name::<M>());
     }
 }
 

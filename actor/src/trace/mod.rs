@@ -1,6 +1,11 @@
 //! Distributed tracing: a span for each message, connected to the span that caused it.
 //!
-#![doc = include_str!("../../docs/trace.md")]
+//! Start with the [guide].
+
+/// The guide to this module.
+///
+#[doc = include_str!("../../docs/trace.md")]
+pub mod guide {}
 
 #[cfg(feature = "opentelemetry")]
 mod opentelemetry;

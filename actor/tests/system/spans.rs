@@ -7,6 +7,7 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::RestartType;
+use greenroom::unstable::remote::NodeBuilderExt;
 use serde::{Deserialize, Serialize};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};

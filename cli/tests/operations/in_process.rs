@@ -2,6 +2,7 @@
 
 use greenroom::System;
 use greenroom::cluster::{Cluster, ClusterBuilder};
+use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::MemoryStorage;
 
 use crate::rig::{Cli, TOKEN, eventually};

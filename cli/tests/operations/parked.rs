@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use greenroom::durable::DurableConfig;
 use greenroom::prelude::*;
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom::unstable::durable::ParkedMessage;
 
 use crate::in_process;

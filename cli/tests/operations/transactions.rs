@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use greenroom::Failure;
-use greenroom::two_phase::{ParticipantKey, ResourceManager, TransactionId, TwoPhaseConfig};
-use greenroom::unstable::two_phase::{ParticipantLog, ParticipantRecord, Vote};
+use greenroom::two_phase::{ParticipantKey, TransactionId, TwoPhaseConfig};
+use greenroom::unstable::two_phase::{ParticipantLog, ParticipantRecord, ResourceManager, Vote};
 
 use crate::in_process;
 use crate::rig::{Cli, assert_contains, eventually};

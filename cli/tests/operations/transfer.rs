@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use greenroom::durable::{FeedItem, Projection, ProjectionAction};
 use greenroom::postgres::Postgres;
 use greenroom::prelude::*;
+use greenroom::unstable::journal::JournalExt;
 use greenroom_support::postgres::Server;
 
 use crate::new::{Node, generate};

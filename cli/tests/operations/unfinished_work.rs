@@ -10,7 +10,7 @@ use greenroom::prelude::*;
 use greenroom::saga::{
     IdempotencyKey, SagaConfig, SagaDefinition, Sagas, StepConfig, StepContext, StepError,
 };
-use greenroom::unstable::journal::WriteBatch;
+use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::timeout;
 

@@ -4,10 +4,12 @@ use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
 use futures::future::join;
+use greenroom::DashboardExt;
 use serde_json::{Value, json};
 
 use super::routes;
 use crate::cluster::Cluster;
+use crate::components::ClusterExt;
 
 #[cfg(feature = "axum")]
 impl Cluster {

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use super::error::{ApiError, ApiResult};
 use super::responses::{Listing, MAX_LISTED};
 use crate::cluster::Cluster;
+use crate::components::ClusterExt;
 use crate::error::ClusterError;
 
 #[derive(Deserialize)]

@@ -19,6 +19,7 @@ use super::responses::{
     Listing, MAX_LISTED, SagaTimeline, TimelineEvent, UnfinishedSaga, unix_millis,
 };
 use crate::cluster::Cluster;
+use crate::components::ClusterExt;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

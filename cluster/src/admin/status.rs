@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::peers::Peers;
 use super::responses::{LogStatus, MemberStatus, NodeStatus, Role};
 use crate::cluster::Cluster;
+use crate::components::ClusterExt;
 
 /// The status of every node that responded.
 pub(super) struct Survey<'a> {

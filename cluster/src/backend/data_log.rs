@@ -23,8 +23,8 @@ use futures::future::{Either, select};
 use greenroom::Failure;
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::replicated_log::{
-    LogProxy, MemberKind, NodeName, RaftHandle, RaftStatus, ReplicatedLog, StateMachine,
-    has_replica,
+    LogProxy, MemberKind, NodeName, RaftHandle, RaftStatus, ReplicatedLog, ReplicatedLogExt,
+    StateMachine, has_replica,
 };
 use greenroom_protocols::sharding::{MemberId, ShardMap};
 use tokio::time::{sleep, timeout};

@@ -10,7 +10,9 @@ use greenroom_protocols::durable::store::EntityStore;
 #[cfg(feature = "postgres")]
 use greenroom_protocols::durable::store::PostgresEntityStore;
 use greenroom_protocols::journal::Journal;
-use greenroom_protocols::replicated_log::{LeaderElection, ReplicatedLog, StateMachine};
+use greenroom_protocols::replicated_log::{
+    LeaderElection, LogElectionExt, ReplicatedLog, StateMachine,
+};
 use greenroom_protocols::sharding::Sharding;
 use tokio::sync::OnceCell;
 

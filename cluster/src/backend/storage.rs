@@ -15,7 +15,8 @@ use futures::future::BoxFuture;
 use greenroom::{Failure, SpawnError, System};
 use greenroom_protocols::host::{Retry, WarningLimiter};
 use greenroom_protocols::journal::{
-    FileStorage, JournalError, JournalStore, RecordKey, Storage, StorageError, WriteBatch, WriteOp,
+    FileStorage, JournalError, JournalExt, JournalStore, RecordKey, Storage, StorageError,
+    WriteBatch, WriteOp,
 };
 use greenroom_protocols::replicated_log::NodeName;
 use tokio::task::spawn_blocking;

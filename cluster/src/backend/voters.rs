@@ -11,7 +11,7 @@ use greenroom::Failure;
 #[cfg(feature = "crdt")]
 use greenroom_protocols::Membership;
 #[cfg(feature = "crdt")]
-use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig};
+use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig, ReplicatorExt};
 #[cfg(feature = "paxos")]
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::replicated_log::NodeName;

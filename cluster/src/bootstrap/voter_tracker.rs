@@ -12,7 +12,7 @@ use greenroom_protocols::Membership;
 #[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::VoterSource;
 use greenroom_protocols::host::{Retry, WarningLimiter};
-use greenroom_protocols::journal::{Journal, JournalStore, WriteBatch};
+use greenroom_protocols::journal::{Journal, JournalExt, JournalStore, WriteBatch};
 use greenroom_protocols::replicated_log::{
     MemberKind, NodeName, ReplicatedLogBuilder, StateMachine, has_replica,
 };

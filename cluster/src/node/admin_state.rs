@@ -8,7 +8,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::{ActorRef, AdminToken, AskError};
 use greenroom_protocols::replicated_log::{
-    MemberKind, NodeName, ProposeError, RaftStatus, ReplicaId, ReplicatedLog, StateMachine,
+    MemberKind, NodeName, ProposeError, RaftStatus, ReplicaId, ReplicatedLog, ReplicatedLogExt,
+    StateMachine,
 };
 use greenroom_protocols::two_phase::{
     Decision, InDoubt, Participant, ResourceManager, TransactionId,

@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom_protocols::replicated_log::{
-    LeaderInfo, ProposeError, RaftHandle, ReplicatedLog, StateMachine,
+    LeaderInfo, ProposeError, RaftHandle, ReplicatedLog, ReplicatedLogExt, StateMachine,
 };
 
 /// See the methods of [`ReplicatedLog`].
@@ -18,7 +18,7 @@ pub(crate) trait AnyLog: Send + Sync {
 
 impl<A: StateMachine> AnyLog for ReplicatedLog<A> {
     fn raft_handle(&self) -> Option<&RaftHandle> {
-        self.raft_handle()
+        ReplicatedLogExt::raft_handle(self)
     }
 
     fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>> {

@@ -8,6 +8,7 @@ use greenroom_resilience::Pipeline;
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
+use crate::components::ClusterExt;
 
 #[cfg(feature = "metrics")]
 impl Cluster {

@@ -9,6 +9,8 @@ use tokio::time::timeout;
 
 use super::links::NO_LEASE;
 use crate::cluster::Cluster;
+#[cfg(feature = "axum")]
+use crate::components::ClusterExt;
 
 /// The error of [`Cluster::readiness`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -129,7 +131,7 @@ impl Cluster {
     ///
     /// | Route | Response |
     /// | --- | --- |
-    /// | `GET /cluster` | The result of [`inspect`](Self::inspect), as JSON |
+    /// | `GET /cluster` | This node's view of the members and components, as JSON |
     /// | `GET /actors` | The supervision tree and dead letter counts, as JSON |
     #[cfg(feature = "axum")]
     pub fn routes(&self) -> axum::Router {

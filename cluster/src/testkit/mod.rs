@@ -13,9 +13,9 @@ mod simulation;
 mod trace;
 
 pub use fault::ClusterFault;
-pub use schema::Schema;
+pub use schema::{Schema, SchemaExt};
 pub use service::{ExternalService, ServiceError};
-pub use simulated_cluster::SimulatedCluster;
+pub use simulated_cluster::{SimulatedCluster, SimulatedClusterExt};
 pub use simulation::Simulation;
 
 /// The guide to this module.

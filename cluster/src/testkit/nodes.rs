@@ -24,7 +24,7 @@ use super::late::LateRequests;
 use super::late_attempts::LateAttempts;
 use super::service::AnyService;
 use super::trace::Trace;
-use crate::builder::ClusterBuilder;
+use crate::builder::{ClusterBuilder, ClusterBuilderExt};
 use crate::cluster::Cluster;
 use crate::monitor::{Monitor, NodeMonitor};
 

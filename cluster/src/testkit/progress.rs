@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 use super::late::LateRequests;
 use super::nodes::Nodes;
 use crate::cluster::Cluster;
+use crate::components::ClusterExt;
 
 /// The time between two checks. The state is spread over all components, which have no common
 /// event to wait for.

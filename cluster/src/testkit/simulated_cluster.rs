@@ -119,19 +119,6 @@ impl<T: 'static> SimulatedCluster<T> {
         self.run.application(node).await.0
     }
 
-    /// Returns the disks of `node`: that of its replicas, and that of its local journals.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Panics
-    ///
-    /// Panics if there is no such node.
-    #[must_use]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub fn disks(&self, node: usize) -> [MemoryDisk; 2] {
-        self.run.nodes.host(node).disks.clone()
-    }
-
     /// Runs `request` on `node`, as a request handler would run: it is paused and killed with the
     /// node. Returns `None` if the node is down, or goes down first.
     ///
@@ -215,34 +202,6 @@ impl<T: 'static> SimulatedCluster<T> {
         self.run.inject_mix(&mix).await;
     }
 
-    /// Like [`inject_random_faults`](Self::inject_random_faults), but draws the faults from `mix`.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// ```
-    /// use std::time::Duration;
-    /// use greenroom::unstable::sim::FaultMix;
-    /// use greenroom::testkit::{ClusterFault, SimulatedCluster};
-    ///
-    /// # async fn demo(sim: &SimulatedCluster<()>) {
-    /// let crashes = FaultMix::new(3, Duration::from_secs(20))
-    ///     .with(5, |sampler| ClusterFault::Crash(sampler.node().index()));
-    /// sim.inject_mix(&crashes).await;
-    /// # }
-    /// ```
-    ///
-    /// # Panics
-    ///
-    /// Same as [`inject`](Self::inject).
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future leaves the current faults active.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn inject_mix(&self, mix: &FaultMix<ClusterFault>) {
-        self.run.inject_mix(mix).await;
-    }
-
     /// Deploys a release whose setup function is `setup`. It stops one node after the other
     /// gracefully, restarts it with `setup`, and waits until it is [ready](Cluster::readiness).
     ///
@@ -286,6 +245,51 @@ impl<T: 'static> SimulatedCluster<T> {
     /// Cancel safe: it can be called again.
     pub async fn settle(&self) {
         self.run.settle().await;
+    }
+}
+
+/// Direct control of the disks and faults of a [`SimulatedCluster`].
+pub trait SimulatedClusterExt {
+    /// Returns the disks of `node`: that of its replicas, and that of its local journals.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no such node.
+    #[must_use]
+    fn disks(&self, node: usize) -> [MemoryDisk; 2];
+
+    /// Like [`SimulatedCluster::inject_random_faults`], but draws the faults from `mix`.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use greenroom::unstable::sim::FaultMix;
+    /// use greenroom::unstable::testkit::SimulatedClusterExt;
+    /// use greenroom::testkit::{ClusterFault, SimulatedCluster};
+    ///
+    /// # async fn demo(sim: &SimulatedCluster<()>) {
+    /// let crashes = FaultMix::new(3, Duration::from_secs(20))
+    ///     .with(5, |sampler| ClusterFault::Crash(sampler.node().index()));
+    /// sim.inject_mix(&crashes).await;
+    /// # }
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// Same as [`inject`](Self::inject).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves the current faults active.
+    fn inject_mix(&self, mix: &FaultMix<ClusterFault>) -> impl Future<Output = ()>;
+}
+
+impl<T: 'static> SimulatedClusterExt for SimulatedCluster<T> {
+    fn disks(&self, node: usize) -> [MemoryDisk; 2] {
+        self.run.nodes.host(node).disks.clone()
+    }
+
+    async fn inject_mix(&self, mix: &FaultMix<ClusterFault>) {
+        self.run.inject_mix(mix).await;
     }
 }
 

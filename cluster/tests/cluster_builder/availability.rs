@@ -17,6 +17,7 @@ use greenroom::testkit::ClusterFault::{
     StoreUnreachable,
 };
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 

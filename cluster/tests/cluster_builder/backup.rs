@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::{join_all, ready};
 use greenroom_cluster::Cluster;
 use greenroom_cluster::backup::{self, Recovery, Store};
-use greenroom_protocols::journal::WriteBatch;
+use greenroom_protocols::journal::{JournalExt, WriteBatch};
 use greenroom_protocols::saga::{
     IdempotencyKey, IdempotencyTable, ReceiverError, SagaDefinition, SagaOutcome, StepError,
 };

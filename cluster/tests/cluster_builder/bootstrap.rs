@@ -10,9 +10,9 @@ use futures::future::join_all;
 use greenroom::System;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::{MemoryNetwork, TestCluster, for_seeds, run_cluster};
-use greenroom_cluster::Cluster;
+use greenroom_cluster::{Cluster, ClusterBuilderExt, ClusterExt};
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ReplicatedLog};
+use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ReplicatedLog, ReplicatedLogExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::shop::{add, assert_contains, counters, eventually, start, stop, wait_until_ready};

@@ -8,6 +8,8 @@ use greenroom::durable::{CommandError, EntityRef, Schedule};
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaError, SagaName, SagaSignal, Sagas, StepContext};
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
+use greenroom::unstable::saga::SagasExt;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 
 use greenroom::remote::TestCa;
-use greenroom_cluster::{Cluster, ClusterBuilder};
+use greenroom_cluster::{Cluster, ClusterBuilder, ClusterBuilderExt, ClusterExt};
 use greenroom_protocols::journal::MemoryStorage;
 use greenroom_protocols::sharding::ShardingConfig;
 use tempfile::TempDir;

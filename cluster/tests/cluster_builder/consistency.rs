@@ -3,8 +3,8 @@
 use std::io::Cursor;
 
 use futures::future::join_all;
-use greenroom_cluster::Cluster;
 use greenroom_cluster::backup::{self, Store};
+use greenroom_cluster::{Cluster, ClusterExt};
 use greenroom_protocols::consistency::{
     Consistency, ConsistencyError, ConsistentLog, SessionToken,
 };

@@ -3,7 +3,7 @@
 use std::fs;
 
 use greenroom_cluster::Cluster;
-use greenroom_protocols::journal::{FileStorage, WriteBatch};
+use greenroom_protocols::journal::{FileStorage, JournalExt, WriteBatch};
 use tempfile::TempDir;
 
 use crate::shop::{add, assert_contains, counters, refusal, start, stop};

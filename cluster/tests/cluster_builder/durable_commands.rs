@@ -12,6 +12,7 @@ use greenroom::resilience::Deadline;
 use greenroom::saga::SagaName;
 use greenroom::testkit::ClusterFault::{Crash, Delay, SlowDisk, Stop};
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 

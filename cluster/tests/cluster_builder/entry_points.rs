@@ -12,7 +12,7 @@ use greenroom::remote::Node;
 use greenroom::replicated_log::KeyValue;
 use greenroom::saga::Sagas;
 use greenroom::two_phase::{Transaction, TransactionalTable};
-use greenroom_cluster::Cluster;
+use greenroom_cluster::{Cluster, ClusterExt};
 
 use crate::transactions::Deposit;
 

@@ -14,6 +14,7 @@ use greenroom::saga::{
     StepError,
 };
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 

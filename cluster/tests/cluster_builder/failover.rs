@@ -8,7 +8,7 @@ use greenroom::KeyedActors;
 use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::{Crash, Pause};
 use greenroom::testkit::SimulatedCluster;
-use greenroom_cluster::Cluster;
+use greenroom_cluster::{Cluster, ClusterExt};
 use greenroom_protocols::sharding::ShardLease;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use greenroom::cluster::ClusterBuilder;
 use greenroom::prelude::*;
+use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::MemoryStorage;
 use tokio::time::{sleep, timeout};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use greenroom::ShutdownPhase;
 use greenroom_cluster::Cluster;
-use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ProposeError};
+use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ProposeError, ReplicatedLogExt};
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{

@@ -9,6 +9,7 @@ use greenroom::KeyedActors;
 use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::Crash;
 use greenroom::testkit::SimulatedCluster;
+use greenroom::unstable::cluster::ClusterExt;
 use tokio::time::{Instant, sleep};
 
 use crate::shop::{eventually, number, simulation, three_slow_voters};

@@ -10,6 +10,7 @@ use greenroom::prelude::*;
 use greenroom::sharding::ShardLease;
 use greenroom::testkit::ClusterFault::OneWayPartition;
 use greenroom::testkit::Simulation;
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom::{FenceGuard, KeyedActors};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};

@@ -13,6 +13,7 @@ use greenroom::durable::{
 use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::Crash;
 use greenroom::testkit::{SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::Partition;
-use greenroom_cluster::Cluster;
+use greenroom_cluster::{Cluster, ClusterExt};
 use greenroom_protocols::saga::{
     AdmissionConfig, SagaDefinition, SagaError, Sagas, StepContext, StepError,
 };

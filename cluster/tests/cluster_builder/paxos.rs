@@ -9,7 +9,7 @@ use greenroom::codec;
 use greenroom::remote::{ReconnectingRef, RemoteMessage};
 use greenroom::testkit::{ClusterFault, MemoryNetwork};
 use greenroom_cluster::backup::{self, Store};
-use greenroom_cluster::{Cluster, ClusterBuilder};
+use greenroom_cluster::{Cluster, ClusterBuilder, ClusterBuilderExt, ClusterExt};
 use greenroom_protocols::journal::MemoryStorage;
 use greenroom_protocols::paxos::{MAX_VALUE_SIZE, PaxosError, PaxosRegister};
 use serde::{Deserialize, Serialize};

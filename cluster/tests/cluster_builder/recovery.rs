@@ -12,6 +12,7 @@ use greenroom::sharding::ShardLease;
 use greenroom::testkit::ClusterFault::Partition;
 use greenroom::testkit::SimulatedCluster;
 use greenroom::unstable::backup::{BackupError, Contents, Restore, token_floor};
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom::unstable::journal::MemoryStorage;
 use tokio::time::{sleep, timeout};
 

@@ -15,11 +15,11 @@ use greenroom::remote::{NodeBuilder, ReconnectingRef, RemoteMessage};
 use greenroom::testkit::ClusterFault::{Crash, Partition};
 use greenroom::testkit::{SimulatedCluster, TestCluster, run_cluster};
 use greenroom::unstable::codec;
-use greenroom_cluster::Cluster;
+use greenroom_cluster::{Cluster, ClusterBuilderExt, ClusterExt};
 use greenroom_protocols::crdt::CrdtConsistency::{All, Local, Majority};
 use greenroom_protocols::crdt::{
     Crdt, GCounter, GSet, LwwRegister, MapOp, MvRegister, OrMap, OrSet, PnCounter, Replicator,
-    ReplicatorConfig, ReplicatorError, SetOp, Writer,
+    ReplicatorConfig, ReplicatorError, ReplicatorExt, SetOp, Writer,
 };
 use greenroom_protocols::inspect::Statistics;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};

@@ -14,6 +14,7 @@ use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaName, SagaSignal, Sagas};
 use greenroom::testkit::{self, for_seeds};
 use greenroom::unstable::backup::transfer::{Export, Import};
+use greenroom::unstable::cluster::{ClusterBuilderExt, ClusterExt};
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

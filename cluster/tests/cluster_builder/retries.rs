@@ -13,6 +13,7 @@ use greenroom::saga::{
     Aborted, SagaConfig, SagaDefinition, SagaName, Sagas, StepContext, StepError,
 };
 use greenroom::testkit::Simulation;
+use greenroom::unstable::cluster::ClusterExt;
 use tokio::time::{Instant, sleep};
 
 use crate::shop::{eventually, simulation};

@@ -11,6 +11,7 @@ use greenroom::prelude::*;
 use greenroom::resilience::Deadline;
 use greenroom::testkit::ClusterFault::{Delay, Partition, Stop};
 use greenroom::testkit::{SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom::{KeyedActors, SpawnKeyedActors};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};

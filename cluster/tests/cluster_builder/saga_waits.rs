@@ -12,6 +12,7 @@ use greenroom::saga::{
 };
 use greenroom::testkit::ClusterFault::{ClockAhead, Crash, SlowDisk};
 use greenroom::testkit::{SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::{join, join_all, join3};
 use greenroom::testkit::ClusterFault::{Crash, Pause, Stop};
 use greenroom::testkit::{SimulatedCluster, Simulation};
-use greenroom_cluster::Cluster;
+use greenroom_cluster::{Cluster, ClusterExt};
 use greenroom_protocols::backup::force_new_cluster;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey};
 use greenroom_protocols::saga::{

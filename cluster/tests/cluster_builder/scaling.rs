@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use greenroom_cluster::Cluster;
-use greenroom_protocols::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
+use greenroom_protocols::replicated_log::{KeyValue, KvCommand, ReplicatedLog, ReplicatedLogExt};
 use tokio::time::sleep;
 
 use crate::shop::{Deployment, VOTERS, add, counters, eventually, stop, wait_until_ready};

@@ -11,6 +11,7 @@ use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::durable::Schedule;
 use greenroom::prelude::*;
 use greenroom::testkit::{ClusterFault, MemoryNetwork, Simulation};
+use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 use greenroom::unstable::sim::FaultMix;
 use tokio::time::{Instant, sleep};

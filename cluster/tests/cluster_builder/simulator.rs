@@ -12,8 +12,9 @@ use greenroom::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
 use greenroom::saga::{SagaDefinition, StepError};
 use greenroom::testkit::ClusterFault::*;
 use greenroom::testkit::{ExternalService, ServiceError, SimulatedCluster, Simulation};
-use greenroom::unstable::journal::WriteBatch;
+use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom::unstable::sim::FaultMix;
+use greenroom::unstable::testkit::SimulatedClusterExt;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::shop::{Counter, CounterCalls as _, add, assert_contains, counters};

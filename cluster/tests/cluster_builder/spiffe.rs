@@ -3,7 +3,7 @@
 use std::fs;
 use std::slice::from_ref;
 
-use greenroom_cluster::Cluster;
+use greenroom_cluster::{Cluster, ClusterBuilderExt};
 use greenroom_protocols::journal::MemoryStorage;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use tempfile::TempDir;

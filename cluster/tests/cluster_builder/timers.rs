@@ -8,6 +8,7 @@ use greenroom::durable::Schedule;
 use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::{ClockAhead, ClockBehind};
 use greenroom::testkit::Simulation;
+use greenroom::unstable::cluster::ClusterExt;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

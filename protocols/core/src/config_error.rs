@@ -12,17 +12,6 @@ pub struct ConfigError {
 }
 
 impl ConfigError {
-    /// Creates an error for the setting `key` of `subject`, such as `"Raft"`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn new(subject: &'static str, key: &str, reason: &str) -> Self {
-        Self {
-            subject,
-            key: key.into(),
-            reason: reason.into(),
-        }
-    }
-
     /// Returns the name of the setting: that of a setter or a parameter, such as `probe_interval`,
     /// a key or a section of a cluster's configuration, such as `node.listen`, or an unknown
     /// environment variable. If settings conflict, the reason names the others.
@@ -35,5 +24,22 @@ impl ConfigError {
     #[must_use]
     pub fn reason(&self) -> &str {
         &self.reason
+    }
+}
+
+/// Lets the crates that host the protocols create a [`ConfigError`].
+pub trait ConfigErrorExt {
+    /// Creates an error for the setting `key` of `subject`, such as `"Raft"`.
+    #[must_use]
+    fn new(subject: &'static str, key: &str, reason: &str) -> Self;
+}
+
+impl ConfigErrorExt for ConfigError {
+    fn new(subject: &'static str, key: &str, reason: &str) -> Self {
+        Self {
+            subject,
+            key: key.into(),
+            reason: reason.into(),
+        }
     }
 }

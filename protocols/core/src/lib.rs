@@ -51,7 +51,7 @@ pub mod two_phase;
 
 pub use backoff::exponential_backoff;
 pub use clocks::{Causality, ClockSkewError, HybridClock, HybridTime, LamportClock, VectorClock};
-pub use config_error::ConfigError;
+pub use config_error::{ConfigError, ConfigErrorExt};
 pub use epoch::Epoch;
 pub use fence::{FenceError, FenceGuard, Fenced};
 pub use health::{Health, HealthTracker};

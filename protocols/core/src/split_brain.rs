@@ -7,7 +7,9 @@
 //! minority cannot commit entries.
 //!
 //! ```
-//! use greenroom_protocols_core::split_brain::{SplitBrainDecision, SplitBrainStrategy};
+//! use greenroom_protocols_core::split_brain::{
+//!     SplitBrainDecision, SplitBrainStrategy, SplitBrainStrategyExt,
+//! };
 //!
 //! let members = ["ann", "bea", "cal", "dot", "eve"];
 //! let (minority, majority) = members.split_at(2);
@@ -107,12 +109,24 @@ impl<N: Ord + Clone> SplitBrainStrategy<N> {
     pub const fn keep_referee(referee: N) -> Self {
         Self(StrategyKind::KeepReferee(referee))
     }
+}
 
+/// Applies a [`SplitBrainStrategy`] to a partition.
+pub trait SplitBrainStrategyExt<N> {
     /// Returns the decision for one side of a partition. `members` is the membership before the
     /// partition, and `reachable` contains the nodes on this side, including the local node.
     #[must_use]
-    #[doc(hidden)]
-    pub fn decide<'a>(
+    fn decide<'a>(
+        &self,
+        members: impl IntoIterator<Item = &'a N>,
+        reachable: impl IntoIterator<Item = &'a N>,
+    ) -> SplitBrainDecision
+    where
+        N: 'a;
+}
+
+impl<N: Ord + Clone> SplitBrainStrategyExt<N> for SplitBrainStrategy<N> {
+    fn decide<'a>(
         &self,
         members: impl IntoIterator<Item = &'a N>,
         reachable: impl IntoIterator<Item = &'a N>,

@@ -27,10 +27,8 @@ pub enum BackupError {
         source: io::Error,
     },
     /// The node's storage failed, or holds a corrupt record.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
     #[error(transparent)]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
+    #[doc(hidden)] // Its content has an unstable type.
     Journal(#[from] JournalError),
     /// A log could not confirm that this node has all of its acknowledged writes.
     #[error(
@@ -51,10 +49,8 @@ pub enum BackupError {
     )]
     TooSlow,
     /// A record is larger than the 1 GiB that the backup format allows.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
     #[error("cannot back up {0}: it is larger than 1 GiB")]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
+    #[doc(hidden)] // Its content has an unstable type.
     RecordTooLarge(RecordKey),
     /// The input does not start like a backup.
     #[error("the input is not a Greenroom backup")]
@@ -94,19 +90,15 @@ pub enum BackupError {
         current: u8,
     },
     /// The members are not a valid Raft configuration.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
     #[error(transparent)]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
+    #[doc(hidden)] // Its content has an unstable type.
     InvalidMembership(#[from] ConfigurationError),
     /// The request does not fit the data or is inconsistent. Contains the reason and the remedy.
     #[error("cannot recover: {0}")]
     InvalidRequest(String),
     /// The journal of a log is damaged. Recover from another node or another backup.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
     #[error("cannot recover the log in journal {journal:?}: {source}")]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
+    #[doc(hidden)] // Its content has an unstable type.
     DamagedLog {
         /// The name of the log's journal.
         journal: String,

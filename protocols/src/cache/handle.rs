@@ -47,43 +47,6 @@ where
     K: Display + FromStr + PartialEq + 'static,
     V: Serialize + DeserializeOwned + 'static,
 {
-    /// Makes this node a host of the cache `name`, without waiting for other hosts. `loader` reads
-    /// the value of a key from the source of truth, and must do the same on all nodes.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`CacheError::Config`] or [`CacheError::Spawn`].
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the cache may still start.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn start<F>(
-        membership: &Membership,
-        name: &str,
-        config: DistributedCacheConfig,
-        loader: impl FnOnce(K) -> F + Clone + Send + Sync + 'static,
-    ) -> Result<Self, CacheError>
-    where
-        F: Future<Output = Result<V, Failure>> + Send + 'static,
-    {
-        let limit = config.max_value_bytes;
-        let loader: Loader = Arc::new(move |key: &str| match codec::decode_key(key) {
-            Ok(key) => loader.clone()(key)
-                .map(move |value| encode(value, limit))
-                .boxed(),
-            Err(error) => ready(Err(LoadError::Codec(error.to_string()))).boxed(),
-        });
-        let (shared, driver) = spawn(membership, name, config, loader).await?;
-        Ok(Self {
-            shared,
-            driver,
-            types: PhantomData,
-        })
-    }
-
     /// Returns the value of `key`, which its owner loads if necessary.
     ///
     /// Waits for each owner for at most [`DistributedCacheConfig::request_timeout`], and loads the
@@ -150,6 +113,58 @@ where
     pub fn hosts(&self) -> Vec<String> {
         let placement = self.shared.placement.read();
         placement.hosts().iter().map(NodeName::to_string).collect()
+    }
+}
+
+/// Starts a [`DistributedCache`] without a `Cluster`.
+pub trait DistributedCacheExt<K, V>: Sized {
+    /// Makes this node a host of the cache `name`, without waiting for other hosts. `loader` reads
+    /// the value of a key from the source of truth, and must do the same on all nodes.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CacheError::Config`] or [`CacheError::Spawn`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the cache may still start.
+    fn start<F>(
+        membership: &Membership,
+        name: &str,
+        config: DistributedCacheConfig,
+        loader: impl FnOnce(K) -> F + Clone + Send + Sync + 'static,
+    ) -> impl Future<Output = Result<Self, CacheError>> + Send
+    where
+        F: Future<Output = Result<V, Failure>> + Send + 'static;
+}
+
+impl<K, V> DistributedCacheExt<K, V> for DistributedCache<K, V>
+where
+    K: Display + FromStr + PartialEq + 'static,
+    V: Serialize + DeserializeOwned + 'static,
+{
+    async fn start<F>(
+        membership: &Membership,
+        name: &str,
+        config: DistributedCacheConfig,
+        loader: impl FnOnce(K) -> F + Clone + Send + Sync + 'static,
+    ) -> Result<Self, CacheError>
+    where
+        F: Future<Output = Result<V, Failure>> + Send + 'static,
+    {
+        let limit = config.max_value_bytes;
+        let loader: Loader = Arc::new(move |key: &str| match codec::decode_key(key) {
+            Ok(key) => loader.clone()(key)
+                .map(move |value| encode(value, limit))
+                .boxed(),
+            Err(error) => ready(Err(LoadError::Codec(error.to_string()))).boxed(),
+        });
+        let (shared, driver) = spawn(membership, name, config, loader).await?;
+        Ok(Self {
+            shared,
+            driver,
+            types: PhantomData,
+        })
     }
 }
 

@@ -10,7 +10,7 @@ mod store;
 pub use greenroom_protocols_core::cache::{DistributedCacheConfig, LoadError};
 
 pub use error::CacheError;
-pub use handle::DistributedCache;
+pub use handle::{DistributedCache, DistributedCacheExt};
 
 /// The guide to this module.
 ///

@@ -21,7 +21,7 @@ use super::host::{Command, DriverRef, KEYSPACE, ReplicatorHost, Traffic};
 use super::voter_source::{InitialNodes, VoterSource};
 use crate::actor_factory::once;
 use crate::host::{Driver, DriverMsg};
-use crate::journal::Journal;
+use crate::journal::{Journal, JournalExt};
 use crate::membership::{Membership, local_member_id, member_names};
 use crate::statistics::{Sample, samples};
 

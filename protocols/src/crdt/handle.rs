@@ -50,56 +50,6 @@ impl CrdtSubscription {
 }
 
 impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
-    /// Starts this node's replica of `name`. Start it on every member, with the same types.
-    /// `journal` is required if the configuration is durable, and is otherwise ignored.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`StartError`] if `config` is invalid, this node already runs `name`, the
-    /// membership has stopped, or the journal is missing, unreadable or holds other types.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the replicator is not started.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn start(
-        membership: &Membership,
-        name: &str,
-        config: ReplicatorConfig,
-        journal: Option<Journal>,
-    ) -> Result<Self, StartError> {
-        let codec = record_codec::<K, T>();
-        let start = AnyReplicator::start(membership, name, config, journal, None, codec);
-        start.await.map(Self::new)
-    }
-
-    /// Like [`start`](Self::start), but takes the [voters](super::guide#voters) from `voters`. It
-    /// does not wait until they are known.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`start`](Self::start).
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the replicator is not started.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn start_with_voters(
-        membership: &Membership,
-        name: &str,
-        config: ReplicatorConfig,
-        journal: Option<Journal>,
-        voters: Arc<dyn VoterSource>,
-    ) -> Result<Self, StartError> {
-        let codec = record_codec::<K, T>();
-        let start = AnyReplicator::start(membership, name, config, journal, Some(voters), codec);
-        start.await.map(Self::new)
-    }
-
     /// Applies `op` to the value of `key`, and waits until the nodes that `consistency` requires
     /// have the update.
     ///
@@ -243,6 +193,70 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
             inner,
             types: PhantomData,
         }
+    }
+}
+
+/// Starts a [`Replicator`] without a `Cluster`.
+pub trait ReplicatorExt: Sized {
+    /// Starts this node's replica of `name`. Start it on every member, with the same types.
+    /// `journal` is required if the configuration is durable, and is otherwise ignored.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StartError`] if `config` is invalid, this node already runs `name`, the
+    /// membership has stopped, or the journal is missing, unreadable or holds other types.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the replicator is not started.
+    fn start(
+        membership: &Membership,
+        name: &str,
+        config: ReplicatorConfig,
+        journal: Option<Journal>,
+    ) -> impl Future<Output = Result<Self, StartError>> + Send;
+
+    /// Like [`start`](Self::start), but takes the [voters](super::guide#voters) from `voters`. It
+    /// does not wait until they are known.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`start`](Self::start).
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the replicator is not started.
+    fn start_with_voters(
+        membership: &Membership,
+        name: &str,
+        config: ReplicatorConfig,
+        journal: Option<Journal>,
+        voters: Arc<dyn VoterSource>,
+    ) -> impl Future<Output = Result<Self, StartError>> + Send;
+}
+
+impl<K: Data + Ord, T: Crdt> ReplicatorExt for Replicator<K, T> {
+    async fn start(
+        membership: &Membership,
+        name: &str,
+        config: ReplicatorConfig,
+        journal: Option<Journal>,
+    ) -> Result<Self, StartError> {
+        let codec = record_codec::<K, T>();
+        let start = AnyReplicator::start(membership, name, config, journal, None, codec);
+        start.await.map(Self::new)
+    }
+
+    async fn start_with_voters(
+        membership: &Membership,
+        name: &str,
+        config: ReplicatorConfig,
+        journal: Option<Journal>,
+        voters: Arc<dyn VoterSource>,
+    ) -> Result<Self, StartError> {
+        let codec = record_codec::<K, T>();
+        let start = AnyReplicator::start(membership, name, config, journal, Some(voters), codec);
+        start.await.map(Self::new)
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use super::any_value::{AnyKey, AnyOp, AnyValue};
 use super::voter_source::VoterSource;
 use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
-use crate::journal::{Journal, WriteBatch};
+use crate::journal::{Journal, JournalExt, WriteBatch};
 use crate::membership::{MemberChange, Membership, PeerGroup};
 
 /// The keyspace of the journal that holds the records.

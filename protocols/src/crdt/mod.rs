@@ -18,7 +18,7 @@ pub use greenroom_protocols_core::crdt::{
     MapOp, MapStore, MapValue, MvRegister, OrMap, OrSet, PnCounter, Pruned, RegisterStore, SetOp,
     SetStore, Writer,
 };
-pub use handle::{CrdtSubscription, Replicator};
+pub use handle::{CrdtSubscription, Replicator, ReplicatorExt};
 pub use voter_source::VoterSource;
 
 /// The guide to this module.

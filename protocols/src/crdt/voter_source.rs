@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use greenroom_machine::NodeName;
 
 /// The source of the [voters](super::guide#voters) of a replicator, for
-/// [`Replicator::start_with_voters`](super::Replicator::start_with_voters). All nodes must agree on
+/// [`start_with_voters`](super::ReplicatorExt::start_with_voters). All nodes must agree on
 /// the voters, so they cannot come from the membership.
 pub trait VoterSource: Send + Sync + 'static {
     /// Waits until at least one voter is known, and returns the voters or the reason why it cannot.

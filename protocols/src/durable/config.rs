@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use greenroom_protocols_core::ConfigError;
+use greenroom_protocols_core::{ConfigError, ConfigErrorExt};
 
 /// The settings of one durable entity type on one node. Nodes can differ.
 ///

@@ -12,10 +12,12 @@ use greenroom_resilience::Pipeline;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::membership::{MemberState, Membership};
+use crate::membership::{MemberState, Membership, MembershipExt};
 use crate::replicated_log::stats::ReplicaInfo;
-use crate::replicated_log::{LeaderElection, LeaderInfo, ReplicatedLog, StateMachine};
-use crate::saga::{AnySagas, Sagas, SagasInfo};
+use crate::replicated_log::{
+    LeaderElection, LeaderInfo, ReplicatedLog, ReplicatedLogExt, StateMachine,
+};
+use crate::saga::{AnySagas, Sagas, SagasExt, SagasInfo};
 use crate::sharding::Sharding;
 use crate::statistics::{Sample, Statistics, samples};
 use crate::two_phase::{Coordinator, Participant, ResourceManager, TransactionsInfo};

@@ -4,7 +4,7 @@ use greenroom::Failure;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::store::{Journal, WriteBatch};
+use super::store::{Journal, JournalExt, WriteBatch};
 
 /// No checkpoint is written until the events since the last one exceed this size in bytes.
 const MIN_CHECKPOINT_BYTES: usize = 64 << 10;

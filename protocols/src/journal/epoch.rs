@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::store::{Journal, JournalError, WriteBatch};
+use super::store::{Journal, JournalError, JournalExt, WriteBatch};
 
 /// The number of low bits of a fencing token that count within one cluster. The cluster ID is above
 /// them. It is the most that keeps every term below Raft's limit of 2^44.

@@ -34,4 +34,4 @@ pub(crate) use scan::{MAX_SCAN_BACKLOG, Page, Scan};
 pub(crate) use state_directory::StateDirectory;
 pub use storage::{RecordKey, Storage, StorageError, WriteOp};
 pub(crate) use store::{CLUSTER_ID_INDEX, OWNER_KEYSPACE, REPLICA_INDEX};
-pub use store::{Journal, JournalError, JournalStore, PendingWrite, WriteBatch};
+pub use store::{Journal, JournalError, JournalExt, JournalStore, PendingWrite, WriteBatch};

@@ -239,7 +239,7 @@ async fn ask<R: Send + 'static>(
 
 impl WriteBatch {
     /// Stores `record` at `index` in `keyspace`, replacing any existing record. Keyspace 255 is
-    /// reserved for the journal's [owner](Journal::claim).
+    /// reserved for the journal's [owner](JournalExt::claim).
     pub fn put(&mut self, keyspace: u8, index: u64, record: Vec<u8>) {
         (self.0).push(WriteOp::Put(key_in_batch(keyspace, index), record));
     }
@@ -299,27 +299,6 @@ fn to_inclusive(indices: &impl RangeBounds<u64>) -> RangeInclusive<u64> {
 }
 
 impl Journal {
-    /// Claims the journal for `owner`, a description such as `table "north"`. Logs, sagas, tables
-    /// and coordinators call this when they open.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// The owner is recorded in keyspace 255, so no other owner can claim the journal, even after a
-    /// restart. The same owner can claim it again once the returned handle and its clones are
-    /// dropped.
-    ///
-    /// # Errors
-    ///
-    /// [`JournalError::Claimed`], or an error of the storage.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the claim is released, but the owner may have been recorded.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn claim(&self, owner: &str) -> Result<Self, JournalError> {
-        self.claim_and_write(owner, WriteBatch::default()).await
-    }
-
     /// Like [`claim`](Self::claim), but also marks the journal as that of a replica.
     pub(crate) async fn claim_for_replica(&self, owner: &str) -> Result<Self, JournalError> {
         let mut batch = WriteBatch::default();
@@ -369,42 +348,6 @@ impl Journal {
                 ..self.clone()
             })
         })
-    }
-
-    /// Writes `batch` atomically, and waits until it is durable.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Errors
-    ///
-    /// After a [`JournalError`], the batch may or may not have been applied.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the batch may or may not be applied.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn write(&self, batch: WriteBatch) -> Result<(), JournalError> {
-        self.submit(batch).await?.await
-    }
-
-    /// Enqueues `batch` and returns a future that completes when it is durable. Batches are applied
-    /// in submission order. This method waits only while the write queue is full.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`JournalError::Closed`] if the batch could not be enqueued. Nothing is written.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, nothing is written.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn submit(&self, batch: WriteBatch) -> Result<PendingWrite, JournalError> {
-        let (tx, rx) = oneshot::channel();
-        let write = WriterMsg::Write(batch.into_ops(self.id), WriteWaiter::Task(tx));
-        self.enqueue(write).await?;
-        Ok(PendingWrite(rx))
     }
 
     /// Enqueues `batch` like [`submit`](Self::submit), but reports the result to `notify` with
@@ -476,12 +419,55 @@ impl Journal {
     ) -> RangeInclusive<RecordKey> {
         self.key(keyspace, *indices.start())..=self.key(keyspace, *indices.end())
     }
+}
+
+/// Reads and writes the records of a [`Journal`].
+pub trait JournalExt: Sized {
+    /// Claims the journal for `owner`, a description such as `table "north"`. Logs, sagas, tables
+    /// and coordinators call this when they open.
+    ///
+    /// The owner is recorded in keyspace 255, so no other owner can claim the journal, even after a
+    /// restart. The same owner can claim it again once the returned handle and its clones are
+    /// dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`JournalError::Claimed`], or an error of the storage.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the claim is released, but the owner may have been recorded.
+    fn claim(&self, owner: &str) -> impl Future<Output = Result<Self, JournalError>> + Send;
+
+    /// Writes `batch` atomically, and waits until it is durable.
+    ///
+    /// # Errors
+    ///
+    /// After a [`JournalError`], the batch may or may not have been applied.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the batch may or may not be applied.
+    fn write(&self, batch: WriteBatch) -> impl Future<Output = Result<(), JournalError>> + Send;
+
+    /// Enqueues `batch` and returns a future that completes when it is durable. Batches are applied
+    /// in submission order. This method waits only while the write queue is full.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`JournalError::Closed`] if the batch could not be enqueued. Nothing is written.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, nothing is written.
+    fn submit(
+        &self,
+        batch: WriteBatch,
+    ) -> impl Future<Output = Result<PendingWrite, JournalError>> + Send;
 
     /// Reads one page (about 1 MiB) of the records at `indices` in `keyspace`, in ascending index
     /// order. To read the rest, call it again starting after the last returned index, until the
     /// result is empty.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
     ///
     /// # Errors
     ///
@@ -491,11 +477,47 @@ impl Journal {
     /// # Cancel safety
     ///
     /// Cancel safe: it has no side effects.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn read(
+    fn read(
         &self,
         keyspace: u8,
-        indices: impl RangeBounds<u64>,
+        indices: impl RangeBounds<u64> + Send,
+    ) -> impl Future<Output = Result<Vec<(u64, Vec<u8>)>, JournalError>> + Send;
+
+    /// Reads all records in `keyspace`, in ascending index order.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`read`](Self::read).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    fn read_all(
+        &self,
+        keyspace: u8,
+    ) -> impl Future<Output = Result<Vec<(u64, Vec<u8>)>, JournalError>> + Send;
+}
+
+impl JournalExt for Journal {
+    async fn claim(&self, owner: &str) -> Result<Self, JournalError> {
+        self.claim_and_write(owner, WriteBatch::default()).await
+    }
+
+    async fn write(&self, batch: WriteBatch) -> Result<(), JournalError> {
+        self.submit(batch).await?.await
+    }
+
+    async fn submit(&self, batch: WriteBatch) -> Result<PendingWrite, JournalError> {
+        let (tx, rx) = oneshot::channel();
+        let write = WriterMsg::Write(batch.into_ops(self.id), WriteWaiter::Task(tx));
+        self.enqueue(write).await?;
+        Ok(PendingWrite(rx))
+    }
+
+    async fn read(
+        &self,
+        keyspace: u8,
+        indices: impl RangeBounds<u64> + Send,
     ) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
         let keys = self.key_range(keyspace, &to_inclusive(&indices));
         if keys.is_empty() {
@@ -517,19 +539,7 @@ impl Journal {
             .collect()
     }
 
-    /// Reads all records in `keyspace`, in ascending index order.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`read`](Self::read).
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: it has no side effects.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn read_all(&self, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
+    async fn read_all(&self, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
         let mut records = self.read(keyspace, ..).await?;
         while let Some((last, _)) = records.last() {
             let more = self
@@ -544,7 +554,7 @@ impl Journal {
     }
 }
 
-/// A future that completes when a submitted batch is durable. Returned by [`Journal::submit`].
+/// A future that completes when a submitted batch is durable. Returned by [`JournalExt::submit`].
 ///
 /// # Cancel safety
 ///

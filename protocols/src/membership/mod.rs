@@ -23,7 +23,9 @@ pub use greenroom_protocols_core::gossip::{
 };
 use greenroom_protocols_core::gossip::{Gossip, Input};
 #[doc(inline)]
-pub use greenroom_protocols_core::split_brain::{SplitBrainDecision, SplitBrainStrategy};
+pub use greenroom_protocols_core::split_brain::{
+    SplitBrainDecision, SplitBrainStrategy, SplitBrainStrategyExt,
+};
 #[doc(inline)]
 #[cfg_attr(
     not(feature = "crdt"),
@@ -104,29 +106,6 @@ impl Membership {
             .await
     }
 
-    /// Runs `query` on the gossip state machine and returns its result. The second argument of
-    /// `query` is the current time on the state machine's clock.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`NotAMember`] if this node has left.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, `query` may still run.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn query<R: Send + 'static>(
-        &self,
-        query: impl FnOnce(&Gossip<String>, Duration) -> R + Send + 'static,
-    ) -> Result<R, NotAMember> {
-        // Callers treat an error as permanent, so a stall of this node must not cause one.
-        let ask = self.driver.ask(DriverMsg::query(query));
-        let result = ask.timeout(Duration::MAX).await;
-        result.map_err(|_| NotAMember)
-    }
-
     /// Returns the topic of membership events. A subscriber receives the events that occur after it
     /// subscribes. If a slow subscriber causes a backlog of about a thousand events, all
     /// subscribers miss the further ones.
@@ -199,6 +178,36 @@ impl Membership {
 
     async fn send_input(&self, input: Input<String>) -> Result<(), NotAMember> {
         let result = self.driver.tell(DriverMsg::Input(input)).await;
+        result.map_err(|_| NotAMember)
+    }
+}
+
+/// Access to the gossip state behind a [`Membership`].
+pub trait MembershipExt {
+    /// Runs `query` on the gossip state machine and returns its result. The second argument of
+    /// `query` is the current time on the state machine's clock.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NotAMember`] if this node has left.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, `query` may still run.
+    fn query<R: Send + 'static>(
+        &self,
+        query: impl FnOnce(&Gossip<String>, Duration) -> R + Send + 'static,
+    ) -> impl Future<Output = Result<R, NotAMember>> + Send;
+}
+
+impl MembershipExt for Membership {
+    async fn query<R: Send + 'static>(
+        &self,
+        query: impl FnOnce(&Gossip<String>, Duration) -> R + Send + 'static,
+    ) -> Result<R, NotAMember> {
+        // Callers treat an error as permanent, so a stall of this node must not cause one.
+        let ask = self.driver.ask(DriverMsg::query(query));
+        let result = ask.timeout(Duration::MAX).await;
         result.map_err(|_| NotAMember)
     }
 }

@@ -10,7 +10,7 @@ use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, TrySendError};
 use greenroom_machine::NodeName;
 use parking_lot::Mutex;
 
-use super::{Member, MemberState, Membership, NotAMember};
+use super::{Member, MemberState, Membership, MembershipExt, NotAMember};
 
 /// The delay after a failed lookup before [`PeerGroup::send`] starts another one.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -6,7 +6,10 @@ use std::time::Duration;
 use greenroom_machine::NodeName;
 use tokio::time::{Instant, sleep};
 
-use super::{MemberState, Membership, NotAMember, SplitBrainDecision, SplitBrainStrategy};
+use super::{
+    MemberState, Membership, MembershipExt, NotAMember, SplitBrainDecision, SplitBrainStrategy,
+    SplitBrainStrategyExt,
+};
 
 /// How often the member list is checked. Equal to the default probe interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -23,7 +23,7 @@ use super::error::{PaxosError, StartError};
 use super::host::{PaxosHost, Shared, read_state};
 use crate::actor_factory::once;
 use crate::host::{Driver, DriverMsg};
-use crate::journal::Journal;
+use crate::journal::{Journal, JournalExt};
 use crate::membership::{Membership, PeerGroup, local_member_id};
 use crate::statistics::{Sample, Statistics, samples};
 
@@ -42,37 +42,6 @@ pub struct PaxosRegister<V> {
 }
 
 impl<V: Serialize + DeserializeOwned> PaxosRegister<V> {
-    /// Starts the register `name` on the node of `membership`, with its state in `journal`. It does
-    /// not wait for other nodes.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// `voters` become the acceptors of a new register, and are asked about an existing one. This
-    /// node need not be one of them.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`StartError`] if there are no voters, `name` is in use, or the journal is unusable.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the register is not started.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn start(
-        membership: &Membership,
-        name: &str,
-        voters: BTreeSet<NodeName>,
-        journal: Journal,
-    ) -> Result<Self, StartError> {
-        let shared = Arc::<Shared>::default();
-        let driver = spawn(membership, name, voters, journal, Arc::clone(&shared)).await?;
-        Ok(Self {
-            driver,
-            shared,
-            value: PhantomData,
-        })
-    }
-
     /// Proposes `value`, and waits at most `timeout` for the chosen value, which may be that of
     /// another proposal. If this node knows the chosen value, returns it without any I/O.
     ///
@@ -153,6 +122,46 @@ impl<V: Serialize + DeserializeOwned> PaxosRegister<V> {
     /// Returns [`PaxosError::Decode`] if the chosen value is not a `V`.
     pub fn chosen(&self) -> Result<Option<V>, PaxosError> {
         self.shared.chosen.get().map(|it| decode(it)).transpose()
+    }
+}
+
+/// Starts a [`PaxosRegister`] without a `Cluster`.
+pub trait PaxosRegisterExt: Sized {
+    /// Starts the register `name` on the node of `membership`, with its state in `journal`. It does
+    /// not wait for other nodes.
+    ///
+    /// `voters` become the acceptors of a new register, and are asked about an existing one. This
+    /// node need not be one of them.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StartError`] if there are no voters, `name` is in use, or the journal is unusable.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the register is not started.
+    fn start(
+        membership: &Membership,
+        name: &str,
+        voters: BTreeSet<NodeName>,
+        journal: Journal,
+    ) -> impl Future<Output = Result<Self, StartError>> + Send;
+}
+
+impl<V: Serialize + DeserializeOwned> PaxosRegisterExt for PaxosRegister<V> {
+    async fn start(
+        membership: &Membership,
+        name: &str,
+        voters: BTreeSet<NodeName>,
+        journal: Journal,
+    ) -> Result<Self, StartError> {
+        let shared = Arc::<Shared>::default();
+        let driver = spawn(membership, name, voters, journal, Arc::clone(&shared)).await?;
+        Ok(Self {
+            driver,
+            shared,
+            value: PhantomData,
+        })
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::sync::SetOnce;
 use super::error::StartError;
 use crate::compact_encoding::Opaque;
 use crate::host::{Driver, DriverMsg, Host};
-use crate::journal::{Journal, WriteBatch};
+use crate::journal::{Journal, JournalExt, WriteBatch};
 use crate::membership::PeerGroup;
 
 /// The keyspace and the index of the only record, which each write replaces.

@@ -5,7 +5,7 @@ mod handle;
 mod host;
 
 pub use error::{PaxosError, StartError};
-pub use handle::{MAX_VALUE_SIZE, PaxosRegister};
+pub use handle::{MAX_VALUE_SIZE, PaxosRegister, PaxosRegisterExt};
 
 /// The guide to this module.
 ///

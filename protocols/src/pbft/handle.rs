@@ -22,7 +22,7 @@ use super::host::{Counters, Member, MemberHost, MemberInput};
 use super::service::{AnyApplication, Application, decode_result};
 use crate::actor_factory::once;
 use crate::host::{Driver, DriverMsg, WarningLimiter};
-use crate::journal::{Journal, WriteBatch};
+use crate::journal::{Journal, JournalExt, WriteBatch};
 use crate::membership::{Membership, PeerGroup};
 use crate::replicated_log::StateMachine;
 use crate::statistics::{Sample, Statistics, samples};
@@ -44,64 +44,6 @@ pub struct Pbft<A: StateMachine> {
 }
 
 impl<A: StateMachine> Pbft<A> {
-    /// Starts this node's member of the group `name` in the cluster `cluster_name`, and recovers it
-    /// from `journal`. Does not wait for other nodes. Signatures are valid only for these names.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`StartError`] if `config` is invalid or has changed, or the journal is unusable.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the member may have started.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn start(
-        membership: &Membership,
-        cluster_name: &str,
-        name: &str,
-        journal: &Journal,
-        config: PbftConfig,
-    ) -> Result<Self, StartError> {
-        let Group {
-            id,
-            nodes,
-            keys,
-            protocol,
-        } = config.resolve(cluster_name, name, membership.node.name())?;
-        let journal = journal.claim(&format!("PBFT group {name:?}")).await?;
-        let generation = membership.node.generation().number();
-        let session = begin_session(&journal, (keys.domain, id), generation).await?;
-        let keys: Arc<dyn Crypto> = Arc::new(keys);
-        let client = Client::new(id, protocol.clone(), Arc::clone(&keys), session)?;
-        let counters = Arc::<Counters>::default();
-        let mut replica = None;
-        if id.0 < protocol.replicas {
-            let service = Application::<A>::new(name, protocol.max_operation_size, &counters);
-            let service = AnyApplication::new(service.map_err(StartError::InitialState)?);
-            replica = Some(recover(&journal, id, protocol.clone(), keys, session, service).await?);
-        }
-        let host = MemberHost {
-            name: name.to_owned(),
-            id,
-            nodes,
-            peers: PeerGroup::new(membership, format!("greenroom/pbft/{name}")),
-            journal,
-            counters: Arc::clone(&counters),
-            warnings: WarningLimiter::default(),
-        };
-        let actor = spawn(&membership.system, Member { client, replica }, host).await?;
-        membership.system.watch_critical(&actor);
-        Ok(Self {
-            actor,
-            counters,
-            max_command_size: protocol.max_operation_size,
-            timeout: protocol.request_timeout + GRACE_PERIOD,
-            state: PhantomData,
-        })
-    }
-
     /// Has the replicas apply `command` once, and returns the response on which f+1 of them agree.
     /// It is linearizable. The commands of one node are sent one at a time.
     ///
@@ -168,6 +110,74 @@ impl<A: StateMachine> Pbft<A> {
             Err(_) if self.actor.is_stopped() => Err(PbftError::Stopped),
             Err(_) => Err(PbftError::Overloaded),
         }
+    }
+}
+
+/// Starts a [`Pbft`] replica without a `Cluster`.
+pub trait PbftExt: Sized {
+    /// Starts this node's member of the group `name` in the cluster `cluster_name`, and recovers it
+    /// from `journal`. Does not wait for other nodes. Signatures are valid only for these names.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StartError`] if `config` is invalid or has changed, or the journal is unusable.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the member may have started.
+    fn start(
+        membership: &Membership,
+        cluster_name: &str,
+        name: &str,
+        journal: &Journal,
+        config: PbftConfig,
+    ) -> impl Future<Output = Result<Self, StartError>> + Send;
+}
+
+impl<A: StateMachine> PbftExt for Pbft<A> {
+    async fn start(
+        membership: &Membership,
+        cluster_name: &str,
+        name: &str,
+        journal: &Journal,
+        config: PbftConfig,
+    ) -> Result<Self, StartError> {
+        let Group {
+            id,
+            nodes,
+            keys,
+            protocol,
+        } = config.resolve(cluster_name, name, membership.node.name())?;
+        let journal = journal.claim(&format!("PBFT group {name:?}")).await?;
+        let generation = membership.node.generation().number();
+        let session = begin_session(&journal, (keys.domain, id), generation).await?;
+        let keys: Arc<dyn Crypto> = Arc::new(keys);
+        let client = Client::new(id, protocol.clone(), Arc::clone(&keys), session)?;
+        let counters = Arc::<Counters>::default();
+        let mut replica = None;
+        if id.0 < protocol.replicas {
+            let service = Application::<A>::new(name, protocol.max_operation_size, &counters);
+            let service = AnyApplication::new(service.map_err(StartError::InitialState)?);
+            replica = Some(recover(&journal, id, protocol.clone(), keys, session, service).await?);
+        }
+        let host = MemberHost {
+            name: name.to_owned(),
+            id,
+            nodes,
+            peers: PeerGroup::new(membership, format!("greenroom/pbft/{name}")),
+            journal,
+            counters: Arc::clone(&counters),
+            warnings: WarningLimiter::default(),
+        };
+        let actor = spawn(&membership.system, Member { client, replica }, host).await?;
+        membership.system.watch_critical(&actor);
+        Ok(Self {
+            actor,
+            counters,
+            max_command_size: protocol.max_operation_size,
+            timeout: protocol.request_timeout + GRACE_PERIOD,
+            state: PhantomData,
+        })
     }
 }
 

@@ -17,7 +17,7 @@ use tracing::{debug, error, info, warn};
 
 use super::service::AnyApplication;
 use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
-use crate::journal::{Journal, WriteBatch};
+use crate::journal::{Journal, JournalExt, WriteBatch};
 use crate::membership::PeerGroup;
 
 type Caller = Reply<Result<Arc<[u8]>, InvokeError>>;

@@ -11,7 +11,7 @@ pub use config::PbftConfig;
 pub use error::{PbftError, StartError};
 #[doc(inline)]
 pub use greenroom_protocols_core::pbft::PbftStatus;
-pub use handle::Pbft;
+pub use handle::{Pbft, PbftExt};
 pub use keys::{PublicKey, SigningKey};
 
 /// The guide to this module.

@@ -13,6 +13,7 @@ use greenroom_protocols_core::rate_limit::{
     GlobalRateLimitConfig, Input, LEASE_DURATION, RENEW_INTERVAL, RateLimitNode,
 };
 use greenroom_resilience::rate_limit::LeasedRateLimiter;
+use greenroom_resilience::unstable::LeasedRateLimiterExt;
 use thiserror::Error;
 
 use super::host::{RateLimitHost, Totals};
@@ -45,29 +46,6 @@ pub enum GlobalRateLimiterError {
 }
 
 impl GlobalRateLimiter {
-    /// Starts this node's part in the limit `name`, which it shares with the members that start a
-    /// limiter of the same name. Does not wait for other nodes: the first batch of permits is
-    /// available on return.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`GlobalRateLimiterError`] if `config` or `name` is invalid, this node has already
-    /// started `name`, or it has left the cluster.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the limiter may still start, and then `name` stays in use.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn start(
-        membership: &Membership,
-        name: &str,
-        config: GlobalRateLimitConfig,
-    ) -> Result<Self, GlobalRateLimiterError> {
-        Self::start_boxed(membership, name, config).await
-    }
-
     fn start_boxed<'a>(
         membership: &'a Membership,
         name: &'a str,
@@ -111,6 +89,37 @@ impl GlobalRateLimiter {
     #[must_use]
     pub const fn local(&self) -> &LeasedRateLimiter {
         &self.local
+    }
+}
+
+/// Starts a [`GlobalRateLimiter`] without a `Cluster`.
+pub trait GlobalRateLimiterExt: Sized {
+    /// Starts this node's part in the limit `name`, which it shares with the members that start a
+    /// limiter of the same name. Does not wait for other nodes: the first batch of permits is
+    /// available on return.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`GlobalRateLimiterError`] if `config` or `name` is invalid, this node has already
+    /// started `name`, or it has left the cluster.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the limiter may still start, and then `name` stays in use.
+    fn start(
+        membership: &Membership,
+        name: &str,
+        config: GlobalRateLimitConfig,
+    ) -> impl Future<Output = Result<Self, GlobalRateLimiterError>> + Send;
+}
+
+impl GlobalRateLimiterExt for GlobalRateLimiter {
+    async fn start(
+        membership: &Membership,
+        name: &str,
+        config: GlobalRateLimitConfig,
+    ) -> Result<Self, GlobalRateLimiterError> {
+        Self::start_boxed(membership, name, config).await
     }
 }
 

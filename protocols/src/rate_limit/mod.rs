@@ -6,7 +6,7 @@ mod limiter;
 #[doc(inline)]
 pub use greenroom_protocols_core::rate_limit::GlobalRateLimitConfig;
 
-pub use limiter::{GlobalRateLimiter, GlobalRateLimiterError};
+pub use limiter::{GlobalRateLimiter, GlobalRateLimiterError, GlobalRateLimiterExt};
 
 /// The guide to this module.
 ///

@@ -62,7 +62,8 @@ use crate::journal::Journal;
 /// The capacity of a replica's mailbox. When it is full, clients wait.
 const MAILBOX_CAPACITY: usize = 16 << 10;
 
-/// A builder for one replica of a [`ReplicatedLog`]. Created by [`ReplicatedLog::builder`].
+/// A builder for one replica of a [`ReplicatedLog`]. Created by
+/// [`builder`](super::ReplicatedLogExt::builder).
 #[derive(Debug)]
 #[must_use = "the replica does not run until `start` is called"]
 pub struct ReplicatedLogBuilder<A> {
@@ -217,8 +218,8 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// no connection for `timeout`, counted in whole seconds, and a removed learner joins again
     /// once it can reach the leader. Set it on all replicas.
     ///
-    /// Default: a learner stays until it is [removed](ReplicatedLog::change_membership), and then
-    /// does not rejoin.
+    /// Default: a learner stays until it is [removed](super::ReplicatedLogExt::change_membership),
+    /// and then does not rejoin.
     pub fn learner_timeout(mut self, timeout: Duration) -> Self {
         self.options.learner_timeout = Some(timeout);
         self

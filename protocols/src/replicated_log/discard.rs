@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::raft_handle::RaftHandle;
 use crate::host::Retry;
-use crate::journal::{Journal, JournalError, StorageError, WriteBatch};
+use crate::journal::{Journal, JournalError, JournalExt, StorageError, WriteBatch};
 
 /// How often the journal is checked, and for how long, while tasks of the replica still use it.
 /// They end at their next read or write.

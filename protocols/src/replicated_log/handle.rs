@@ -61,14 +61,6 @@ pub(crate) struct Retried<R> {
 }
 
 impl<A: StateMachine> ReplicatedLog<A> {
-    /// Returns a builder for the replica of the log `name` on `node`.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub fn builder(node: &Node, name: &str) -> ReplicatedLogBuilder<A> {
-        ReplicatedLogBuilder::new(node, name)
-    }
-
     /// Creates a log on `backend`, whose state machine must be an `A`.
     pub(super) fn new(backend: Arc<dyn AnyBackend>) -> Self {
         Self(backend, Arc::default(), PhantomData)
@@ -77,17 +69,6 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// Returns a new seed for the jitter of a retry loop.
     pub(crate) fn jitter_seed(&self) -> u64 {
         self.0.jitter_seed()
-    }
-
-    /// Returns the operations specific to the built-in Raft, or `None` if the log is in an
-    /// [external](super::external) store.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    #[must_use]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub fn raft_handle(&self) -> Option<&RaftHandle> {
-        let backend: &dyn Any = &*self.0;
-        backend.downcast_ref()
     }
 
     /// Replicates `command`, and returns the state machine's response once it is applied. It can be
@@ -228,15 +209,24 @@ impl<A: StateMachine> ReplicatedLog<A> {
     pub fn leadership(&self) -> Option<Leadership> {
         self.0.lease().leadership()
     }
+}
+
+/// Starts a [`ReplicatedLog`] without a `Cluster`, and manages its replicas.
+pub trait ReplicatedLogExt<A: StateMachine> {
+    /// Returns a builder for the replica of the log `name` on `node`.
+    fn builder(node: &Node, name: &str) -> ReplicatedLogBuilder<A>;
+
+    /// Returns the operations specific to the built-in Raft, or `None` if the log is in an
+    /// [external](super::external) store.
+    #[must_use]
+    fn raft_handle(&self) -> Option<&RaftHandle>;
 
     /// Atomically reconfigures the log to consist of `members`. Current members that are not listed
     /// are removed.
     ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
     /// This cannot add a node. A new node joins automatically when it starts, and becomes a voter
-    /// once it has caught up. Call this on the [leader](Self::wait_for_leadership); other replicas
-    /// reject it.
+    /// once it has caught up. Call this on the [leader](ReplicatedLog::wait_for_leadership); other
+    /// replicas reject it.
     ///
     /// # Errors
     ///
@@ -246,8 +236,23 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// # Cancel safety
     ///
     /// If cancelled, the change may or may not take effect.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn change_membership(
+    fn change_membership(
+        &self,
+        members: BTreeMap<NodeName, MemberKind>,
+    ) -> impl Future<Output = Result<(), ProposeError>> + Send;
+}
+
+impl<A: StateMachine> ReplicatedLogExt<A> for ReplicatedLog<A> {
+    fn builder(node: &Node, name: &str) -> ReplicatedLogBuilder<A> {
+        ReplicatedLogBuilder::new(node, name)
+    }
+
+    fn raft_handle(&self) -> Option<&RaftHandle> {
+        let backend: &dyn Any = &*self.0;
+        backend.downcast_ref()
+    }
+
+    async fn change_membership(
         &self,
         members: BTreeMap<NodeName, MemberKind>,
     ) -> Result<(), ProposeError> {

@@ -41,7 +41,7 @@ const MAX_BATCH_LEN: usize = 24;
 /// use greenroom::System;
 /// use greenroom::remote::Node;
 /// use greenroom::replicated_log::{KeyValue, RaftConfig, ReplicatedLog};
-/// use greenroom::unstable::replicated_log::SharedHeartbeats;
+/// use greenroom::unstable::replicated_log::{ReplicatedLogExt, SharedHeartbeats};
 ///
 /// # async fn demo(system: System, node: Node) -> Result<(), greenroom::SpawnError> {
 /// let heartbeats = SharedHeartbeats::start(&system, &node, &RaftConfig::default()).await?;

@@ -30,8 +30,8 @@ use super::error::StartError;
 use super::snapshot_directory::{SnapshotDirectory, SnapshotId};
 use super::snapshot_file::{SnapshotFile, extend_digest};
 use crate::journal::{
-    Journal, JournalError, OfflineStore, Storage, StorageError, WriteBatch, WriteCompleted,
-    record_buffer,
+    Journal, JournalError, JournalExt, OfflineStore, Storage, StorageError, WriteBatch,
+    WriteCompleted, record_buffer,
 };
 
 /// The keyspace for metadata. Its records are:

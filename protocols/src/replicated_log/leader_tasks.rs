@@ -19,8 +19,8 @@ use super::state_machine::StateMachine;
 
 type LeaderQuery = BoxFuture<'static, Result<Option<LeaderInfo>, ProposeError>>;
 
-/// A handle to this node's part in a leader election: that of a [log](ReplicatedLog::election), or
-/// one [without a log](Self::new), such as a Kubernetes Lease. Cheap to clone.
+/// A handle to this node's part in a leader election: that of a [log](LogElectionExt::election),
+/// or one [without a log](Self::new), such as a Kubernetes Lease. Cheap to clone.
 #[derive(Clone)]
 pub struct LeaderElection {
     lease: Arc<LeaderLease>,
@@ -28,23 +28,6 @@ pub struct LeaderElection {
 }
 
 impl<A: StateMachine> ReplicatedLog<A> {
-    /// Returns a handle to the election of this log's leader.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    #[must_use]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub fn election(&self) -> LeaderElection {
-        let log = self.clone();
-        let leader = move || {
-            let log = log.clone();
-            async move { log.leader().await }.boxed()
-        };
-        LeaderElection {
-            lease: Arc::clone(self.0.lease()),
-            leader: Arc::new(leader),
-        }
-    }
-
     /// Waits until this node is the leader and holds a valid lease.
     ///
     /// # Errors
@@ -115,6 +98,27 @@ impl<A: StateMachine> ReplicatedLog<A> {
         factory: impl Fn(Leadership) -> B + Clone + Send + 'static,
     ) -> Result<(), SpawnError> {
         self.election().singleton(system, name, factory).await
+    }
+}
+
+/// Access to the [`LeaderElection`] of a [`ReplicatedLog`].
+pub trait LogElectionExt {
+    /// Returns a handle to the election of this log's leader.
+    #[must_use]
+    fn election(&self) -> LeaderElection;
+}
+
+impl<A: StateMachine> LogElectionExt for ReplicatedLog<A> {
+    fn election(&self) -> LeaderElection {
+        let log = self.clone();
+        let leader = move || {
+            let log = log.clone();
+            async move { log.leader().await }.boxed()
+        };
+        LeaderElection {
+            lease: Arc::clone(self.0.lease()),
+            leader: Arc::new(leader),
+        }
     }
 }
 

@@ -59,13 +59,13 @@ pub use greenroom_machine::NodeName;
 pub use greenroom_protocols_core::raft::{
     Configuration, ConfigurationError, GroupId, MemberKind, RaftConfig, ReplicaId,
 };
-pub use handle::ReplicatedLog;
+pub use handle::{ReplicatedLog, ReplicatedLogExt};
 pub use heartbeats::SharedHeartbeats;
 pub use journal::{has_replica, has_stored_replica};
 pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConflict, Versioned};
 pub use leader_lease::{LeaderInfo, LeaderLease, Leadership};
 pub(crate) use leader_tasks::KillOnDrop;
-pub use leader_tasks::LeaderElection;
+pub use leader_tasks::{LeaderElection, LogElectionExt};
 pub use proxy::LogProxy;
 pub(crate) use proxy::Query;
 pub use raft_handle::{RaftHandle, RaftStatus};

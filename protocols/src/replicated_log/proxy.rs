@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 
 use super::any_state::downcast;
 use super::error::ProposeError;
-use super::handle::{self, ReplicatedLog};
+use super::handle::{self, ReplicatedLog, ReplicatedLogExt};
 use super::proxy_client::Client;
 use super::proxy_server::{Load, ProxyCall, Server};
 use super::replica_clients::check_size;

@@ -31,7 +31,7 @@ use super::stats::ReplicaInfo;
 use crate::host::DriverMsg;
 
 /// A handle to a replica of the built-in Raft, for its status, events and leadership transfer.
-/// Returned by [`ReplicatedLog::raft_handle`](super::ReplicatedLog::raft_handle).
+/// Returned by [`ReplicatedLogExt::raft_handle`](super::ReplicatedLogExt::raft_handle).
 pub struct RaftHandle {
     pub(super) system: System,
     pub(super) driver: ActorRef<DriverMsg<ReplicaHost>>,

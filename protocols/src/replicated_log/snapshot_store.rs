@@ -35,7 +35,7 @@ use super::snapshot_directory::{SnapshotDirectory, SnapshotId};
 use super::snapshot_file::{at, extend_digest};
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
 use crate::descriptors::with_descriptor;
-use crate::journal::{Journal, JournalError, WriteBatch};
+use crate::journal::{Journal, JournalError, JournalExt, WriteBatch};
 
 /// The number of chunks per journal write, which is 4 MiB. Smaller writes delay log appends less,
 /// but a snapshot must outpace the log, of which a follower receives up to 1 MiB per write.

@@ -68,55 +68,6 @@ struct Shared {
 }
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
-    /// Starts this node's part of the sagas `name`, which are kept in the store of `runtime`. They
-    /// run on the nodes that have called this. Unfinished sagas resume in the background.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`SagaError::Spawn`] if `name` is in use, a limit is zero or the system is
-    /// shutting down.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, this node does not run the sagas.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn open(
-        runtime: &EntityRuntime,
-        name: &str,
-        definition: SagaDefinition<I, O>,
-    ) -> Result<Self, SagaError> {
-        let sagas = Self::client(runtime, name).version(definition.inner.parts.version);
-        let (starter, definitions) = (
-            Arc::clone(&sagas.shared),
-            definition.inner.into_all_versions(),
-        );
-        let start = Box::new(move |id, action| Shared::start(Arc::clone(&starter), id, action));
-        SagaHost::start(runtime, name, definitions, start).await?;
-        Ok(sagas)
-    }
-
-    /// Returns a handle to the sagas `name`, without running any on this node.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    #[must_use]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub fn client(runtime: &EntityRuntime, name: &str) -> Self {
-        let client = SagaClient::new(runtime, name);
-        let admissions = (0..client.databases()).map(|_| Admission::new()).collect();
-        Self {
-            shared: Arc::new(Shared {
-                client,
-                admissions,
-                timeout: Mutex::new(DEFAULT_TIMEOUT),
-            }),
-            version: 1,
-            decode_result: None,
-            input: PhantomData,
-        }
-    }
-
     /// Starts the saga `id` with `input`, unless it exists, and waits until that is durable. From
     /// then on, the saga finishes even if this node fails.
     ///
@@ -210,7 +161,7 @@ fn decode_result<O: Serialize + DeserializeOwned>(
 
 impl<I, O> Sagas<I, O> {
     /// Sets the [version](super::SagaDefinitionBuilder::version) that the inputs and signals of a
-    /// [client](Self::client) have. Default: 1.
+    /// [client](SagasExt::client) have. Default: 1.
     #[must_use]
     pub const fn version(mut self, version: u32) -> Self {
         self.version = version;
@@ -444,24 +395,6 @@ impl<I, O> Sagas<I, O> {
         }
     }
 
-    /// Returns a handle to the same sagas without their types, for administration.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    #[must_use]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub fn erase(&self) -> AnySagas {
-        self.cast()
-    }
-
-    /// Returns the name of the [sharded](crate::sharding::guide) entity type that runs these sagas.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    #[must_use]
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub fn entity_type(&self) -> &str {
-        self.shared.client.entity_type()
-    }
-
     /// Describes the sagas that this node runs.
     pub(crate) fn info(&self) -> Option<SagasInfo> {
         let admission = self.admission();
@@ -485,6 +418,88 @@ impl<I, O> Sagas<I, O> {
         let record = codec::encode(self.version, value).map_err(|it| it.in_record(what))?;
         check_size(what, record.len(), self.shared.client.max_value_size())?;
         Ok(record.into())
+    }
+}
+
+/// Starts [`Sagas`] without a `Cluster`, and exposes them to tools.
+pub trait SagasExt<I, O>: Sized {
+    /// Starts this node's part of the sagas `name`, which are kept in the store of `runtime`. They
+    /// run on the nodes that have called this. Unfinished sagas resume in the background.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::Spawn`] if `name` is in use, a limit is zero or the system is
+    /// shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, this node does not run the sagas.
+    fn open(
+        runtime: &EntityRuntime,
+        name: &str,
+        definition: SagaDefinition<I, O>,
+    ) -> impl Future<Output = Result<Self, SagaError>> + Send
+    where
+        I: Serialize + DeserializeOwned + Send + Sync + 'static;
+
+    /// Returns a handle to the sagas `name`, without running any on this node.
+    #[must_use]
+    fn client(runtime: &EntityRuntime, name: &str) -> Self
+    where
+        I: Serialize + DeserializeOwned + Send + Sync + 'static;
+
+    /// Returns a handle to the same sagas without their types, for administration.
+    #[must_use]
+    fn erase(&self) -> AnySagas;
+
+    /// Returns the name of the [sharded](crate::sharding::guide) entity type that runs these sagas.
+    #[must_use]
+    fn entity_type(&self) -> &str;
+}
+
+impl<I, O> SagasExt<I, O> for Sagas<I, O> {
+    async fn open(
+        runtime: &EntityRuntime,
+        name: &str,
+        definition: SagaDefinition<I, O>,
+    ) -> Result<Self, SagaError>
+    where
+        I: Serialize + DeserializeOwned + Send + Sync + 'static,
+    {
+        let sagas = Self::client(runtime, name).version(definition.inner.parts.version);
+        let (starter, definitions) = (
+            Arc::clone(&sagas.shared),
+            definition.inner.into_all_versions(),
+        );
+        let start = Box::new(move |id, action| Shared::start(Arc::clone(&starter), id, action));
+        SagaHost::start(runtime, name, definitions, start).await?;
+        Ok(sagas)
+    }
+
+    fn client(runtime: &EntityRuntime, name: &str) -> Self
+    where
+        I: Serialize + DeserializeOwned + Send + Sync + 'static,
+    {
+        let client = SagaClient::new(runtime, name);
+        let admissions = (0..client.databases()).map(|_| Admission::new()).collect();
+        Self {
+            shared: Arc::new(Shared {
+                client,
+                admissions,
+                timeout: Mutex::new(DEFAULT_TIMEOUT),
+            }),
+            version: 1,
+            decode_result: None,
+            input: PhantomData,
+        }
+    }
+
+    fn erase(&self) -> AnySagas {
+        self.cast()
+    }
+
+    fn entity_type(&self) -> &str {
+        self.shared.client.entity_type()
     }
 }
 

@@ -20,7 +20,7 @@ mod step_context;
 
 pub use admission::{AdmissionConfig, AdmissionInfo};
 pub(crate) use any_definition::AnyDefinition;
-pub use choreography::Choreography;
+pub use choreography::{Choreography, ChoreographyExt};
 pub(crate) use choreography::{
     STEP_TYPE_PREFIX, is_shared_by_choreographies, visit_choreographies,
 };
@@ -31,7 +31,7 @@ pub use greenroom_protocols_core::saga::{
     IdempotencyKey, IdempotencyTable, LockConflict, ReceiverError, SagaConfig, SagaOutcome,
     SemanticLocks, StepConfig, StepGraphError,
 };
-pub use handle::{AnySagas, Sagas};
+pub use handle::{AnySagas, Sagas, SagasExt};
 pub(crate) use hosted::visit_sagas;
 pub(crate) use idempotency_keys::Executor;
 pub(crate) use info::SagasInfo;

@@ -31,11 +31,15 @@ pub struct StoredStep {
     pub value_type: Option<StoredType>,
 }
 
-impl<I: Serialize + DeserializeOwned + 'static, O> SagaDefinition<I, O> {
+/// Describes a [`SagaDefinition`] to the schema test.
+pub trait SagaDefinitionExt {
     /// Returns this definition, followed by all previous versions.
-    #[doc(hidden)]
     #[must_use]
-    pub fn stored_definitions(&self) -> Vec<StoredDefinition> {
+    fn stored_definitions(&self) -> Vec<StoredDefinition>;
+}
+
+impl<I: Serialize + DeserializeOwned + 'static, O> SagaDefinitionExt for SagaDefinition<I, O> {
+    fn stored_definitions(&self) -> Vec<StoredDefinition> {
         let mut all = Vec::new();
         self.inner.add_stored(&mut all);
         all

@@ -24,7 +24,9 @@ use super::wall_clock::Reports;
 use crate::actor_factory::once;
 use crate::host::{Driver, DriverMsg, Host, Retry, WarningLimiter};
 use crate::membership::MemberId;
-use crate::replicated_log::{KillOnDrop, Leadership, ProposeError, ReplicatedLog, StateMachine};
+use crate::replicated_log::{
+    KillOnDrop, Leadership, ProposeError, ReplicatedLog, ReplicatedLogExt, StateMachine,
+};
 
 impl StateMachine for ShardMap<MemberId> {
     type Command = ShardMapCommand<MemberId>;

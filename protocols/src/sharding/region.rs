@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::select_ok;
+use greenroom::SystemExt;
 use greenroom::prelude::*;
 use greenroom::supervision::RestartType;
 use greenroom_protocols_core::sharding::{

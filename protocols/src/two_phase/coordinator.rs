@@ -27,7 +27,7 @@ use super::discovery::{
 };
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use crate::host::{Driver, DriverMsg, Host, Retry};
-use crate::journal::Journal;
+use crate::journal::{Journal, JournalExt};
 use crate::replicated_log::ReplicatedLog;
 
 /// The backoff range for retries after a lock conflict. A conflicting transaction typically takes
@@ -110,30 +110,6 @@ impl From<CommitError<EndpointName>> for TransactionError {
 }
 
 impl Coordinator {
-    /// Starts the coordinator `name` and recovers the unfinished transactions in `journal`.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// The coordinator needs exclusive use of the journal. Participants identify the coordinator by
-    /// `name`, which must be unique in the cluster.
-    ///
-    /// # Errors
-    ///
-    /// Returns a [`SpawnError`] if the journal fails or has another owner, or if `name` is invalid.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the coordinator is not started.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn open(
-        system: &System,
-        name: &str,
-        journal: Journal,
-        config: TwoPhaseConfig,
-    ) -> Result<Self, SpawnError> {
-        Self::open_boxed(system, name, journal, config).await
-    }
-
     fn open_boxed<'a>(
         system: &'a System,
         name: &'a str,
@@ -146,31 +122,6 @@ impl Coordinator {
             let journal = journal.map_err(|error| SpawnError::Failed(error.into()))?;
             Self::spawn(system, name, DecisionBackend::Journal(journal), config).await
         })
-    }
-
-    /// Like [`open`](Self::open), but stores the decisions in the replicated `log`.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
-    /// If this node fails, another node that runs
-    /// [`run_coordinator_failover`](super::run_coordinator_failover) finishes its transactions, so
-    /// participants do not stay in doubt for long.
-    ///
-    /// # Errors
-    ///
-    /// Returns a [`SpawnError`] if the local replica of `log` has stopped or `name` is invalid.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the coordinator is not started.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn open_replicated(
-        system: &System,
-        name: &str,
-        log: &ReplicatedLog<DecisionLog>,
-        config: TwoPhaseConfig,
-    ) -> Result<Self, SpawnError> {
-        Self::open_replicated_boxed(system, name, log, config).await
     }
 
     fn open_replicated_boxed<'a>(
@@ -230,6 +181,68 @@ impl Coordinator {
             Ok(outcome) => Ok(outcome?),
             Err(error) => Err(map_ask_error(&error)),
         }
+    }
+}
+
+/// Starts a [`Coordinator`] without a `Cluster`.
+pub trait CoordinatorExt: Sized {
+    /// Starts the coordinator `name` and recovers the unfinished transactions in `journal`.
+    ///
+    /// The coordinator needs exclusive use of the journal. Participants identify the coordinator by
+    /// `name`, which must be unique in the cluster.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SpawnError`] if the journal fails or has another owner, or if `name` is invalid.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the coordinator is not started.
+    fn open(
+        system: &System,
+        name: &str,
+        journal: Journal,
+        config: TwoPhaseConfig,
+    ) -> impl Future<Output = Result<Self, SpawnError>> + Send;
+
+    /// Like [`open`](Self::open), but stores the decisions in the replicated `log`.
+    ///
+    /// If this node fails, another node that runs
+    /// [`run_coordinator_failover`](super::run_coordinator_failover) finishes its transactions, so
+    /// participants do not stay in doubt for long.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SpawnError`] if the local replica of `log` has stopped or `name` is invalid.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the coordinator is not started.
+    fn open_replicated(
+        system: &System,
+        name: &str,
+        log: &ReplicatedLog<DecisionLog>,
+        config: TwoPhaseConfig,
+    ) -> impl Future<Output = Result<Self, SpawnError>> + Send;
+}
+
+impl CoordinatorExt for Coordinator {
+    async fn open(
+        system: &System,
+        name: &str,
+        journal: Journal,
+        config: TwoPhaseConfig,
+    ) -> Result<Self, SpawnError> {
+        Self::open_boxed(system, name, journal, config).await
+    }
+
+    async fn open_replicated(
+        system: &System,
+        name: &str,
+        log: &ReplicatedLog<DecisionLog>,
+        config: TwoPhaseConfig,
+    ) -> Result<Self, SpawnError> {
+        Self::open_replicated_boxed(system, name, log, config).await
     }
 }
 

@@ -44,7 +44,7 @@ struct Replacement {
 /// the log.
 ///
 /// The leader starts a replacement for each coordinator that was opened with
-/// [`open_replicated`](super::Coordinator::open_replicated) and has been missing for 10 s. The
+/// [`open_replicated`](super::CoordinatorExt::open_replicated) and has been missing for 10 s. The
 /// replacement reports decided outcomes to in-doubt participants and aborts undecided transactions.
 /// If the original coordinator returns, it takes over again.
 ///

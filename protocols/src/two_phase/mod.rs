@@ -18,13 +18,15 @@ use greenroom_protocols_core::two_phase as core;
 
 #[cfg(feature = "testkit")]
 pub use conformance::run_conformance_suite;
-pub use coordinator::{Coordinator, Transaction, TransactionError, TransactionsInfo};
+pub use coordinator::{
+    Coordinator, CoordinatorExt, Transaction, TransactionError, TransactionsInfo,
+};
 #[doc(inline)]
 pub use core::{Decision, NoVoteReason, Presumption, TransactionId, TwoPhaseConfig, Vote};
 pub use decision_log::{CoordinatorState, DecisionLog, DecisionLogCommand};
 pub use discovery::{EndpointName, ParticipantKey, enable_discovery};
 pub use failover::run_coordinator_failover;
-pub use participant::{InDoubt, Participant};
+pub use participant::{InDoubt, Participant, ParticipantKeyExt};
 #[cfg(feature = "postgres")]
 pub use postgres_resource::{DatabaseError, PostgresResource, SqlOperation};
 pub use resource_manager::ResourceManager;

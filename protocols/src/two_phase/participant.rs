@@ -43,10 +43,9 @@ pub struct InDoubt {
     pub locks: Vec<String>,
 }
 
-impl<W> ParticipantKey<W> {
+/// Starts a [`Participant`] without a `Cluster`.
+pub trait ParticipantKeyExt<W> {
     /// Recovers `resource` and starts a participant for it under this key's name.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
     ///
     /// # Errors
     ///
@@ -55,8 +54,16 @@ impl<W> ParticipantKey<W> {
     /// # Cancel safety
     ///
     /// If the future is dropped, the participant is not started.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn open<P: ResourceManager<Operation = W>>(
+    fn open<P: ResourceManager<Operation = W>>(
+        &self,
+        system: &System,
+        resource: Arc<P>,
+        config: TwoPhaseConfig,
+    ) -> impl Future<Output = Result<Participant<P>, SpawnError>> + Send;
+}
+
+impl<W> ParticipantKeyExt<W> for ParticipantKey<W> {
+    async fn open<P: ResourceManager<Operation = W>>(
         &self,
         system: &System,
         resource: Arc<P>,

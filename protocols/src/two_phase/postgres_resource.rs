@@ -116,8 +116,8 @@ pub enum DatabaseError {
 
 impl<W: SqlOperation> PostgresResource<W> {
     /// Creates a resource manager, which connects when its participant is
-    /// [opened](super::ParticipantKey::open). See [`postgres`](crate::postgres::guide) for outages,
-    /// fencing and connection poolers.
+    /// [opened](super::ParticipantKeyExt::open). See [`postgres`](crate::postgres::guide) for
+    /// outages, fencing and connection poolers.
     ///
     /// ```
     /// # use greenroom::postgres::{Postgres, PostgresError};

@@ -21,19 +21,14 @@ pub trait ResourceManager: Send + Sync + 'static {
     /// Returns the log rebuilt from the records that were persisted for the participant `name`. No
     /// previously started request is still in progress at this point.
     ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
     /// # Errors
     ///
     /// Fails if the resource is unavailable. For a participant that is already open, recovery is
     /// retried later.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     fn recover(&self, name: &str) -> impl Future<Output = Result<ParticipantLog, Failure>> + Send;
 
     /// Executes `operations` so that they can be committed or aborted later, persists them
     /// atomically with `record`, and returns the vote.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
     ///
     /// If `record` is `Finished`, the operations must be committed immediately (one-phase commit).
     /// Nothing has to be persisted unless the vote is yes.
@@ -41,7 +36,6 @@ pub trait ResourceManager: Send + Sync + 'static {
     /// # Errors
     ///
     /// Fails if it is unknown whether the operations were prepared.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     fn prepare(
         self: Arc<Self>,
         record: ParticipantRecord,
@@ -51,15 +45,12 @@ pub trait ResourceManager: Send + Sync + 'static {
     /// Commits or aborts the prepared operations, if there are any, and atomically persists
     /// `record`.
     ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    ///
     /// If `is_forced` is `false`, the outcome is the one that the protocol presumes, so losing the
     /// record is harmless.
     ///
     /// # Errors
     ///
     /// Fails if it is unknown whether the outcome was applied.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     fn finish(
         self: Arc<Self>,
         record: ParticipantRecord,
@@ -67,8 +58,5 @@ pub trait ResourceManager: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), Failure>> + Send;
 
     /// Returns human-readable descriptions of the locks that transaction `id` holds.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
     fn locks(&self, id: &TransactionId) -> impl Future<Output = Vec<String>> + Send;
 }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use super::resource_manager::ResourceManager;
 use super::table_transaction::{LockOwner, RowMap, TableTransaction};
 use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
-use crate::journal::{CheckpointedLog, Journal, WriteBatch};
+use crate::journal::{CheckpointedLog, Journal, JournalExt, WriteBatch};
 
 /// The journal keyspace that stores the committed rows.
 const ROWS_KEYSPACE: u8 = 0;
@@ -238,7 +238,7 @@ impl<W: TableOperation> TransactionalTable<W> {
     }
 
     /// Returns a copy of all committed rows. The result is empty until the table's participant has
-    /// been [opened](super::ParticipantKey::open).
+    /// been [opened](super::ParticipantKeyExt::open).
     ///
     /// # Cancel safety
     ///

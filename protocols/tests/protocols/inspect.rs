@@ -13,9 +13,9 @@ use greenroom::unstable::durable::EntityRuntime;
 use greenroom_protocols::inspect::{ClusterInfo, Inspector};
 use greenroom_protocols::journal::{JournalStore, MemoryStorage};
 use greenroom_protocols::membership::Membership;
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogExt};
 use greenroom_protocols::saga::{
-    SagaConfig, SagaDefinition, Sagas, StepConfig, StepContext, StepError,
+    SagaConfig, SagaDefinition, Sagas, SagasExt, StepConfig, StepContext, StepError,
 };
 use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding};
 use greenroom_resilience::{CircuitBreakerConfig, Pipeline};

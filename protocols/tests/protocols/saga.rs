@@ -12,7 +12,7 @@ use greenroom::{System, codec};
 use greenroom_protocols::journal::MemoryDisk;
 use greenroom_protocols::saga::{
     Aborted, HistoryEventKind, IdempotencyTable, SagaConfig, SagaDefinition, SagaError,
-    SagaOutcome, SagaSignal, Sagas, StepConfig, StepContext, StepError,
+    SagaOutcome, SagaSignal, Sagas, SagasExt, StepConfig, StepContext, StepError,
 };
 use parking_lot::Mutex;
 use serde::Serialize;

@@ -15,7 +15,7 @@
 //! [1]: https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/
 
 mod jitter;
-mod next_delay;
+pub(crate) mod next_delay;
 mod schedule;
 
 pub use jitter::Jitter;

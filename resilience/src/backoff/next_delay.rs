@@ -171,25 +171,6 @@ impl Backoff {
         }
     }
 
-    /// Returns the same as [`delay`](Self::delay), sampling the random fraction from `rng`.
-    ///
-    /// Consumes one `u64` from `rng`, or none with [`Jitter::None`]. The same seed produces the
-    /// same delays on every platform.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn delay_with_rng(
-        &self,
-        attempt: u32,
-        previous: Option<Duration>,
-        rng: &mut (impl Rng + ?Sized),
-    ) -> Duration {
-        let fraction = match self.jitter {
-            Jitter::None => 0.0,
-            Jitter::Full | Jitter::Equal | Jitter::Decorrelated => random_fraction(rng),
-        };
-        self.delay(attempt, previous, fraction)
-    }
-
     /// Returns the backoff's minimum delay, capped at its maximum in case the bounds are inverted.
     fn min_delay(&self) -> Duration {
         self.min.min(self.max)
@@ -205,6 +186,36 @@ impl Backoff {
         };
         self.schedule
             .ceiling(self.min_delay(), self.max, factor, attempt)
+    }
+}
+
+/// Draws the jitter of a [`Backoff`] from a generator, whose trait is not in the stable API.
+pub trait BackoffExt {
+    /// Returns the same as [`delay`](Self::delay), sampling the random fraction from `rng`.
+    ///
+    /// Consumes one `u64` from `rng`, or none with [`Jitter::None`]. The same seed produces the
+    /// same delays on every platform.
+    #[must_use]
+    fn delay_with_rng(
+        &self,
+        attempt: u32,
+        previous: Option<Duration>,
+        rng: &mut (impl Rng + ?Sized),
+    ) -> Duration;
+}
+
+impl BackoffExt for Backoff {
+    fn delay_with_rng(
+        &self,
+        attempt: u32,
+        previous: Option<Duration>,
+        rng: &mut (impl Rng + ?Sized),
+    ) -> Duration {
+        let fraction = match self.jitter {
+            Jitter::None => 0.0,
+            Jitter::Full | Jitter::Equal | Jitter::Decorrelated => random_fraction(rng),
+        };
+        self.delay(attempt, previous, fraction)
     }
 }
 

@@ -253,20 +253,6 @@ impl<E> CallError<E> {
         }
     }
 
-    /// Passes the fields of the variant to its closure. Unlike a `match` in another Greenroom
-    /// crate, a call of this stops compiling when a variant is added.
-    #[doc(hidden)]
-    pub fn fold<T>(
-        self,
-        on_inner: impl FnOnce(E, Outcome) -> T,
-        on_rejected: impl FnOnce(Rejected, Option<E>) -> T,
-    ) -> T {
-        match self {
-            Self::Inner(error, outcome) => on_inner(error, outcome),
-            Self::Rejected(rejected, last_error) => on_rejected(rejected, last_error),
-        }
-    }
-
     /// Converts this error to the inner error type, such as `anyhow::Error` or
     /// `Box<dyn Error + Send + Sync>`. A plain `Box<dyn Error>` cannot be converted, because the
     /// source of a [`Rejected`] must be `Send` and `Sync`.
@@ -319,6 +305,30 @@ impl<E> CallError<E> {
             rejected.source = Some(Arc::new(previous.into()));
         }
         Self::Rejected(rejected, last_error)
+    }
+}
+
+/// Lets the other Greenroom crates match a [`CallError`] exhaustively.
+pub trait CallErrorExt<E> {
+    /// Passes the fields of the variant to its closure. Unlike a `match` in another Greenroom
+    /// crate, a call of this stops compiling when a variant is added.
+    fn fold<T>(
+        self,
+        on_inner: impl FnOnce(E, Outcome) -> T,
+        on_rejected: impl FnOnce(Rejected, Option<E>) -> T,
+    ) -> T;
+}
+
+impl<E> CallErrorExt<E> for CallError<E> {
+    fn fold<T>(
+        self,
+        on_inner: impl FnOnce(E, Outcome) -> T,
+        on_rejected: impl FnOnce(Rejected, Option<E>) -> T,
+    ) -> T {
+        match self {
+            Self::Inner(error, outcome) => on_inner(error, outcome),
+            Self::Rejected(rejected, last_error) => on_rejected(rejected, last_error),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ mod call_on_current_thread;
 mod call_options;
 mod call_state;
 mod classifier;
-mod error;
+pub(crate) mod error;
 pub mod events;
 mod execution;
 mod hedged_attempts;

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::budget::{RetryBudget, RetryBudgetConfig};
+use super::budget::RetryBudgetConfig;
 use crate::backoff::{Backoff, Jitter};
 use crate::config_error::ConfigError;
 
@@ -173,16 +173,6 @@ impl RetryConfig {
             delay
         })
     }
-
-    /// Creates a [`RetryBudget`] for this policy, or returns `None` if the budget is disabled.
-    ///
-    /// Share it among all calls to the same service. A budget created per call does not limit the
-    /// total load.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn new_budget(&self) -> Option<RetryBudget> {
-        Some(RetryBudget::new(self.budget?).with_reserve_for(self.total_attempts()))
-    }
 }
 
 impl RetryConfig {
@@ -239,6 +229,7 @@ mod tests {
 
     use super::*;
     use crate::retry::RetryBudgetConfig;
+    use crate::retry::decision::RetryConfigExt;
     use crate::test_support::ms;
 
     #[test]

@@ -1,4 +1,4 @@
-//! [`RetryConfig::decide`]: determines whether and when to retry a failed attempt.
+//! [`RetryConfigExt::decide`]: determines whether and when to retry a failed attempt.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,9 +7,10 @@ use rand_core::Rng;
 
 use super::budget::RetryBudget;
 use super::config::RetryConfig;
+use crate::backoff::next_delay::BackoffExt;
 use crate::call_effect::Outcome;
 
-/// A description of a failed attempt and its call, which is the input to [`RetryConfig::decide`].
+/// A description of a failed attempt and its call: the input to [`RetryConfigExt::decide`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FailedAttempt {
     /// The attempt number, starting at 1. The backoff treats 0 as 1.
@@ -119,6 +120,45 @@ impl fmt::Display for GiveUpReason {
 }
 
 impl RetryConfig {
+    /// Returns whether the server's `retry_after` is the whole delay. A `max_retry_after` of zero
+    /// ignores the server, so the backoff applies.
+    const fn skips_backoff(&self, failed: &FailedAttempt) -> bool {
+        failed.retry_after_replaces_backoff
+            && failed.retry_after.is_some()
+            && !failed.rejected_by_pipeline
+            && !self.max_retry_after.is_zero()
+    }
+
+    /// Returns the delay that `retry_after` requires before a retry. A server's value is capped at
+    /// `max_retry_after`, and is zero if absent.
+    ///
+    /// For a rejection by the call's own pipeline, returns `None` (do not retry) unless the call
+    /// has a deadline and `retry_after` is set, ends before it and is within `max_retry_after`.
+    fn min_delay(&self, failed: &FailedAttempt) -> Option<Duration> {
+        if !failed.rejected_by_pipeline {
+            let requested = failed.retry_after.unwrap_or_default();
+            return Some(requested.min(self.max_retry_after));
+        }
+        // Do not cap the delay, because the pipeline would reject an earlier retry.
+        failed
+            .retry_after
+            .filter(|requested| {
+                *requested <= self.max_retry_after && failed.fits_deadline(*requested)
+            })
+            // A caller without a deadline has not opted in to waiting for the pipeline.
+            .filter(|_| failed.remaining.is_some())
+    }
+}
+
+/// Applies a [`RetryConfig`] outside a pipeline.
+pub trait RetryConfigExt {
+    /// Creates a [`RetryBudget`] for this policy, or returns `None` if the budget is disabled.
+    ///
+    /// Share it among all calls to the same service. A budget created per call does not limit the
+    /// total load.
+    #[must_use]
+    fn new_budget(&self) -> Option<RetryBudget>;
+
     /// Decides whether to retry the `failed` attempt, and after what delay.
     ///
     /// The delay is the backoff delay, sampled with `rng`, plus the attempt's `retry_after`. Adding
@@ -136,8 +176,20 @@ impl RetryConfig {
     /// Consumes at most one value from `rng`, and none if the decision does not depend on the
     /// delay. Do not give clones of one generator to different calls: they would get the same
     /// delays and retry at the same time.
-    #[doc(hidden)]
-    pub fn decide(
+    fn decide(
+        &self,
+        failed: &FailedAttempt,
+        budget: Option<&mut RetryBudget>,
+        rng: &mut (impl Rng + ?Sized),
+    ) -> Decision;
+}
+
+impl RetryConfigExt for RetryConfig {
+    fn new_budget(&self) -> Option<RetryBudget> {
+        Some(RetryBudget::new(self.budget?).with_reserve_for(self.total_attempts()))
+    }
+
+    fn decide(
         &self,
         failed: &FailedAttempt,
         budget: Option<&mut RetryBudget>,
@@ -170,35 +222,6 @@ impl RetryConfig {
             return Decision::GiveUp(GiveUpReason::BudgetExhausted);
         }
         Decision::Retry { delay }
-    }
-
-    /// Returns whether the server's `retry_after` is the whole delay. A `max_retry_after` of zero
-    /// ignores the server, so the backoff applies.
-    const fn skips_backoff(&self, failed: &FailedAttempt) -> bool {
-        failed.retry_after_replaces_backoff
-            && failed.retry_after.is_some()
-            && !failed.rejected_by_pipeline
-            && !self.max_retry_after.is_zero()
-    }
-
-    /// Returns the delay that `retry_after` requires before a retry. A server's value is capped at
-    /// `max_retry_after`, and is zero if absent.
-    ///
-    /// For a rejection by the call's own pipeline, returns `None` (do not retry) unless the call
-    /// has a deadline and `retry_after` is set, ends before it and is within `max_retry_after`.
-    fn min_delay(&self, failed: &FailedAttempt) -> Option<Duration> {
-        if !failed.rejected_by_pipeline {
-            let requested = failed.retry_after.unwrap_or_default();
-            return Some(requested.min(self.max_retry_after));
-        }
-        // Do not cap the delay, because the pipeline would reject an earlier retry.
-        failed
-            .retry_after
-            .filter(|requested| {
-                *requested <= self.max_retry_after && failed.fits_deadline(*requested)
-            })
-            // A caller without a deadline has not opted in to waiting for the pipeline.
-            .filter(|_| failed.remaining.is_some())
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::testkit::MemoryNetwork;
+use greenroom::unstable::cluster::{ClusterBuilderExt, ClusterExt};
 use greenroom::unstable::journal::MemoryStorage;
 use greenroom_support::kubernetes;
 use serde_json::{Value, json};

@@ -12,6 +12,7 @@ use greenroom::prelude::*;
 use greenroom::remote::TestCa;
 use greenroom::replicated_log::{GroupId, KeyValue, Leadership, ReplicatedLog};
 use greenroom::testkit::MemoryNetwork;
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom::{Epoch, FenceGuard, Fenced};
 use greenroom_support::etcd::Server;
 use tempfile::TempDir;

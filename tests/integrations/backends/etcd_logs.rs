@@ -13,9 +13,10 @@ use greenroom::consistency::Consistency::{Causal, Eventual, Linearizable, Sequen
 use greenroom::consistency::{ConsistencyError, ConsistentLog, LogSet, SessionToken};
 use greenroom::postgres::Postgres;
 use greenroom::replicated_log::{GroupId, LeaderInfo, ProposeError, ReplicatedLog, StateMachine};
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom::unstable::replicated_log::LeaderLease;
 use greenroom::unstable::replicated_log::external::{
-    Election, LogStore, Position, PostgresLogStore,
+    Election, ExternalLogExt, LogStore, Position, PostgresLogStore,
 };
 use greenroom_support::{etcd, postgres};
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use greenroom::ShutdownPhase;
 use greenroom::cluster::{Cluster, ClusterBuilder, Election};
 use greenroom::replicated_log::{KeyValue, Leadership};
-use greenroom::unstable::journal::WriteBatch;
+use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom_support::kubernetes::Server;
 use reqwest::Method;
 use rustls::crypto::CryptoProvider;

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use greenroom::cluster::Cluster;
 use greenroom::saga::Sagas;
-use greenroom::unstable::journal::{Journal, JournalError, RecordKey, WriteBatch};
+use greenroom::unstable::journal::{Journal, JournalError, JournalExt, RecordKey, WriteBatch};
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use greenroom::cluster::{Cluster, ClusterBuilder};
-use greenroom::unstable::journal::WriteBatch;
+use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::time::timeout;

@@ -1,6 +1,7 @@
 //! The refusal of bad settings whose keys need the features `dns` and `kubernetes`.
 
 use greenroom::cluster::Cluster;
+use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::MemoryStorage;
 
 use crate::shop::{assert_contains, refusal};

@@ -7,18 +7,19 @@ use std::time::Duration;
 use greenroom::postgres::Postgres;
 use greenroom::remote::TestCa;
 use greenroom::two_phase::{
-    Coordinator, Decision, Participant, ParticipantKey, PostgresResource, ResourceManager,
-    SqlOperation, TransactionError, TransactionId, TwoPhaseConfig,
+    Coordinator, Decision, Participant, ParticipantKey, PostgresResource, SqlOperation,
+    TransactionError, TransactionId, TwoPhaseConfig,
 };
 use greenroom::unstable::durable::store::{
     EntityStore, Owner, PostgresEntityStore, ShardWrite, run_conformance_suite,
 };
 use greenroom::unstable::journal::{
-    Journal, JournalError, JournalStore, PostgresStorage, WriteBatch,
+    Journal, JournalError, JournalExt, JournalStore, PostgresStorage, WriteBatch,
 };
 use greenroom::unstable::postgres::Databases;
 use greenroom::unstable::replicated_log::external::{LogStore, Position, PostgresLogStore};
-use greenroom::unstable::two_phase::ParticipantRecord;
+use greenroom::unstable::two_phase::ResourceManager;
+use greenroom::unstable::two_phase::{CoordinatorExt, ParticipantKeyExt, ParticipantRecord};
 use greenroom::{ActorResult, Failure, System};
 use greenroom_protocols_core::two_phase::{BranchOutcome, PrepareInfo, Presumption};
 use greenroom_support::postgres::Server;

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use greenroom::postgres::Postgres;
-use greenroom::unstable::journal::{JournalStore, PostgresStorage, WriteBatch};
+use greenroom::unstable::journal::{JournalExt, JournalStore, PostgresStorage, WriteBatch};
 use greenroom::unstable::postgres::Databases;
 use greenroom::{ActorResult, System};
 use greenroom_support::postgres::Server;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use greenroom::System;
 use greenroom::postgres::Postgres;
 use greenroom::unstable::journal::{
-    JournalError, JournalStore, PostgresStorage, RecordKey, Storage as _, WriteBatch, WriteOp,
-    run_conformance_suite,
+    JournalError, JournalExt, JournalStore, PostgresStorage, RecordKey, Storage as _, WriteBatch,
+    WriteOp, run_conformance_suite,
 };
 use greenroom_support::postgres::Server;
 use tokio::runtime::{Handle, Runtime};

@@ -9,6 +9,7 @@ use greenroom::two_phase::{
 };
 use greenroom::unstable::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom::unstable::two_phase::run_conformance_suite;
+use greenroom::unstable::two_phase::{CoordinatorExt, ParticipantKeyExt};
 use greenroom::{ActorResult, Failure, System};
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};

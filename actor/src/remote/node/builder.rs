@@ -26,7 +26,7 @@ use crate::remote::transport::tcp::{AddressMapper, TcpAcceptor, TcpTransport};
 use crate::remote::transport::{Listener, NoListener, TlsIdentity, Transport};
 use crate::shutdown_hooks::ShutdownPhase;
 use crate::sync::Mutex;
-use crate::system::System;
+use crate::system::{System, SystemExt};
 
 /// The range of wire protocol versions that this release supports.
 const PROTOCOL_VERSIONS: ProtocolVersions = ProtocolVersions {
@@ -91,14 +91,6 @@ impl NodeBuilder {
     /// other means.
     pub fn insecure(mut self) -> Self {
         self.insecure = true;
-        self
-    }
-
-    /// Opens no port, so that no other node can connect to this one. Its address is then
-    /// `127.0.0.1:0`.
-    #[doc(hidden)]
-    pub const fn without_listener(mut self) -> Self {
-        self.has_listener = false;
         self
     }
 
@@ -244,6 +236,20 @@ impl NodeBuilder {
             true => Ok(()),
             false => Err(NodeError::Insecure(self.address.clone())),
         }
+    }
+}
+
+/// The settings of a node that only a cluster uses.
+pub trait NodeBuilderExt {
+    /// Opens no port, so that no other node can connect to this one. Its address is then
+    /// `127.0.0.1:0`.
+    fn without_listener(self) -> Self;
+}
+
+impl NodeBuilderExt for NodeBuilder {
+    fn without_listener(mut self) -> Self {
+        self.has_listener = false;
+        self
     }
 }
 

@@ -3,10 +3,18 @@
 use super::Node;
 use crate::codec::reflection::MessageType;
 
-impl Node {
+/// The record of the message types that a [`Node`] accepts.
+pub trait NodeExt {
     /// Adds `message` to the [`message_types`](Self::message_types), unless it is Greenroom's own.
-    #[doc(hidden)]
-    pub fn note_message_type(&self, message: MessageType) {
+    fn note_message_type(&self, message: MessageType);
+
+    /// Returns the types that the application has published, shared or made spawnable.
+    #[must_use]
+    fn message_types(&self) -> Vec<MessageType>;
+}
+
+impl NodeExt for Node {
+    fn note_message_type(&self, message: MessageType) {
         // The envelope of a sharded message has the name of its content.
         let is_own = message.name.starts_with("greenroom/")
             || message.body.name.starts_with("greenroom_actor::");
@@ -16,10 +24,7 @@ impl Node {
         }
     }
 
-    /// Returns the types that the application has published, shared or made spawnable.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn message_types(&self) -> Vec<MessageType> {
+    fn message_types(&self) -> Vec<MessageType> {
         let registry = self.shared.registry.lock();
         registry.message_types.values().cloned().collect()
     }

@@ -42,7 +42,7 @@ use crate::codec::reflection::{MessageType, StoredType};
 use crate::discovery::Topic;
 use crate::refs::ActorRef;
 use crate::sync::Mutex;
-use crate::system::System;
+use crate::system::{System, SystemExt};
 use actor_spec::Spawner;
 use dialer::{DialTarget, FailureCause};
 use directory_actor::{DirectoryRegistry, PrefixResolver};
@@ -50,8 +50,10 @@ use peer::LinkHandle;
 use peer_table::PeerTable;
 
 pub use actor_spec::ActorSpec;
-pub use builder::NodeBuilder;
+pub use builder::{NodeBuilder, NodeBuilderExt};
 pub use error::{ConnectError, NodeError, RemoteSpawnError};
+#[cfg(feature = "testkit")]
+pub use message_types::NodeExt;
 pub use peer::{Peer, PeerEvent};
 pub use reconnecting_ref::{ReconnectingRef, ResolveError};
 pub use sharing::ShareError;

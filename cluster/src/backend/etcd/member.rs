@@ -13,7 +13,7 @@ use greenroom::Failure;
 use greenroom_protocols::Membership;
 use greenroom_protocols::host::Retry;
 use greenroom_protocols::journal::JournalError;
-use greenroom_protocols::replicated_log::external::{LogStore, StoreError};
+use greenroom_protocols::replicated_log::external::{ExternalLogExt, LogStore, StoreError};
 use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
 use parking_lot::Mutex;
 use tokio::time::timeout;

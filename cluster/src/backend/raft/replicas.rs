@@ -9,8 +9,8 @@ use greenroom::Failure;
 use greenroom_protocols::Membership;
 use greenroom_protocols::journal::JournalStore;
 use greenroom_protocols::replicated_log::{
-    MemberKind, NodeName, RaftConfig, ReplicatedLog, ReplicatedLogBuilder, SharedHeartbeats,
-    StartError, StateMachine,
+    MemberKind, NodeName, RaftConfig, ReplicatedLog, ReplicatedLogBuilder, ReplicatedLogExt,
+    SharedHeartbeats, StartError, StateMachine,
 };
 use tokio::sync::SetOnce;
 

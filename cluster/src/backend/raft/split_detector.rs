@@ -16,7 +16,7 @@ use futures::future::join_all;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, ReconnectingRef};
 use greenroom_protocols::Membership;
-use greenroom_protocols::replicated_log::{GroupId, ReplicatedLog};
+use greenroom_protocols::replicated_log::{GroupId, ReplicatedLog, ReplicatedLogExt};
 use greenroom_protocols::sharding::{MemberId, ShardMap};
 use tokio::time::{sleep, timeout};
 

@@ -123,10 +123,16 @@ impl Schema {
             Err(report) => panic!("{report}"),
         }
     }
+}
 
+/// Runs a [`Schema`] check without the environment, to test the check itself.
+pub trait SchemaExt {
     /// Like `check`, with `mode` as the value of the environment variable. Returns the warnings.
-    #[doc(hidden)]
-    pub fn run(self, mode: &str) -> Result<String, String> {
+    fn run(self, mode: &str) -> Result<String, String>;
+}
+
+impl SchemaExt for Schema {
+    fn run(self, mode: &str) -> Result<String, String> {
         let Application {
             components,
             mut messages,

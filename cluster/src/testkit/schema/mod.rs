@@ -22,4 +22,4 @@ mod release;
 mod samples;
 mod tracer;
 
-pub use check::Schema;
+pub use check::{Schema, SchemaExt};

@@ -15,6 +15,7 @@ use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaName};
 use greenroom::testkit::ClusterFault::{Crash, Stop};
 use greenroom::testkit::{SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom::unstable::durable::{EntityRuntime, ParkedMessage};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

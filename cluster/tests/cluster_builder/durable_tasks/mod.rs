@@ -12,6 +12,7 @@ use greenroom::prelude::*;
 use greenroom::resilience::{Backoff, Jitter};
 use greenroom::saga::{SagaDefinition, SagaName, SagaSignal, Sagas, StepConfig, StepContext};
 use greenroom::testkit::{SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom::unstable::durable::EntityRuntime;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

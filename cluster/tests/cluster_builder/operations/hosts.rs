@@ -17,6 +17,7 @@ use greenroom::remote::NodeBuilder;
 use greenroom::remote::NodeGeneration;
 use greenroom::replicated_log::ReplicatedLog;
 use greenroom::testkit::{TestCluster, run_cluster};
+use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 use serde::{Deserialize, Serialize};
 

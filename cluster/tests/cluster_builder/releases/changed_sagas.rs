@@ -8,6 +8,7 @@ use greenroom::saga::{
     Aborted, SagaConfig, SagaDefinition, SagaError, SagaOutcome, SagaSignal, Sagas, StepContext,
     StepError,
 };
+use greenroom::unstable::cluster::ClusterExt;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 

@@ -12,6 +12,7 @@ use greenroom::durable::{
 };
 use greenroom::prelude::*;
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
 use tokio::time::{Instant, sleep};
 
 use crate::ledger::{HOUR, assert_error, ms, restart, shards};

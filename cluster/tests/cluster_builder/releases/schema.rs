@@ -13,6 +13,7 @@ use greenroom::prelude::*;
 use greenroom::replicated_log::KeyValue;
 use greenroom::saga::{SagaDefinition, SagaSignal};
 use greenroom::testkit::Schema;
+use greenroom_cluster::testkit::SchemaExt;
 use serde::{Deserialize, Serialize};
 
 type Started = LocalBoxFuture<'static, Result<(), ClusterError>>;

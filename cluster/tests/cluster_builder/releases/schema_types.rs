@@ -10,6 +10,7 @@ use std::time::SystemTime;
 use greenroom::prelude::*;
 use greenroom::remote::{RemoteMessage, RemoteStream, Versions};
 use greenroom::testkit::{Probe, Schema};
+use greenroom_cluster::testkit::SchemaExt;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -6,6 +6,7 @@ use greenroom::durable::{Schedule, TaskError};
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaName, StepError};
 use greenroom::testkit::ClusterFault;
+use greenroom::unstable::cluster::ClusterExt;
 use tokio::time::sleep;
 
 use super::rollout::{HOUR, SECOND, Sim, assert_stranded, begin, simulation};

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use greenroom::durable::{DurableConfig, FeedItem, Projection, StepError};
 use greenroom::prelude::*;
+use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::MemoryStorage;
 use greenroom_support::programs;
 use thirtyfour::prelude::*;

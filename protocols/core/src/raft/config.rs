@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config_error::ConfigError;
+use crate::config_error::{ConfigError, ConfigErrorExt};
 
 /// Timeouts and size limits of a Raft replica.
 ///

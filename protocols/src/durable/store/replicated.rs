@@ -14,7 +14,7 @@ use super::replicated_state::{Command, EntityStoreState, PreparedRead, Response}
 use super::space_alarm::{ALARM_DURATION, AlarmChange, KnownAlarm};
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
 use crate::journal::StorageError;
-use crate::replicated_log::{LogProxy, ProposeError, Query, ReplicatedLog};
+use crate::replicated_log::{LogProxy, ProposeError, Query, ReplicatedLog, ReplicatedLogExt};
 
 /// The size limit of a command of the log, less the headers of a thousand shards.
 const MAX_WRITE_SIZE: usize = 1_000_000;

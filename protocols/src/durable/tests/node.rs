@@ -20,7 +20,7 @@ use crate::durable::schedule::unix_millis;
 use crate::durable::store::records::EntityKeys;
 use crate::durable::{CommandTarget, DurableConfig, DurableEntity, EntityRuntime};
 use crate::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use crate::replicated_log::{MemberKind, ReplicatedLog};
+use crate::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogExt};
 use crate::sharding::{MemberId, ShardMap, Sharding, ShardingConfig};
 
 /// The number of entities.

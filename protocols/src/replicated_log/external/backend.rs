@@ -55,11 +55,10 @@ struct Backend {
     halted: Arc<OnceLock<ProposeError>>,
 }
 
-impl<A: StateMachine> ReplicatedLog<A> {
+/// Starts a [`ReplicatedLog`] in an external store.
+pub trait ExternalLogExt {
     /// Starts a replica of the [external log](crate::replicated_log::external) `name` in `store`.
     /// It catches up in the background, and runs until `system` stops or all handles are dropped.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
     ///
     /// `token_floor` is passed to [`StateMachine::raise_tokens`] on all replicas before the first
     /// command from this one, and soon after it has caught up if there is none. Use 0, unless the
@@ -72,8 +71,17 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// # Panics
     ///
     /// Panics if called outside of a tokio runtime.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub fn from_store(
+    fn from_store(
+        system: &System,
+        name: &str,
+        store: impl LogStore,
+        election: impl Election,
+        token_floor: u64,
+    ) -> Self;
+}
+
+impl<A: StateMachine> ExternalLogExt for ReplicatedLog<A> {
+    fn from_store(
         system: &System,
         name: &str,
         store: impl LogStore,

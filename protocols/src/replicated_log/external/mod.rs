@@ -3,7 +3,7 @@
 //! The database orders and stores the entries ([`LogStore`]), and something else elects the leader
 //! ([`Election`]). A replica has only the state machine, in memory, so nodes need no disk and there
 //! is no quorum among them. Create the log with
-//! [`ReplicatedLog::from_store`](super::ReplicatedLog::from_store). The `greenroom-cluster` crate
+//! [`ExternalLogExt::from_store`]. The `greenroom-cluster` crate
 //! does this when it is configured with etcd.
 //!
 //! # Design
@@ -23,7 +23,7 @@ mod postgres;
 mod replica;
 mod store;
 
-pub use backend::Election;
+pub use backend::{Election, ExternalLogExt};
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresLogStore;
 pub use store::{LogStore, Page, Position, StoreError};

@@ -93,10 +93,31 @@ struct Service {
 }
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
+    /// Starts the saga `id` with `input` and waits for its outcome. The ID has 1 to 512 bytes.
+    ///
+    /// Calls with the same ID and input refer to the same saga, on whichever service they are made.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::DuplicateId`] if `id` was used with a different input, and
+    /// [`SagaError::Input`] if either is too large or cannot be encoded. Repeat the call after
+    /// [`SagaError::Unavailable`] or [`SagaError::Overloaded`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the saga keeps running.
+    pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
+        let id = id.into();
+        let input = codec::encode(self.service.definitions[0].version, &input)
+            .map_err(|it| it.in_record(format_args!("input of saga {id:?}")))?;
+        self.service.run(&self.runtime, id, input.into()).await
+    }
+}
+
+/// Starts a [`Choreography`] without a `Cluster`.
+pub trait ChoreographyExt<I>: Sized {
     /// Runs the named `steps` of the sagas `name` on this node. Nodes that have the same step share
     /// its work, and take over from each other.
-    ///
-    /// **Unstable** (feature `unstable`): any release can change it.
     ///
     /// # Errors
     ///
@@ -106,8 +127,22 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
     /// # Cancel safety
     ///
     /// If the future is dropped, some of the steps may run on this node.
-    #[cfg_attr(not(feature = "unstable"), doc(hidden))]
-    pub async fn open<O>(
+    fn open<O>(
+        runtime: &EntityRuntime,
+        name: &str,
+        definition: SagaDefinition<I, O>,
+        steps: &[&str],
+    ) -> impl Future<Output = Result<Self, SagaError>> + Send;
+
+    /// Returns the entity types that this service hosts.
+    #[must_use]
+    fn entity_types(&self) -> Vec<String>;
+}
+
+impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyExt<I>
+    for Choreography<I>
+{
+    async fn open<O>(
         runtime: &EntityRuntime,
         name: &str,
         definition: SagaDefinition<I, O>,
@@ -131,30 +166,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         })
     }
 
-    /// Starts the saga `id` with `input` and waits for its outcome. The ID has 1 to 512 bytes.
-    ///
-    /// Calls with the same ID and input refer to the same saga, on whichever service they are made.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`SagaError::DuplicateId`] if `id` was used with a different input, and
-    /// [`SagaError::Input`] if either is too large or cannot be encoded. Repeat the call after
-    /// [`SagaError::Unavailable`] or [`SagaError::Overloaded`].
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the saga keeps running.
-    pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
-        let id = id.into();
-        let input = codec::encode(self.service.definitions[0].version, &input)
-            .map_err(|it| it.in_record(format_args!("input of saga {id:?}")))?;
-        self.service.run(&self.runtime, id, input.into()).await
-    }
-
-    /// Returns the entity types that this service hosts.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn entity_types(&self) -> Vec<String> {
+    fn entity_types(&self) -> Vec<String> {
         let steps = self.service.steps.iter();
         let steps = steps.map(|step| self.service.entity_type(step));
         steps.chain([Entry::NAME.to_owned()]).collect()

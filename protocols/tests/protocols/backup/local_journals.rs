@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use greenroom::{System, testkit};
 use greenroom_protocols::backup::{self, BackupError, Contents, Restore};
-use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
+use greenroom_protocols::journal::{JournalExt, JournalStore, MemoryDisk, MemoryStorage};
+use greenroom_protocols::replicated_log::{
+    MemberKind, ReplicatedLog, ReplicatedLogExt, StateMachine,
+};
 use greenroom_protocols::two_phase::{
-    Coordinator, DecisionLog, ParticipantKey, TableOperation, TableTransaction, TransactionalTable,
-    TwoPhaseConfig,
+    Coordinator, CoordinatorExt, DecisionLog, ParticipantKey, ParticipantKeyExt, TableOperation,
+    TableTransaction, TransactionalTable, TwoPhaseConfig,
 };
 use serde::{Deserialize, Serialize};
 

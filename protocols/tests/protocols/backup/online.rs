@@ -8,7 +8,7 @@ use futures::future::join;
 use greenroom::{System, testkit};
 use greenroom_protocols::backup::{self, BackupError, Restore};
 use greenroom_protocols::journal::{
-    Journal, JournalStore, MemoryDisk, MemoryStorage, RecordKey, WriteBatch,
+    Journal, JournalExt, JournalStore, MemoryDisk, MemoryStorage, RecordKey, WriteBatch,
 };
 use greenroom_protocols::replicated_log::NodeName;
 use tokio::io::{AsyncReadExt, duplex, sink};

@@ -11,7 +11,7 @@ use greenroom_protocols::backup::token_floor;
 use greenroom_protocols::consistency::Consistency::{Causal, Eventual, Linearizable};
 use greenroom_protocols::consistency::{ConsistencyError, LogSet, SessionToken, Tracked};
 use greenroom_protocols::replicated_log::external::{
-    Election, LogStore, Page, Position, StoreError,
+    Election, ExternalLogExt, LogStore, Page, Position, StoreError,
 };
 use greenroom_protocols::replicated_log::{LeaderInfo, LeaderLease, ReplicatedLog, StateMachine};
 use parking_lot::Mutex;

@@ -13,7 +13,9 @@ use greenroom_protocols::consistency::{
     Consistency, ConsistencyError, ConsistentLog, LogSet, SessionToken,
 };
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
+use greenroom_protocols::replicated_log::{
+    MemberKind, ReplicatedLog, ReplicatedLogExt, StateMachine,
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

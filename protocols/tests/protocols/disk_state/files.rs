@@ -12,8 +12,8 @@ use greenroom::unstable::durable::store::{EntityStore, EntityStoreState, Replica
 use greenroom::{Failure, System};
 use greenroom_protocols::backup::{self, Restore};
 use greenroom_protocols::inspect::{JournalItem, dump_journal};
-use greenroom_protocols::journal::{FileStorage, JournalStore, RecordKey};
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom_protocols::journal::{FileStorage, JournalExt, JournalStore, RecordKey};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogExt};
 use tokio::time::{sleep, timeout};
 
 use super::{OWNER, Records, key, put, try_read_all, value};

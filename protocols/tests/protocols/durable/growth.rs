@@ -7,6 +7,7 @@ use greenroom::durable::{DurableConfig, FeedItem, Projection};
 use greenroom::prelude::*;
 use greenroom::saga::{SagaConfig, SagaDefinition, Sagas, StepContext};
 use greenroom::testkit;
+use greenroom::unstable::saga::SagasExt;
 use tokio::time::sleep;
 
 use super::custom_store::CustomStore;

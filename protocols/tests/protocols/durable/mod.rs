@@ -20,7 +20,7 @@ use greenroom::unstable::durable::store::{
     EntityStore, ReplicatedEntityStore, run_conformance_suite,
 };
 use greenroom::unstable::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom::unstable::replicated_log::MemberKind;
+use greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogExt};
 use greenroom::unstable::sharding::Sharding;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -9,6 +9,7 @@ use greenroom::saga::{SagaDefinition, SagaError, Sagas, StepContext};
 use greenroom::testkit;
 use greenroom::unstable::durable::store::{EntityStore, ReplicatedEntityStore};
 use greenroom::unstable::journal::MemoryDisk;
+use greenroom::unstable::saga::SagasExt;
 use tokio::time::sleep;
 
 use super::{start_log, start_runtime};

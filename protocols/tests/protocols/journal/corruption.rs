@@ -2,8 +2,8 @@
 
 use greenroom::testkit;
 use greenroom_protocols::journal::{
-    CorruptionKind, Journal, JournalError, JournalStore, MemoryDisk, MemoryStorage, RecordKey,
-    WriteBatch,
+    CorruptionKind, Journal, JournalError, JournalExt, JournalStore, MemoryDisk, MemoryStorage,
+    RecordKey, WriteBatch,
 };
 
 fn record_key(index: u64) -> RecordKey {

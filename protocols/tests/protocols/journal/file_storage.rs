@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use greenroom::System;
 use greenroom_protocols::journal::{
-    FileStorage, JournalStore, Storage, WriteBatch, WriteOp, run_conformance_suite,
+    FileStorage, JournalExt, JournalStore, Storage, WriteBatch, WriteOp, run_conformance_suite,
 };
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::testkit;
-use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, WriteBatch};
+use greenroom_protocols::journal::{
+    JournalExt, JournalStore, MemoryDisk, MemoryStorage, WriteBatch,
+};
 use tokio::time::Instant;
 
 use crate::storage_wrapper::NonBlocking;

@@ -7,7 +7,7 @@ mod power_loss;
 
 use greenroom::testkit;
 use greenroom_protocols::journal::{
-    JournalError, JournalStore, MemoryDisk, MemoryStorage, run_conformance_suite,
+    JournalError, JournalExt, JournalStore, MemoryDisk, MemoryStorage, run_conformance_suite,
 };
 
 #[test]

@@ -16,12 +16,14 @@ use greenroom_protocols::Membership;
 use greenroom_protocols::durable::EntityRuntime;
 use greenroom_protocols::inspect::Inspector;
 use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryDisk};
-use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ReplicatedLog, Sessions};
+use greenroom_protocols::replicated_log::{
+    KeyValue, MemberKind, ReplicatedLog, ReplicatedLogExt, Sessions,
+};
 use greenroom_protocols::saga::{
-    SagaConfig, SagaDefinition, Sagas, StepConfig, StepContext, StepError,
+    SagaConfig, SagaDefinition, Sagas, SagasExt, StepConfig, StepContext, StepError,
 };
 use greenroom_protocols::sharding::Sharding;
-use greenroom_protocols::two_phase::{Coordinator, TwoPhaseConfig};
+use greenroom_protocols::two_phase::{Coordinator, CoordinatorExt, TwoPhaseConfig};
 use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline};
 use metrics::set_default_local_recorder;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};

@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures::future::{Either, join_all, select};
 use greenroom::testkit;
 use greenroom_protocols::journal::MemoryDisk;
-use greenroom_protocols::replicated_log::{KeyValue, KvCommand, MemberKind, RaftConfig};
+use greenroom_protocols::replicated_log::{
+    KeyValue, KvCommand, MemberKind, RaftConfig, ReplicatedLogExt,
+};
 use tokio::time::sleep;
 
 use super::support::{NODES, TestReplicas};

@@ -15,7 +15,7 @@ use greenroom_protocols::consistency::{ConsistencyError, LogSet, SessionToken, T
 use greenroom_protocols::lock::{self, Locks};
 use greenroom_protocols::replicated_log::{
     KeyValue, KvActor, KvActorCalls as _, KvCommand, Leadership, MemberKind, ProposeError,
-    ReplicatedLog, SessionRequest, SessionResponse, Sessions, StateMachine,
+    ReplicatedLog, ReplicatedLogExt, SessionRequest, SessionResponse, Sessions, StateMachine,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -12,7 +12,8 @@ use greenroom_protocols::journal::{
     JournalError, JournalStore, MemoryDisk, MemoryStorage, RecordKey,
 };
 use greenroom_protocols::replicated_log::{
-    KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicatedLog, StartError,
+    KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicatedLog, ReplicatedLogExt,
+    StartError,
 };
 use tokio::time::{sleep, timeout};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use greenroom::testkit::{for_seeds, run_cluster};
 use greenroom_protocols::replicated_log::{
-    KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig,
+    KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicatedLogExt,
 };
 use tokio::time::{Instant, sleep};
 

@@ -6,7 +6,9 @@ use futures::future::join_all;
 use greenroom::System;
 use greenroom::testkit::run_cluster;
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{MemberKind, ProposeError, ReplicatedLog, StateMachine};
+use greenroom_protocols::replicated_log::{
+    MemberKind, ProposeError, ReplicatedLog, ReplicatedLogExt, StateMachine,
+};
 use serde::{Deserialize, Serialize, Serializer, ser};
 use tokio::time::timeout;
 

@@ -5,7 +5,7 @@ use greenroom::System;
 use greenroom::remote::Node;
 use greenroom::replicated_log::ReplicatedLog;
 use greenroom::unstable::journal::Journal;
-use greenroom::unstable::replicated_log::MemberKind;
+use greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogExt};
 
 use super::support::{Command, NODES, Registers};
 

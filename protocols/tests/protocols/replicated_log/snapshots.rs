@@ -9,11 +9,11 @@ use greenroom::System;
 use greenroom::codec::CodecError;
 use greenroom::testkit::MemoryNetwork;
 use greenroom_protocols::journal::{
-    Journal, JournalStore, MemoryDisk, MemoryStorage, Storage, WriteBatch,
+    Journal, JournalExt, JournalStore, MemoryDisk, MemoryStorage, Storage, WriteBatch,
 };
 use greenroom_protocols::replicated_log::{
     KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, RaftStatus, ReplicaId,
-    ReplicatedLog, SnapshotReader, StateMachine,
+    ReplicatedLog, ReplicatedLogExt, SnapshotReader, StateMachine,
 };
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::Semaphore;

@@ -10,7 +10,7 @@ use greenroom::remote::{Node, NodeBuilder};
 use greenroom::replicated_log::{RaftConfig, ReplicatedLog, StateMachine};
 use greenroom::testkit::{MemoryNetwork, TestCluster};
 use greenroom::unstable::journal::{JournalStore, MemoryDisk, MemoryStorage, Storage};
-use greenroom::unstable::replicated_log::MemberKind;
+use greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogExt};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

@@ -7,9 +7,11 @@ use futures::future::try_join_all;
 use greenroom::remote::Node;
 use greenroom::testkit::{self, MemoryNetwork};
 use greenroom::{Failure, System};
-use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, WriteBatch};
+use greenroom_protocols::journal::{
+    JournalExt, JournalStore, MemoryDisk, MemoryStorage, WriteBatch,
+};
 use greenroom_protocols::membership::Membership;
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogExt};
 use greenroom_protocols::sharding::Sharding;
 use tokio::time::sleep;
 

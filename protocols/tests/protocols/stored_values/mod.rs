@@ -15,7 +15,9 @@ use greenroom::durable::{DurableConfig, EntityContext, entity};
 use greenroom::unstable::durable::store::EntityStoreState;
 use greenroom_protocols::journal::MemoryDisk;
 use greenroom_protocols::replicated_log::StateMachine;
-use greenroom_protocols::saga::{Choreography, SagaDefinition, SagaError, SagaOutcome, Sagas};
+use greenroom_protocols::saga::{
+    Choreography, ChoreographyExt, SagaDefinition, SagaError, SagaOutcome, Sagas, SagasExt,
+};
 use serde::{Deserialize, Serialize};
 use stores::{Payload, STORES, Store, on_disk, open_log, open_runtime};
 

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, Utc};
 use greenroom::remote::RemoteMessage;
 use greenroom::testkit::Schema;
+use greenroom::unstable::testkit::SchemaExt;
 use rust_decimal::Decimal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

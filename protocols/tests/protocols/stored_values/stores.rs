@@ -11,11 +11,15 @@ use greenroom::unstable::durable::EntityRuntime;
 use greenroom::unstable::durable::store::ReplicatedEntityStore;
 use greenroom::{ActorResult, Failure, System};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, Sessions, StateMachine};
-use greenroom_protocols::saga::{SagaDefinition, SagaState, Sagas, StepContext, StepError};
+use greenroom_protocols::replicated_log::{
+    MemberKind, ReplicatedLog, ReplicatedLogExt, Sessions, StateMachine,
+};
+use greenroom_protocols::saga::{
+    SagaDefinition, SagaState, Sagas, SagasExt, StepContext, StepError,
+};
 use greenroom_protocols::two_phase::{
-    Coordinator, ParticipantKey, TableOperation, TableTransaction, TransactionalTable,
-    TwoPhaseConfig,
+    Coordinator, CoordinatorExt, ParticipantKey, ParticipantKeyExt, TableOperation,
+    TableTransaction, TransactionalTable, TwoPhaseConfig,
 };
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;

@@ -12,8 +12,8 @@ use greenroom::testkit::TestCluster;
 use greenroom_protocols::journal::{Journal, JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::membership::Membership;
 use greenroom_protocols::two_phase::{
-    Coordinator, Participant, ParticipantKey, TableOperation, TableTransaction, TransactionError,
-    TransactionalTable, TwoPhaseConfig, enable_discovery,
+    Coordinator, CoordinatorExt, Participant, ParticipantKey, ParticipantKeyExt, TableOperation,
+    TableTransaction, TransactionError, TransactionalTable, TwoPhaseConfig, enable_discovery,
 };
 use serde::{Deserialize, Serialize};
 

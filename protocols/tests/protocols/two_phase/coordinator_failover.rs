@@ -12,10 +12,12 @@ use greenroom::System;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::{self, TestCluster, for_seeds, run_cluster};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{MemberKind, RaftConfig, ReplicatedLog};
+use greenroom_protocols::replicated_log::{
+    MemberKind, RaftConfig, ReplicatedLog, ReplicatedLogExt,
+};
 use greenroom_protocols::two_phase::{
-    Coordinator, Decision, DecisionLog, DecisionLogCommand, TransactionError, TransactionId,
-    TwoPhaseConfig, enable_discovery, run_coordinator_failover,
+    Coordinator, CoordinatorExt, Decision, DecisionLog, DecisionLogCommand, TransactionError,
+    TransactionId, TwoPhaseConfig, enable_discovery, run_coordinator_failover,
 };
 use greenroom_protocols_core::two_phase::CoordinatorRecord;
 use tokio::time::{sleep, timeout};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use greenroom::System;
 use greenroom_protocols::journal::{FileStorage, JournalStore};
-use greenroom_protocols::two_phase::{Coordinator, TwoPhaseConfig};
+use greenroom_protocols::two_phase::{Coordinator, CoordinatorExt, TwoPhaseConfig};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 

@@ -6,7 +6,8 @@ use greenroom::prelude::*;
 use greenroom::testkit;
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, RecordKey};
 use greenroom_protocols::two_phase::{
-    Coordinator, ParticipantKey, TransactionError, TransactionalTable, TwoPhaseConfig,
+    Coordinator, CoordinatorExt, ParticipantKey, ParticipantKeyExt, TransactionError,
+    TransactionalTable, TwoPhaseConfig,
 };
 
 use super::bank::{Adjust, NORTH, open_accounts};

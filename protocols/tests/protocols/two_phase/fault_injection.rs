@@ -11,7 +11,9 @@ use greenroom_protocols::inspect::Inspector;
 use greenroom_protocols::journal::{
     JournalStore, MemoryDisk, MemoryStorage, RecordKey, Storage, StorageError, WriteOp,
 };
-use greenroom_protocols::two_phase::{Coordinator, NoVoteReason, TransactionError, TwoPhaseConfig};
+use greenroom_protocols::two_phase::{
+    Coordinator, CoordinatorExt, NoVoteReason, TransactionError, TwoPhaseConfig,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::bank::{Adjust, Bank, NODES, NORTH, SOUTH, open_accounts};

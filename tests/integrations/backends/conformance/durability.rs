@@ -17,7 +17,7 @@ use greenroom::pbft::{PbftConfig, SigningKey};
 use greenroom::replicated_log::StateMachine;
 use greenroom::testkit::MemoryNetwork;
 use greenroom::two_phase::{ParticipantKey, TableOperation, TableTransaction, TransactionalTable};
-use greenroom::unstable::journal::WriteBatch;
+use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom::{ActorResult, Failure, System};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use greenroom::cluster::{Cluster, ClusterBuilder};
+use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 
 use super::grants::{Grants, Holder, Resource};

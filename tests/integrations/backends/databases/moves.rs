@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use greenroom::postgres::Postgres;
-use greenroom::unstable::journal::WriteBatch;
+use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom::unstable::postgres::{Databases, MoveStep, ShardRange, move_shards};
 use greenroom::unstable::replicated_log::external::{LogStore, Position, PostgresLogStore};
 use tokio::sync::Notify;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use greenroom::cluster::Cluster;
-use greenroom::unstable::journal::WriteBatch;
+use greenroom::unstable::cluster::ClusterExt;
+use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom_support::postgres::Server;
 
 use super::fixture::{Shards, Shop, connect, list, server};

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::future::{join, join_all, try_join_all};
 use greenroom::cluster::Cluster;
 use greenroom::durable::{DurableEntities, EntityRef};
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom_support::postgres::Server;
 use tokio::time::{sleep, timeout};
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::cluster::Cluster;
 use greenroom::durable::{ProjectionAction, ProjectionRef};
+use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 use greenroom_protocols_core::sharding::shard_of;
 use greenroom_support::postgres::Server;

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use greenroom::cluster::Cluster;
 use greenroom::durable::{FeedItem, Projection, ProjectionTransaction};
 use greenroom::postgres::Postgres;
+use greenroom::unstable::cluster::{ClusterBuilderExt, ClusterExt};
 use greenroom::unstable::journal::MemoryStorage;
 use tokio_postgres::types::Type;
 

@@ -11,6 +11,8 @@ use crate::failure::{ActorResult, Failure};
 use crate::refs::ActorRef;
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::node::Node;
+#[cfg(feature = "testkit")]
+use crate::remote::node::NodeExt;
 use crate::sync::Mutex;
 
 impl Node {

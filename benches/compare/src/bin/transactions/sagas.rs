@@ -6,6 +6,7 @@ use ::greenroom::cluster::Cluster;
 use ::greenroom::saga::{AdmissionConfig, SagaDefinition, Sagas, StepContext, StepError};
 use ::greenroom::unstable::journal::{FileStorage, MemoryStorage, Storage};
 use greenroom::System;
+use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom_benches::{BoxError, check_eq};
 
 use greenroom_benches::cases::{Summary, measure};

@@ -10,6 +10,7 @@ use ::greenroom::two_phase::{
     TransactionalTable, TwoPhaseConfig,
 };
 use ::greenroom::unstable::journal::{FileStorage, Journal, JournalStore, MemoryStorage};
+use greenroom::unstable::two_phase::{CoordinatorExt, ParticipantKeyExt};
 use greenroom::{ActorResult, System};
 use greenroom_benches::BoxError;
 use greenroom_support::postgres::Server;

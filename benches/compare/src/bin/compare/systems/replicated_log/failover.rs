@@ -5,7 +5,7 @@ use std::time::Duration;
 use ::greenroom::replicated_log::ReplicatedLog;
 use ::greenroom::testkit::{TestCluster, run_cluster};
 use ::greenroom::unstable::journal::{JournalStore, MemoryStorage};
-use ::greenroom::unstable::replicated_log::MemberKind;
+use ::greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogExt};
 use futures::future::try_join_all;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};

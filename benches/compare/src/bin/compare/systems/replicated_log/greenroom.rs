@@ -4,7 +4,7 @@ use ::greenroom::System as Greenroom;
 use ::greenroom::remote::Node;
 use ::greenroom::replicated_log::{ReplicatedLog, StateMachine};
 use ::greenroom::unstable::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
-use ::greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogBuilder};
+use ::greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogBuilder, ReplicatedLogExt};
 use futures::FutureExt;
 use futures::future::{select_all, try_join_all};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 //! parallel. This is a lower bound on the commit latency of a replicated log that uses them.
 
 use ::greenroom::System as Greenroom;
-use ::greenroom::unstable::journal::{FileStorage, JournalStore, WriteBatch};
+use ::greenroom::unstable::journal::{FileStorage, JournalExt, JournalStore, WriteBatch};
 use futures::future::try_join_all;
 use greenroom_benches::clock;
 

@@ -14,7 +14,7 @@ use ::greenroom::remote::IssuedCertificate;
 use ::greenroom::remote::Node;
 use ::greenroom::replicated_log::{ReplicatedLog, StateMachine};
 use ::greenroom::unstable::journal::{JournalStore, Storage};
-use ::greenroom::unstable::replicated_log::MemberKind;
+use ::greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogExt};
 use tokio::time::sleep;
 
 use super::NODE_NAMES;
