@@ -21,7 +21,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "greenroom-protocols",
-        // The last two are used only by tests.
+        // The last three are used only by tests.
         &[
             "greenroom-actor",
             "greenroom-machine",
@@ -30,17 +30,19 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "greenroom-resilience",
             "greenroom",
             "greenroom-sim",
+            "greenroom-support",
         ],
     ),
     (
         "greenroom-cluster",
-        // The last one is used only by tests.
+        // The last two are used only by tests.
         &[
             "greenroom-actor",
             "greenroom-protocols",
             "greenroom-resilience",
             "greenroom-sim",
             "greenroom",
+            "greenroom-support",
         ],
     ),
     ("greenroom-cli", FACADE),
@@ -63,8 +65,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "greenroom-actor",
         &[
-            // Used only by tests.
+            // The first two are used only by tests.
             "greenroom",
+            "greenroom-support",
             "greenroom-machine",
             "greenroom-resilience",
             "greenroom-macros",

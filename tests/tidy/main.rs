@@ -6,6 +6,7 @@
 mod banned;
 mod crates;
 mod files;
+mod fixtures;
 mod formats;
 mod layers;
 mod source;
@@ -96,4 +97,12 @@ fn dependency_versions_are_inherited_from_the_workspace() {
 #[test]
 fn stored_and_wire_formats_are_unchanged() {
     assert_no_violations(&formats::check_declarations(&workspace_sources()));
+}
+
+#[test]
+fn every_protocol_has_a_tested_fixture() {
+    assert_no_violations(&fixtures::check_protocols(
+        &workspace_sources(),
+        &fixtures::names(),
+    ));
 }

@@ -210,3 +210,43 @@ fn list_actors(system: &System, query: &ActorsQuery, shows_keys: bool) -> Actors
         dead_letters: dead_letters.filter(|(_, count)| *count > 0).collect(),
     }
 }
+
+#[cfg(all(test, not(greenroom_loom)))]
+mod tests {
+    use greenroom_support::golden::{Result, check, compare_json};
+
+    use super::{ActorRow, ActorsResponse};
+
+    /// The response has no decoder, so this builds the recorded value.
+    fn compare(recorded: &str) -> Result<String> {
+        let actor = ActorRow {
+            id: 1,
+            path: "/user/a".to_owned(),
+            tree_depth: 2,
+            state: "running".to_owned(),
+            queued: 3,
+            capacity: Some(4),
+            handled: 5,
+            failed: 6,
+            restarts: 7,
+            shed: 8,
+            busy_ms: 9.5,
+            queue_wait_ms: Some(10.5),
+            is_handling: true,
+            waits_for: Some("/user/b".to_owned()),
+        };
+        let response = ActorsResponse {
+            system: "shop".to_owned(),
+            count: 11,
+            actors: vec![actor],
+            cycles: vec![vec!["/user/c".to_owned()]],
+            dead_letters: vec![("stopped", 12)],
+        };
+        compare_json(recorded, &serde_json::to_vec(&response)?)
+    }
+
+    #[test]
+    fn responses_match_their_fixture() {
+        check("admin-v1.actors", &[("actors", compare)]);
+    }
+}

@@ -22,6 +22,9 @@ mod tls;
 mod transactions;
 mod verify;
 
+#[cfg(test)]
+mod golden_tests;
+
 pub(crate) use auth::load_token;
 pub use backup::BACKUP_WARNING_HEADER;
 pub use cbor::record_to_json;

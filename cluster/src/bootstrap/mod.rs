@@ -15,4 +15,7 @@ mod agreement;
 mod survey;
 mod voter_tracker;
 
+#[cfg(test)]
+mod golden_tests;
+
 pub(crate) use voter_tracker::{BOOTSTRAP_JOURNAL, VoterTracker};

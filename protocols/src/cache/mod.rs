@@ -6,6 +6,9 @@ mod handle;
 mod host;
 mod store;
 
+#[cfg(test)]
+mod golden_tests;
+
 #[doc(inline)]
 pub use greenroom_protocols_core::cache::{DistributedCacheConfig, LoadError};
 

@@ -7,6 +7,9 @@ mod handle;
 mod host;
 mod voter_source;
 
+#[cfg(test)]
+mod golden_tests;
+
 pub use error::StartError;
 #[doc(inline)]
 pub use greenroom_protocols_core::crdt::replicator::{

@@ -85,3 +85,6 @@ pub(crate) use wire::{
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod golden_tests;

@@ -10,6 +10,9 @@ mod peer_group;
 mod peer_sender;
 mod split_brain;
 
+#[cfg(test)]
+mod golden_tests;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;

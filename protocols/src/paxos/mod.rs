@@ -4,6 +4,9 @@ mod error;
 mod handle;
 mod host;
 
+#[cfg(test)]
+mod golden_tests;
+
 pub use error::{PaxosError, StartError};
 pub use handle::{MAX_VALUE_SIZE, PaxosRegister, PaxosRegisterExt};
 

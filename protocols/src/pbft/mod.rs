@@ -7,6 +7,9 @@ mod host;
 mod keys;
 mod service;
 
+#[cfg(test)]
+mod golden_tests;
+
 pub use config::PbftConfig;
 pub use error::{PbftError, StartError};
 #[doc(inline)]

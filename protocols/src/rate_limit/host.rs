@@ -17,8 +17,8 @@ use crate::compact_encoding::Opaque;
 use crate::host::{Driver, DriverMsg, Host};
 use crate::membership::{MemberChange, Membership, PeerGroup};
 
-#[derive(Serialize, Deserialize)]
-struct Packet(Opaque<Message>);
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Packet(Opaque<Message>);
 
 impl RemoteMessage for Packet {
     const NAME: &'static str = "greenroom/rate-limit@1";

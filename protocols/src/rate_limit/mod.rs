@@ -3,6 +3,9 @@
 mod host;
 mod limiter;
 
+#[cfg(test)]
+mod golden_tests;
+
 #[doc(inline)]
 pub use greenroom_protocols_core::rate_limit::GlobalRateLimitConfig;
 

@@ -49,6 +49,9 @@ pub(crate) mod stats;
 mod transport;
 mod verification;
 
+#[cfg(test)]
+mod golden_tests;
+
 pub use builder::ReplicatedLogBuilder;
 pub(crate) use damage::Damage;
 pub use error::{ProposeError, StartError};

@@ -8,6 +8,9 @@ mod region;
 mod routing;
 mod wall_clock;
 
+#[cfg(test)]
+mod golden_tests;
+
 #[doc(inline)]
 pub use greenroom_protocols_core::sharding::{Hashing, ShardMap, ShardingConfig};
 pub use handle::{Sharding, ShardingBuilder};

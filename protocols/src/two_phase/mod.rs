@@ -14,6 +14,9 @@ mod resource_manager;
 mod table_transaction;
 mod transactional_table;
 
+#[cfg(test)]
+mod golden_tests;
+
 use greenroom_protocols_core::two_phase as core;
 
 #[cfg(feature = "testkit")]

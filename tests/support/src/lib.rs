@@ -12,6 +12,7 @@
 
 #[cfg(unix)]
 pub mod etcd;
+pub mod golden;
 #[cfg(feature = "examples")]
 pub mod http;
 #[cfg(all(unix, feature = "kubernetes"))]

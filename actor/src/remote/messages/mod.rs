@@ -8,3 +8,6 @@ pub(super) mod reflection;
 pub(super) mod remote_message;
 pub(super) mod routed;
 pub(super) mod versions;
+
+#[cfg(all(test, feature = "testkit", not(greenroom_loom)))]
+mod golden_tests;

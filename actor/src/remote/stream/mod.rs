@@ -17,6 +17,9 @@ mod publisher;
 mod source;
 mod subscriber;
 
+#[cfg(all(test, feature = "testkit", not(greenroom_loom)))]
+mod golden_tests;
+
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -145,3 +145,18 @@ impl SplitDetector {
         timeout(CHECK_INTERVAL, ask).await.ok()?.map(GroupId)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use greenroom_support::golden::{cbor, check};
+
+    use super::SplitDetectorMsg;
+
+    #[test]
+    fn requests_match_their_fixture() {
+        check(
+            "split-detector@1",
+            &[("message", cbor!(SplitDetectorMsg)), ("reply", cbor!(u64))],
+        );
+    }
+}

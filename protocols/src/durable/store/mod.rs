@@ -27,6 +27,9 @@ pub(crate) mod shard_move;
 mod space_alarm;
 pub(super) mod task_records;
 
+#[cfg(test)]
+mod golden_tests;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;

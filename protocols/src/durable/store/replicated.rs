@@ -188,8 +188,8 @@ impl EntityStore for ReplicatedEntityStore {
 }
 
 /// An entity type and the scans of it.
-#[derive(Serialize, Deserialize)]
-struct Read {
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Read {
     entity_type: String,
     scans: Vec<Scan>,
 }

@@ -20,6 +20,9 @@ mod suspended;
 mod unfinished;
 mod wire;
 
+#[cfg(test)]
+mod golden_tests;
+
 pub(super) use client::SagaClient;
 pub(super) use host::SagaHost;
 pub(crate) use unfinished::visit_sagas;

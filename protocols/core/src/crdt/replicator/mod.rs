@@ -23,6 +23,9 @@ mod roster;
 mod streams;
 mod value;
 
+#[cfg(test)]
+mod golden_tests;
+
 pub use config::ReplicatorConfig;
 pub use machine::{Input, Output, Replicator, Stats};
 pub use message::{Codec, Message, Record};
