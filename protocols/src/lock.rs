@@ -442,6 +442,8 @@ async fn keep_alive(log: &ReplicatedLog<Locks>, lease: &LockLease, ttl: Duration
 
 #[cfg(test)]
 mod tests {
+    use greenroom_support::golden::{cbor, check};
+
     use super::*;
 
     const TTL: Duration = Duration::from_secs(10);
@@ -488,5 +490,17 @@ mod tests {
         assert_eq!(locks.apply(acquire(3, None)), Ok(2));
         assert_eq!(locks.apply(release(3)), Ok(2));
         assert!(locks.holders.is_empty());
+    }
+
+    #[test]
+    fn log_records_match_their_fixture() {
+        check(
+            "log@1.locks",
+            &[
+                ("command", cbor!(<Locks as StateMachine>::Command)),
+                ("response", cbor!(<Locks as StateMachine>::Response)),
+                ("state", cbor!(Locks)),
+            ],
+        );
     }
 }

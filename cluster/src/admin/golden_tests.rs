@@ -20,7 +20,7 @@ fn forwarded_requests_match_their_fixture() {
         "admin@1",
         &[
             ("message", cbor!(AgentMsg)),
-            ("reply", cbor!(Result<(u16,Bytes),String>)),
+            ("reply", cbor!(Result<(u16, Bytes), String>)),
         ],
     );
 }

@@ -17,7 +17,7 @@ fn requests_match_their_fixture() {
         "cache-get@1",
         &[
             ("message", cbor!(Request)),
-            ("get-reply", cbor!(Result<Bytes,LoadError>)),
+            ("get-reply", cbor!(Result<Bytes, LoadError>)),
             ("lookup-reply", cbor!(Vec<Option<Bytes>>)),
         ],
     );

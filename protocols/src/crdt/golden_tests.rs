@@ -23,13 +23,13 @@ fn records_match_their_fixture() {
     check(
         "replicator@1.records",
         &[
-            ("record", cbor!(Record<String,GCounter>)),
+            ("record", cbor!(Record<String, GCounter>)),
             ("pn-counter", cbor!(PnCounter)),
             ("g-set", cbor!(GSet<String>)),
             ("lww-register", cbor!(LwwRegister<String>)),
             ("mv-register", cbor!(MvRegister<String>)),
             ("or-set", cbor!(OrSet<String>)),
-            ("or-map", cbor!(OrMap<String,OrSet<String>>)),
+            ("or-map", cbor!(OrMap<String, OrSet<String>>)),
         ],
     );
 }

@@ -11,12 +11,12 @@ fn requests_match_their_fixture() {
         "entity@1",
         &[
             ("message", cbor!(Request, Debug)),
-            ("command-reply", cbor!(Result<Bytes,Refusal>)),
+            ("command-reply", cbor!(Result<Bytes, Refusal>)),
             ("deliver-reply", cbor!(Result<Vec<Receipt>, Refusal>)),
-            ("follow-reply", cbor!(Result<Updates,Refusal>)),
-            ("resolve-reply", cbor!(Result<bool,Refusal>)),
-            ("report-reply", cbor!(Result<Grant,Refusal>)),
-            ("empty-reply", cbor!(Result<(),Refusal>)),
+            ("follow-reply", cbor!(Result<Updates, Refusal>)),
+            ("resolve-reply", cbor!(Result<bool, Refusal>)),
+            ("report-reply", cbor!(Result<Grant, Refusal>)),
+            ("empty-reply", cbor!(Result<(), Refusal>)),
         ],
     );
 }

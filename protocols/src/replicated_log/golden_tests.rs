@@ -15,8 +15,8 @@ fn replica_messages_match_their_fixture() {
         "log@1",
         &[
             ("message", cbor!(ReplicaRpc, Debug)),
-            ("propose-reply", cbor!(Result<Bytes,ProposeError>)),
-            ("read-index-reply", cbor!(Result<u64,ProposeError>)),
+            ("propose-reply", cbor!(Result<Bytes, ProposeError>)),
+            ("read-index-reply", cbor!(Result<u64, ProposeError>)),
             ("identify-reply", cbor!(BootstrapState, Debug)),
         ],
     );

@@ -11,7 +11,7 @@ fn orders_match_their_fixture() {
         "sagas@1",
         &[
             ("message", cbor!(Order, Debug)),
-            ("reply", cbor!(Result<Answer,Refusal>)),
+            ("reply", cbor!(Result<Answer, Refusal>)),
         ],
     );
 }
