@@ -332,9 +332,11 @@ pub trait ClusterBuilderExt {
     /// [`MemoryStorage`](greenroom_protocols::journal::MemoryStorage).
     ///
     /// The working copies of events and sagas are then in [`std::env::temp_dir`].
+    #[must_use]
     fn storage(self, replicated: impl Storage, local: impl Storage) -> Self;
 }
 
+#[doc(hidden)]
 impl ClusterBuilderExt for ClusterBuilder {
     fn storage(mut self, replicated: impl Storage, local: impl Storage) -> Self {
         self.storage = Some(storage::custom(replicated, local));

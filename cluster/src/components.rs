@@ -520,7 +520,7 @@ pub trait ClusterExt {
     #[must_use]
     fn inspector(&self) -> Inspector;
 
-    /// Returns the handles to all [sagas](Self::sagas) that this node has started, by name.
+    /// Returns the handles to all [sagas](Cluster::sagas) that this node has started, by name.
     #[must_use]
     fn all_sagas(&self) -> BTreeMap<String, AnySagas>;
 
@@ -537,6 +537,7 @@ pub trait ClusterExt {
     fn entity_runtime(&self) -> impl Future<Output = Result<EntityRuntime, ClusterError>> + Send;
 }
 
+#[doc(hidden)]
 impl ClusterExt for Cluster {
     async fn inspect(&self) -> ClusterInfo {
         self.inspector().snapshot().await

@@ -188,14 +188,15 @@ impl<'a> Stored<'a> {
 
 /// Tells a missing migration from a failed one.
 pub trait StoredExt {
-    /// Returns whether `error` comes from [`unsupported`](Self::unsupported), for any type. The
+    /// Returns whether `error` comes from [`unsupported`](Stored::unsupported), for any type. The
     /// text decides, because an error is stored and sent as nothing else.
     #[must_use]
-    fn is_unsupported(self, error: &CodecError) -> bool;
+    fn is_unsupported(&self, error: &CodecError) -> bool;
 }
 
+#[doc(hidden)]
 impl StoredExt for Stored<'_> {
-    fn is_unsupported(self, error: &CodecError) -> bool {
+    fn is_unsupported(&self, error: &CodecError) -> bool {
         error.to_string().ends_with(&self.no_migration())
     }
 }

@@ -57,6 +57,7 @@ pub trait DashboardExt {
     ) -> Router;
 }
 
+#[doc(hidden)]
 impl DashboardExt for System {
     fn dashboard_with(
         &self,

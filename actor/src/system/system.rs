@@ -425,6 +425,7 @@ pub trait SystemExt {
     fn tolerate_loss<M>(&self);
 }
 
+#[doc(hidden)]
 impl SystemExt for System {
     fn tolerate_loss<M>(&self) {
         self.environment()

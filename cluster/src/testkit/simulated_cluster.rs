@@ -275,7 +275,7 @@ pub trait SimulatedClusterExt {
     ///
     /// # Panics
     ///
-    /// Same as [`inject`](Self::inject).
+    /// Same as [`inject`](SimulatedCluster::inject).
     ///
     /// # Cancel safety
     ///
@@ -283,6 +283,7 @@ pub trait SimulatedClusterExt {
     fn inject_mix(&self, mix: &FaultMix<ClusterFault>) -> impl Future<Output = ()>;
 }
 
+#[doc(hidden)]
 impl<T: 'static> SimulatedClusterExt for SimulatedCluster<T> {
     fn disks(&self, node: usize) -> [MemoryDisk; 2] {
         self.run.nodes.host(node).disks.clone()

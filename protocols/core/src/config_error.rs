@@ -34,6 +34,7 @@ pub trait ConfigErrorExt {
     fn new(subject: &'static str, key: &str, reason: &str) -> Self;
 }
 
+#[doc(hidden)]
 impl ConfigErrorExt for ConfigError {
     fn new(subject: &'static str, key: &str, reason: &str) -> Self {
         Self {

@@ -125,6 +125,7 @@ pub trait SplitBrainStrategyExt<N> {
         N: 'a;
 }
 
+#[doc(hidden)]
 impl<N: Ord + Clone> SplitBrainStrategyExt<N> for SplitBrainStrategy<N> {
     fn decide<'a>(
         &self,

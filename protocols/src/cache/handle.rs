@@ -138,6 +138,7 @@ pub trait DistributedCacheExt<K, V>: Sized {
         F: Future<Output = Result<V, Failure>> + Send + 'static;
 }
 
+#[doc(hidden)]
 impl<K, V> DistributedCacheExt<K, V> for DistributedCache<K, V>
 where
     K: Display + FromStr + PartialEq + 'static,

@@ -235,6 +235,7 @@ pub trait ReplicatorExt: Sized {
     ) -> impl Future<Output = Result<Self, StartError>> + Send;
 }
 
+#[doc(hidden)]
 impl<K: Data + Ord, T: Crdt> ReplicatorExt for Replicator<K, T> {
     async fn start(
         membership: &Membership,

@@ -498,6 +498,7 @@ pub trait JournalExt: Sized {
     ) -> impl Future<Output = Result<Vec<(u64, Vec<u8>)>, JournalError>> + Send;
 }
 
+#[doc(hidden)]
 impl JournalExt for Journal {
     async fn claim(&self, owner: &str) -> Result<Self, JournalError> {
         self.claim_and_write(owner, WriteBatch::default()).await

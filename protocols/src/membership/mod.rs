@@ -203,6 +203,7 @@ pub trait MembershipExt {
     ) -> impl Future<Output = Result<R, NotAMember>> + Send;
 }
 
+#[doc(hidden)]
 impl MembershipExt for Membership {
     async fn query<R: Send + 'static>(
         &self,

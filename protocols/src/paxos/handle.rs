@@ -148,6 +148,7 @@ pub trait PaxosRegisterExt: Sized {
     ) -> impl Future<Output = Result<Self, StartError>> + Send;
 }
 
+#[doc(hidden)]
 impl<V: Serialize + DeserializeOwned> PaxosRegisterExt for PaxosRegister<V> {
     async fn start(
         membership: &Membership,

@@ -134,6 +134,7 @@ pub trait PbftExt: Sized {
     ) -> impl Future<Output = Result<Self, StartError>> + Send;
 }
 
+#[doc(hidden)]
 impl<A: StateMachine> PbftExt for Pbft<A> {
     async fn start(
         membership: &Membership,

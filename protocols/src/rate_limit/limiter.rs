@@ -113,6 +113,7 @@ pub trait GlobalRateLimiterExt: Sized {
     ) -> impl Future<Output = Result<Self, GlobalRateLimiterError>> + Send;
 }
 
+#[doc(hidden)]
 impl GlobalRateLimiterExt for GlobalRateLimiter {
     async fn start(
         membership: &Membership,

@@ -242,6 +242,7 @@ pub trait ReplicatedLogExt<A: StateMachine> {
     ) -> impl Future<Output = Result<(), ProposeError>> + Send;
 }
 
+#[doc(hidden)]
 impl<A: StateMachine> ReplicatedLogExt<A> for ReplicatedLog<A> {
     fn builder(node: &Node, name: &str) -> ReplicatedLogBuilder<A> {
         ReplicatedLogBuilder::new(node, name)

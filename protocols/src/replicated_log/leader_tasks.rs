@@ -108,6 +108,7 @@ pub trait LogElectionExt {
     fn election(&self) -> LeaderElection;
 }
 
+#[doc(hidden)]
 impl<A: StateMachine> LogElectionExt for ReplicatedLog<A> {
     fn election(&self) -> LeaderElection {
         let log = self.clone();

@@ -457,6 +457,7 @@ pub trait SagasExt<I, O>: Sized {
     fn entity_type(&self) -> &str;
 }
 
+#[doc(hidden)]
 impl<I, O> SagasExt<I, O> for Sagas<I, O> {
     async fn open(
         runtime: &EntityRuntime,

@@ -38,6 +38,7 @@ pub trait SagaDefinitionExt {
     fn stored_definitions(&self) -> Vec<StoredDefinition>;
 }
 
+#[doc(hidden)]
 impl<I: Serialize + DeserializeOwned + 'static, O> SagaDefinitionExt for SagaDefinition<I, O> {
     fn stored_definitions(&self) -> Vec<StoredDefinition> {
         let mut all = Vec::new();

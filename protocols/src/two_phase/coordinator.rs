@@ -226,6 +226,7 @@ pub trait CoordinatorExt: Sized {
     ) -> impl Future<Output = Result<Self, SpawnError>> + Send;
 }
 
+#[doc(hidden)]
 impl CoordinatorExt for Coordinator {
     async fn open(
         system: &System,

@@ -62,6 +62,7 @@ pub trait ParticipantKeyExt<W> {
     ) -> impl Future<Output = Result<Participant<P>, SpawnError>> + Send;
 }
 
+#[doc(hidden)]
 impl<W> ParticipantKeyExt<W> for ParticipantKey<W> {
     async fn open<P: ResourceManager<Operation = W>>(
         &self,

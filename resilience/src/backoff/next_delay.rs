@@ -191,7 +191,7 @@ impl Backoff {
 
 /// Draws the jitter of a [`Backoff`] from a generator, whose trait is not in the stable API.
 pub trait BackoffExt {
-    /// Returns the same as [`delay`](Self::delay), sampling the random fraction from `rng`.
+    /// Returns the same as [`delay`](Backoff::delay), sampling the random fraction from `rng`.
     ///
     /// Consumes one `u64` from `rng`, or none with [`Jitter::None`]. The same seed produces the
     /// same delays on every platform.
@@ -204,6 +204,7 @@ pub trait BackoffExt {
     ) -> Duration;
 }
 
+#[doc(hidden)]
 impl BackoffExt for Backoff {
     fn delay_with_rng(
         &self,

@@ -319,6 +319,7 @@ pub trait CallErrorExt<E> {
     ) -> T;
 }
 
+#[doc(hidden)]
 impl<E> CallErrorExt<E> for CallError<E> {
     fn fold<T>(
         self,

@@ -132,6 +132,7 @@ pub trait LeasedRateLimiterExt {
     fn take_usage(&self, keep: u32) -> LeaseUsage;
 }
 
+#[doc(hidden)]
 impl LeasedRateLimiterExt for LeasedRateLimiter {
     fn new(max_cost: u32, retry_after: Duration) -> Self {
         Self(Arc::new(Inner {

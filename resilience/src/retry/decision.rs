@@ -164,7 +164,7 @@ pub trait RetryConfigExt {
     /// The delay is the backoff delay, sampled with `rng`, plus the attempt's `retry_after`. Adding
     /// the two, instead of taking the larger, keeps clients that received the same `Retry-After`
     /// from retrying at once. A server's `Retry-After` is first capped at
-    /// [`max_retry_after`](Self::max_retry_after). With
+    /// [`max_retry_after`](RetryConfig::max_retry_after). With
     /// [`retry_after_replaces_backoff`](FailedAttempt::retry_after_replaces_backoff), it is the
     /// whole delay.
     ///
@@ -184,6 +184,7 @@ pub trait RetryConfigExt {
     ) -> Decision;
 }
 
+#[doc(hidden)]
 impl RetryConfigExt for RetryConfig {
     fn new_budget(&self) -> Option<RetryBudget> {
         Some(RetryBudget::new(self.budget?).with_reserve_for(self.total_attempts()))

@@ -243,9 +243,11 @@ impl NodeBuilder {
 pub trait NodeBuilderExt {
     /// Opens no port, so that no other node can connect to this one. Its address is then
     /// `127.0.0.1:0`.
+    #[must_use]
     fn without_listener(self) -> Self;
 }
 
+#[doc(hidden)]
 impl NodeBuilderExt for NodeBuilder {
     fn without_listener(mut self) -> Self {
         self.has_listener = false;

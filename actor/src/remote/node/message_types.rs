@@ -13,6 +13,7 @@ pub trait NodeExt {
     fn message_types(&self) -> Vec<MessageType>;
 }
 
+#[doc(hidden)]
 impl NodeExt for Node {
     fn note_message_type(&self, message: MessageType) {
         // The envelope of a sharded message has the name of its content.

@@ -128,9 +128,14 @@ impl Schema {
 /// Runs a [`Schema`] check without the environment, to test the check itself.
 pub trait SchemaExt {
     /// Like `check`, with `mode` as the value of the environment variable. Returns the warnings.
+    ///
+    /// # Errors
+    ///
+    /// Returns the report of a failed check.
     fn run(self, mode: &str) -> Result<String, String>;
 }
 
+#[doc(hidden)]
 impl SchemaExt for Schema {
     fn run(self, mode: &str) -> Result<String, String> {
         let Application {

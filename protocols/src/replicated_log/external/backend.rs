@@ -65,8 +65,8 @@ pub trait ExternalLogExt {
     /// store was restored from a backup.
     ///
     /// Commands are limited to 1 MiB. While the store is unavailable, requests other than
-    /// [local reads](Self::read_local) fail with [`ProposeError::NoLeader`]. An entry that is lost,
-    /// does not decode or panics is a [fatal error](System::fail).
+    /// [local reads](ReplicatedLog::read_local) fail with [`ProposeError::NoLeader`]. An entry
+    /// that is lost, does not decode or panics is a [fatal error](System::fail).
     ///
     /// # Panics
     ///
@@ -80,6 +80,7 @@ pub trait ExternalLogExt {
     ) -> Self;
 }
 
+#[doc(hidden)]
 impl<A: StateMachine> ExternalLogExt for ReplicatedLog<A> {
     fn from_store(
         system: &System,

@@ -139,6 +139,7 @@ pub trait ChoreographyExt<I>: Sized {
     fn entity_types(&self) -> Vec<String>;
 }
 
+#[doc(hidden)]
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyExt<I>
     for Choreography<I>
 {
