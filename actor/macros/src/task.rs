@@ -141,10 +141,16 @@ pub(crate) fn extract(
             _ if message.inputs.iter().any(|it| matches!(it, Input::Context)) => {
                 "a task runs outside its entity and has no context: pass it what it needs"
             }
+            _ if message.inputs.iter().any(is_task)
+                && !message.inputs.last().is_some_and(is_task) =>
+            {
+                "`Task` must be the last argument; if this is a type of your own, import it under \
+                 another name"
+            }
             Output::Value(output) if message.is_async => {
                 let output = output.clone();
                 if let Some(last) = message.inputs.last_mut()
-                    && matches!(last, Input::Argument(it) if types::is_named(&it.ty, "Task"))
+                    && is_task(last)
                 {
                     *last = Input::Context;
                 }
@@ -160,6 +166,10 @@ pub(crate) fn extract(
         errors.push_spanned(method, text);
     }
     tasks
+}
+
+fn is_task(input: &Input) -> bool {
+    matches!(input, Input::Argument(it) if types::is_named(&it.ty, "Task"))
 }
 
 /// Returns whether `method`, which still has its attributes, can follow `then`.

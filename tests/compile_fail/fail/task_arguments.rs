@@ -1,8 +1,8 @@
-//! The arguments of a task are stored, so a client cannot be one, and `Task` must be last.
+//! The arguments of a task are stored, so a client cannot be one.
 
 #![allow(unused)]
 
-use greenroom::durable::{StepError, Task, entity};
+use greenroom::durable::{StepError, entity};
 
 struct Client;
 
@@ -12,11 +12,6 @@ struct Invoice;
 impl Invoice {
     #[task]
     async fn charge(&self, client: Client) -> Result<u64, StepError> {
-        Ok(0)
-    }
-
-    #[task]
-    async fn refund(&self, task: Task, amount: u64) -> Result<u64, StepError> {
         Ok(0)
     }
 }

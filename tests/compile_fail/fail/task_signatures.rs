@@ -2,7 +2,7 @@
 
 #![allow(unused)]
 
-use greenroom::durable::{EntityContext, StepError, entity};
+use greenroom::durable::{EntityContext, StepError, Task, entity};
 
 struct Invoice;
 
@@ -59,6 +59,11 @@ impl Invoice {
 
     #[task]
     async fn with_context(&self, ctx: &mut EntityContext<Self>) -> Result<u64, StepError> {
+        Ok(0)
+    }
+
+    #[task]
+    async fn task_first(&self, task: Task, amount: u64) -> Result<u64, StepError> {
         Ok(0)
     }
 }

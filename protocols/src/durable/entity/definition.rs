@@ -226,8 +226,7 @@ impl<T> TaskResult for Result<T, StepError> {
     message = "the arguments of a task are stored, but `{Self}` cannot be",
     label = "this needs `Serialize` and `Deserialize`",
     note = "if it is your data, derive both traits",
-    note = "if it is a client, make it a field of the entity, and use it through `self`",
-    note = "if it is Greenroom's `Task`, make it the last argument"
+    note = "if it is a client, make it a field of the entity, and use it through `self`"
 )]
 pub trait TaskArgument {
     /// What the generated code names to require the trait.
