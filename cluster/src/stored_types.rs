@@ -8,7 +8,9 @@ use std::str::FromStr;
 
 use greenroom::codec::reflection::StoredType;
 use greenroom::codec::{self, CodecError, Stored};
-use greenroom_protocols::durable::{DurableConfig, DurableEntity, NoEvents, ReplyTypes, TaskKind};
+use greenroom_protocols::durable::{
+    DurableConfig, DurableConfigExt, DurableEntity, NoEvents, ReplyTypes, TaskKind,
+};
 use greenroom_protocols::release::Retired;
 use greenroom_protocols::replicated_log::StateMachine;
 use greenroom_protocols::saga::reflection::StoredDefinition;
@@ -77,7 +79,7 @@ impl Registered {
             tasks: E::task_kinds(),
             replay: replay::<E>,
             has_events: TypeId::of::<E::Event>() != TypeId::of::<NoEvents>(),
-            keeps_events: config.event_retention.is_none(),
+            keeps_events: config.keeps_events(),
         }))
     }
 

@@ -77,7 +77,7 @@ mod statistics;
 pub mod two_phase;
 
 pub use greenroom_protocols_core::{
-    ConfigError, ConfigErrorExt, Epoch, FenceError, FenceGuard, Fenced, Health,
+    ConfigError, ConfigErrorExt, ConfigExt, Epoch, FenceError, FenceGuard, Fenced, Health,
 };
 #[doc(inline)]
 pub use host::{Driver, DriverMsg, Host, QueryFn};

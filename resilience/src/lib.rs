@@ -93,6 +93,14 @@
 
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
+#![cfg_attr(
+    not(feature = "unstable"),
+    allow(
+        dead_code,
+        unreachable_pub,
+        reason = "only `unstable` exports some items"
+    )
+)]
 
 pub mod adaptive;
 pub mod backoff;
@@ -141,6 +149,7 @@ pub mod throttle;
 pub mod timeout;
 #[cfg(feature = "tower")]
 pub mod tower;
+#[cfg(feature = "unstable")]
 #[doc(hidden)]
 pub mod unstable;
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::unstable::machine::Machine;
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::raft::{
     Body, Configuration, Entry, Event, GroupId, ImmediateMessage, Input, MemberKind, Message,
     Output, Payload, PersistedMessage, PersistentState, Raft, RaftConfig, ReplicaId, StorageWrite,
@@ -111,7 +112,7 @@ impl Node {
 
     /// Advances the clock past the leader lease, so that the replica may vote.
     fn expire_leader_lease(&mut self) {
-        let lease_expiry = self.now + RaftConfig::default().election_timeout_min;
+        let lease_expiry = self.now + RaftConfig::default().values().election_timeout_min;
         if !self.raft.is_leader()
             && self
                 .raft

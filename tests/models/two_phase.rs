@@ -6,6 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use greenroom::unstable::machine::Machine;
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::two_phase::{
     BranchOutcome, Coordinator, CoordinatorInput, CoordinatorLog, CoordinatorOutput, Decision,
     Message, NoVoteReason, Participant, ParticipantInput, ParticipantLog, ParticipantOutput,
@@ -64,7 +65,7 @@ impl TwoPhaseModel {
         TwoPhaseConfig::default()
             .presumption(self.presumption)
             // A single timeout is enough to abort the prepare phase.
-            .prepare_timeout(TwoPhaseConfig::default().resend_interval)
+            .prepare_timeout(TwoPhaseConfig::default().values().resend_interval)
     }
 
     fn restart(self, state: &mut State, index: usize) {

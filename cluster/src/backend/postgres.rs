@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join_all;
 use greenroom::System;
+use greenroom_protocols::ConfigExt;
 use greenroom_protocols::inspect::{Sample, Statistics};
 use greenroom_protocols::journal::{JournalStore, PostgresStorage};
 use greenroom_protocols::postgres::{Databases, Postgres, PostgresError, ShardRange};
@@ -49,7 +50,7 @@ pub(super) fn list(config: &Config) -> Result<Vec<(Postgres, ShardRange)>, Clust
     let select = |it: Postgres| it.schema(&schema(config)).cluster_id(config.cluster_id);
     let list = config
         .postgres
-        .list(config.sharding.shard_count)
+        .list(config.sharding.values().shard_count)
         .into_iter();
     Ok(list.map(|(it, shards)| (select(it), shards)).collect())
 }
@@ -65,7 +66,7 @@ impl Database {
         if !config.uses_postgres() {
             return Ok(None);
         }
-        let (key, shard_count) = (config.postgres.key(), config.sharding.shard_count);
+        let (key, shard_count) = (config.postgres.key(), config.sharding.values().shard_count);
         let (list, schema) = (list(config)?, schema(config));
         let open = async {
             let databases = Databases::open(&list, shard_count, expected_id).await?;

@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures::future::try_join4;
 use futures::{FutureExt, TryFutureExt};
 use greenroom::Failure;
-use greenroom_protocols::Membership;
 use greenroom_protocols::durable::store::ReplicatedEntityStore;
 use greenroom_protocols::host::Retry;
 use greenroom_protocols::lock::Locks;
@@ -20,6 +19,7 @@ use greenroom_protocols::replicated_log::{
 };
 use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding, ShardingConfig};
 use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
+use greenroom_protocols::{ConfigExt, Membership};
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
@@ -47,8 +47,8 @@ impl Services {
         membership: &Membership,
     ) -> SharedResult<Self> {
         let (tasks, providers) = (&providers.local.tasks, Arc::clone(providers));
-        let (mut sharding, two_phase) = (config.sharding.clone(), config.two_phase.clone());
-        sharding.partition_starts = config.postgres.partition_starts();
+        let (sharding, two_phase) = (config.sharding.clone(), config.two_phase.clone());
+        let sharding = sharding.partition_starts(config.postgres.partition_starts());
         let membership = membership.clone();
         tasks.spawn_shared("start of the built-in logs", async move {
             if matches!(providers.logs, Logs::None) {
@@ -155,7 +155,7 @@ impl Providers {
         .await?;
         let (local, registry) = (&self.local, &self.local.registry);
         split_detector::start(local, membership, &shards).await?;
-        let check = check_shard_count(local.clone(), shards.clone(), sharding.shard_count);
+        let check = check_shard_count(local.clone(), shards.clone(), sharding.values().shard_count);
         local.tasks.spawn("shard count check", check);
         // The node must not receive shards until it has actors to host in them.
         let region = Sharding::builder(&local.node, "greenroom")

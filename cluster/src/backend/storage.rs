@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::{Failure, SpawnError, System};
+use greenroom_protocols::ConfigExt;
 use greenroom_protocols::host::{Retry, WarningLimiter};
 use greenroom_protocols::journal::{
     FileStorage, JournalError, JournalExt, JournalStore, RecordKey, Storage, StorageError,
@@ -244,7 +245,7 @@ impl Stores {
             );
             return Err(ClusterError::config("cluster.id", reason));
         }
-        let count = config.sharding.shard_count.to_string();
+        let count = config.sharding.values().shard_count.to_string();
         match claim(&self.replicated, SHARD_COUNT, &count).await? {
             None => Ok(()),
             Some(recorded) => Err(ClusterError::config(

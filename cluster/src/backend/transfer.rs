@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;
 
 use greenroom::Failure;
+use greenroom_protocols::ConfigExt;
 use greenroom_protocols::backup::transfer::{
     Export, Import, Transfer, TransferProgress, is_unfinished, verify,
 };
@@ -184,7 +185,7 @@ pub(crate) fn import(
         return Err("`node.name` is not in `cluster.voters`; import on a voter".into());
     }
     let mut file = File::open(path)?;
-    let shard_count = config.sharding.shard_count;
+    let shard_count = config.sharding.values().shard_count;
     let mut import = Import {
         cluster_id: config.cluster_id,
         shard_count,

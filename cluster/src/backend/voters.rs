@@ -9,6 +9,8 @@ use futures::future::BoxFuture;
 #[cfg(feature = "crdt")]
 use greenroom::Failure;
 #[cfg(feature = "crdt")]
+use greenroom_protocols::ConfigExt;
+#[cfg(feature = "crdt")]
 use greenroom_protocols::Membership;
 #[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig, ReplicatorExt};
@@ -77,16 +79,16 @@ impl Backend {
         mut config: ReplicatorConfig,
     ) -> Result<Replicator<K, T>, Failure> {
         let journal = || self.journal(&format!("greenroom/replicator/{name}"));
-        let journal = config.is_durable.then(journal);
+        let journal = config.values().is_durable.then(journal);
         match &self.providers.logs {
-            _ if !config.initial_nodes.is_empty() => {}
+            _ if !config.values().initial_nodes.is_empty() => {}
             Logs::Raft(raft) => {
                 if let Some(voters) = raft.voter_tracker.clone() {
                     let start =
                         Replicator::start_with_voters(members, name, config, journal, voters);
                     return Ok(start.await?);
                 }
-                config.initial_nodes = raft.agreed_voters().await.into_iter().collect();
+                config = config.initial_nodes(raft.agreed_voters().await);
             }
             #[cfg(feature = "etcd")]
             Logs::Etcd(etcd) => {

@@ -15,11 +15,21 @@ use super::expected_voters::CountOrNames;
 use super::postgres::{self, DatabaseList};
 use super::settings::Config;
 
+macro_rules! set {
+    ($config:ident.$part:ident.$setter:ident(_), $value:ident) => {
+        $config.$part = $config.$part.clone().$setter($value)
+    };
+    ($field:expr, $value:ident) => {
+        $field = $value.into()
+    };
+}
+
 /// Derives a serde struct with optional fields for each section. A row has the form
 /// `key: Type => field = check`, where `check` converts the value for that field of [`Config`].
+/// `field(_)` names a setter instead.
 macro_rules! document {
     ($($section:ident: $name:ident {
-        $($key:ident: $type:ty => $($field:ident).+ = $check:expr,)+
+        $($key:ident: $type:ty => $($field:ident).+ $(($setter:tt))? = $check:expr,)+
     })+) => {
         pub(super) const KEYS: &[&str] =
             &[$($(concat!(stringify!($section), ".", stringify!($key)),)+)+];
@@ -42,7 +52,8 @@ macro_rules! document {
             ) -> Result<(), (&'static str, String)> {
                 $($(if let Some(value) = self.$section.$key {
                     let key = concat!(stringify!($section), ".", stringify!($key));
-                    config.$($field).+ = $check(value).map_err(|reason| (key, reason))?.into();
+                    let value = $check(value).map_err(|reason| (key, reason))?;
+                    set!(config.$($field).+ $(($setter))?, value);
                     config.origins.record(key, origin(key));
                 })+)+
                 Ok(())
@@ -122,17 +133,17 @@ document! {
         allow_stranded: bool => health.allow_stranded = Ok,
     }
     raft: RaftSection {
-        heartbeat_interval: HumanDuration => raft.heartbeat_interval = duration,
-        election_timeout_min: HumanDuration => raft.election_timeout_min = duration,
-        election_timeout_max: HumanDuration => raft.election_timeout_max = duration,
+        heartbeat_interval: HumanDuration => raft.heartbeat_interval(_) = duration,
+        election_timeout_min: HumanDuration => raft.election_timeout_min(_) = duration,
+        election_timeout_max: HumanDuration => raft.election_timeout_max(_) = duration,
     }
     sharding: ShardingSection {
-        shard_count: u32 => sharding.shard_count = Ok,
-        lease_duration: HumanDuration => sharding.lease_duration = duration,
-        buffer_size: usize => sharding.buffer_size = Ok,
-        handoff_timeout: HumanDuration => sharding.handoff_timeout = duration,
-        impaired_handoff_timeout: HumanDuration => sharding.impaired_handoff_timeout = duration,
-        max_clock_offset: HumanDuration => sharding.max_clock_offset = duration,
+        shard_count: u32 => sharding.shard_count(_) = Ok,
+        lease_duration: HumanDuration => sharding.lease_duration(_) = duration,
+        buffer_size: usize => sharding.buffer_size(_) = Ok,
+        handoff_timeout: HumanDuration => sharding.handoff_timeout(_) = duration,
+        impaired_handoff_timeout: HumanDuration => sharding.impaired_handoff_timeout(_) = duration,
+        max_clock_offset: HumanDuration => sharding.max_clock_offset(_) = duration,
         weight: u32 => weight = Ok,
     }
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use greenroom::remote::{IdentityError, TlsIdentity};
+use greenroom_protocols::ConfigExt;
 use greenroom_protocols::replicated_log::RaftConfig;
 use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::TwoPhaseConfig;
@@ -135,7 +136,7 @@ impl Config {
         if let Err(error) = self.raft.validate() {
             return Err(ClusterError::in_section("raft", &error));
         }
-        let sharding = &self.sharding;
+        let sharding = self.sharding.values();
         for (key, duration) in [
             ("sharding.lease_duration", sharding.lease_duration),
             ("sharding.handoff_timeout", sharding.handoff_timeout),
@@ -149,7 +150,7 @@ impl Config {
                 return refuse(key, "use a duration from 100 ms to 24 hours".to_owned());
             }
         }
-        if self.sharding.buffer_size == 0 {
+        if self.sharding.values().buffer_size == 0 {
             return refuse("sharding.buffer_size", "use a number above 0".to_owned());
         }
         self.health.validate()?;
@@ -158,11 +159,11 @@ impl Config {
 
     /// Checks the number of shards, and their division among the databases.
     pub(crate) fn validate_shards(&self) -> Result<(), ClusterError> {
-        if !(1..=MAX_SHARDS).contains(&self.sharding.shard_count) {
+        if !(1..=MAX_SHARDS).contains(&self.sharding.values().shard_count) {
             let reason = format!("use a number from 1 to {MAX_SHARDS}");
             return Err(ClusterError::config("sharding.shard_count", reason));
         }
-        self.postgres.validate(self.sharding.shard_count)
+        self.postgres.validate(self.sharding.values().shard_count)
     }
 }
 

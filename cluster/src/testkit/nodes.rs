@@ -15,6 +15,7 @@ use std::time::Duration;
 use futures::future::{Either, LocalBoxFuture, join, join_all, pending, select};
 use greenroom::System;
 use greenroom::testkit::{Link, TestCluster};
+use greenroom_protocols::ConfigExt;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -247,22 +248,26 @@ impl Nodes {
             .storage(replicated, local)
             .configure_node(move |node| node.with_network(&network));
         builder.config.monitor = Some(monitor);
-        builder.config.sharding.shard_count = SHARD_COUNT;
+        builder.config.sharding = builder.config.sharding.shard_count(SHARD_COUNT);
         let mut builder = (self.deployment.configure)(node, builder);
         let factor = |fault: &_| match *fault {
             ClusterFault::LongerTimeouts(target, factor) if target == node => Some(factor),
             _ => None,
         };
         let factor = self.faults.borrow().iter().filter_map(factor).max();
-        let (raft, sharding) = (&mut builder.config.raft, &mut builder.config.sharding);
-        for timeout in [
-            &mut raft.heartbeat_interval,
-            &mut raft.election_timeout_min,
-            &mut raft.election_timeout_max,
-            &mut sharding.lease_duration,
-        ] {
-            *timeout = timeout.saturating_mul(factor.unwrap_or(1));
-        }
+        let longer = |timeout: Duration| timeout.saturating_mul(factor.unwrap_or(1));
+        let config = &mut builder.config;
+        let (raft, lease) = (
+            config.raft.values(),
+            config.sharding.values().lease_duration,
+        );
+        config.raft = config
+            .raft
+            .clone()
+            .heartbeat_interval(longer(raft.heartbeat_interval))
+            .election_timeout_min(longer(raft.election_timeout_min))
+            .election_timeout_max(longer(raft.election_timeout_max));
+        config.sharding = config.sharding.clone().lease_duration(longer(lease));
         builder
     }
 

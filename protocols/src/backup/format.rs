@@ -32,7 +32,7 @@ pub struct BackupInfo {
     pub bytes: u64,
     /// The CRC-32C of the backup's content, by which an operator can tell backups apart.
     pub checksum: u32,
-    /// The owner of each [claimed](crate::journal::JournalExt::claim) journal, such as
+    /// The owner of each claimed journal, such as
     /// `log "orders" on node ann`, by journal name. The backup also contains unclaimed journals.
     pub journals: BTreeMap<String, String>,
     /// The journal names of the logs that have every write acknowledged before the backup began.

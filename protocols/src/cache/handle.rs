@@ -13,6 +13,7 @@ use greenroom::codec::{self, CodecError};
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, Failure};
 use greenroom_machine::NodeName;
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::cache::{DistributedCacheConfig, Input, LoadError};
 use greenroom_resilience::Deadline;
 use parking_lot::RwLock;
@@ -153,7 +154,7 @@ where
     where
         F: Future<Output = Result<V, Failure>> + Send + 'static,
     {
-        let limit = config.max_value_bytes;
+        let limit = config.values().max_value_bytes;
         let loader: Loader = Arc::new(move |key: &str| match codec::decode_key(key) {
             Ok(key) => loader.clone()(key)
                 .map(move |value| encode(value, limit))
@@ -196,7 +197,7 @@ fn spawn<'a>(
 ) -> BoxFuture<'a, Result<(Arc<Shared>, DriverRef), CacheError>> {
     Box::pin(async move {
         let id = local_member_id(&membership.node);
-        let store = SharedStore::new(config.max_bytes);
+        let store = SharedStore::new(config.values().max_bytes);
         let machine = Node::new(id.name.clone(), id.generation.nonce(), config, store)?;
         let shared = Arc::new(Shared {
             name: name.to_owned(),
@@ -209,7 +210,7 @@ fn spawn<'a>(
             batchers: Batchers::default(),
             runtime: OnceLock::new(),
             peers: PeerGroup::new(membership, format!("greenroom.cache.{name}")),
-            invalidation_permits: Semaphore::new(config.retained_invalidations),
+            invalidation_permits: Semaphore::new(config.values().retained_invalidations),
             hits: AtomicU64::new(0),
             failovers: AtomicU64::new(0),
         });

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use greenroom::remote::RemoteMessage;
 use greenroom::{ActorResult, Context, Failure, Reply};
 use greenroom_machine::{Machine, NodeName};
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::cache::{
     CacheNode, DistributedCacheConfig, Input, LoadError, Message, Output, Placement, Store,
 };
@@ -126,7 +127,10 @@ impl CacheHost {
     }
 
     fn load(&self, id: u64, key: String, ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        let (loader, limit) = (Arc::clone(&self.loader), self.shared.config.load_timeout);
+        let (loader, limit) = (
+            Arc::clone(&self.loader),
+            self.shared.config.values().load_timeout,
+        );
         let load = async move {
             let result = timeout(limit, loader(&key)).await;
             result.unwrap_or(Err(LoadError::TimedOut(limit)))

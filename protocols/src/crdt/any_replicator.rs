@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures::future::BoxFuture;
 use greenroom::supervision::RestartType;
 use greenroom_machine::{Machine, NodeGeneration, NodeName};
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::crdt::CrdtReplicaId;
 use greenroom_protocols_core::crdt::replicator::{
     Codec, CrdtConsistency, Input, Replicator, ReplicatorConfig, ReplicatorError,
@@ -48,7 +49,7 @@ impl AnyReplicator {
         codec: Codec<AnyKey, AnyValue>,
     ) -> BoxFuture<'a, Result<Self, StartError>> {
         Box::pin(async move {
-            let initial = || InitialNodes(config.initial_nodes.iter().cloned().collect());
+            let initial = || InitialNodes(config.values().initial_nodes.into_iter().collect());
             let voters = voters.unwrap_or_else(|| Arc::new(initial()));
             let kind = (codec.kind)();
             let since_epoch = membership.system.wall_time().duration_since(UNIX_EPOCH);
@@ -59,7 +60,7 @@ impl AnyReplicator {
             let actor_name = format!("replicator-{}-{name}", id.name);
             let replica = CrdtReplicaId::new(id.name, generation);
             let mut machine = Replicator::new(replica, now, config.clone(), codec)?;
-            let journal = match (config.is_durable, journal) {
+            let journal = match (config.values().is_durable, journal) {
                 (false, _) => None,
                 (true, None) => return Err(StartError::NoJournal),
                 (true, Some(journal)) => {
@@ -91,8 +92,8 @@ impl AnyReplicator {
                 driver,
                 traffic,
                 voters,
-                request_timeout: config.request_timeout,
-                ask_timeout: config.request_timeout + Duration::from_secs(5),
+                request_timeout: config.values().request_timeout,
+                ask_timeout: config.values().request_timeout + Duration::from_secs(5),
             })
         })
     }

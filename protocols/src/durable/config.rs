@@ -24,8 +24,7 @@ pub struct DurableConfig {
     pub(crate) max_active: usize,
     pub(crate) mailbox_capacity: usize,
     pub(crate) snapshot_interval: u64,
-    #[doc(hidden)]
-    pub event_retention: Option<Duration>,
+    pub(crate) event_retention: Option<Duration>,
     pub(crate) request_retention: Duration,
     pub(crate) max_cached_request_ids: usize,
     pub(crate) projection_buffer_size: usize,
@@ -256,5 +255,18 @@ impl DurableConfig {
             Some((key, _)) => Err(ConfigError::new("entity", key, "must not be 0")),
             None => Ok(()),
         }
+    }
+}
+
+/// Describes a [`DurableConfig`] to the schema test.
+pub trait DurableConfigExt {
+    /// Returns whether events are kept forever.
+    fn keeps_events(&self) -> bool;
+}
+
+#[doc(hidden)]
+impl DurableConfigExt for DurableConfig {
+    fn keeps_events(&self) -> bool {
+        self.event_retention.is_none()
     }
 }

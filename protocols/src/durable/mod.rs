@@ -29,7 +29,7 @@ pub use client::parked::ParkedMessage;
 pub use client::repair::{EntityInfo, TimerInfo};
 pub use client::subscription::{Subscription, Update};
 pub use client::tasks::TaskInfo;
-pub use config::DurableConfig;
+pub use config::{DurableConfig, DurableConfigExt};
 pub use entity::context::{EntityContext, Outgoing};
 #[doc(hidden)]
 pub use entity::definition::{

@@ -70,7 +70,8 @@ type Barriers = Arc<Mutex<BTreeMap<Arc<str>, Barrier>>>;
 /// A durable, ordered store of records. Each is addressed by a keyspace (a numbered namespace
 /// within the journal) and an index in that keyspace. Cheap to clone.
 ///
-/// Reads and writes ignore the caller's [deadline](deadline::Deadline).
+/// Pass it to a component, such as a `TransactionalTable`. Direct reads and writes need
+/// [`JournalExt`] (feature `unstable`). They ignore the caller's [deadline](deadline::Deadline).
 #[derive(Clone)]
 pub struct Journal {
     writer: ActorRef<WriterMsg>,

@@ -9,8 +9,8 @@ use greenroom::remote::Node;
 use greenroom::supervision::RestartType;
 use greenroom::{ShutdownPhase, SpawnError, System, TopicError};
 use greenroom_machine::Machine;
-use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::gossip::{Gossip, GossipConfig, Input, Metadata};
+use greenroom_protocols_core::{ConfigError, ConfigExt};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use thiserror::Error;
@@ -130,9 +130,11 @@ impl MembershipBuilder {
                 metadata: self.metadata,
             };
             let rng = ChaCha8Rng::seed_from_u64(node.generation().nonce());
-            let mut config = self.config;
-            config.max_members = config.max_members.min(Node::MAX_PEERS);
-            config.max_piggyback_bytes = config.max_piggyback_bytes.min(MAX_PIGGYBACK_BYTES);
+            let wanted = self.config.values();
+            let config = self
+                .config
+                .max_members(wanted.max_members.min(Node::MAX_PEERS))
+                .max_piggyback_bytes(wanted.max_piggyback_bytes.min(MAX_PIGGYBACK_BYTES));
             let mut gossip = Gossip::new(local_member, config, rng)?;
             gossip.handle(Duration::ZERO, Input::Join(self.seeds));
             let events = system.topic(&name)?;

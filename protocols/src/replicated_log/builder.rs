@@ -16,6 +16,7 @@ use greenroom::remote::Node;
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, SpawnError, System};
 use greenroom_machine::NodeName;
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::raft::{
     Configuration, MemberKind, PersistentState, Raft, RaftConfig, RaftOpenError, ReplicaId,
 };
@@ -162,10 +163,11 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
 
     /// Sets the Raft timeouts and limits. `max_command_size` is capped at 3 MiB and
     /// `max_size_per_msg` at 2 MiB, so that they fit into a remote message.
-    pub fn config(mut self, mut config: RaftConfig) -> Self {
-        config.max_command_size = config.max_command_size.min(MAX_COMMAND_SIZE as u32);
-        config.max_size_per_msg = config.max_size_per_msg.min(2 << 20);
-        self.options.config = config;
+    pub fn config(mut self, config: RaftConfig) -> Self {
+        let wanted = config.values();
+        self.options.config = config
+            .max_command_size(wanted.max_command_size.min(MAX_COMMAND_SIZE as u32))
+            .max_size_per_msg(wanted.max_size_per_msg.min(2 << 20));
         self
     }
 
@@ -447,7 +449,7 @@ impl ReplicaOptions {
         system: &System,
         journal: &ReplicaJournal,
     ) -> Result<(Raft<Bytes>, bool), StartError> {
-        let own_timeout = self.config.election_timeout_min;
+        let own_timeout = self.config.values().election_timeout_min;
         let recorded_timeout = journal.raise_election_timeout(own_timeout).await?;
         let (state, config) = (journal.state().clone(), self.config.clone());
         let rng = ChaCha8Rng::seed_from_u64(system.random());
@@ -538,7 +540,7 @@ impl ReplicaOptions {
             lease,
             halted,
             changed,
-            election_timeout: self.config.election_timeout_max,
+            election_timeout: self.config.values().election_timeout_max,
         })
     }
 }

@@ -11,6 +11,7 @@ use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::RestartType;
 use greenroom::{Actor, ActorRef, ActorResult, Context, SpawnError, System};
 use greenroom_machine::NodeName;
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::raft::{GroupId, Message, RaftConfig};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -85,8 +86,9 @@ enum HeartbeatMsg {
 /// Returns the interval between the heartbeats of an idle log with `config`.
 fn idle_interval(config: &RaftConfig) -> Duration {
     config
+        .values()
         .heartbeat_interval
-        .max(config.election_timeout_min / 5)
+        .max(config.values().election_timeout_min / 5)
 }
 
 impl SharedHeartbeats {
@@ -134,8 +136,8 @@ impl SharedHeartbeats {
     /// interval than the log's own would skip some of them. The lease must outlast the longest
     /// gap, which follows the last heartbeat that the log sends itself.
     pub(super) fn suits(&self, config: &RaftConfig) -> bool {
-        (config.heartbeat_interval..=idle_interval(config)).contains(&self.interval)
-            && config.heartbeat_interval + self.interval < config.lease_duration()
+        (config.values().heartbeat_interval..=idle_interval(config)).contains(&self.interval)
+            && config.values().heartbeat_interval + self.interval < config.lease_duration()
     }
 
     pub(super) fn register(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::{ActorResult, Failure, Reply};
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::raft::{Input, Raft};
 
 use super::error::ProposeError;
@@ -129,6 +130,7 @@ impl ReplicaHost {
         // A leader that does not respond in time is presumed to be deposed.
         let timeout = raft
             .config()
+            .values()
             .election_timeout_max
             .max(Duration::from_secs(1));
         let reads = std::mem::take(&mut self.queued_reads);

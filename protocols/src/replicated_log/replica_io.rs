@@ -13,6 +13,7 @@ use futures::{FutureExt, TryFutureExt};
 use greenroom::codec::CodecError;
 use greenroom::{ActorRef, ActorResult, Context, Failure, Reply, Topic};
 use greenroom_machine::NodeName;
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::raft::{
     self, CommittedEntries, Entry, Event, Input, MemberKind, Message, Output, Payload, Raft,
     SnapshotChunkRequest, StorageWrite,
@@ -531,7 +532,7 @@ impl ReplicaHost {
     ) -> ActorResult {
         if self.has_lowered_timeout && !raft.is_starting(self.core.uptime()) {
             self.has_lowered_timeout = false;
-            let timeout = raft.config().election_timeout_min;
+            let timeout = raft.config().values().election_timeout_min;
             // A failed write ends the node by itself.
             ctx.spawn_task(self.journal.record_election_timeout(timeout).map(drop))?;
         }

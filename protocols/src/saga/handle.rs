@@ -161,7 +161,7 @@ fn decode_result<O: Serialize + DeserializeOwned>(
 
 impl<I, O> Sagas<I, O> {
     /// Sets the [version](super::SagaDefinitionBuilder::version) that the inputs and signals of a
-    /// [client](SagasExt::client) have. Default: 1.
+    /// `Cluster::saga_client` have. Default: 1.
     #[must_use]
     pub const fn version(mut self, version: u32) -> Self {
         self.version = version;

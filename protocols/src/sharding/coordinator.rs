@@ -10,11 +10,11 @@ use futures::future::select;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::RestartType;
-use greenroom_protocols_core::Health;
 use greenroom_protocols_core::sharding::{
     Input, LeaseGrant, LeaseRenewal, Output, ShardCoordinator, ShardMap, ShardMapCommand,
     ShardMapError,
 };
+use greenroom_protocols_core::{ConfigExt, Health};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::Instant;
@@ -185,14 +185,14 @@ impl CoordinatorHost {
         coordinator: &ShardCoordinator<MemberId>,
     ) {
         let (config, mut reports) = (&self.routing.config, self.routing.reports.lock());
-        let (Some(reports), limit) = (reports.as_mut(), config.max_clock_offset) else {
+        let (Some(reports), limit) = (reports.as_mut(), config.values().max_clock_offset) else {
             return;
         };
         reports.record(member.name(), wall_time);
         // A node that has just restarted also has the lease of its previous run.
         let names = || coordinator.live_nodes().map(MemberId::name);
         let node_count = || names().collect::<BTreeSet<_>>().len();
-        if reports.update(node_count, limit, config.lease_duration)
+        if reports.update(node_count, limit, config.values().lease_duration)
             && reports.time().is_none()
             && reports.spread() > limit
             && self.warnings.admit_key("clock").is_some()
@@ -262,7 +262,7 @@ impl Host for CoordinatorHost {
                     if self.warnings.admit_key("renewal").is_some() {
                         tracing::error!(
                             node = %member.name(), theirs = renewal.shard_count,
-                            ours = coordinator.config().shard_count,
+                            ours = coordinator.config().values().shard_count,
                             "rejected lease renewal: the node's `shard_count` differs from the \
                              shard coordinator's, or it has too many actor types"
                         );

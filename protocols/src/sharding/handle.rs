@@ -12,6 +12,7 @@ use greenroom::prelude::*;
 use greenroom::remote::routing::{RouterStats, ShardRouter};
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::{Actor, KeyedActors, ShutdownPhase, SpawnKeyedActors, System};
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::sharding::{LeaseRenewal, RegionInput, ShardMap, ShardingConfig};
 use tokio::time::timeout;
 
@@ -114,7 +115,7 @@ impl Sharding {
     }
 
     pub(crate) fn shard_count(&self) -> u32 {
-        self.routing.config.shard_count
+        self.routing.config.values().shard_count
     }
 
     pub(crate) fn shard_of(&self, key: &str) -> u32 {
@@ -149,7 +150,7 @@ impl Sharding {
     /// Returns the number of shards of `actor_type` that this node owns now.
     #[must_use]
     pub fn local_shard_count(&self, actor_type: &str) -> usize {
-        let shards = 0..self.routing.config.shard_count;
+        let shards = 0..self.routing.config.values().shard_count;
         let owned = shards.filter_map(|shard| self.routing.owned_epoch(actor_type, shard));
         owned.count()
     }
@@ -374,7 +375,7 @@ impl ShardingBuilder {
                 config,
             } = self;
             let leave_timeout =
-                (config.handoff_timeout).saturating_add(LEAVE_MARGIN + RESIGN_TIMEOUT);
+                (config.values().handoff_timeout).saturating_add(LEAVE_MARGIN + RESIGN_TIMEOUT);
             let routing = Arc::new(RoutingTable::new(&node, weight, config));
             let sharding = Sharding {
                 system: system.clone(),

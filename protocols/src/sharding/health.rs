@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use greenroom::System;
 use greenroom::remote::{Peer, PeerState};
-use greenroom_protocols_core::Health;
 use greenroom_protocols_core::sharding::RegionInput;
+use greenroom_protocols_core::{ConfigExt, Health};
 
 use super::handle::Sharding;
 use super::routing::RoutingTable;
@@ -117,7 +117,7 @@ impl RoutingTable {
         let local = system.wall_time();
         let offset = self.clock_offset(local);
         let (by, is_ahead) = (Duration::from_millis(offset.unsigned_abs()), offset > 0);
-        let is_skewed = by > self.config.max_clock_offset;
+        let is_skewed = by > self.config.values().max_clock_offset;
         let was_skewed = &self.is_clock_skewed;
         // The load keeps the usual case from writing to shared memory.
         if was_skewed.load(Ordering::Relaxed) != is_skewed

@@ -58,6 +58,7 @@ mod tests {
     use greenroom::System;
     use greenroom::remote::Node;
     use greenroom_machine::Machine;
+    use greenroom_protocols_core::ConfigExt;
     use greenroom_protocols_core::sharding::{LeaseGrant, RegionInput, ShardingConfig};
 
     use super::*;
@@ -68,7 +69,7 @@ mod tests {
         let system = System::new("test");
         let node = Node::builder("a", "127.0.0.1:0").start(&system).await;
         let config = ShardingConfig::default();
-        let duration = config.lease_duration;
+        let duration = config.values().lease_duration;
         let routing = Arc::new(RoutingTable::new(&node.unwrap(), 1, config));
         let mut region = SharedRegion::new(&routing);
         let owners = vec![(routing.local_id.clone(), vec![(0, 7)])];

@@ -8,6 +8,7 @@ use futures::future::select_ok;
 use greenroom::SystemExt;
 use greenroom::prelude::*;
 use greenroom::supervision::RestartType;
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::sharding::{
     LeaseGrant, LeaseRenewal, RegionInput, RegionOutput, ShardMap,
 };
@@ -91,7 +92,10 @@ impl RegionHost {
                 reply,
             });
             let sent_at = Instant::now();
-            let (grant, time) = request.timeout(routing.config.lease_duration).await.ok()?;
+            let (grant, time) = request
+                .timeout(routing.config.values().lease_duration)
+                .await
+                .ok()?;
             if let Some(millis) = time {
                 *routing.cluster_time.lock() = Some(ClusterTime {
                     millis,

@@ -15,6 +15,7 @@ use greenroom::remote::routing::{
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::{Actor, ActorRef, KeyedActors, SpawnError, SpawnKeyedActors};
 use greenroom_machine::Machine;
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::sharding::{
     RegionInput, RegionOutput, ShardRegion, ShardingConfig, shard_of,
 };
@@ -88,10 +89,10 @@ impl RoutingTable {
         A: Actor<Msg: RemoteMessage>,
     {
         let config = RouterConfig {
-            shard_count: self.config.shard_count,
+            shard_count: self.config.values().shard_count,
             shard_of,
-            buffer_size: self.config.buffer_size.max(1),
-            handoff_timeout: self.config.handoff_timeout,
+            buffer_size: self.config.values().buffer_size.max(1),
+            handoff_timeout: self.config.values().handoff_timeout,
         };
         let (actors, router) = route_keyed_actors(&self.node, actors, config).await?;
         self.add_router(actors.name(), &router);
@@ -116,11 +117,11 @@ impl RoutingTable {
             }),
             is_moving: region.is_moving(actor_type, shard),
         };
-        let routes: Vec<_> = (0..self.config.shard_count).map(route).collect();
+        let routes: Vec<_> = (0..self.config.values().shard_count).map(route).collect();
         let live_nodes = region.live_nodes().iter();
         let timeout = |is_impaired| match is_impaired {
-            true => self.config.impaired_handoff_timeout,
-            false => self.config.handoff_timeout,
+            true => self.config.values().impaired_handoff_timeout,
+            false => self.config.values().handoff_timeout,
         };
         let live_nodes =
             live_nodes.map(|(it, impaired)| (it.name().to_owned(), timeout(*impaired)));
@@ -132,7 +133,7 @@ impl RoutingTable {
 
     pub(super) fn forced_handoff_limit(&self) -> Option<Duration> {
         let is_impaired = self.is_impaired.load(Ordering::Relaxed);
-        is_impaired.then_some(self.config.impaired_handoff_timeout)
+        is_impaired.then_some(self.config.values().impaired_handoff_timeout)
     }
 
     /// Returns the actor types that this node has started, with their routers.
@@ -158,7 +159,7 @@ impl RoutingTable {
     }
 
     pub(super) fn shard_of(&self, key: &(impl Display + ?Sized)) -> u32 {
-        shard_of(&key.to_string(), self.config.shard_count)
+        shard_of(&key.to_string(), self.config.values().shard_count)
     }
 
     /// Returns the epoch of `shard` if this node owns it and the lease is valid.
@@ -170,14 +171,14 @@ impl RoutingTable {
     pub(super) fn owned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         let (region, now) = (self.region.lock(), self.started_at.elapsed());
         let epoch = |shard| region.owned_epoch(now, actor_type, shard);
-        (0..self.config.shard_count).map(epoch).collect()
+        (0..self.config.values().shard_count).map(epoch).collect()
     }
 
     /// Returns the last known owner of each shard.
     pub(super) fn owners(&self, actor_type: &str) -> Vec<Option<MemberId>> {
         let region = self.region.lock();
         let owner = |shard| Some(region.last_owner(actor_type, shard)?.node.clone());
-        (0..self.config.shard_count).map(owner).collect()
+        (0..self.config.values().shard_count).map(owner).collect()
     }
 
     /// Returns the epoch of `shard` if it was last assigned to this node, even without a lease.
@@ -188,7 +189,7 @@ impl RoutingTable {
     pub(super) fn assigned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         let region = self.region.lock();
         let epoch = |shard| self.local_epoch(&region, actor_type, shard);
-        (0..self.config.shard_count).map(epoch).collect()
+        (0..self.config.values().shard_count).map(epoch).collect()
     }
 
     fn local_epoch(&self, region: &ShardRegion<MemberId>, name: &str, shard: u32) -> Option<u64> {
@@ -207,7 +208,7 @@ impl RoutingTable {
             select(pin!(changed), pin!(expired)).await;
         }
         // A sender that has not learned of the move within a lease has stopped sending.
-        let (routers, grace) = (self.routers(), self.config.lease_duration);
+        let (routers, grace) = (self.routers(), self.config.values().lease_duration);
         join_all(routers.into_iter().map(|(_, router)| router.settle(grace))).await;
     }
 

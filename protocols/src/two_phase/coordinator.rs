@@ -11,11 +11,11 @@ use greenroom::codec::{self, CodecError};
 use greenroom::{
     ActorRef, ActorResult, AskError, Context, Failure, Outcome, Reply, SpawnError, System,
 };
-use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::two_phase::{
     CommitError, Coordinator as Machine, CoordinatorInput, CoordinatorOutput, NoVoteReason,
     TwoPhaseConfig,
 };
+use greenroom_protocols_core::{ConfigError, ConfigExt};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -141,7 +141,7 @@ impl Coordinator {
         backend: DecisionBackend,
         config: TwoPhaseConfig,
     ) -> Result<Self, SpawnError> {
-        let conflict_retry_timeout = config.prepare_timeout;
+        let conflict_retry_timeout = config.values().prepare_timeout;
         let factory = CoordinatorFactory {
             backend,
             config,

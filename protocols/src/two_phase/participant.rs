@@ -7,6 +7,7 @@ use std::time::Duration;
 use greenroom::{
     ActorRef, ActorResult, AskError, Context, Failure, Reply, SpawnError, System, codec,
 };
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::two_phase::{
     Decision, Participant as Machine, ParticipantInput, ParticipantOutput, TwoPhaseConfig,
 };
@@ -233,8 +234,8 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
     ) -> Result<(EndpointName, Driver<ParticipantHost<P>>), Failure> {
         let Self(resource, config) = self;
         let log = resource.recover(name).await?;
-        let mut config = config.clone();
-        config.max_in_flight = config.max_in_flight.min(MAX_IN_FLIGHT);
+        let max_in_flight = config.values().max_in_flight.min(MAX_IN_FLIGHT);
+        let config = config.clone().max_in_flight(max_in_flight);
         let machine = Machine::open(Duration::ZERO, log, config).with_jitter(jitter_seed);
         let host = ParticipantHost {
             resource: Arc::clone(resource),

@@ -116,7 +116,7 @@ pub enum DatabaseError {
 
 impl<W: SqlOperation> PostgresResource<W> {
     /// Creates a resource manager, which connects when its participant is
-    /// [opened](super::ParticipantKeyExt::open). See [`postgres`](crate::postgres::guide) for
+    /// opened by `Cluster::participant`. See [`postgres`](crate::postgres::guide) for
     /// outages, fencing and connection poolers.
     ///
     /// ```

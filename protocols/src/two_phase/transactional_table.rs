@@ -238,7 +238,7 @@ impl<W: TableOperation> TransactionalTable<W> {
     }
 
     /// Returns a copy of all committed rows. The result is empty until the table's participant has
-    /// been [opened](super::ParticipantKeyExt::open).
+    /// been opened by `Cluster::participant`.
     ///
     /// # Cancel safety
     ///

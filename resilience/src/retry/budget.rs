@@ -142,6 +142,7 @@ impl RetryBudgetConfig {
 /// # Examples
 ///
 /// ```
+/// # #[cfg(feature = "unstable")] {
 /// use std::time::Duration;
 ///
 /// use greenroom_resilience::retry::RetryBudgetConfig;
@@ -155,6 +156,7 @@ impl RetryBudgetConfig {
 /// assert!(budget.try_withdraw(now));
 /// assert!(budget.try_withdraw(now));
 /// assert!(!budget.try_withdraw(now), "four calls allow only two retries");
+/// # }
 /// ```
 #[derive(Clone)]
 pub struct RetryBudget {

@@ -120,6 +120,7 @@ impl Default for CodelConfig {
 /// # Examples
 ///
 /// ```
+/// # #[cfg(feature = "unstable")] {
 /// use std::time::Duration;
 ///
 /// use greenroom_resilience::Criticality;
@@ -132,6 +133,7 @@ impl Default for CodelConfig {
 /// let served = (0..=11).map(|call| codel.admit(ms(20), Criticality::Critical, ms(call * 10)));
 /// let served: Vec<bool> = served.collect();
 /// assert_eq!(served.iter().filter(|served| !**served).count(), 2, "shedding starts at 100 ms");
+/// # }
 /// ```
 #[derive(Debug, Clone)]
 pub struct Codel {

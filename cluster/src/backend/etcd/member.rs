@@ -10,11 +10,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::select;
 use greenroom::Failure;
-use greenroom_protocols::Membership;
 use greenroom_protocols::host::Retry;
 use greenroom_protocols::journal::JournalError;
 use greenroom_protocols::replicated_log::external::{ExternalLogExt, LogStore, StoreError};
 use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
+use greenroom_protocols::{ConfigExt, Membership};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -64,7 +64,7 @@ impl Etcd {
         let (node, advertise) = (&local.node, local.topology.advertise.as_deref());
         let client = Arc::new(Client::new(&config.etcd, &config.cluster_name)?);
         let settings = Settings {
-            shard_count: config.sharding.shard_count,
+            shard_count: config.sharding.values().shard_count,
             cluster_id: config.cluster_id,
             has_lost_data: false,
         };

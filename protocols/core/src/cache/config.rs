@@ -12,16 +12,12 @@ use crate::config_error::{ConfigError, ConfigErrorExt};
 pub struct DistributedCacheConfig {
     pub(crate) ttl: Duration,
     pub(crate) replication_factor: usize,
-    #[doc(hidden)]
-    pub max_bytes: u64,
-    #[doc(hidden)]
-    pub max_value_bytes: usize,
-    #[doc(hidden)]
-    pub load_timeout: Duration,
+    pub(crate) max_bytes: u64,
+    pub(crate) max_value_bytes: usize,
+    pub(crate) load_timeout: Duration,
     pub(crate) max_loads: usize,
     pub(crate) heartbeat_interval: Duration,
-    #[doc(hidden)]
-    pub retained_invalidations: usize,
+    pub(crate) retained_invalidations: usize,
     pub(crate) shard_count: u32,
 }
 

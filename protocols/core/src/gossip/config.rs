@@ -10,8 +10,7 @@ use crate::config_error::{ConfigError, ConfigErrorExt};
 #[must_use]
 #[non_exhaustive]
 pub struct GossipConfig {
-    #[doc(hidden)]
-    pub cluster_name: String,
+    pub(crate) cluster_name: String,
     pub(crate) probe_interval: Duration,
     pub(crate) probe_timeout: Duration,
     pub(crate) indirect_checks: usize,
@@ -20,12 +19,10 @@ pub struct GossipConfig {
     pub(crate) gossip_interval: Duration,
     pub(crate) fanout: usize,
     pub(crate) retransmit_mult: u32,
-    #[doc(hidden)]
-    pub max_piggyback_bytes: usize,
+    pub(crate) max_piggyback_bytes: usize,
     pub(crate) reconnect_interval: Duration,
     pub(crate) tombstone_timeout: Duration,
-    #[doc(hidden)]
-    pub max_members: usize,
+    pub(crate) max_members: usize,
 }
 
 impl Default for GossipConfig {

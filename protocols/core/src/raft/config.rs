@@ -13,19 +13,14 @@ use crate::config_error::{ConfigError, ConfigErrorExt};
 #[must_use]
 #[non_exhaustive]
 pub struct RaftConfig {
-    #[doc(hidden)]
-    pub heartbeat_interval: Duration,
-    #[doc(hidden)]
-    pub election_timeout_min: Duration,
-    #[doc(hidden)]
-    pub election_timeout_max: Duration,
+    pub(crate) heartbeat_interval: Duration,
+    pub(crate) election_timeout_min: Duration,
+    pub(crate) election_timeout_max: Duration,
     pub(crate) max_clock_drift_ppm: u32,
     pub(crate) lease_margin: Duration,
     pub(crate) lease_reads: bool,
-    #[doc(hidden)]
-    pub max_command_size: u32,
-    #[doc(hidden)]
-    pub max_size_per_msg: usize,
+    pub(crate) max_command_size: u32,
+    pub(crate) max_size_per_msg: usize,
     pub(crate) max_inflight_msgs: usize,
     pub(crate) max_inflight_writes: usize,
     pub(crate) max_uncommitted_size: usize,

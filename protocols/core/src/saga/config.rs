@@ -15,14 +15,11 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 #[must_use]
 #[non_exhaustive]
 pub struct StepConfig {
-    #[doc(hidden)]
-    pub initial_backoff: Duration,
-    #[doc(hidden)]
-    pub max_backoff: Duration,
+    pub(crate) initial_backoff: Duration,
+    pub(crate) max_backoff: Duration,
     pub(crate) max_attempts: u32,
     pub(crate) max_compensation_attempts: u32,
-    #[doc(hidden)]
-    pub attempt_timeout: Duration,
+    pub(crate) attempt_timeout: Duration,
 }
 
 impl Default for StepConfig {
@@ -99,18 +96,12 @@ impl StepConfig {
 #[must_use]
 #[non_exhaustive]
 pub struct SagaConfig {
-    #[doc(hidden)]
-    pub steps: StepConfig,
-    #[doc(hidden)]
-    pub deadline: Option<Duration>,
-    #[doc(hidden)]
-    pub retention: Duration,
-    #[doc(hidden)]
-    pub history_retention: Duration,
-    #[doc(hidden)]
-    pub max_running: usize,
-    #[doc(hidden)]
-    pub max_due_timers: usize,
+    pub(crate) steps: StepConfig,
+    pub(crate) deadline: Option<Duration>,
+    pub(crate) retention: Duration,
+    pub(crate) history_retention: Duration,
+    pub(crate) max_running: usize,
+    pub(crate) max_due_timers: usize,
 }
 
 impl Default for SagaConfig {

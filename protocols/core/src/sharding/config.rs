@@ -10,21 +10,14 @@ use super::Hashing;
 #[must_use]
 #[non_exhaustive]
 pub struct ShardingConfig {
-    #[doc(hidden)]
-    pub shard_count: u32,
-    #[doc(hidden)]
-    pub lease_duration: Duration,
+    pub(crate) shard_count: u32,
+    pub(crate) lease_duration: Duration,
     pub(crate) hashing: Hashing,
-    #[doc(hidden)]
-    pub partition_starts: Vec<u32>,
-    #[doc(hidden)]
-    pub buffer_size: usize,
-    #[doc(hidden)]
-    pub handoff_timeout: Duration,
-    #[doc(hidden)]
-    pub impaired_handoff_timeout: Duration,
-    #[doc(hidden)]
-    pub max_clock_offset: Duration,
+    pub(crate) partition_starts: Vec<u32>,
+    pub(crate) buffer_size: usize,
+    pub(crate) handoff_timeout: Duration,
+    pub(crate) impaired_handoff_timeout: Duration,
+    pub(crate) max_clock_offset: Duration,
 }
 
 impl Default for ShardingConfig {

@@ -12,15 +12,11 @@ use crate::backoff::{exponential_backoff, jittered};
 #[must_use]
 #[non_exhaustive]
 pub struct TwoPhaseConfig {
-    #[doc(hidden)]
-    pub resend_interval: Duration,
-    #[doc(hidden)]
-    pub prepare_timeout: Duration,
-    #[doc(hidden)]
-    pub presumption: Presumption,
+    pub(crate) resend_interval: Duration,
+    pub(crate) prepare_timeout: Duration,
+    pub(crate) presumption: Presumption,
     pub(crate) read_only_optimization: bool,
-    #[doc(hidden)]
-    pub max_in_flight: usize,
+    pub(crate) max_in_flight: usize,
     pub(crate) max_coordinators: usize,
 }
 

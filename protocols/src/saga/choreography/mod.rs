@@ -25,6 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::codec::{self, Stored};
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::saga::SagaOutcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -248,7 +249,7 @@ impl Service {
                 input: input.clone(),
                 fingerprint: definition.fingerprint,
                 participants: self.entity_types(definition).collect(),
-                retention: definition.config.retention,
+                retention: definition.config.values().retention,
             });
             let entry = runtime.entities::<Entry>();
             let entry = entry.get(&Entry::key(&self.name, &id));

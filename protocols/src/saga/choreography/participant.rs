@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use greenroom::Failure;
 use greenroom::codec::{self, CodecError};
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::saga::{IdempotencyKey, Progress, StepAction, StepKind, StepStatus};
 use greenroom_resilience::{Backoff, Jitter};
 use serde::{Deserialize, Serialize};
@@ -75,7 +76,7 @@ impl Participant {
         step: &str,
     ) -> Result<(), SagaError> {
         let (definition, index) = service.find_step(step)?;
-        let config = definition.plan.config(index);
+        let config = definition.plan.config(index).values();
         let delays = config.initial_backoff.min(config.max_backoff)..=config.max_backoff;
         let kinds = [EXECUTE, COMPENSATE].map(|name| TaskKind {
             timeout: config.attempt_timeout,

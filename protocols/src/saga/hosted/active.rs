@@ -15,6 +15,7 @@ use greenroom::codec;
 use greenroom::panic::catch_panic;
 use greenroom::trace::TraceParent;
 use greenroom_machine::Machine;
+use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::saga::{
     AbortCause, Input, Saga, SagaLogRecord, SagaOutcome, SignalState, StepKind, StepOutcome,
     StepState,
@@ -235,7 +236,7 @@ impl Active {
         let latest = log.iter().map(|entry| entry.time).max();
         let now = latest.unwrap_or(0).max(sagas.host.wall_time()) - started_at;
         let now = Duration::from_millis(now);
-        if start.deadline != definition.config.deadline {
+        if start.deadline != definition.config.values().deadline {
             Arc::make_mut(&mut plan).set_deadline(start.deadline);
         }
         let retries = failures
@@ -395,7 +396,7 @@ impl Active {
                 .map_ok(|()| Bytes::new())
                 .boxed(),
         };
-        let limit = definition.plan.config(step).attempt_timeout;
+        let limit = definition.plan.config(step).values().attempt_timeout;
         let (call, abort) = abortable(guard(call, limit, span));
         self.attempts.push(RunningAttempt {
             step,

@@ -9,6 +9,7 @@ use greenroom::testkit::{for_seeds, run_cluster};
 use greenroom_protocols::replicated_log::{
     KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicatedLogExt,
 };
+use greenroom_protocols_core::ConfigExt;
 use tokio::time::{Instant, sleep};
 
 use super::support::{Command, NODES, Registers, TestReplicas};
@@ -224,7 +225,8 @@ fn earlier_follower_restart_does_not_delay_election() {
             cluster.restart(other.expect("there are three nodes")).await;
             sleep(Duration::from_secs(5)).await;
             cluster.kill(leader);
-            sleep(RaftConfig::default().election_timeout_max + Duration::from_millis(100)).await;
+            sleep(RaftConfig::default().values().election_timeout_max + Duration::from_millis(100))
+                .await;
             for name in NODES.into_iter().filter(|name| *name != leader) {
                 let log = replicas.log(name);
                 let raft = log.raft_handle().expect("the backend is embedded Raft");

@@ -17,12 +17,9 @@ const MAX_DURATION: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 #[must_use]
 #[non_exhaustive]
 pub struct ReplicatorConfig {
-    #[doc(hidden)]
-    pub is_durable: bool,
-    #[doc(hidden)]
-    pub initial_nodes: Vec<NodeName>,
-    #[doc(hidden)]
-    pub request_timeout: Duration,
+    pub(crate) is_durable: bool,
+    pub(crate) initial_nodes: Vec<NodeName>,
+    pub(crate) request_timeout: Duration,
     pub(crate) retransmit_interval: Duration,
     pub(crate) prune_after: Duration,
     pub(crate) max_update_bytes: usize,

@@ -1,0 +1,96 @@
+//! [`ConfigExt`]: lets the hosts of the protocols read settings, whose fields users must not see.
+
+use std::time::Duration;
+
+use greenroom_machine::NodeName;
+
+use crate::cache::DistributedCacheConfig;
+use crate::crdt::replicator::ReplicatorConfig;
+use crate::gossip::GossipConfig;
+use crate::raft::RaftConfig;
+use crate::saga::{SagaConfig, StepConfig};
+use crate::sharding::ShardingConfig;
+use crate::two_phase::TwoPhaseConfig;
+
+/// Reads the settings of a configuration. Its setters already have their names.
+pub trait ConfigExt {
+    /// A struct with a public field for each setting that other crates need.
+    type Values;
+
+    /// Returns a copy of those settings.
+    fn values(&self) -> Self::Values;
+}
+
+macro_rules! values {
+    ($config:ident => $values:ident { $($field:ident: $type:ty,)* }) => {
+        #[derive(Debug)]
+        pub struct $values {
+            $(pub $field: $type,)*
+        }
+
+        #[doc(hidden)]
+        impl ConfigExt for $config {
+            type Values = $values;
+
+            #[inline]
+            fn values(&self) -> $values {
+                $values { $($field: self.$field.clone(),)* }
+            }
+        }
+    };
+}
+
+values!(DistributedCacheConfig => DistributedCacheValues {
+    max_bytes: u64,
+    max_value_bytes: usize,
+    load_timeout: Duration,
+    retained_invalidations: usize,
+});
+
+values!(ReplicatorConfig => ReplicatorValues {
+    is_durable: bool,
+    initial_nodes: Vec<NodeName>,
+    request_timeout: Duration,
+});
+
+values!(GossipConfig => GossipValues {
+    max_piggyback_bytes: usize,
+    max_members: usize,
+});
+
+values!(RaftConfig => RaftValues {
+    heartbeat_interval: Duration,
+    election_timeout_min: Duration,
+    election_timeout_max: Duration,
+    max_command_size: u32,
+    max_size_per_msg: usize,
+});
+
+values!(StepConfig => StepValues {
+    initial_backoff: Duration,
+    max_backoff: Duration,
+    attempt_timeout: Duration,
+});
+
+values!(SagaConfig => SagaValues {
+    deadline: Option<Duration>,
+    retention: Duration,
+    history_retention: Duration,
+    max_running: usize,
+    max_due_timers: usize,
+});
+
+values!(ShardingConfig => ShardingValues {
+    shard_count: u32,
+    lease_duration: Duration,
+    buffer_size: usize,
+    handoff_timeout: Duration,
+    impaired_handoff_timeout: Duration,
+    max_clock_offset: Duration,
+});
+
+values!(TwoPhaseConfig => TwoPhaseValues {
+    resend_interval: Duration,
+    prepare_timeout: Duration,
+    max_in_flight: usize,
+});
