@@ -8,7 +8,7 @@ use greenroom::remote::Node;
 use greenroom::replicated_log::ReplicatedLog;
 use greenroom::sharding::ShardingConfig;
 use greenroom::unstable::journal::{JournalStore, MemoryStorage};
-use greenroom::unstable::replicated_log::MemberKind;
+use greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogExt};
 use greenroom::unstable::sharding::{ShardMap, Sharding};
 use greenroom::{KeyedActors, System};
 use greenroom_benches::BoxError;

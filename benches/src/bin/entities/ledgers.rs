@@ -10,6 +10,7 @@ use futures::future::try_join_all;
 use greenroom::cluster::ClusterBuilder;
 use greenroom::durable::{DurableEntity, EntityRef};
 use greenroom::prelude::*;
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom_benches::{BoxError, check_eq, clock};
 use tempfile::TempDir;
 use tokio::time::sleep;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use greenroom::durable::DurableEntity as _;
 use greenroom::prelude::*;
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom_benches::{BenchRuntime, BoxError, rss};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

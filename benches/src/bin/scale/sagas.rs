@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use greenroom::prelude::*;
 use greenroom::saga::{AdmissionConfig, SagaDefinition, SagaError, SagaSignal, Sagas, StepContext};
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom_benches::{BoxError, clock};
 use serde::{Deserialize, Serialize};
 
