@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::postgres::Postgres;
+use greenroom::saga::AdmissionConfig;
 use greenroom::two_phase::{ParticipantKey, PostgresResource, SqlOperation, TwoPhaseConfig};
 use greenroom::{ActorResult, System};
 use greenroom_support::postgres::Server;
@@ -73,6 +74,12 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
     let url = server.connection_string();
     let nodes = join_all(VOTERS.map(|name| start(deployment.builder(name).postgres(&url)))).await;
     let orders = join_all(nodes.iter().map(|node| services.orders(node, 1))).await;
+    // A start waits for its partition to get an owner. Those that queue behind it would be refused
+    // if that is slow, so admit the whole burst.
+    let admission = AdmissionConfig::default().concurrency(40..=40);
+    for sagas in &orders {
+        sagas.set_admission(&admission).unwrap();
+    }
     start_all(&orders[0], 0..40).await;
 
     // With an equal weight, its random share of the shards can miss all partitions of the sagas.
