@@ -15,6 +15,19 @@ impl Cluster {
         }
     }
 
+    /// Makes all nodes healthy. Until then, a leader can retry a transfer at any time, and its
+    /// successor commits a new entry.
+    fn restore_health(&mut self) {
+        for node in self.nodes.clone() {
+            if self
+                .raft(node)
+                .is_some_and(|it| it.health != Health::Healthy)
+            {
+                self.input(node, Input::SetHealth(Health::Healthy));
+            }
+        }
+    }
+
     /// Runs until a voter is the leader, since the current leader may have been removed or demoted.
     /// Panics after 5 s.
     fn expect_voter_leader(&mut self) {
@@ -45,6 +58,7 @@ impl Cluster {
             self.run(ms(100));
         }
         self.expect_voter_leader();
+        self.restore_health();
         // All members must converge on the same commit index.
         self.run(ms(3_000));
         let commits = self.nodes.iter().filter_map(|node| self.raft(*node));
