@@ -110,8 +110,7 @@ pub(super) async fn run_coordinator(
         };
         let serve = async {
             match host.spawn(&system).await {
-                Ok(actor) => {
-                    let _unpublish = UnpublishOnDrop(&routing, &name);
+                Ok((actor, _registration)) => {
                     actor.0.terminated().await;
                 }
                 Err(error) if warnings.admit().is_some() => {
@@ -131,19 +130,35 @@ pub(super) async fn run_coordinator(
     }
 }
 
-/// A guard that unpublishes the shard coordinator's name when dropped, so that other nodes no
-/// longer find it on this node.
-struct UnpublishOnDrop<'a>(&'a RoutingTable, &'a str);
+/// Marks this node as the one that runs the shard coordinator. Dropping it also unpublishes the
+/// coordinator's name, so that other nodes no longer find it here.
+struct Registration {
+    routing: Arc<RoutingTable>,
+    name: String,
+}
 
-impl Drop for UnpublishOnDrop<'_> {
+impl Registration {
+    fn new(host: &CoordinatorHost) -> Self {
+        *host.routing.reports.lock() = Some(Reports::new());
+        Self {
+            routing: Arc::clone(&host.routing),
+            name: host.name.clone(),
+        }
+    }
+}
+
+impl Drop for Registration {
     fn drop(&mut self) {
-        self.0.node.unpublish(self.1);
-        *self.0.reports.lock() = None;
+        self.routing.node.unpublish(&self.name);
+        *self.routing.reports.lock() = None;
     }
 }
 
 impl CoordinatorHost {
-    async fn spawn(self, system: &System) -> Result<KillOnDrop<DriverMsg<Self>>, CoordinatorError> {
+    async fn spawn(
+        self,
+        system: &System,
+    ) -> Result<(KillOnDrop<DriverMsg<Self>>, Registration), CoordinatorError> {
         // Fence previous coordinators: from now on, only this one can change the shard map.
         let epoch = self
             .log
@@ -163,9 +178,12 @@ impl CoordinatorHost {
             coordinator.end_leases(|member| member.name == own.name && member != own);
         }
         let name = format!("{}-coordinator-{epoch}", self.name);
+        // Before the start, which can fail or be cancelled after it has published the name.
+        let registration = Registration::new(&self);
         let driver = Driver::with_start_time(Instant::now(), coordinator, self);
         let spawn = system.spawn(name, once(driver));
-        Ok(KillOnDrop(spawn.restart(RestartType::Temporary).await?))
+        let actor = spawn.restart(RestartType::Temporary).await?;
+        Ok((KillOnDrop(actor), registration))
     }
 
     async fn is_sole_voter(&self) -> Result<bool, ProposeError> {
@@ -245,7 +263,6 @@ impl Host for CoordinatorHost {
         self.routing.node.publish(self.name.clone(), &inbox);
         *self.routing.local_coordinator.lock() = Some(inbox);
         self.routing.coordinator_started.notify_waiters();
-        *self.routing.reports.lock() = Some(Reports::new());
         Ok(())
     }
 

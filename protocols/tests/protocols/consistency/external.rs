@@ -38,7 +38,7 @@ impl Store {
         system: &System,
         cluster_id: u8,
     ) -> ReplicatedLog<A> {
-        let election = Follower(LeaderLease::new(Instant::now()));
+        let election = ManualElection(LeaderLease::new(Instant::now()));
         let floor = token_floor(cluster_id);
         ReplicatedLog::from_store(system, "log", self.clone(), election, floor)
     }
@@ -70,18 +70,19 @@ impl LogStore for Store {
     }
 
     fn read_snapshot(&self) -> BoxFuture<'_, Result<Bytes, StoreError>> {
-        unreachable!("no replica is the leader, so there are no snapshots")
+        unreachable!("no leader has enough entries for a snapshot")
     }
 
     fn write_snapshot(&self, _: u64, _: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
-        unreachable!("no replica is the leader, so there are no snapshots")
+        unreachable!("no leader has enough entries for a snapshot")
     }
 }
 
+/// An election whose lease changes only if the test changes it.
 #[derive(Debug)]
-struct Follower(Arc<LeaderLease>);
+pub(crate) struct ManualElection(pub(crate) Arc<LeaderLease>);
 
-impl Election for Follower {
+impl Election for ManualElection {
     fn lease(&self) -> &Arc<LeaderLease> {
         &self.0
     }
