@@ -16,7 +16,9 @@ use greenroom::durable::{EntityContext, Schedule, entity};
 use greenroom::pbft::{PbftConfig, SigningKey};
 use greenroom::replicated_log::StateMachine;
 use greenroom::testkit::MemoryNetwork;
-use greenroom::two_phase::{ParticipantKey, TableOperation, TableTransaction, TransactionalTable};
+use greenroom::two_phase::{
+    ParticipantKey, TableOperation, TableTransaction, TransactionalTable, TwoPhaseConfig,
+};
 use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom::{ActorResult, Failure, System};
 use serde::{Deserialize, Serialize};
@@ -29,11 +31,15 @@ use crate::shop::{VOTERS, add, counters, eventually, start_in, stop, wait_until_
 /// PBFT needs four.
 const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 
+/// Also for single requests: on PostgreSQL, a write queues behind the recovery of the node's other
+/// journals, and each round trip waits for the one thread that runs all nodes.
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// Timeouts that a busy machine does not trigger.
 const SHARDING: &str = "sharding = {shard_count = 4, lease_duration = '3s'}";
-const RAFT: &str = "raft = {election_timeout_min = '1s', election_timeout_max = '2s'}";
+const RAFT: &str = "raft.heartbeat_interval = '200ms'
+    raft.election_timeout_min = '1s'
+    raft.election_timeout_max = '2s'";
 
 /// Starts a component, and writes to it in the run with the given number. Returns a number that is
 /// higher than in the previous run only if the data of that run has survived.
@@ -177,8 +183,8 @@ async fn pbft(nodes: &[Cluster]) -> Result<u64, Failure> {
 }
 
 async fn replicator(nodes: &[Cluster]) -> Result<u64, Failure> {
-    let start =
-        |node| Cluster::replicator::<u8, GCounter>(node, "hits", ReplicatorConfig::durable());
+    let config = || ReplicatorConfig::durable().request_timeout(DEADLINE);
+    let start = |node| Cluster::replicator::<u8, GCounter>(node, "hits", config());
     let hits = try_join_all(nodes.iter().map(start)).await?;
     hits[0].update(0, 1, CrdtConsistency::Local).await?;
     let has_majority = async || hits[0].keys(CrdtConsistency::Majority).await.is_ok();
@@ -205,6 +211,7 @@ async fn run_cluster(
         let (network, builder) = (network.clone(), Cluster::builder().toml(SHARDING));
         let builder = builder.node_name(name).listen(format!("{name}:7000"));
         let builder = builder.data_dir(directory.join(name));
+        let builder = builder.two_phase(TwoPhaseConfig::default().prepare_timeout(DEADLINE));
         // The components start only once the nodes are ready.
         let builder = builder.toml("health.allow_stranded = true");
         let builder = backend(builder).configure_node(move |node| node.with_network(&network));
