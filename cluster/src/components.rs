@@ -381,7 +381,7 @@ impl Cluster {
             let (system, actor_name) = (self.system().clone(), format!("singleton-{name}"));
             self.tasks().spawn("singleton", async move {
                 match election.singleton(&system, &actor_name, factory).await {
-                    Ok(()) | Err(SpawnError::ShuttingDown | SpawnError::Stopped) => {}
+                    Ok(()) | Err(SpawnError::ShuttingDown) => {}
                     // This node could be the leader without running the singleton.
                     Err(error) => system.fail(ClusterError::start(&actor_name, error)),
                 }

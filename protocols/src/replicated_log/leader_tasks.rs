@@ -207,6 +207,7 @@ impl LeaderElection {
         factory: impl Fn(Leadership) -> B + Clone + Send + 'static,
     ) -> Result<(), SpawnError> {
         const RESTART_DELAY: Duration = Duration::from_secs(1);
+        let mut has_cancelled_start = false;
         while let Ok(leadership) = self.wait_for_leadership().await {
             let Some(_running) = self.lease.start_singleton(system.stop_grace()) else {
                 break;
@@ -217,6 +218,7 @@ impl LeaderElection {
             // Leadership can be lost while a slow actor is still starting.
             match select(start, pin!(leadership.lost())).await {
                 Either::Left((Ok(actor), lost)) => {
+                    has_cancelled_start = false;
                     let guard = KillOnDrop(actor);
                     let restart = async {
                         let must_stop = pin!(self.lease.singletons_must_stop());
@@ -232,16 +234,18 @@ impl LeaderElection {
                     guard.0.kill();
                     guard.0.terminated().await;
                 }
-                Either::Left((Err(SpawnError::Failed(failure)), _)) => {
-                    tracing::error!(
-                        name,
-                        failure = format_args!("{failure:#}"),
-                        "singleton failed to start; retrying in 1 s"
-                    );
+                Either::Left((Err(error), _)) => {
+                    let failure = match error {
+                        SpawnError::Failed(failure) => format!("{failure:#}"),
+                        SpawnError::Stopped => error.to_string(),
+                        // The actor of a cancelled start keeps its name until it has terminated.
+                        SpawnError::NameTaken(_) if has_cancelled_start => error.to_string(),
+                        _ => return Err(error),
+                    };
+                    tracing::error!(name, %failure, "singleton failed to start; retrying in 1 s");
                     sleep(RESTART_DELAY).await;
                 }
-                Either::Left((Err(error), _)) => return Err(error),
-                Either::Right(_) => {}
+                Either::Right(_) => has_cancelled_start = true,
             }
         }
         Ok(())

@@ -11,5 +11,6 @@ mod panics;
 mod power_loss;
 mod restarts;
 mod sessions_and_locks;
+mod singleton_start;
 mod snapshots;
 pub(crate) mod support;
