@@ -143,6 +143,7 @@ async fn entities(nodes: &[Cluster]) -> Result<u64, Failure> {
 async fn sagas(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
     let services = Services::default();
     let orders = join_all(nodes.iter().map(|node| services.orders(node, 1))).await;
+    orders[0].set_timeout(DEADLINE);
     crate::orders::run_order(&orders[0], run).await?;
     let outcomes = try_join_all((0..=run).map(|id| orders[0].outcome(id.to_string()))).await?;
     Ok(outcomes.iter().flatten().count() as u64)
