@@ -1,6 +1,6 @@
 //! The check that a cluster finishes its work once the faults have ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use greenroom::Failure;
@@ -85,6 +85,7 @@ impl Nodes {
             }
             clusters.push(cluster);
         }
+        unfinished.extend(unowned_shards(&clusters));
         let Some(first) = clusters.first().filter(|_| unfinished.is_empty()) else {
             return Ok(unfinished);
         };
@@ -105,4 +106,21 @@ impl Nodes {
         self.monitor.check_store(&store).await?;
         Ok(unfinished)
     }
+}
+
+/// Describes the actor types that have a shard between two owners. No node knows of its timers,
+/// messages and tasks then, although all nodes can be ready.
+fn unowned_shards(clusters: &[Cluster]) -> BTreeSet<String> {
+    let nodes = || clusters.iter().filter_map(|it| it.backend().sharding());
+    let mut unowned = BTreeSet::new();
+    for node in nodes() {
+        for name in node.actor_types() {
+            let assigned = node.owners(&name).iter().flatten().count();
+            let owned: usize = nodes().map(|it| it.local_shard_count(&name)).sum();
+            if owned < assigned && !node.is_unhosted(&name) {
+                unowned.insert(format!("a shard of {name} has no owner"));
+            }
+        }
+    }
+    unowned
 }

@@ -527,6 +527,25 @@ fn unfinished_work_is_listed() {
 }
 
 #[test]
+fn settle_waits_for_the_timers_of_shards_between_two_owners() {
+    let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
+    let simulation = Simulation::new(3, setup).repeat_every(0);
+    simulation.run(0..1, async |sim| {
+        let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
+        for (round, fault) in (1..).zip([Crash(1), Crash(2), Stop(1)]) {
+            let counters = sim.node(0).await;
+            let timers = keys.map(async |key| counters.get(key).add_after(SECOND / 10, 1).await);
+            assert!(join_all(timers).await.iter().all(Result::is_ok));
+            sim.inject_for(fault.clone(), SECOND / 10).await;
+            sim.settle().await;
+            let counts = join_all(keys.map(|key| add(&counters, key, 0)));
+            let counts = timeout(SECOND / 4, counts).await;
+            assert_eq!(counts, Ok(vec![round; keys.len()]), "{fault}");
+        }
+    });
+}
+
+#[test]
 fn lost_write_is_reported() {
     let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
     let report = report(Simulation::new(1, setup), async |sim| {
