@@ -60,7 +60,10 @@ async fn wait_for_text(browser: &WebDriver, selector: &str, text: &str) -> WebDr
     // The page can remove an element between the search for it and the read of its text.
     let query = browser.query(By::Css(selector)).ignore_errors(true);
     let query = query.wait(WAIT_TIMEOUT, Duration::from_millis(200));
-    query.with_text(text.match_partial()).first().await?;
+    if !query.with_text(text.match_partial()).exists().await? {
+        let page = browser.find(By::Tag("body")).await?.text().await?;
+        panic!("{selector} does not contain {text:?} after {WAIT_TIMEOUT:?}:\n{page}");
+    }
     Ok(())
 }
 
