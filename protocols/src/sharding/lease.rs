@@ -55,6 +55,7 @@ impl ShardLease {
 mod tests {
     use std::time::Duration;
 
+    use futures::FutureExt;
     use greenroom::System;
     use greenroom::remote::Node;
     use greenroom_machine::Machine;
@@ -84,7 +85,9 @@ mod tests {
         tokio::time::advance(duration).await;
         let lease = ShardLease::new(&routing, &Arc::from("carts"), 0);
         assert_eq!(lease.epoch(), None);
+        let changed = routing.changed.notified();
         region.handle(read_at, RegionInput::Granted(2, LeaseGrant::default()));
         assert_eq!(lease.epoch(), Some(Epoch::new(0, 7)));
+        assert!(changed.now_or_never().is_some(), "nobody learns of it");
     }
 }

@@ -279,8 +279,13 @@ impl SharedRegion {
                 .iter()
                 .filter_map(|(name, it)| Some((name, it.upgrade()?)))
         };
-        let (mut region, mut has_changed) = (routing.region.lock(), false);
+        let mut region = routing.region.lock();
+        let old_expiry = region.lease_expiry();
         change(&mut region);
+        // The lease can expire after the driver has read the clock. The region then overlooks the
+        // lapse, but other threads may have seen it, and wait for its end.
+        let mut has_changed =
+            region.lease_expiry() > old_expiry && routing.started_at.elapsed() >= old_expiry;
         let outputs: Vec<_> = std::iter::from_fn(|| region.poll_output()).collect();
         drop(region);
         for output in outputs {
