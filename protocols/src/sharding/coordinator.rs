@@ -149,8 +149,9 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.routing.node.unpublish(&self.name);
+        // First, so that an actor that is still starting does not publish the name afterwards.
         *self.routing.reports.lock() = None;
+        self.routing.node.unpublish(&self.name);
     }
 }
 
@@ -260,9 +261,13 @@ impl Host for CoordinatorHost {
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         let inbox: ActorRef<RenewLease> =
             ctx.adapt(|request| DriverMsg::Host(CoordinatorMsg::RenewLease(request)))?;
-        self.routing.node.publish(self.name.clone(), &inbox);
-        *self.routing.local_coordinator.lock() = Some(inbox);
-        self.routing.coordinator_started.notify_waiters();
+        // This also runs if the start was cancelled, which has dropped the `Registration`.
+        let reports = self.routing.reports.lock();
+        if reports.is_some() {
+            self.routing.node.publish(self.name.clone(), &inbox);
+            *self.routing.local_coordinator.lock() = Some(inbox);
+            self.routing.coordinator_started.notify_waiters();
+        }
         Ok(())
     }
 
@@ -326,5 +331,45 @@ impl Host for CoordinatorHost {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::task::Poll;
+
+    use greenroom_protocols_core::sharding::ShardingConfig;
+
+    use super::*;
+    use crate::journal::{JournalStore, MemoryStorage};
+    use crate::replicated_log::MemberKind;
+
+    #[tokio::test(start_paused = true)]
+    async fn cancelled_start_publishes_nothing() {
+        let system = System::new("test");
+        let node = Node::builder("a", "127.0.0.1:0").start(&system).await;
+        let node = node.unwrap();
+        let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+        let log = ReplicatedLog::builder(&node, "shards")
+            .initial_member("a".parse().unwrap(), MemberKind::Voter, "127.0.0.1:1")
+            .start(&system, store.unwrap().journal(1));
+        let log = log.await.unwrap();
+        let routing = Arc::new(RoutingTable::new(&node, 1, ShardingConfig::default()));
+
+        let run = run_coordinator(system.clone(), Arc::clone(&routing), "shop".into(), log);
+        let mut run = Box::pin(run);
+        // The poll that registers the coordinator also spawns its actor, which has not run yet.
+        let registered = poll_fn(|cx| {
+            assert!(run.as_mut().poll(cx).is_pending());
+            let reports = routing.reports.lock();
+            reports.as_ref().map_or(Poll::Pending, |_| Poll::Ready(()))
+        });
+        registered.await;
+        drop(run);
+
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(routing.reports.lock().is_none());
+        assert!(routing.local_coordinator.lock().is_none());
     }
 }
