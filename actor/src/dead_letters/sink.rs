@@ -43,7 +43,7 @@ pub(crate) struct Recipient {
     pub(crate) path: ActorPath,
     pub(crate) message_type: &'static str,
     /// Whether senders to this actor recover from lost messages themselves. If so, its dead letters
-    /// are logged at DEBUG instead of WARN.
+    /// are logged at DEBUG instead of WARN, as are those of the types that the sink tolerates.
     pub(crate) is_loss_tolerant: bool,
 }
 
@@ -168,7 +168,7 @@ impl DeadLetterSink {
         }
         self.counts[reason.index()].fetch_add(count, Ordering::Relaxed);
         let (target, message_type) = (&recipient.path, recipient.message_type);
-        if recipient.is_loss_tolerant {
+        if recipient.is_loss_tolerant || self.loss_tolerant.lock().contains(message_type) {
             // These do not use up the rate limit, which would hide the loss of other messages.
             tracing::debug!(node, %target, message_type, %reason, count, "dead letter");
         } else {

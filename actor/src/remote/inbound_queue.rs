@@ -186,13 +186,8 @@ impl InboundQueue {
             QueueItem::Barrier(_) => 0,
         });
         let count = dropped.sum();
-        let recipient = Recipient {
-            path: self.actor.any_actor().path(),
-            message_type: self.actor.message_type(),
-            is_loss_tolerant: false,
-        };
         self.association
-            .record_lost(&recipient, &DeadLetterReason::NodeLost, count);
+            .record_lost(&self.recipient(), &DeadLetterReason::NodeLost, count);
         !is_empty
     }
 
@@ -303,6 +298,14 @@ impl AnyInboundQueue for InboundQueue {
     fn hold_barrier(&self, barrier: &Arc<DropBarrier>) {
         let barrier = QueueItem::Barrier(Arc::clone(barrier));
         self.buffer.lock().push_if_pending(barrier);
+    }
+
+    fn recipient(&self) -> Recipient {
+        Recipient {
+            path: self.actor.any_actor().path(),
+            message_type: self.actor.message_type(),
+            is_loss_tolerant: false,
+        }
     }
 
     fn actor(&self) -> Box<dyn std::any::Any> {

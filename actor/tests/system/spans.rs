@@ -391,6 +391,40 @@ async fn dead_letter_of_a_published_loss_tolerant_type_is_no_warning() {
     }
 }
 
+struct Bell;
+
+#[actor(remote = "test/bell@1")]
+impl Bell {
+    #[message(tell)]
+    fn ring(&mut self) {}
+}
+
+#[tokio::test]
+async fn message_that_arrives_after_its_actor_terminated_is_logged_like_a_local_one() {
+    async fn check<A: Actor<Msg: RemoteMessage>>(actor: fn() -> A, message: A::Msg, level: &str) {
+        let recorder = Recorder::default();
+        let _recording = recorder.install();
+        let (system, other) = (System::new("logged"), System::new("logged"));
+        let host = Node::builder("n1", "127.0.0.1:0").start(&system).await;
+        let client = Node::builder("n2", "127.0.0.1:0").start(&other).await;
+        let (host, client) = (host.expect("node starts"), client.expect("node starts"));
+        let local = system.spawn("a", actor).await.expect("actor starts");
+        host.publish("a", &local);
+        let peer = client.connect(host.address()).await.expect("nodes connect");
+        let remote: ActorRef<A::Msg> = peer.lookup("a").await.expect("actor is published");
+
+        let mut dead_letters = system.dead_letters(1);
+        local.kill();
+        assert!(remote.try_tell(message).is_ok());
+        let letter = dead_letters.recv().await.expect("system runs");
+        assert_eq!(letter.message_type, std::any::type_name::<A::Msg>());
+        let line = format!("{level} message=dead letter node=\"n2\" target=/user/a");
+        recorder.span_of_event(&line);
+    }
+    check(|| Follower, Heartbeat, "DEBUG").await;
+    check(|| Bell, BellMsg::Ring, "WARN").await;
+}
+
 struct Archive;
 
 #[actor]

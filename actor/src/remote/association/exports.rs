@@ -1,6 +1,6 @@
 //! [`ExportTable`]: the local actors to which the peer may send messages.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +11,14 @@ use rand_core::{Rng, SeedableRng};
 use super::Association;
 use super::drop_barrier::DropBarrier;
 use super::ref_counting::TypedActorId;
+use crate::dead_letters::Recipient;
 use crate::refs::WatcherId;
 use crate::remote::flow_control::{Credit, CreditState, FlowControlError};
 use crate::remote::wire::{ExportId, ReleaseCounts, StopMode};
+
+/// The number of terminated actors whose names are kept for dead letters. The peer stops sending to
+/// one within a round trip.
+const MAX_TERMINATED: usize = 1024;
 
 /// The operations that an association needs on the inbound queue of an exported actor.
 pub(in crate::remote) trait AnyInboundQueue: Send + Sync {
@@ -40,6 +45,9 @@ pub(in crate::remote) trait AnyInboundQueue: Send + Sync {
     /// are in the mailbox.
     fn hold_barrier(&self, barrier: &Arc<DropBarrier>);
 
+    /// Returns the actor as its dead letters describe it.
+    fn recipient(&self) -> Recipient;
+
     /// Returns the actor as a boxed `ActorRef<M>`.
     fn actor(&self) -> Box<dyn std::any::Any>;
 
@@ -62,6 +70,8 @@ pub(in crate::remote) struct ExportTable {
     queues: BTreeMap<(WatcherId, ExportId), Arc<dyn AnyInboundQueue>>,
     /// Exports that are unreferenced but still have unhandled messages.
     released: BTreeSet<ExportId>,
+    /// The actors that have terminated last, newest first.
+    terminated: VecDeque<(ExportId, Arc<Recipient>)>,
 }
 
 /// An exported actor. References to it can be in flight in both directions, so both nodes count
@@ -89,6 +99,7 @@ impl ExportTable {
             ids_by_actor: BTreeMap::new(),
             queues: BTreeMap::new(),
             released: BTreeSet::new(),
+            terminated: VecDeque::new(),
         }
     }
 
@@ -226,6 +237,22 @@ impl ExportTable {
         let export = self.exports.remove(export_id)?;
         export.actor_id.and_then(|id| self.ids_by_actor.remove(&id));
         Some(export)
+    }
+
+    /// Like [`remove`](Self::remove), for an actor that has terminated, to which messages may still
+    /// be in flight.
+    pub(in crate::remote) fn remove_terminated(&mut self, export_id: ExportId) -> Option<Export> {
+        let export = self.remove(&export_id)?;
+        self.terminated.truncate(MAX_TERMINATED - 1);
+        let recipient = Arc::new(export.queue.recipient());
+        self.terminated.push_front((export_id, recipient));
+        Some(export)
+    }
+
+    /// Returns the actor that had the ID `export_id`, if it has terminated recently.
+    pub(in crate::remote) fn terminated(&self, export_id: ExportId) -> Option<Arc<Recipient>> {
+        let (_, recipient) = self.terminated.iter().find(|(id, _)| *id == export_id)?;
+        Some(Arc::clone(recipient))
     }
 
     pub(in crate::remote) fn len(&self) -> usize {

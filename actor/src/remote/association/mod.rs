@@ -205,11 +205,13 @@ impl Association {
     }
 
     /// Rejects a batch for an unknown export: fails its asks and records dead letters.
-    pub(super) fn reject_batch(self: &Arc<Self>, batch: &[u8]) {
+    pub(super) fn reject_batch(self: &Arc<Self>, export_id: ExportId, batch: &[u8]) {
+        let recipient = self.exports.lock().terminated(export_id);
+        let recipient = recipient.unwrap_or_else(|| Arc::new(Recipient::unknown()));
         for (message, _) in decode_batch(batch) {
             let descriptors = codec_scope::peek_descriptors(message.body);
             self.reject_descriptors(&descriptors, &AskError::Stopped);
-            self.record_lost(&Recipient::unknown(), &DeadLetterReason::Stopped, 1);
+            self.record_lost(&recipient, &DeadLetterReason::Stopped, 1);
         }
     }
 

@@ -59,7 +59,7 @@ impl InboundDispatcher {
                 let amount = measure_batch(&packet.body).ok_or("malformed message batch")?;
                 match self.queue_for(to) {
                     Some(queue) => queue.push(packet.body, amount, credit_state, queue_time)?,
-                    None => self.association.reject_batch(&packet.body),
+                    None => self.association.reject_batch(to, &packet.body),
                 }
             }
             _ => self.association.handle_packet(&packet),

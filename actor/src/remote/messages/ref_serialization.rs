@@ -245,7 +245,7 @@ fn handle_export_terminated(
     let Some(association) = association.upgrade() else {
         return;
     };
-    let export = association.exports.lock().remove(&export_id);
+    let export = association.exports.lock().remove_terminated(export_id);
     export.inspect(|export| export.remove_queue_when_drained(export_id, &association));
     association.send_terminated(export_id, reason);
 }

@@ -4,6 +4,8 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use greenroom::ServiceKey;
+use greenroom::prelude::actor;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tracing::field::Field;
@@ -108,6 +110,37 @@ fn killed_leader_logs_the_election_the_failure_and_the_handoff_but_no_dead_lette
             cluster.system().dead_letter_counts().total()
         });
         assert_ne!(dead_letters, [0, 0], "the protocols should lose messages");
+    });
+}
+
+struct Bell;
+
+#[actor(remote = "test/bell@1")]
+impl Bell {
+    #[message(tell)]
+    fn ring(&mut self) {}
+}
+
+#[test]
+fn listing_that_a_lost_node_missed_is_no_warning() {
+    let lines = Lines::default();
+    let _guard = lines.capture();
+    Hosts::run(1, &NODES, async |hosts| {
+        hosts.start_all().await;
+        let key = ServiceKey::new("bells");
+        let [ann, bea] = ["ann", "bea"].map(|host| hosts.service(host).cluster);
+        for cluster in [&ann, &bea] {
+            cluster.node().share(&key).await.unwrap();
+        }
+        sleep(SECOND).await;
+        hosts.world.isolate(&["bea"]);
+        let mut dead_letters = ann.system().dead_letters(10_000);
+        let bell = ann.system().spawn("bell", || Bell).await.unwrap();
+        assert!(ann.system().receptionist().register(&key, &bell));
+        let mut next_type = async || dead_letters.recv().await.unwrap().message_type;
+        let lost = async { while !next_type().await.contains("BellMsg") {} };
+        timeout(120 * SECOND, lost).await.unwrap();
+        lines.assert_count(&["WARN", "dead letter"], 0);
     });
 }
 

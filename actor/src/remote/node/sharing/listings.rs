@@ -14,6 +14,7 @@ use crate::remote::node::Node;
 #[cfg(feature = "testkit")]
 use crate::remote::node::NodeExt;
 use crate::sync::Mutex;
+use crate::system::SystemExt;
 
 impl Node {
     /// Shares the [receptionist](crate::System::receptionist) listing for `key` with every current
@@ -28,6 +29,8 @@ impl Node {
     pub async fn share<M: RemoteMessage>(&self, key: &ServiceKey<M>) -> Result<(), ShareError> {
         #[cfg(feature = "testkit")]
         self.note_message_type(MessageType::of::<M>());
+        // A peer that returns gets the whole listing again.
+        self.shared.system.tolerate_loss::<SharingMsg<Actors<M>>>();
         let name = format!("greenroom/service/{}", key.name());
         let resource = SharedListing {
             key: ServiceKey::<M>::new(key.name()),
