@@ -1,12 +1,14 @@
 //! Runs the shard coordinator on the Raft leader.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::select;
+use futures::future::{Either, select};
+use greenroom::SystemExt;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::RestartType;
@@ -86,7 +88,8 @@ enum CoordinatorError {
     Spawn(#[from] SpawnError),
 }
 
-/// Runs the shard coordinator whenever this node is the leader of `log`, until its replica stops.
+/// Runs the shard coordinator whenever this node is the leader of `log`, until its replica stops
+/// or `system` shuts down.
 pub(super) async fn run_coordinator(
     system: System,
     routing: Arc<RoutingTable>,
@@ -113,20 +116,23 @@ pub(super) async fn run_coordinator(
                 Ok((actor, _registration)) => {
                     actor.0.terminated().await;
                 }
+                Err(CoordinatorError::Spawn(SpawnError::ShuttingDown)) => {
+                    return ControlFlow::Break(());
+                }
                 Err(error) if warnings.admit().is_some() => {
                     tracing::warn!(%error, "failed to start shard coordinator; retrying");
                 }
                 Err(_) => {}
             }
             retry.wait().await;
+            ControlFlow::Continue(())
         };
         // Tolerate a brief loss of the leader lease: the coordinator grants nothing meanwhile, and
         // a restart would make all nodes wait for a full shard lease.
-        select(
-            pin!(leadership.lost_for(LEADERSHIP_GRACE_PERIOD)),
-            pin!(serve),
-        )
-        .await;
+        let lost = pin!(leadership.lost_for(LEADERSHIP_GRACE_PERIOD));
+        if let Either::Right((ControlFlow::Break(()), _)) = select(lost, pin!(serve)).await {
+            return;
+        }
     }
 }
 
@@ -259,6 +265,8 @@ impl Host for CoordinatorHost {
     type Message = CoordinatorMsg;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+        // Each region repeats its renewal with the next coordinator.
+        ctx.system().tolerate_loss::<DriverMsg<Self>>();
         let inbox: ActorRef<RenewLease> =
             ctx.adapt(|request| DriverMsg::Host(CoordinatorMsg::RenewLease(request)))?;
         // This also runs if the start was cancelled, which has dropped the `Registration`.
@@ -340,23 +348,78 @@ mod tests {
     use std::task::Poll;
 
     use greenroom_protocols_core::sharding::ShardingConfig;
+    use parking_lot::Mutex;
+    use tracing::{Dispatch, Event, Level};
+    use tracing_subscriber::layer::{self, Layer};
+    use tracing_subscriber::{Registry, registry};
 
     use super::*;
     use crate::journal::{JournalStore, MemoryStorage};
     use crate::replicated_log::MemberKind;
 
+    async fn sole_voter(system: &System) -> (Arc<RoutingTable>, ReplicatedLog<ShardMap<MemberId>>) {
+        let node = Node::builder("a", "127.0.0.1:0").start(system).await;
+        let node = node.unwrap();
+        let store = JournalStore::open(system, "journals", MemoryStorage::default()).await;
+        let log = ReplicatedLog::builder(&node, "shards")
+            .initial_member("a".parse().unwrap(), MemberKind::Voter, "127.0.0.1:1")
+            .start(system, store.unwrap().journal(1));
+        let log = log.await.unwrap();
+        let routing = Arc::new(RoutingTable::new(&node, 1, ShardingConfig::default()));
+        (routing, log)
+    }
+
+    #[derive(Clone, Default)]
+    struct DeadLetterLevels(Arc<Mutex<Vec<Level>>>);
+
+    impl Layer<Registry> for DeadLetterLevels {
+        fn on_event(&self, event: &Event<'_>, _: layer::Context<'_, Registry>) {
+            if event.metadata().target().contains("dead_letters") {
+                self.0.lock().push(*event.metadata().level());
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn message_to_a_replaced_coordinator_is_no_warning() {
+        let system = System::new("test");
+        let (routing, log) = sole_voter(&system).await;
+        let host = CoordinatorHost {
+            routing,
+            name: "shop".into(),
+            leadership: log.wait_for_leadership().await.unwrap(),
+            log,
+            pending_grants: BTreeMap::new(),
+            warnings: WarningLimiter::default(),
+        };
+        let (actor, _registration) = host.spawn(&system).await.unwrap();
+
+        let levels = DeadLetterLevels::default();
+        // With only one dispatcher, `tracing` lets tests on other threads disable a call site.
+        let _second = Dispatch::new(registry());
+        let _guard = tracing::subscriber::set_default(levels.clone().with_subscriber(registry()));
+        let message = CoordinatorMsg::ProposeFailed(ProposeError::Stopped.into());
+        assert!(actor.0.try_tell(DriverMsg::Host(message)).is_ok());
+        actor.0.kill();
+        actor.0.terminated().await;
+        assert_eq!(*levels.0.lock(), [Level::DEBUG]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn start_is_not_retried_during_a_shutdown() {
+        // The replica is in another system, so that it stays the leader.
+        let (system, stopped) = (System::new("test"), System::new("stopped"));
+        let (routing, log) = sole_voter(&system).await;
+        let patience = Duration::from_secs(10);
+        stopped.shutdown().await.unwrap();
+        let run = run_coordinator(stopped, routing, "shop".into(), log);
+        tokio::time::timeout(patience, run).await.unwrap();
+    }
+
     #[tokio::test(start_paused = true)]
     async fn cancelled_start_publishes_nothing() {
         let system = System::new("test");
-        let node = Node::builder("a", "127.0.0.1:0").start(&system).await;
-        let node = node.unwrap();
-        let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let log = ReplicatedLog::builder(&node, "shards")
-            .initial_member("a".parse().unwrap(), MemberKind::Voter, "127.0.0.1:1")
-            .start(&system, store.unwrap().journal(1));
-        let log = log.await.unwrap();
-        let routing = Arc::new(RoutingTable::new(&node, 1, ShardingConfig::default()));
-
+        let (routing, log) = sole_voter(&system).await;
         let run = run_coordinator(system.clone(), Arc::clone(&routing), "shop".into(), log);
         let mut run = Box::pin(run);
         // The poll that registers the coordinator also spawns its actor, which has not run yet.
