@@ -2,6 +2,8 @@
 
 use super::checker::HashChain;
 use super::*;
+use crate::pbft::authenticator::Signable;
+use crate::pbft::record::Entry;
 
 /// The ID of a client in a group of four replicas.
 const CLIENT: u16 = 4;
@@ -313,4 +315,42 @@ fn client_needs_f_plus_one_distinct_replicas_to_agree() {
     assert!(!completes(2, CLIENT + 1, 1, b"a"), "another client");
     assert!(!completes(CLIENT + 1, CLIENT, 1, b"a"), "not a replica");
     assert!(completes(3, CLIENT, 1, b"a"));
+}
+
+#[test]
+fn signed_bytes_have_the_released_format() {
+    let kinds = [
+        Request::KIND,
+        Reply::KIND,
+        PrePrepare::KIND,
+        Vote::KIND,
+        ViewChange::KIND,
+        NewView::KIND,
+        Query::KIND,
+    ];
+    assert_eq!(kinds, [0, 1, 2, 3, 4, 5, 6]);
+    // The kind, the session, the number and the operation.
+    let expected = TestKey(MemberId(CLIENT)).sign(&[0, 1, 7, 2, b'a', b'b']);
+    assert_eq!(request(CLIENT, 7, b"ab").signature, expected);
+}
+
+#[test]
+fn snapshot_has_the_released_format() {
+    let (mut backup, mut state) = (Backup::open(Vec::new()), 0);
+    for seq in 1..=3 {
+        backup.commit(seq, request(CLIENT, seq, b"a"));
+        state = hash(state, b"a");
+    }
+    let snapshot = backup.disk.iter().find_map(|record| match &record.0 {
+        Entry::Snapshot(snapshot) => Some(snapshot),
+        _ => None,
+    });
+    let snapshot = snapshot.expect("the third request ends a checkpoint interval");
+    // One reply (its client, session, number and result), and then the state.
+    let state = state.to_le_bytes();
+    let bytes = [[1, 4, 1, 3, 8].as_slice(), &state, &state].concat();
+    assert_eq!(*snapshot.chunks[0].0, *bytes);
+    let crypto = key(0).crypto;
+    let digests = [[1].as_slice(), &crypto.digest(&bytes).0].concat();
+    assert_eq!(snapshot.vote.digest, crypto.digest(&digests));
 }
