@@ -37,7 +37,7 @@ impl Account {
 
     #[message]
     fn promise_bonus(&self, order: u32, delay: Duration, ctx: &mut EntityContext<Self>) {
-        let timer = ctx.set_timer(&order.to_string(), Schedule::after(delay));
+        let timer = ctx.set_timer(order, Schedule::after(delay));
         timer.send_bonus(order);
     }
 

@@ -183,7 +183,7 @@ macro_rules! release {
                         let sagas = SagaName::<_>::new("sagas");
                         ctx.start_saga(sagas, &format!("start {row}"), &value);
                         ctx.send::<Self>("messages").note($($extra,)? value.clone());
-                        let timer = ctx.set_timer(&row.to_string(), Schedule::after(HOUR));
+                        let timer = ctx.set_timer(row, Schedule::after(HOUR));
                         timer.note($($extra,)? value);
                     }
                 }

@@ -101,8 +101,7 @@ impl Note {
     fn jot(&self, value: u64, timers: u32, ctx: &mut EntityContext<Self>) {
         *ctx.state_mut() = value;
         for name in 0..timers {
-            ctx.set_timer(&name.to_string(), Schedule::after(HOUR))
-                .tear();
+            ctx.set_timer(name, Schedule::after(HOUR)).tear();
         }
     }
 

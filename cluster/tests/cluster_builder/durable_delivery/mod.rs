@@ -166,7 +166,7 @@ impl Peer {
 
     #[message]
     fn disarm(&self, name: String, ctx: &mut EntityContext<Self>) -> bool {
-        ctx.cancel_timer(&name)
+        ctx.cancel_timer(name)
     }
 
     #[message]

@@ -94,7 +94,7 @@ impl Worker {
                 Action::StartSaga(id, seconds) => {
                     ctx.start_saga(ORDERS, &id, &seconds).then().ended(name)
                 }
-                Action::Cancel => _ = ctx.cancel_task(&name),
+                Action::Cancel => _ = ctx.cancel_task(name),
                 Action::Block => sleep(20 * SECOND).await,
                 Action::Delete => ctx.delete(),
             }

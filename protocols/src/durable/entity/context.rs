@@ -252,7 +252,8 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Sets the [timer](crate::durable::guide#timers) `name`, which has 1 to 128 bytes, and
     /// replaces an earlier one. Call the method of the handler on the result:
     /// `ctx.set_timer("idle", when).expire()`.
-    pub fn set_timer(&self, name: &str, schedule: Schedule) -> Outgoing<'_, E> {
+    pub fn set_timer(&self, name: impl fmt::Display, schedule: Schedule) -> Outgoing<'_, E> {
+        let name = name.to_string();
         let target = || {
             if !(1..=MAX_NAME_LEN).contains(&name.len()) {
                 return Err(Failure::message(format!(
@@ -261,7 +262,7 @@ impl<E: DurableEntity> EntityContext<E> {
                 )));
             }
             Ok(OutgoingTarget::Timer(Box::new(Timer {
-                name: name.to_owned(),
+                name,
                 scheduled: unix_millis(schedule.first_tick(self.now())?),
                 repeat: schedule.repeat,
             })))
@@ -270,26 +271,28 @@ impl<E: DurableEntity> EntityContext<E> {
     }
 
     /// Cancels the timer `name`, and returns whether it was set. It does not fire afterward.
-    pub fn cancel_timer(&mut self, name: &str) -> bool {
-        let was_set = self.has_timer(name);
+    pub fn cancel_timer(&mut self, name: impl fmt::Display) -> bool {
+        let name = name.to_string();
+        let was_set = self.has_timer(&name);
         if was_set {
-            self.scope.changes.get_mut().set_timer(name, None);
+            self.scope.changes.get_mut().set_timer(&name, None);
         }
         was_set
     }
 
     /// Returns whether the timer `name` is set.
-    pub fn has_timer(&self, name: &str) -> bool {
+    pub fn has_timer(&self, name: impl fmt::Display) -> bool {
+        let name = name.to_string();
         match self
             .scope
             .changes
             .lock()
             .timers
             .iter()
-            .find(|(other, _)| other == name)
+            .find(|(other, _)| *other == name)
         {
             Some((_, body)) => body.is_some(),
-            None => self.scope.timers.contains_key(name),
+            None => self.scope.timers.contains_key(name.as_str()),
         }
     }
 

@@ -177,6 +177,15 @@ impl Scope {
         changed.map_or_else(|| self.pending_tasks.get(name).is_some(), Option::is_some)
     }
 
+    fn cancel_task(&mut self, name: &str) -> bool {
+        let was_pending = self.has_task(name);
+        if was_pending {
+            let tasks = self.changes.get_mut().task_changes.get_or_insert_default();
+            tasks.names.insert(name.into(), None);
+        }
+        was_pending
+    }
+
     pub(super) fn cancel_all_tasks(&mut self) {
         let names = &mut self
             .changes
@@ -232,24 +241,14 @@ impl<E: DurableEntity> EntityContext<E> {
     /// The cancellations of one command must fit into its commit, each with about 400 bytes and the
     /// arguments of its handler. Otherwise, cancel the tasks in several commands before deleting
     /// the entity.
-    pub fn cancel_task(&mut self, name: &str) -> bool {
-        let was_pending = self.has_task(name);
-        if was_pending {
-            let tasks = self
-                .scope
-                .changes
-                .get_mut()
-                .task_changes
-                .get_or_insert_default();
-            tasks.names.insert(name.into(), None);
-        }
-        was_pending
+    pub fn cancel_task(&mut self, name: impl fmt::Display) -> bool {
+        self.scope.cancel_task(&name.to_string())
     }
 
     /// Returns whether the task `name` waits or runs. It does neither once it is cancelled, or
     /// while the handler of its outcome is retried or parked.
-    pub fn has_task(&self, name: &str) -> bool {
-        self.scope.has_task(name)
+    pub fn has_task(&self, name: impl fmt::Display) -> bool {
+        self.scope.has_task(&name.to_string())
     }
 
     /// Returns the task whose outcome this command is.

@@ -92,8 +92,8 @@ impl Alarms {
     #[message]
     fn arm(&self, run: u64, ctx: &mut EntityContext<Self>) -> u64 {
         let tomorrow = Schedule::after(Duration::from_secs(86_400));
-        ctx.set_timer(&run.to_string(), tomorrow).ring();
-        let timers = (0..=run).filter(|it| ctx.has_timer(&it.to_string()));
+        ctx.set_timer(run, tomorrow).ring();
+        let timers = (0..=run).filter(|it| ctx.has_timer(it));
         timers.count() as u64
     }
 

@@ -39,7 +39,7 @@ impl Peer {
     fn publish(&self, ctx: &mut EntityContext<Self>) -> u64 {
         let (number, soon) = (send_next(ctx), Schedule::after(Duration::from_millis(50)));
         ctx.state_mut().pending_timers.insert(number);
-        ctx.set_timer(&number.to_string(), soon).tick(number);
+        ctx.set_timer(number, soon).tick(number);
         number
     }
 
