@@ -1,6 +1,6 @@
 //! The replicated key-value store is linearizable and loses no acknowledged write under faults.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures::future::{join, join_all};
@@ -13,11 +13,9 @@ use greenroom_protocols::replicated_log::{
 use greenroom_sim::check::{self, History, RegisterOp, RegisterRet, linearizable};
 use tokio::time::{Instant, sleep};
 
-use super::support::{NODES, TestReplicas};
+use super::support::{NODES, TestReplicas, inject_faults_until_completed};
 
 type KvHistory = History<check::KeyValue<u8, u64>>;
-
-const RUN_DURATION: Duration = Duration::from_secs(60);
 
 /// Spawns a `KvActor` on the current generation of the node `name`.
 async fn spawn_kv_actor(
@@ -30,19 +28,20 @@ async fn spawn_kv_actor(
         .await
 }
 
-/// Sends operations to the node `name` and records them in `history` until `RUN_DURATION` is over.
+/// Sends operations to the node `name` and records them in `history` until `is_over` is set.
 async fn run_client(
     replicas: &TestReplicas<Sessions<KeyValue>>,
     name: &str,
     history: &RefCell<KvHistory>,
     start_time: Instant,
+    is_over: &Cell<bool>,
 ) {
     let (mut kv, mut client) = (None, None);
     for seq in 1_u64.. {
         // An operation with an unknown outcome can take effect at any later time. The rate is low
         // because many such operations make the linearizability check intractable.
         sleep(Duration::from_secs(1)).await;
-        if start_time.elapsed() > RUN_DURATION {
+        if is_over.get() {
             return;
         }
         if kv.as_ref().is_none_or(ActorRef::is_stopped) {
@@ -110,12 +109,15 @@ fn kv_store_is_linearizable_under_random_faults() {
         run_cluster(seed, async |cluster| {
             let replicas = TestReplicas::start(cluster).await;
             let (history, start_time) = (RefCell::new(History::new()), Instant::now());
-            let clients = NODES.map(|name| run_client(&replicas, name, &history, start_time));
-            join(
-                cluster.inject_random_faults(RUN_DURATION, &NODES),
-                join_all(clients),
-            )
-            .await;
+            let is_over = Cell::new(false);
+            let clients =
+                NODES.map(|name| run_client(&replicas, name, &history, start_time, &is_over));
+            let faults = async {
+                let completed = || history.borrow().ok_count() as u64;
+                inject_faults_until_completed(cluster, &NODES, 10, completed).await;
+                is_over.set(true);
+            };
+            join(faults, join_all(clients)).await;
             // The faults have ended, so the cluster should recover soon.
             sleep(Duration::from_secs(15)).await;
             for name in NODES {
@@ -127,8 +129,6 @@ fn kv_store_is_linearizable_under_random_faults() {
                 let stored = to_register_ret(stored.expect("the cluster has recovered"));
                 history.borrow_mut().ok(start_time.elapsed(), id, stored);
             }
-            let completed = history.borrow().ok_count();
-            assert!(completed >= 10, "only {completed} operations completed");
             if let Err(violation) = linearizable(&history.borrow()) {
                 panic!("{violation}");
             }

@@ -12,7 +12,7 @@ use greenroom_protocols::replicated_log::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::support::{Command, NODES, Registers, TestReplicas};
+use super::support::{Command, NODES, Registers, TestReplicas, inject_faults_until_completed};
 
 const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
@@ -23,9 +23,9 @@ fn session_applies_each_command_once_under_random_faults() {
     for_seeds(0..2, |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Sessions<Registers>> = TestReplicas::start(cluster).await;
-            let (start_time, acknowledged, unknown) = (Instant::now(), Cell::new(0), Cell::new(0));
+            let (is_over, acknowledged, unknown) = (Cell::new(false), Cell::new(0), Cell::new(0));
             let client = async |name: &str| {
-                while start_time.elapsed() < secs(60) {
+                while !is_over.get() {
                     sleep(Duration::from_millis(100)).await;
                     let Ok(mut session) = replicas.log(name).session().await else {
                         continue;
@@ -37,15 +37,19 @@ fn session_applies_each_command_once_under_random_faults() {
                             // The outcome is unknown, most likely because the node was killed.
                             Err(_) => break unknown.set(unknown.get() + 1),
                         }
-                        if start_time.elapsed() > secs(60) {
+                        if is_over.get() {
                             return;
                         }
                         sleep(Duration::from_millis(100)).await;
                     }
                 }
             };
-            let clients = join_all(NODES.map(client));
-            join(cluster.inject_random_faults(secs(60), &NODES[..2]), clients).await;
+            let faults = async {
+                let completed = || acknowledged.get();
+                inject_faults_until_completed(cluster, &NODES[..2], 300, completed).await;
+                is_over.set(true);
+            };
+            join(faults, join_all(NODES.map(client))).await;
             let sum = replicas
                 .log("cal")
                 .read(|sessions| sessions.state_machine().value(1))
@@ -56,10 +60,7 @@ fn session_applies_each_command_once_under_random_faults() {
                 (done..=done + unknown).contains(&sum),
                 "sum is {sum}, but {done} writes were acknowledged and {unknown} are unknown"
             );
-            assert!(
-                done > 300 && unknown < 60,
-                "{done} acknowledged, {unknown} unknown"
-            );
+            assert!(unknown < 60, "{done} acknowledged, {unknown} unknown");
         });
     });
 }

@@ -27,6 +27,25 @@ pub(crate) async fn start_sole_node(system: &System, name: &str) -> Node {
     start_node(system, &MemoryNetwork::default(), name).await
 }
 
+/// Injects random faults, a minute at a time, until `completed` counts at least `minimum`
+/// operations. One minute is not always enough: some seeds leave no quorum for most of it.
+pub(crate) async fn inject_faults_until_completed(
+    cluster: &TestCluster,
+    killable: &[&str],
+    minimum: u64,
+    completed: impl Fn() -> u64,
+) {
+    const MAX_MINUTES: usize = 5;
+    let minute = Duration::from_secs(60);
+    for _ in 0..MAX_MINUTES {
+        cluster.inject_random_faults(minute, killable).await;
+        if completed() >= minimum {
+            return;
+        }
+    }
+    panic!("only {} operations completed", completed());
+}
+
 /// A state machine of numbered counters.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Registers(BTreeMap<u8, u64>);
