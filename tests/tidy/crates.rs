@@ -85,6 +85,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("greenroom-compile-fail", &["greenroom", "greenroom-macros"]),
     ("greenroom-examples", FACADE),
     ("greenroom-gateway", FACADE),
+    ("greenroom-guides", &["greenroom"]),
     ("greenroom-integration-tests", FACADE_AND_CORE),
     (
         "greenroom-protocols-tests",
