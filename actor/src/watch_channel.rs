@@ -142,7 +142,8 @@ mod tests {
         let (sender, receiver) = channel(0);
         let woken = Arc::new(Mutex::new(Vec::new()));
         let waiters = (0..32).map(|index| {
-            let (mut receiver, woken) = (receiver.clone(), Arc::clone(&woken));
+            let mut receiver = receiver.clone();
+            let woken = Arc::clone(&woken);
             tokio::spawn(async move {
                 while receiver.changed().await.is_ok() {
                     woken.lock().push((index, receiver.get()));

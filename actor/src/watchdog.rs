@@ -152,7 +152,8 @@ impl Activity {
         let mut state = self.state.lock();
         state.poll = state.poll.wrapping_add(1);
         let must_list = !state.is_listed && is_running(self.handler.load(Relaxed));
-        let (timed_since, name) = (state.timed_since.take(), state.name);
+        let timed_since = state.timed_since.take();
+        let name = state.name;
         drop(state);
         if let Some(since) = timed_since {
             self.check_timed(name, since.elapsed());
@@ -275,7 +276,8 @@ impl Watchdog {
 
     /// Updates `sample`, and returns whether the actor needs another one.
     fn check(&self, sample: &mut Sample) -> bool {
-        let (activity, period) = (&sample.activity, self.period());
+        let activity = &sample.activity;
+        let period = self.period();
         let mut state = activity.state.lock();
         let handler = activity.handler.load(Relaxed);
         let in_poll = period * sample.poll.update(state.poll);
@@ -290,7 +292,8 @@ impl Watchdog {
             state.reported_handler = handler;
         }
         state.is_listed = state.actor.is_some() && (is_running(state.poll) || is_unreported);
-        let (is_listed, name) = (state.is_listed, state.name);
+        let is_listed = state.is_listed;
+        let name = state.name;
         drop(state);
         let blocked = is_blocked.then_some(Finding::Blocked(in_poll));
         let slow = is_slow.then_some(Finding::Slow(in_handler));
@@ -309,7 +312,7 @@ impl TimerCallback for Watchdog {
         samples.retain_mut(|sample| self.check(sample));
         let mut listed = self.listed.lock();
         listed.get_or_insert_default().append(&mut samples);
-        let is_idle = listed.take_if(|it| it.is_empty()).is_some();
+        let is_idle = listed.take_if(|listed| listed.is_empty()).is_some();
         drop(listed);
         if !is_idle {
             self.schedule();

@@ -102,8 +102,8 @@ impl Checker<'_> {
     fn outcome_mistake(&self, calls: &[&ExprMethodCall]) -> Option<String> {
         let name = &calls.last()?.method;
         // `cfg` can give several methods the same name.
-        let namesakes = || self.methods.iter().filter(|it| it.name == *name);
-        let is_outcome_handler = namesakes().any(|it| it.is_outcome_handler);
+        let namesakes = || self.methods.iter().filter(|method| method.name == *name);
+        let is_outcome_handler = namesakes().any(|namesake| namesake.is_outcome_handler);
         match calls {
             [then] if name == "then" => (!then.args.is_empty()).then(|| {
                 format!("`then` takes no argument: call the handler of the outcome, {EXAMPLE}")

@@ -83,7 +83,9 @@ pub(crate) fn expand(arguments: TokenStream, item: &TokenStream) -> TokenStream 
     };
     let mut errors = Errors::default();
     let arguments = errors.ok_or_record(parse_arguments.parse2(arguments));
-    let has_events = arguments.as_ref().is_some_and(|it| it.event.is_some());
+    let has_events = arguments
+        .as_ref()
+        .is_some_and(|argument| argument.event.is_some());
     context_calls::check(&mut block, has_events);
     let renames = stored_as::take_arguments(&mut block, &mut errors);
     let marked = task::take_attributes(&mut block, &mut errors);
@@ -118,12 +120,12 @@ fn check(actor: &mut Actor, errors: &mut Errors) {
         let text = if message
             .inputs
             .iter()
-            .any(|it| matches!(it, Input::Reply(_)))
+            .any(|input| matches!(input, Input::Reply(_)))
         {
             "the handler of an entity takes no `Reply`: return the reply instead"
         } else if message
             .arguments()
-            .any(|it| types::ok_type(&it.ty, "StepError").is_some())
+            .any(|argument| types::ok_type(&argument.ty, "StepError").is_some())
         {
             "an outcome has the type `Result<T, TaskError>`: replace `StepError`, which is the \
              error of one attempt"
@@ -144,8 +146,8 @@ fn take_trait_items(block: &mut ItemImpl, actor: &Actor) -> Vec<ImplItem> {
             ImplItem::Const(constant) => &constant.ident,
             _ => return false,
         };
-        TRAIT_ITEMS.iter().any(|it| name == it)
-            && actor.messages.iter().all(|it| it.method != *name)
+        TRAIT_ITEMS.iter().any(|trait_item| name == trait_item)
+            && actor.messages.iter().all(|message| message.method != *name)
     };
     block.items.extract_if(.., is_trait_item).collect()
 }
@@ -169,11 +171,14 @@ fn generate(
     tasks: &[Task],
     trait_items: &[ImplItem],
 ) -> TokenStream {
-    let (name, state, derive) = (&arguments.name, &arguments.state, &arguments.derive);
+    let name = &arguments.name;
+    let state = &arguments.state;
+    let derive = &arguments.derive;
     // The macro cannot see the visibility of the type, and only `pub` is valid for all of them.
     let public = parse_quote!(pub);
     let visibility = arguments.visibility.as_ref().unwrap_or(&public);
-    let (self_type, calls) = (&actor.self_type, &actor.config.trait_name);
+    let self_type = &actor.self_type;
+    let calls = &actor.config.trait_name;
     let type_name = calls.to_string();
     let type_name = type_name.strip_suffix("Calls").unwrap_or_default();
     let command = format_ident!("{type_name}Command", span = calls.span());
@@ -185,10 +190,12 @@ fn generate(
     let handler_list = stored_as::handler_list(actor);
     let context = Ident::new("_context", actor.span());
     let handlers = actor.messages.iter();
-    let all = handlers.clone().chain(tasks.iter().map(|it| &it.message));
+    let all = handlers
+        .clone()
+        .chain(tasks.iter().map(|task| &task.message));
     let variants = all.clone().map(variant);
-    let arms = handlers.map(|it| arm(actor, it, &command, &context));
-    let arms = arms.chain(tasks.iter().map(|it| it.refusing_arm(&command)));
+    let arms = handlers.map(|handler| arm(actor, handler, &command, &context));
+    let arms = arms.chain(tasks.iter().map(|task| task.refusing_arm(&command)));
     let calls_trait = calls_trait(actor, &command, visibility);
     let names = all.map(|it| name_arm(it, &command));
     let (task_items, task_traits) = task::generate(actor, tasks, &command, visibility);
@@ -237,14 +244,16 @@ fn generate(
 /// Generates `reply_types`. It is inline, so that it is only compiled if the test kit calls it.
 fn reply_types(actor: &Actor, tasks: &[Task]) -> TokenStream {
     let add = |message: &Message, ty: &dyn ToTokens, function: TokenStream| {
-        let (cfgs, name) = (&message.cfgs, message.variant.unraw().to_string());
+        let cfgs = &message.cfgs;
+        let name = message.variant.unraw().to_string();
         quote!(#(#cfgs)* ::greenroom::durable::ReplyType::<#ty>::#function(#name, types);)
     };
     let handlers = actor.messages.iter();
-    let handlers = handlers.map(|it| add(it, &reply_type(it).0, quote!(add_handler)));
+    let handlers =
+        handlers.map(|handler| add(handler, &reply_type(handler).0, quote!(add_handler)));
     let tasks = tasks
         .iter()
-        .map(|it| add(&it.message, &it.output, quote!(add_task)));
+        .map(|task| add(&task.message, &task.output, quote!(add_task)));
     quote! {
         #[inline]
         #[allow(unused, reason = "the trait is a fallback, and there may be no handlers")]
@@ -258,9 +267,10 @@ fn reply_types(actor: &Actor, tasks: &[Task]) -> TokenStream {
 
 /// Generates the trait that has a method for each handler.
 fn calls_trait(actor: &Actor, command: &Ident, visibility: &Visibility) -> TokenStream {
-    let (self_type, calls) = (&actor.self_type, &actor.config.trait_name);
+    let self_type = &actor.self_type;
+    let calls = &actor.config.trait_name;
     let handlers = actor.messages.iter();
-    let methods = handlers.map(|it| call_method(actor, it, command));
+    let methods = handlers.map(|handler| call_method(actor, handler, command));
     let calls_doc = format!("Methods that send a [`{command}`] as a call, a message or a timer.");
     quote_spanned! {actor.span()=>
         #[doc = #calls_doc]
@@ -301,14 +311,16 @@ fn variant(message: &Message) -> TokenStream {
     } = message;
     let names: Vec<_> = message
         .arguments()
-        .map(|it| it.name.unraw().to_string())
+        .map(|argument| argument.name.unraw().to_string())
         .collect();
     let fields = message.arguments().zip(&names).map(|(argument, stored)| {
         // Marking an argument as unused must not change the stored format.
         let bare = stored
             .strip_prefix('_')
             .filter(|it| !names.iter().any(|other| other == it));
-        let (stored, name, ty) = (bare.unwrap_or(stored), &argument.name, &argument.ty);
+        let stored = bare.unwrap_or(stored);
+        let name = &argument.name;
+        let ty = &argument.ty;
         quote!(#[serde(rename = #stored)] #name: #ty)
     });
     quote!(#(#docs)* #(#cfgs)* #variant { #(#fields),* })
@@ -330,10 +342,8 @@ fn arm(actor: &Actor, message: &Message, command: &Ident, context: &Ident) -> To
     let (reply_type, is_fallible) = reply_type(message);
     let maybe_try = is_fallible.then(|| quote!(?));
     let span = reply_type.span().resolved_at(actor.span());
-    let (this, reply) = (
-        Ident::new("self", actor.span()),
-        Ident::new("reply", actor.span()),
-    );
+    let this = Ident::new("self", actor.span());
+    let reply = Ident::new("reply", actor.span());
     quote_spanned! {span=>
         #(#cfgs)*
         #command::#variant { #(#names),* } => {

@@ -45,18 +45,22 @@ fn is_stored_as(argument: &Meta) -> bool {
 fn parse(argument: &Meta) -> syn::Result<Ident> {
     let usage = "expected the former name of the method: `stored_as = \"expire\"`";
     let value = argument.require_name_value();
-    let text = value.and_then(|it| syn::parse2::<LitStr>(it.value.to_token_stream()));
-    text.and_then(|it| it.parse_with(Ident::parse_any))
+    let text = value.and_then(|value| syn::parse2::<LitStr>(value.value.to_token_stream()));
+    text.and_then(|text| text.parse_with(Ident::parse_any))
         .map_err(|_| syn::Error::new_spanned(argument, usage))
 }
 
 /// Gives each renamed method the variant of its former name.
 pub(crate) fn apply(renames: Vec<Rename>, actor: &mut Actor, errors: &mut Errors) {
     for Rename { method, stored } in renames {
-        if let Some(message) = actor.messages.iter_mut().find(|it| it.method == method)
+        if let Some(message) = actor
+            .messages
+            .iter_mut()
+            .find(|message| message.method == method)
             && let Some(variant) = errors.ok_or_record(names::variant(&stored))
         {
-            (message.variant, message.stored_as) = (variant, Some(stored));
+            message.variant = variant;
+            message.stored_as = Some(stored);
         }
     }
     let mut variants = Vec::new();
@@ -76,7 +80,8 @@ pub(crate) fn apply(renames: Vec<Rename>, actor: &mut Actor, errors: &mut Errors
 /// Generates the constant that lists the stored names of the handlers.
 pub(crate) fn handler_list(actor: &Actor) -> TokenStream {
     let names = actor.messages.iter().map(|message| {
-        let (cfgs, name) = (&message.cfgs, message.stored_name());
+        let cfgs = &message.cfgs;
+        let name = message.stored_name();
         quote!(#(#cfgs)* #name)
     });
     quote!(const HANDLERS: &'static [&'static str] = &[#(#names),*];)

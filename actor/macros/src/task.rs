@@ -43,7 +43,7 @@ pub(crate) fn take_attributes(
         let Some(index) = method
             .attrs
             .iter()
-            .position(|it| it.path().is_ident("task"))
+            .position(|attr| attr.path().is_ident("task"))
         else {
             continue;
         };
@@ -51,7 +51,7 @@ pub(crate) fn take_attributes(
         if !check_receiver(&method.sig, errors) {
             continue;
         }
-        match method.attrs.iter().find(|it| parse::is_message(it)) {
+        match method.attrs.iter().find(|attr| parse::is_message(attr)) {
             Some(message) => {
                 let text = "a task is not a handler: remove `#[message]`, and start the task from \
                             a handler with `ctx.run(name)`";
@@ -72,7 +72,7 @@ fn parse_arguments(attribute: &Attribute, errors: &mut Errors) -> TaskArguments 
     }
     let parsed = attribute.parse_nested_meta(|meta| {
         let name = meta.path.require_ident()?;
-        if !ARGUMENTS.iter().any(|it| name == it) {
+        if !ARGUMENTS.iter().any(|argument| name == argument) {
             let known = ARGUMENTS.join("`, `");
             let text = format!("unknown argument `{name}`: expected `{known}` or `stored_as`");
             return Err(meta.error(text));
@@ -133,12 +133,20 @@ pub(crate) fn extract(
 ) -> Vec<Task> {
     let mut tasks = Vec::new();
     for (method, arguments) in marked {
-        let Some(index) = actor.messages.iter().position(|it| it.method == method) else {
+        let Some(index) = actor
+            .messages
+            .iter()
+            .position(|message| message.method == method)
+        else {
             continue;
         };
         let mut message = actor.messages.remove(index);
         let text = match &message.output {
-            _ if message.inputs.iter().any(|it| matches!(it, Input::Context)) => {
+            _ if message
+                .inputs
+                .iter()
+                .any(|input| matches!(input, Input::Context)) =>
+            {
                 "a task runs outside its entity and has no context: pass it what it needs"
             }
             _ if message.inputs.iter().any(is_task)
@@ -181,7 +189,8 @@ pub(crate) fn is_outcome_handler(method: &ImplItemFn) -> bool {
 /// Returns the name of the argument of type `Result<T, TaskError>`, and `T`.
 fn outcome_of(message: &Message) -> Option<(&Ident, &Type)> {
     let mut arguments = message.arguments();
-    arguments.find_map(|it| Some((&it.name, types::ok_type(&it.ty, "TaskError")?)))
+    arguments
+        .find_map(|argument| Some((&argument.name, types::ok_type(&argument.ty, "TaskError")?)))
 }
 
 impl Task {
@@ -203,13 +212,15 @@ impl Task {
     /// Generates a constant for each argument, which compiles only if that can be stored.
     fn argument_checks(&self) -> impl Iterator<Item = TokenStream> {
         self.message.arguments().map(|argument| {
-            let (cfgs, ty) = (&self.message.cfgs, &argument.ty);
+            let cfgs = &self.message.cfgs;
+            let ty = &argument.ty;
             quote!(#(#cfgs)* const _: () = <#ty as ::greenroom::durable::TaskArgument>::CHECK;)
         })
     }
 
     fn kind(&self) -> TokenStream {
-        let (cfgs, name) = (&self.message.cfgs, self.message.stored_name());
+        let cfgs = &self.message.cfgs;
+        let name = self.message.stored_name();
         let fields = self
             .arguments
             .iter()
@@ -231,7 +242,7 @@ impl Task {
             ..
         } = &self.message;
         let [entity, task] = ["entity", "task"].map(|it| Ident::new(it, actor.span()));
-        let names = self.message.arguments().map(|it| &it.name);
+        let names = self.message.arguments().map(|argument| &argument.name);
         let inputs = inputs.iter().map(|input| match input {
             Input::Argument(argument) => &argument.name,
             Input::Context | Input::Reply(_) => &task,
@@ -255,11 +266,13 @@ impl Task {
             method,
             ..
         } = &self.message;
-        let (entity, output, kind) = (&actor.self_type, &self.output, self.message.stored_name());
+        let entity = &actor.self_type;
+        let output = &self.output;
+        let kind = self.message.stored_name();
         let (names, types): (Vec<_>, Vec<_>) = self
             .message
             .arguments()
-            .map(|it| (&it.name, &it.ty))
+            .map(|argument| (&argument.name, &argument.ty))
             .unzip();
         let key = self.arguments.iter().find(|(name, _)| name == "key");
         let key = key.map_or_else(
@@ -296,7 +309,9 @@ fn outcome_handler(
         method,
         ..
     } = message;
-    let others = message.arguments().filter(|it| it.name != *outcome);
+    let others = message
+        .arguments()
+        .filter(|argument| argument.name != *outcome);
     let (names, types): (Vec<_>, Vec<_>) = others.map(|it| (&it.name, &it.ty)).unzip();
     let method = quote_spanned! {actor.span()=>
         #(#docs)* #(#cfgs)*
@@ -324,10 +339,11 @@ pub(crate) fn generate(
     if tasks.is_empty() {
         return (items, traits);
     }
-    let (entity, name) = (&actor.self_type, trait_name(command, "Tasks"));
+    let entity = &actor.self_type;
+    let name = trait_name(command, "Tasks");
     let kinds = tasks.iter().map(Task::kind);
-    let arms = tasks.iter().map(|it| it.attempt_arm(actor, command));
-    let methods = tasks.iter().map(|it| it.start_method(actor, command));
+    let arms = tasks.iter().map(|task| task.attempt_arm(actor, command));
+    let methods = tasks.iter().map(|task| task.start_method(actor, command));
     items.extend(quote_spanned! {actor.span()=>
         fn task_kinds() -> ::std::vec::Vec<::greenroom::durable::TaskKind> {
             ::std::vec::Vec::from([#(#kinds),*])
@@ -375,12 +391,13 @@ fn generate_outcomes(
     let handlers = actor
         .messages
         .iter()
-        .filter_map(|it| outcome_handler(actor, it, command));
+        .filter_map(|message| outcome_handler(actor, message, command));
     let (methods, arms): (Vec<_>, Vec<_>) = handlers.unzip();
     if methods.is_empty() {
         return Default::default();
     }
-    let (entity, name) = (&actor.self_type, trait_name(command, "Outcomes"));
+    let entity = &actor.self_type;
+    let name = trait_name(command, "Outcomes");
     let items = quote_spanned! {actor.span()=>
         #[allow(unused, reason = "all commands can take an outcome")]
         fn set_outcome(command: &mut #command, outcome: ::greenroom::durable::EncodedOutcome)

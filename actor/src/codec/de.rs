@@ -19,7 +19,8 @@ type Result<T = ()> = std::result::Result<T, Error>;
 /// A CBOR encoding of every `u8`. Elements of a packed sequence are decoded from here, so they
 /// behave like any other integer, also inside a newtype or an `Option`.
 const UNPACKED: &[[u8; 2]; 256] = &{
-    let (mut table, mut byte) = ([[0x18, 0]; 256], 0);
+    let mut table = [[0x18, 0]; 256];
+    let mut byte = 0;
     while byte < 256 {
         table[byte][1] = byte as u8;
         byte += 1;
@@ -160,7 +161,9 @@ impl<'de> Deserializer<'de> {
     /// Decodes a CBOR map; for a struct, `fields` is the number of its field names. Notes skipped
     /// or buffered content for the later check that decoding lost no field.
     fn entries<V: Visitor<'de>>(&mut self, fields: Option<usize>, visitor: V) -> Result<V::Value> {
-        let (address, marks, reads) = (self.address(), self.marks.len(), self.untyped_reads);
+        let address = self.address();
+        let marks = self.marks.len();
+        let reads = self.untyped_reads;
         let mut items = self.map()?;
         let value = visitor.visit_map(&mut items)?;
         items.finish()?;

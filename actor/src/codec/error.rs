@@ -40,7 +40,8 @@ struct Details {
 impl Error {
     #[cold]
     pub(super) fn new(message: &dyn Display) -> Self {
-        let (path, message) = (String::new(), message.to_string());
+        let path = String::new();
+        let message = message.to_string();
         Self(Box::new(Details { path, message }))
     }
 

@@ -337,7 +337,8 @@ impl Compound<'_, '_> {
     fn sort(&mut self) -> Result {
         let output = &mut *self.serializer.cbor.writer_mut().0;
         let body = output.split_off(self.body);
-        let (mut decoder, mut items) = (Decoder::new(&body), Vec::new());
+        let mut decoder = Decoder::new(&body);
+        let mut items = Vec::new();
         for _ in 0..self.count {
             let start = decoder.position();
             decoder.skip()?;
@@ -355,7 +356,8 @@ impl Compound<'_, '_> {
     /// up to two bytes each.
     fn pack_bytes(self) -> Result {
         let cbor = &mut self.serializer.cbor;
-        let (mut rest, mut bytes) = (&cbor.writer().0[self.body..], Vec::new());
+        let mut rest = &cbor.writer().0[self.body..];
+        let mut bytes = Vec::new();
         while let [byte @ 0..0x18, tail @ ..] | [0x18, byte, tail @ ..] = rest {
             bytes.push(*byte);
             rest = tail;

@@ -252,7 +252,9 @@ fn only_a_field_that_was_an_f32_is_rounded_in_a_comparison() {
         #[serde(default)]
         fee: f32,
     }
-    let (amount, rate, fee) = (1e6, 0.1, 0.0);
+    let amount = 1e6;
+    let rate = 0.1;
+    let fee = 0.0;
     let stored = encode(1, &Old { amount, rate }).unwrap();
     for (amount, rate, expected) in [
         (1e6, 0.1, true),

@@ -167,7 +167,8 @@ impl DeadLetterSink {
             return;
         }
         self.counts[reason.index()].fetch_add(count, Ordering::Relaxed);
-        let (target, message_type) = (&recipient.path, recipient.message_type);
+        let target = &recipient.path;
+        let message_type = recipient.message_type;
         if recipient.is_loss_tolerant || self.loss_tolerant.lock().contains(message_type) {
             // These do not use up the rate limit, which would hide the loss of other messages.
             tracing::debug!(node, %target, message_type, %reason, count, "dead letter");

@@ -185,8 +185,9 @@ impl<M: Clone + Send + 'static> Topic<M> {
     ) -> PublishReport {
         // Without this, a publish loop that never waits for a subscriber would never yield.
         consume_budget().await;
-        let (mut report, mut waiting, mut to_remove) =
-            (PublishReport::default(), Vec::new(), Vec::new());
+        let mut report = PublishReport::default();
+        let mut waiting = Vec::new();
+        let mut to_remove = Vec::new();
         for (actor, on_slow) in self.matching_subscribers(predicate) {
             match (actor.try_tell(message.clone()), on_slow) {
                 (Ok(()), _) => report.delivered += 1,

@@ -77,14 +77,15 @@ struct Paths<'a>(Option<BTreeMap<&'a str, String>>);
 impl<'a> Paths<'a> {
     /// Replaces each key with the actor's ID, for those actors whose paths are `needed`.
     fn without_keys(snapshot: &'a Snapshot, needed: &BTreeSet<&str>) -> Self {
-        let (mut paths, mut ancestors) = (BTreeMap::new(), Vec::<&ActorInfo>::new());
+        let mut paths = BTreeMap::new();
+        let mut ancestors = Vec::<&ActorInfo>::new();
         for actor in &snapshot.actors {
             ancestors.truncate(actor.tree_depth);
             ancestors.push(actor);
             if needed.contains(actor.path.as_str()) {
-                let segments = ancestors.iter().map(|it| match it.is_keyed {
-                    true => format!("/#{}", it.id.as_u64()),
-                    false => format!("/{}", it.path.name()),
+                let segments = ancestors.iter().map(|ancestor| match ancestor.is_keyed {
+                    true => format!("/#{}", ancestor.id.as_u64()),
+                    false => format!("/{}", ancestor.path.name()),
                 });
                 paths.insert(actor.path.as_str(), segments.collect());
             }
@@ -154,7 +155,8 @@ impl ActorsQuery {
     fn select<'a>(&self, snapshot: &'a Snapshot) -> Vec<&'a ActorInfo> {
         let max_depth = self.max_depth.unwrap_or(usize::MAX);
         let max_children = self.max_children.unwrap_or(usize::MAX);
-        let (mut ancestors, mut children) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut ancestors = Vec::new();
+        let mut children = BTreeMap::<_, Vec<_>>::new();
         for (index, actor) in snapshot.actors.iter().enumerate() {
             ancestors.truncate(actor.tree_depth);
             if let Some(parent) = ancestors.last().filter(|_| actor.tree_depth <= max_depth) {
@@ -162,7 +164,8 @@ impl ActorsQuery {
             }
             ancestors.push(index);
         }
-        let (mut listed, mut stack) = (Vec::new(), vec![0]);
+        let mut listed = Vec::new();
+        let mut stack = vec![0];
         while let Some(parent) = stack.pop().filter(|_| listed.len() < MAX_ACTORS) {
             listed.push(&snapshot.actors[parent]);
             let mut children = children.remove(&parent).unwrap_or_default();
@@ -192,7 +195,8 @@ fn interest(actor: &ActorInfo) -> impl Ord + use<> {
 
 fn list_actors(system: &System, query: &ActorsQuery, shows_keys: bool) -> ActorsResponse {
     let snapshot = system.inspect();
-    let (actors, mut cycles) = (query.select(&snapshot), snapshot.ask_cycles());
+    let actors = query.select(&snapshot);
+    let mut cycles = snapshot.ask_cycles();
     cycles.truncate(MAX_ACTORS);
     let shown = actors.iter().chain(cycles.iter().flatten());
     let shown = shown.flat_map(|it| it.waits_for.iter().chain([&it.path]));
@@ -205,7 +209,10 @@ fn list_actors(system: &System, query: &ActorsQuery, shows_keys: bool) -> Actors
     ActorsResponse {
         system: system.name().to_owned(),
         count: snapshot.actors.len(),
-        actors: actors.iter().map(|it| ActorRow::new(it, &paths)).collect(),
+        actors: actors
+            .iter()
+            .map(|actor| ActorRow::new(actor, &paths))
+            .collect(),
         cycles: cycles.iter().map(show).collect(),
         dead_letters: dead_letters.filter(|(_, count)| *count > 0).collect(),
     }

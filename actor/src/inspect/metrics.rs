@@ -237,10 +237,8 @@ fn report_streams(streams: &crate::environment::StreamTotals, system_name: &str)
         describe_counter!(name, help);
         counter!(name, "system" => system_name.to_owned()).absolute(total.load(Ordering::Relaxed));
     }
-    let (name, active) = (
-        "greenroom_streams_active",
-        streams.active.load(Ordering::Relaxed),
-    );
+    let name = "greenroom_streams_active";
+    let active = streams.active.load(Ordering::Relaxed);
     describe_gauge!(name, "Streams that this node serves to other nodes.");
     gauge!(name, "system" => system_name.to_owned()).set(active as f64);
 }

@@ -73,7 +73,7 @@ impl Snapshot {
     /// instant, so a cycle that is gone in the next snapshot may never have existed.
     #[must_use]
     pub fn ask_cycles(&self) -> Vec<Vec<&ActorInfo>> {
-        let waiting = self.actors.iter().filter(|it| it.waits_for.is_some());
+        let waiting = self.actors.iter().filter(|actor| actor.waits_for.is_some());
         let mut unvisited: BTreeMap<_, _> = waiting.map(|it| (it.path.as_str(), it)).collect();
         let mut cycles = Vec::new();
         while let Some((_, mut last)) = unvisited.pop_first() {
@@ -98,7 +98,8 @@ impl Snapshot {
 impl fmt::Display for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for actor in &self.actors {
-            let (indent, name) = (actor.tree_depth * 2, actor.path.name());
+            let indent = actor.tree_depth * 2;
+            let name = actor.path.name();
             write!(f, "{:indent$}{name}  {:?}", "", actor.state)?;
             write!(
                 f,

@@ -61,7 +61,9 @@ impl Active {
         }
         let handled = header.stats.handled.load(Ordering::Relaxed);
         if handled > self.handled || actor.load() > 0 {
-            (self.handled, self.used_at, self.is_referenced) = (handled, now, true);
+            self.handled = handled;
+            self.used_at = now;
+            self.is_referenced = true;
         }
         Some(actor)
     }
@@ -81,7 +83,8 @@ impl Eviction {
         if actor.header().set_flags(flag::TRACKED) != 0 {
             return;
         }
-        let (now, mut lists) = (Instant::now(), self.lists.lock());
+        let now = Instant::now();
+        let mut lists = self.lists.lock();
         for step in 1..=MAX_INSPECTED {
             if lists.active.len() < self.max_active {
                 break;
@@ -123,7 +126,8 @@ impl Eviction {
 
     /// Passivates the actors that have been idle for the timeout.
     pub(super) fn passivate_idle(&self) {
-        let (now, mut lists) = (Instant::now(), self.lists.lock());
+        let now = Instant::now();
+        let mut lists = self.lists.lock();
         // The caller removes the unused actors.
         lists.evicted = VecDeque::new();
         lists.active.retain_mut(|active| match active.inspect(now) {

@@ -153,7 +153,8 @@ where
 
     async fn start(self) -> Result<KeyedActors<K, A::Msg>, SpawnError> {
         let eviction = Arc::new(Eviction::new(self.passivate_after, self.max_active));
-        let (shared, strategy) = (Arc::clone(&eviction), self.strategy);
+        let shared = Arc::clone(&eviction);
+        let strategy = self.strategy;
         let factory = move || KeyedSupervisor::new(Arc::clone(&shared), strategy.clone());
         let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory);
         let supervisor = supervisor.start_and_wait().await?;
@@ -179,8 +180,10 @@ where
 {
     Arc::new(
         move |supervisor: &Arc<ActorCell<KeyedSupervisorMsg>>, name: String, key: &K| {
-            let (key, eviction) = (key.clone(), Arc::clone(&eviction));
-            let (parent, factory_spec) = (Arc::clone(supervisor), Arc::clone(&spec));
+            let key = key.clone();
+            let eviction = Arc::clone(&eviction);
+            let parent = Arc::clone(supervisor);
+            let factory_spec = Arc::clone(&spec);
             let factory = move || {
                 let text = key.to_string();
                 let actor = (parent.header).with_children(|it| it.find(&escape(&text)));
@@ -188,7 +191,8 @@ where
                 actor.inspect(|actor| eviction.record_activation(actor));
                 (factory_spec.factory)(&key)
             };
-            let (parent, mailbox_spec) = (Arc::clone(supervisor) as _, Arc::clone(&spec));
+            let parent = Arc::clone(supervisor) as _;
+            let mailbox_spec = Arc::clone(&spec);
             let spawn = spawn_child::<A, _>(parent, Strategy::default, name, InstanceFn(factory));
             let spawn = spawn.mailbox(move |mailbox| mailbox_spec.configure(mailbox));
             match spec.is_traced {

@@ -403,10 +403,8 @@ mod tests {
 
     #[test]
     fn default_policy_matches_default_config() {
-        let (built, default) = (
-            MailboxConfig::<u8>::new().build(),
-            MailboxPolicy::<u8>::default(),
-        );
+        let built = MailboxConfig::<u8>::new().build();
+        let default = MailboxPolicy::<u8>::default();
         let built = built.expect("the default configuration is valid");
         assert_eq!(built.capacity, default.capacity);
         assert_eq!(built.overflow, default.overflow);

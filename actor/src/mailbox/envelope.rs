@@ -134,7 +134,11 @@ pub(crate) fn with_cause(cause: Cause, inner: Option<Arc<dyn Attachment>>) -> Ar
 #[cold]
 pub(crate) fn attach_current_span(attachment: &mut Option<Arc<dyn Attachment>>) {
     let span = Span::current();
-    if !span.is_none() && attachment.as_ref().is_none_or(|it| it.cause().is_none()) {
+    if !span.is_none()
+        && attachment
+            .as_ref()
+            .is_none_or(|attachment| attachment.cause().is_none())
+    {
         *attachment = Some(with_cause(Cause::Local(span), attachment.take()));
     }
 }

@@ -256,7 +256,8 @@ fn loom_control_wakeup_is_not_lost() {
         let mailbox = new_mailbox(1);
         let flag = Arc::new(loom::sync::atomic::AtomicBool::new(false));
         let flag_setter = {
-            let (mailbox, flag) = (Arc::clone(&mailbox), Arc::clone(&flag));
+            let mailbox = Arc::clone(&mailbox);
+            let flag = Arc::clone(&flag);
             thread::spawn(move || {
                 flag.store(true, loom::sync::atomic::Ordering::Release);
                 mailbox.wake_consumer();

@@ -175,7 +175,8 @@ impl<M> Mailbox<M> {
     /// Batching must be disabled, or the consumer may already hold older messages.
     pub(crate) fn recall(&self) -> VecDeque<Envelope<M>> {
         let is_movable = |envelope: &mut Envelope<M>| !envelope.is_for_instance();
-        let (mut recalled, mut state) = (VecDeque::new(), self.lock());
+        let mut recalled = VecDeque::new();
+        let mut state = self.lock();
         let has_signals = state.signals.is_some();
         match &mut state.queue {
             _ if has_signals => {}

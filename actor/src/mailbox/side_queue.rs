@@ -160,7 +160,8 @@ impl<M> SideQueue<M> {
 
     /// Reserves the mailbox's free capacity, and returns it.
     fn reserve(&self, state: &mut State<M>) -> u32 {
-        let (admission, issued) = (&mut state.admission, self.issued.load(Relaxed));
+        let admission = &mut state.admission;
+        let issued = self.issued.load(Relaxed);
         let used = match self.is_bounded {
             true => state.queue.len() as u32 + admission.reserved,
             false => issued,

@@ -63,7 +63,8 @@ impl Autoscale {
     /// Default: 0.05 and 0.25, so that the pool grows well before senders have to wait.
     #[must_use]
     pub const fn watermarks(mut self, low: f64, high: f64) -> Self {
-        (self.low_watermark, self.high_watermark) = (low, high);
+        self.low_watermark = low;
+        self.high_watermark = high;
         self
     }
 

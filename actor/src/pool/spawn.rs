@@ -92,7 +92,8 @@ pub(crate) fn spawn_child_pool<'a, A: Actor>(
         restart: RestartType::Permanent,
         autoscale: None,
     };
-    let (routing, scope) = (Routing::default(), std::marker::PhantomData);
+    let routing = Routing::default();
+    let scope = std::marker::PhantomData;
     SpawnPool {
         parent,
         parent_strategy,

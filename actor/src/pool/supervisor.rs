@@ -61,7 +61,8 @@ impl<A: Actor> PoolSupervisor<A> {
             let id = self.next_worker_id;
             let spec = Arc::clone(&self.spec);
             let mailbox_spec = Arc::clone(&self.spec);
-            let (parent, name) = (ctx.cell.to_any_cell(), format!("{NAME_PREFIX}{id}"));
+            let parent = ctx.cell.to_any_cell();
+            let name = format!("{NAME_PREFIX}{id}");
             let factory = InstanceFn(move || (spec.factory)());
             let actor = spawn_child::<A, _>(parent, Self::supervision, name, factory)
                 .restart(self.spec.restart)

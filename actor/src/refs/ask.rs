@@ -130,9 +130,11 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         if let Some(message) = self.take_message() {
             // The timer may have fired while the ask was waiting for capacity.
             self.slot.reset();
-            (self.request.route, self.request.message, self.request.stage) =
-                (route, Some(message), Stage::Unsent);
-            (self.timing.has_waited, self.timing.wait_guard) = (false, None);
+            self.request.route = route;
+            self.request.message = Some(message);
+            self.request.stage = Stage::Unsent;
+            self.timing.has_waited = false;
+            self.timing.wait_guard = None;
         }
         self
     }

@@ -69,7 +69,8 @@ pub(crate) struct WaitGuard {
 
 impl WaitGuard {
     pub(crate) fn register(target: impl FnOnce() -> Arc<dyn AnyActor>) -> Option<Self> {
-        let (waiter, target) = (get()?, target());
+        let waiter = get()?;
+        let target = target();
         let target_address = Arc::as_ptr(&target).addr();
         waiter.add_wait_target(target);
         Some(Self {

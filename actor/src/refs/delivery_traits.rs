@@ -382,7 +382,8 @@ impl AnyActor for DeadRef {
     }
 
     fn watch(&self, watcher: Watcher) {
-        let (path, reason) = (self.path.clone(), StopReason::Stopped);
+        let path = self.path.clone();
+        let reason = StopReason::Stopped;
         (watcher.callback)(Terminated {
             id: self.id,
             path,

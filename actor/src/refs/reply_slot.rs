@@ -139,7 +139,8 @@ impl<R> ReplySlot<R> {
                 state.phase = Phase::WaitingRemote;
             }
         }
-        let (queued, released) = (stage::QUEUED, stage::RELEASED);
+        let queued = stage::QUEUED;
+        let released = stage::RELEASED;
         // Fails harmlessly if the ask is already closed.
         let _ = self
             .stage
@@ -328,7 +329,8 @@ impl<R: Send> Attachment for ReplySlot<R> {
             self.deadline
                 .set(instant_after(DEFAULT_TIMEOUT), environment);
         }
-        let (released, running) = (stage::RELEASED, stage::RUNNING);
+        let released = stage::RELEASED;
+        let running = stage::RUNNING;
         // Fails harmlessly if the ask is already closed.
         let _ = self
             .stage

@@ -353,14 +353,13 @@ impl WaitState {
     }
 
     fn poll_timeout(&mut self, target: &dyn AnyActor, cx: &Context<'_>) -> Poll<()> {
-        let (timeout, since) = (self.timeout, self.waiting_since);
+        let timeout = self.timeout;
+        let since = self.waiting_since;
         let (_, signal) = self.timer.get_or_insert_with(|| {
             let signal = Arc::new(TimeoutSignal::default());
             let since = since.unwrap_or_else(Instant::now);
-            let (expires_at, driver) = (
-                saturating_instant_add(since, timeout),
-                &target.environment().timer_driver,
-            );
+            let expires_at = saturating_instant_add(since, timeout);
+            let driver = &target.environment().timer_driver;
             (
                 driver.schedule(expires_at, Arc::clone(&signal) as _),
                 signal,

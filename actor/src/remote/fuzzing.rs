@@ -23,7 +23,8 @@ use crate::system::System;
 
 /// Decodes frames from the bytes of a connection, stopping at the first invalid one.
 fn decode_frames(bytes: &[u8]) -> impl Iterator<Item = Frame<Packet>> {
-    let (mut codec, mut bytes) = (LengthDelimitedCodec::new(), BytesMut::from(bytes));
+    let mut codec = LengthDelimitedCodec::new();
+    let mut bytes = BytesMut::from(bytes);
     std::iter::from_fn(move || {
         let frame = codec.decode(&mut bytes).ok()??;
         decode(frame.freeze()).ok()
@@ -139,14 +140,13 @@ mod tests {
     /// Splices two random corpus entries and overwrites up to three random bytes.
     fn mutate(corpus: &[Vec<u8>], rng: &mut ChaCha8Rng) -> Vec<u8> {
         let mut random_below = |limit: usize| rng.next_u64() as usize % limit.max(1);
-        let (first, second) = (
-            &corpus[random_below(corpus.len())],
-            &corpus[random_below(corpus.len())],
-        );
+        let first = &corpus[random_below(corpus.len())];
+        let second = &corpus[random_below(corpus.len())];
         let mut mixed = first[..random_below(first.len() + 1)].to_vec();
         mixed.extend_from_slice(&second[random_below(second.len() + 1)..]);
         for _ in 0..random_below(4) {
-            let (index, byte) = (random_below(mixed.len()), random_below(256) as u8);
+            let index = random_below(mixed.len());
+            let byte = random_below(256) as u8;
             mixed
                 .iter_mut()
                 .skip(index)

@@ -251,7 +251,8 @@ impl InboundQueue {
             attachment.on_refused(reason);
         }
         let dead_letters = &self.association.environment.dead_letters;
-        let (path, variant) = (|| self.actor.any_actor().path(), std::any::type_name::<M>());
+        let path = || self.actor.any_actor().path();
+        let variant = std::any::type_name::<M>();
         dead_letters.record(
             path,
             variant,
@@ -384,8 +385,8 @@ impl<M: Message> ErasedActorRef for ActorRef<M> {
             Ok(())
         });
         let Some(message) = message else {
-            let (dead_letters, path) =
-                (&queue.association.environment.dead_letters, || self.path());
+            let dead_letters = &queue.association.environment.dead_letters;
+            let path = || self.path();
             dead_letters.record::<M>(path, "", DeadLetterReason::Lost, None);
             return self.inner().release(reservation);
         };

@@ -207,7 +207,8 @@ impl<A: Actor> ActorTask<A> {
         if !self.core.current.time_slice.is_new() {
             return None;
         }
-        let (cell, batch) = (&self.typed.ctx.cell, &self.typed.ctx.batch);
+        let cell = &self.typed.ctx.cell;
+        let batch = &self.typed.ctx.batch;
         let dequeued = &cell.header.stats.dequeued;
         let envelope = cell.mailbox.recv_single_and_park(batch, dequeued, cx)?;
         self.core.start_sampling(&cell.header, 0);

@@ -624,7 +624,8 @@ impl<'a> Lifecycle<'a> {
             self.actor.on_message_end(attachment);
         }
         let header = self.core.cell.header();
-        let (sink, message_type) = (&header.environment.dead_letters, self.actor.message_type());
+        let sink = &header.environment.dead_letters;
+        let message_type = self.actor.message_type();
         sink.record_consumed(&|| header.path(), message_type, variant, reason);
     }
 

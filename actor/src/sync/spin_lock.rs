@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn waiter_outlasts_a_holder_that_is_not_running() {
-        let (lock, (acquired, seen)) = (SpinLock::new(1), mpsc::channel());
+        let lock = SpinLock::new(1);
+        let (acquired, seen) = mpsc::channel();
         thread::scope(|scope| {
             let mut guard = lock.lock();
             scope.spawn(|| acquired.send(*lock.lock()));

@@ -155,7 +155,8 @@ impl SystemBuilder {
             }
             seed
         });
-        let (stop_grace, kill_grace) = (self.stop_grace, self.kill_grace);
+        let stop_grace = self.stop_grace;
+        let kill_grace = self.kill_grace;
         let mut environment = Environment::new(
             self.name,
             seed,

@@ -24,7 +24,8 @@ impl System {
     /// # }
     /// ```
     pub fn fail(&self, failure: impl Into<Failure>) {
-        let (environment, failure) = (self.environment(), failure.into());
+        let environment = self.environment();
+        let failure = failure.into();
         {
             // The lock makes the check and the update one step.
             let _shutdown = environment.shutdown.lock();
@@ -56,7 +57,8 @@ impl System {
     /// Reports a [fatal error](Self::fail) if `actor` terminates with a failure. Use this for an
     /// actor that the system depends on and that cannot be restarted in place.
     pub fn watch_critical<M: Send + 'static>(&self, actor: &ActorRef<M>) {
-        let (system, actor) = (self.clone(), actor.clone());
+        let system = self.clone();
+        let actor = actor.clone();
         let watch = async move {
             if let StopReason::Failed(failure) = actor.terminated().await {
                 let message = format!("{}: {failure:#}", actor.path());

@@ -118,7 +118,8 @@ impl System {
 
     fn shutdown_on_signal_boxed(&self) -> BoxFuture<'_, Result<(), ShutdownError>> {
         Box::pin(async move {
-            let (signal, terminated) = (pin!(wait_for_signal()), pin!(self.terminated()));
+            let signal = pin!(wait_for_signal());
+            let terminated = pin!(self.terminated());
             if let Either::Left((Err(error), _)) = select(signal, terminated).await {
                 tracing::error!(%error, "failed to listen for shutdown signals; shutting down now");
             }
@@ -156,7 +157,8 @@ async fn wait_for_signal() -> std::io::Result<()> {
 
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let (terminate, interrupt) = (pin!(terminate.recv()), pin!(interrupt.recv()));
+    let terminate = pin!(terminate.recv());
+    let interrupt = pin!(interrupt.recv());
     select(terminate, interrupt).await;
     Ok(())
 }

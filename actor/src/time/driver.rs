@@ -154,7 +154,8 @@ impl TimerDriver {
     }
 
     fn driver_task(self: &Arc<Self>) -> impl Future<Output = ()> + Send + use<> {
-        let (driver, notify) = (Arc::downgrade(self), Arc::clone(&self.notify));
+        let driver = Arc::downgrade(self);
+        let notify = Arc::clone(&self.notify);
         let fire_due = move || driver.upgrade().map(|driver| driver.fire_due());
         async move {
             while let Some(next) = fire_due() {
@@ -168,7 +169,8 @@ impl TimerDriver {
     }
 
     fn spawn_driver_thread(self: &Arc<Self>, runtime: &Handle) -> io::Result<()> {
-        let (driver, driver_thread) = (Arc::downgrade(self), Arc::clone(&self.thread));
+        let driver = Arc::downgrade(self);
+        let driver_thread = Arc::clone(&self.thread);
         let runtime = runtime.clone();
         let run = move || {
             // Callbacks may run user code that expects a runtime context.
@@ -291,7 +293,9 @@ mod tests {
                 fired_at_ms: AtomicU64::new(0),
             })
         };
-        let (late, early, cancelled) = (recorder(), recorder(), recorder());
+        let late = recorder();
+        let early = recorder();
+        let cancelled = recorder();
         driver.schedule(origin + Duration::from_millis(5_000), late.clone());
         tokio::task::yield_now().await;
         driver.schedule(origin + Duration::from_millis(70), early.clone());

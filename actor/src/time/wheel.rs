@@ -218,7 +218,8 @@ impl<T> Wheel<T> {
             self.unlink((self.entries.len() - 1) as u32);
             self.entries.pop();
         }
-        let (used, capacity) = (self.entries.len(), self.entries.capacity());
+        let used = self.entries.len();
+        let capacity = self.entries.capacity();
         if capacity > MIN_RETAINED_CAPACITY && used < capacity / 4 {
             self.entries.shrink_to(MIN_RETAINED_CAPACITY.max(used * 2));
         }

@@ -11,7 +11,8 @@ use super::tracer::Propagator;
 pub(super) struct OpenTelemetry;
 
 fn span_context(parent: TraceParent) -> SpanContext {
-    let (trace, span) = (parent.trace_id().into(), parent.span_id().into());
+    let trace = parent.trace_id().into();
+    let span = parent.span_id().into();
     let flags = TraceFlags::new(parent.flags());
     SpanContext::new(trace, span, flags, true, TraceState::NONE)
 }

@@ -115,7 +115,8 @@ fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, mut pending: P
 
 /// Applies the parent's strategy to a child's failure, and executes the resulting directive.
 fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &PendingFailure) {
-    let (header, failure) = (child.header(), &pending.failure);
+    let header = child.header();
+    let failure = &pending.failure;
     if header.restart == RestartType::Temporary {
         let directive = Directive::Stop;
         tracing::warn!(

@@ -81,7 +81,8 @@ impl GroupRestart {
         delay: Duration,
     ) -> GroupRestartStep {
         self.delay = self.delay.max(delay);
-        let (mut superseded, mut added) = (None, Vec::new());
+        let mut superseded = None;
+        let mut added = Vec::new();
         for member in members {
             let id = member.header().id;
             self.affected.insert(id, member.header().restart);

@@ -16,11 +16,9 @@ pub(crate) fn message_span(
     variant: &'static str,
     attachment: Option<&Arc<dyn Attachment>>,
 ) -> Span {
-    let (cause, tracer) = (
-        attachment.and_then(|it| it.cause()),
-        &header.environment.tracer,
-    );
-    let is_ask = attachment.is_some_and(|it| it.is_ask());
+    let cause = attachment.and_then(|attachment| attachment.cause());
+    let tracer = &header.environment.tracer;
+    let is_ask = attachment.is_some_and(|attachment| attachment.is_ask());
     let parent = match cause {
         Some(Cause::Local(caller)) if is_ask => caller.id(),
         _ => None,
@@ -42,7 +40,8 @@ pub(crate) fn message_span(
 /// Creates the span of a task that the current handler starts. It continues the trace, but is not a
 /// child for `tracing`: a task that asks its own actor could keep an endless chain of spans open.
 pub(crate) fn task_span(header: &CellHeader) -> Span {
-    let (handler, tracer) = (Span::current(), &header.environment.tracer);
+    let handler = Span::current();
+    let tracer = &header.environment.tracer;
     if handler.is_none() {
         return handler;
     }

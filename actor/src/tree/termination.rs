@@ -174,7 +174,8 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
     if let Watchers::Alive(Some(watchers)) = watchers {
         let path = header.path();
         for callback in watchers.into_values() {
-            let (path, reason) = (path.clone(), reason.clone());
+            let path = path.clone();
+            let reason = reason.clone();
             let id = header.id;
             // If the watcher has terminated too, the callback drops its message, which may panic.
             suppress_panic(|| callback(Terminated { id, path, reason }));
@@ -190,7 +191,8 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
 
 /// Adds the actor's counters to the system's totals for terminated actors.
 fn add_to_totals(header: &CellHeader) {
-    let (totals, stats) = (&header.environment.totals, &header.stats);
+    let totals = &header.environment.totals;
+    let stats = &header.stats;
     let add = |total: &AtomicU64, count: u64| total.fetch_add(count, Ordering::Release);
     add(&totals.handled, stats.handled.load(Ordering::Relaxed));
     add(&totals.failed, stats.failed.load(Ordering::Relaxed).into());
@@ -238,7 +240,7 @@ fn detach_from_parent(header: &CellHeader, reason: StopReason) -> bool {
             || parent.header().has_flag(flag::CLOSING)
             || children
                 .as_ref()
-                .is_some_and(|it| it.group_restart.is_some());
+                .is_some_and(|child| child.group_restart.is_some());
         if has_event {
             push_child_event(header, &**parent, ChildEventKind::Terminated(reason));
         }

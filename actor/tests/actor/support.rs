@@ -162,7 +162,9 @@ impl Harness {
         &self,
         spec: &TestActorSpec,
     ) -> impl FnMut() -> TestActor + Send + 'static + use<> {
-        let (harness, spec, mut instance) = (self.clone(), spec.clone(), 0);
+        let harness = self.clone();
+        let spec = spec.clone();
+        let mut instance = 0;
         move || {
             instance += 1;
             let start = spec

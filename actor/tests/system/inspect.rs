@@ -55,7 +55,8 @@ async fn snapshot_shows_tree_counters_and_pending_asks() {
         .spawn("top", || TreeActor)
         .await
         .expect("name is unused");
-    let (a, b) = (spawn_child(&top, "a").await, spawn_child(&top, "b").await);
+    let a = spawn_child(&top, "a").await;
+    let b = spawn_child(&top, "b").await;
     a.tell(Msg::Fail).await.expect("tell succeeds");
     a.tell(Msg::Ask(b.clone())).await.expect("tell succeeds");
     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -99,8 +100,10 @@ async fn actor_awaiting_several_asks_is_waiting_until_the_last_reply() {
     let system = System::new("seen");
     let spawn = |name| system.spawn(name, || TreeActor);
     let a = spawn("a").await.expect("name is unused");
-    let (fast, slow) = (spawn("quick").await, spawn("slow").await);
-    let (fast, slow) = (fast.expect("actor starts"), slow.expect("actor starts"));
+    let fast = spawn("quick").await;
+    let slow = spawn("slow").await;
+    let fast = fast.expect("actor starts");
+    let slow = slow.expect("actor starts");
     let waits_for = || {
         let snapshot = system.inspect();
         let waits_for = &snapshot.find("/user/a").expect("actor is listed").waits_for;

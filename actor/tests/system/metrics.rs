@@ -273,7 +273,8 @@ async fn systems_are_distinguished_by_label() {
 async fn actors_terminating_during_a_report_are_not_counted_twice() {
     let recorder = TestRecorder::default();
     let _guard = set_default_local_recorder(&recorder);
-    let (system, rounds) = (System::new("busy"), 300);
+    let system = System::new("busy");
+    let rounds = 300;
     // Enough actors that one report takes longer than a worker lives.
     for number in 0..2_000 {
         let spawn = system.spawn(format!("idle-{number}"), || Worker);

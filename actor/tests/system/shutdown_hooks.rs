@@ -31,7 +31,8 @@ impl Actor for Worker {
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_phases_run_in_order_around_actor_stop() {
-    let (system, log) = (System::new("hooks"), EventLog::default());
+    let system = System::new("hooks");
+    let log = EventLog::default();
     let log_clone = log.clone();
     let spawn = system.spawn("worker", move || Worker(log_clone.clone()));
     spawn.await.expect("name is unused");
@@ -55,7 +56,8 @@ async fn shutdown_phases_run_in_order_around_actor_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn hanging_or_panicking_hook_is_reported_and_shutdown_continues() {
-    let (system, log) = (System::new("hooks"), EventLog::default());
+    let system = System::new("hooks");
+    let log = EventLog::default();
     let log_clone = log.clone();
     let spawn = system.spawn("worker", move || Worker(log_clone.clone()));
     spawn.await.expect("name is unused");
@@ -83,7 +85,8 @@ struct LockProbe(System, Arc<Mutex<Vec<bool>>>);
 
 impl Drop for LockProbe {
     fn drop(&mut self) {
-        let (system, (sender, added)) = (self.0.clone(), mpsc::channel());
+        let system = self.0.clone();
+        let (sender, added) = mpsc::channel();
         std::thread::spawn(move || {
             system.on_shutdown(
                 ShutdownPhase::Close,
@@ -106,11 +109,10 @@ fn hooks_of_a_dropped_runtime_are_dropped_outside_the_lock() {
             .enable_all()
             .build()
     };
-    let (first, second) = (
-        runtime().expect("runtime builds"),
-        runtime().expect("runtime builds"),
-    );
-    let (system, results) = (System::new("hooks"), Arc::default());
+    let first = runtime().expect("runtime builds");
+    let second = runtime().expect("runtime builds");
+    let system = System::new("hooks");
+    let results = Arc::default();
     let probe = LockProbe(system.clone(), Arc::clone(&results));
     system.on_shutdown(
         ShutdownPhase::Close,
@@ -174,8 +176,8 @@ async fn shutdown_error_reports_all_problems_together() {
         Duration::from_secs(20),
         hook,
     );
-    let ((entered_tx, entered), (release, release_rx)) =
-        (tokio::sync::oneshot::channel(), mpsc::channel());
+    let (entered_tx, entered) = tokio::sync::oneshot::channel();
+    let (release, release_rx) = mpsc::channel();
     let block = FaultyMsg::Block(entered_tx, release_rx);
     stuck.tell(block).await.expect("tell succeeds");
     entered.await.expect("handler starts");

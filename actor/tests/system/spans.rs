@@ -264,7 +264,7 @@ async fn switch_of_the_system_connects_asks_timers_and_tasks_of_keyed_actors() {
     let id_of = |variant| {
         messages
             .iter()
-            .find(|it| it.1.contains(variant))
+            .find(|message| message.1.contains(variant))
             .expect(variant)
             .0
     };
@@ -404,10 +404,12 @@ async fn message_that_arrives_after_its_actor_terminated_is_logged_like_a_local_
     async fn check<A: Actor<Msg: RemoteMessage>>(actor: fn() -> A, message: A::Msg, level: &str) {
         let recorder = Recorder::default();
         let _recording = recorder.install();
-        let (system, other) = (System::new("logged"), System::new("logged"));
+        let system = System::new("logged");
+        let other = System::new("logged");
         let host = Node::builder("n1", "127.0.0.1:0").start(&system).await;
         let client = Node::builder("n2", "127.0.0.1:0").start(&other).await;
-        let (host, client) = (host.expect("node starts"), client.expect("node starts"));
+        let host = host.expect("node starts");
+        let client = client.expect("node starts");
         let local = system.spawn("a", actor).await.expect("actor starts");
         host.publish("a", &local);
         let peer = client.connect(host.address()).await.expect("nodes connect");

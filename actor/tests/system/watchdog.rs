@@ -83,7 +83,8 @@ impl Worker {
 
 #[tokio::test(start_paused = true)]
 async fn handler_is_reported_once_if_it_runs_too_long() {
-    let (reports, system) = (&*REPORTS, System::new("test"));
+    let reports = &*REPORTS;
+    let system = System::new("test");
     let worker = system.spawn("slow", || Worker).await.unwrap();
     for (seconds, expected) in [(9, 0), (12, 3), (100, 6)] {
         for _ in 0..3 {
@@ -100,7 +101,8 @@ async fn handler_is_reported_once_if_it_runs_too_long() {
 #[tokio::test(start_paused = true)]
 async fn start_that_hangs_is_reported() {
     LazyLock::force(&REPORTS);
-    let (system, hang) = (System::new("test"), pending::<Result<Worker, Failure>>);
+    let system = System::new("test");
+    let hang = pending::<Result<Worker, Failure>>;
     system.spawn_async("hung", hang).start().unwrap();
     wait_for_report(&["actor=/user/hung handler=\"started\"", "still running"]).await;
 }
@@ -108,10 +110,8 @@ async fn start_that_hangs_is_reported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocked_worker_is_reported_while_it_is_blocked() {
     let system = System::builder("test").blocked_thread_threshold(BLOCKED);
-    let (reports, system) = (
-        &*REPORTS,
-        system.slow_handler_threshold(3 * BLOCKED).build(),
-    );
+    let reports = &*REPORTS;
+    let system = system.slow_handler_threshold(3 * BLOCKED).build();
     let shared = system.spawn("shared", || Worker).await;
     let own = system.spawn_blocking_actor("own", || Worker).await;
     for (worker, expected) in [(shared.unwrap(), 1), (own.unwrap(), 0)] {

@@ -12,7 +12,9 @@ use crate::model::{Actor, Message};
 pub(super) fn expand(actor: &Actor) -> TokenStream {
     let span = actor.span();
     let config = &actor.config;
-    let (visibility, calls, name) = (&config.visibility, &config.trait_name, &config.enum_name);
+    let visibility = &config.visibility;
+    let calls = &config.trait_name;
+    let name = &config.enum_name;
     let generics = &actor.generics;
     let (_, arguments, bounds) = generics.split_for_impl();
     let doc = format!("Methods that send a [`{name}`] to an actor reference or a pool.");
@@ -80,7 +82,8 @@ fn error_span(message: &Message) -> Span {
 /// of an idempotent message. Otherwise it moves them, so they cannot be sent twice.
 fn message_constructor(actor: &Actor, message: &Message, names: &[&Ident]) -> TokenStream {
     let span = actor.span();
-    let (name, variant) = (&actor.config.enum_name, &message.variant);
+    let name = &actor.config.enum_name;
+    let variant = &message.variant;
     let reply = message.reply_type().map(|_| Ident::new("reply", span));
     let comma = reply.as_ref().map(|_| Token![,](span));
     let (source, arguments): (_, Vec<_>) = if message.idempotent {

@@ -10,7 +10,9 @@ use crate::model::{Actor, Message};
 /// by the reply.
 pub(super) fn expand(actor: &Actor) -> TokenStream {
     let config = &actor.config;
-    let (name, visibility, derive) = (&config.enum_name, &config.visibility, &config.derive);
+    let name = &config.enum_name;
+    let visibility = &config.visibility;
+    let derive = &config.derive;
     let derive = (!derive.is_empty()).then(|| quote!(#[derive(#(#derive),*)]));
     let generics = &actor.generics;
     let bounds = &generics.where_clause;
@@ -21,7 +23,8 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let variants = actor.messages.iter().map(|message| variant(actor, message));
     let phantom = phantom::variant(actor);
     let serde = config.remote.is_some().then(|| super::serde::expand(actor));
-    let (upgrade_from, downgrade_to) = (&config.upgrade_from, &config.downgrade_to);
+    let upgrade_from = &config.upgrade_from;
+    let downgrade_to = &config.downgrade_to;
     let versions = (!upgrade_from.is_empty() || !downgrade_to.is_empty()).then(|| {
         quote! {
             fn versions(versions: &mut ::greenroom::remote::Versions<Self>) {

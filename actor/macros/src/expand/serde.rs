@@ -11,11 +11,14 @@ use crate::model::{Actor, Message};
 
 pub(super) fn expand(actor: &Actor) -> TokenStream {
     let name = &actor.config.enum_name;
-    let (mut variants, mut reads, mut writes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut variants = Vec::new();
+    let mut reads = Vec::new();
+    let mut writes = Vec::new();
     for (index, message) in (0_u32..).zip(&actor.messages) {
         let Message { cfgs, variant, .. } = message;
         let (keys, types): (Vec<_>, Vec<_>) = fields(message).into_iter().unzip();
-        let (count, label) = (keys.len(), variant.unraw().to_string());
+        let count = keys.len();
+        let label = variant.unraw().to_string();
         let fields: Vec<_> = (0..count)
             .map(|position| format_ident!("field{position}"))
             .collect();
@@ -32,10 +35,8 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             }
         });
     }
-    let (serde, result) = (
-        quote!(::greenroom::remote::serde),
-        quote!(::core::result::Result),
-    );
+    let serde = quote!(::greenroom::remote::serde);
+    let result = quote!(::core::result::Result);
     quote! {
         #[automatically_derived]
         impl #serde::Serialize for #name {

@@ -48,7 +48,8 @@ fn docs_are_copied_to_the_variant_and_call_method() {
     for item in &file.items {
         match item {
             Item::Enum(messages) => {
-                let (add, get) = (&messages.variants[0], &messages.variants[1]);
+                let add = &messages.variants[0];
+                let get = &messages.variants[1];
                 assert_eq!(attribute_strings(&add.attrs), [&docs[..], &[cfg]].concat());
                 assert_eq!(
                     attribute_strings(&get.attrs),

@@ -42,7 +42,8 @@ pub(super) fn take_role(attributes: &mut Vec<Attribute>, errors: &mut Errors) ->
                 errors.push_spanned(attribute, format!("duplicate `#[{}]`", found.name()));
             }
             Some(first) => {
-                let (first, second) = (first.name(), found.name());
+                let first = first.name();
+                let second = found.name();
                 let text = format!("a method cannot be both `#[{first}]` and `#[{second}]`");
                 errors.push_spanned(attribute, text);
             }

@@ -110,7 +110,8 @@ fn burst_buffers_are_freed_before_the_consumer_parks() {
 fn empty_waiter_queue_is_freed() {
     let mailbox = mailbox(|m| m.capacity(1));
     push_ok(&mailbox, 1);
-    let (mut first, mut second) = (Reservation::Idle, Reservation::Idle);
+    let mut first = Reservation::Idle;
+    let mut second = Reservation::Idle;
     assert!(reserve(&mailbox, &mut first, Waker::noop()).is_pending());
     assert!(reserve(&mailbox, &mut second, Waker::noop()).is_pending());
     mailbox.release(&mut second);

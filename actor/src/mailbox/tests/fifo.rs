@@ -38,7 +38,8 @@ fn full_mailbox_refuses_and_returns_the_message() {
 #[test]
 fn queued_and_reserved_together_never_exceed_the_capacity() {
     let mailbox = mailbox(|m| m.capacity(3));
-    let (mut first, mut second) = (Reservation::Idle, Reservation::Idle);
+    let mut first = Reservation::Idle;
+    let mut second = Reservation::Idle;
     let waker = Waker::noop();
     push_ok(&mailbox, 0);
     assert_eq!(reserve(&mailbox, &mut first, waker), Poll::Ready(Ok(())));

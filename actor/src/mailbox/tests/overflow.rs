@@ -210,7 +210,8 @@ fn coalescing_to_a_smaller_message_admits_a_waiting_sender() {
         |m: MailboxConfig<u32>| m.max_bytes(100, |n| *n as usize).coalesce(|n| Some(n % 10));
     let mailbox = mailbox(configure);
     push_ok(&mailbox, 107);
-    let (mut reservation, (wakeups, waker)) = (Reservation::Idle, WakeCounter::new());
+    let mut reservation = Reservation::Idle;
+    let (wakeups, waker) = WakeCounter::new();
     assert!(reserve(&mailbox, &mut reservation, &waker).is_pending());
     assert!(mailbox.push(Envelope::new(7)).is_ok());
     assert_eq!(wakeups.count(), 1, "freed bytes should wake the sender");

@@ -200,7 +200,8 @@ impl Harness {
 
     fn assert_invariants(&self) {
         let state = self.mailbox.state.lock();
-        let (queued, reserved) = (state.queue.len(), state.admission.reserved as usize);
+        let queued = state.queue.len();
+        let reserved = state.admission.reserved as usize;
         if self.mailbox.side_queue().is_some() && !self.model.closed {
             assert_eq!(queued + reserved, self.model.config.capacity);
         } else {

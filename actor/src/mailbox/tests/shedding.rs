@@ -168,7 +168,8 @@ async fn waiting_sender_gets_the_slot_of_a_shed_message() {
     assert_eq!(take(&mailbox), Some((0, true)));
     push_ok(&mailbox, 2);
     advance(ms(60)).await;
-    let ((wakeups, waker), mut reservation) = (WakeCounter::new(), Reservation::Idle);
+    let (wakeups, waker) = WakeCounter::new();
+    let mut reservation = Reservation::Idle;
     assert!(reserve(&mailbox, &mut reservation, &waker).is_pending());
     assert_eq!(take(&mailbox), Some((1, false)));
     assert_eq!(wakeups.count(), 1);

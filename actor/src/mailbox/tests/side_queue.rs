@@ -99,7 +99,8 @@ fn accepted_messages_wake_the_consumer_and_arrive_in_order_before_the_end() {
     for round in 0..300 {
         let mailbox = &mailbox(|config| config.capacity(1 + round % 40));
         let (wakeups, waker) = WakeCounter::new();
-        let (mut consumer, mut received) = (Consumer::new(mailbox), [0; 3]);
+        let mut consumer = Consumer::new(mailbox);
+        let mut received = [0; 3];
         let mut receive = |messages: Vec<(usize, u32)>| {
             for (sender, number) in messages {
                 assert_eq!(number, received[sender]);

@@ -94,7 +94,8 @@ mod tests {
 
     /// Buffers messages of the given `lengths` and returns the number of messages in each batch.
     fn batch_sizes(lengths: &[usize]) -> Vec<u64> {
-        let (mut buffer, mut window) = (MessageBatcher::default(), SendWindow::new());
+        let mut buffer = MessageBatcher::default();
+        let mut window = SendWindow::new();
         // Only a misbehaving peer would grant this much.
         let limit = Credit {
             messages: u64::MAX,

@@ -281,7 +281,8 @@ impl Export {
         export_id: ExportId,
         association: &Arc<Association>,
     ) {
-        let (owner, association) = (self.owner, Arc::downgrade(association));
+        let owner = self.owner;
+        let association = Arc::downgrade(association);
         self.queue.hold_barrier(&DropBarrier::new(move || {
             let queue = association
                 .upgrade()

@@ -200,7 +200,8 @@ impl Association {
 
     /// Records `count` messages to or from the peer as dead letters.
     pub(super) fn record_lost(&self, recipient: &Recipient, reason: &DeadLetterReason, count: u64) {
-        let (dead_letters, node) = (&self.environment.dead_letters, &self.config.peer_name);
+        let dead_letters = &self.environment.dead_letters;
+        let node = &self.config.peer_name;
         dead_letters.record_many(node.as_str(), recipient, reason, count);
     }
 

@@ -150,7 +150,8 @@ fn window_grows_when_mailbox_is_faster_than_link() {
 
 #[test]
 fn grants_become_less_frequent_for_sequential_sender() {
-    let (mut model, mut grants) = (FlowModel::new(), 0);
+    let mut model = FlowModel::new();
+    let mut grants = 0;
     for _ in 0..10_000 {
         for step in [Step::Reserve, Step::Write(1), Step::Receive, Step::Deliver] {
             model.step(&step);
@@ -230,7 +231,8 @@ fn handled_count_advances_when_mailbox_is_never_empty() {
 #[test]
 fn control_window_needs_fewer_grants_for_the_same_burst() {
     for (max_window, expected) in [(CONTROL_WINDOW, 7), (MAX_WINDOW, 16)] {
-        let (mut buffer, message) = (RecvBuffer::new(max_window), single_message(100));
+        let mut buffer = RecvBuffer::new(max_window);
+        let message = single_message(100);
         let grants = (1..=64).filter(|sent| {
             buffer.push((), message, CreditState::Available).unwrap();
             let should_grant = buffer.record_delivered(message);

@@ -89,10 +89,8 @@ impl Link {
         observer: Box<dyn LinkObserver>,
     ) -> Self {
         let rng = ChaCha8Rng::seed_from_u64(association.environment.random());
-        let (now, wins_tie_break) = (
-            association.environment.uptime(),
-            identity.name < association.config.peer_name,
-        );
+        let now = association.environment.uptime();
+        let wins_tie_break = identity.name < association.config.peer_name;
         let mut session = Session::new(config.clone(), identity, dialer.is_some(), rng);
         if association.config.channel == Channel::Main {
             // The control link needs no timeout of its own: it ends with the main link.
@@ -409,7 +407,8 @@ impl Link {
 
     fn log_event(&self, event: &Event) {
         let config = &self.association.config;
-        let (peer, channel) = (config.peer_name.as_str(), config.channel);
+        let peer = config.peer_name.as_str();
+        let channel = config.channel;
         match event {
             Event::Established {
                 peer: info,

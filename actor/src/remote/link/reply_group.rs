@@ -47,7 +47,8 @@ mod tests {
     /// Returns the sizes of the groups for which the link yields, if all `pending` asks are
     /// answered at once and no caller asks again.
     fn group_sizes(mut pending: usize) -> Vec<usize> {
-        let (mut group, mut sizes) = (ReplyGroup::default(), Vec::new());
+        let mut group = ReplyGroup::default();
+        let mut sizes = Vec::new();
         while pending > 0 {
             let before = pending;
             while pending > 0 && !group.is_complete(|| pending) {

@@ -38,7 +38,8 @@ pub(in crate::remote) async fn lookup<M: RemoteMessage>(
             return (downgrade.lookup)(peer, name).await;
         }
     }
-    let (node, name) = (peer.node_name().to_owned(), name.to_owned());
+    let node = peer.node_name().to_owned();
+    let name = name.to_owned();
     found.map_err(|failure| match failure {
         LookupFailure::NotPublished | LookupFailure::ControlChannelOnly => {
             RemoteLookupError::NotFound { node, name }
@@ -60,7 +61,8 @@ async fn lookup_on<M: RemoteMessage>(
     association: &Arc<Association>,
 ) -> Result<Result<ActorRef<M>, LookupFailure>, AskError> {
     let directory: ActorRef<DirectoryMsg<ActorRef<M>>> = association.directory();
-    let (type_name, name) = (TypeName::of::<M>(), name.to_owned());
+    let type_name = TypeName::of::<M>();
+    let name = name.to_owned();
     let channel = association.config.channel;
     let request = |reply| DirectoryMsg::Lookup {
         name,

@@ -128,7 +128,8 @@ impl Shared {
     /// Logs a warning about a failed connection with `peer`, a name or an address. Repeats go to
     /// the debug level, because connections are retried many times a second.
     pub(super) fn warn(&self, peer: &str, cause: FailureCause, error: &dyn fmt::Display) {
-        let (node, key) = (&self.identity.name, (peer.to_owned(), cause));
+        let node = &self.identity.name;
+        let key = (peer.to_owned(), cause);
         // A node is usually one of its own seeds.
         if cause != FailureCause::OwnAddress && self.warnings.lock().admit_key(key).is_some() {
             tracing::warn!(%node, peer, %error, "connection failed");
@@ -209,7 +210,8 @@ impl Shared {
         let delay = ATTEMPT_DELAY.min(HANDSHAKE_TIMEOUT.div_f64(2.0 * targets.len() as f64));
         let label = targets[0].to_string();
         let mut targets = targets.into_iter();
-        let (mut attempts, mut errors) = (FuturesUnordered::new(), Vec::new());
+        let mut attempts = FuturesUnordered::new();
+        let mut errors = Vec::new();
         loop {
             if let Some(target) = targets.next() {
                 attempts.push(async move {
@@ -289,9 +291,13 @@ impl Shared {
         name: &NodeName,
         channel: Channel,
     ) -> Dialer {
-        let (node, target, name) = (Arc::downgrade(self), target.clone(), name.clone());
+        let node = Arc::downgrade(self);
+        let target = target.clone();
+        let name = name.clone();
         Box::new(move || {
-            let (node, target, name) = (Weak::clone(&node), target.clone(), name.clone());
+            let node = Weak::clone(&node);
+            let target = target.clone();
+            let name = name.clone();
             Box::pin(async move {
                 let node = node.upgrade().ok_or(io::ErrorKind::NotConnected)?;
                 node.reconnect(target, &name, channel)

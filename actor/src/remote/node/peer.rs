@@ -72,7 +72,8 @@ impl LinkObserver for StateReporter {
             shared.warn(self.node.as_str(), FailureCause::Refused, reason);
         }
         self.state.replace(state.clone());
-        let (node, events) = (self.node.to_string(), self.events.as_ref());
+        let node = self.node.to_string();
+        let events = self.events.as_ref();
         // The publisher task may have ended already.
         let _ = events.map(|events| events.send(PeerEvent { node, state }));
     }
@@ -240,7 +241,8 @@ impl Peer {
         spec: S,
     ) -> Result<ActorRef<<S::Actor as Actor>::Msg>, RemoteSpawnError> {
         let directory: ActorRef<DirectoryMsg<ActorRef<_>>> = self.main.association.directory();
-        let (type_name, name) = (TypeName::of_spec::<S>(), name.into());
+        let type_name = TypeName::of_spec::<S>();
+        let name = name.into();
         let spec = codec::encode(1, &spec).map_err(RemoteSpawnError::Encode)?;
         let spawned = directory.ask(|reply| DirectoryMsg::Spawn {
             name,

@@ -62,7 +62,8 @@ struct Resident {
 impl Resident {
     /// Takes the next step to stop an actor that gets no messages.
     fn stop(&mut self, handoff_timeout: Duration, now: Instant) {
-        let (cell, header) = (&self.cell, self.cell.header());
+        let cell = &self.cell;
+        let header = self.cell.header();
         let since = self.stopping_since.unwrap_or(now);
         // Without a message to handle, it waits for its tasks, its stash or its `stopped` hook.
         let limit = match header.stats.is_active() || cell.len_and_capacity().0 > 0 {
@@ -76,7 +77,8 @@ impl Resident {
     }
 
     fn stop_within(&mut self, limit: Duration, now: Instant) {
-        let (cell, header) = (&self.cell, self.cell.header());
+        let cell = &self.cell;
+        let header = self.cell.header();
         let since = *self.stopping_since.get_or_insert(now);
         let is_passivated = header.stats.state() == ActorState::Passivated;
         if now - since >= limit && !header.has_flag(flag::KILL) {
@@ -104,9 +106,10 @@ impl Handoff {
         if self
             .residents
             .get(key)
-            .is_none_or(|it| it.cell.id() != cell.id())
+            .is_none_or(|resident| resident.cell.id() != cell.id())
         {
-            let (stopping_since, active_at) = (None, Instant::now());
+            let stopping_since = None;
+            let active_at = Instant::now();
             self.residents.insert(
                 key.to_owned(),
                 Resident {
@@ -134,7 +137,7 @@ impl Handoff {
                 is_asking |= !resident.cell.wait_targets().is_empty();
                 if resident
                     .stopping_since
-                    .is_some_and(|it| now - it > FIRST_PAUSE)
+                    .is_some_and(|stopping_since| now - stopping_since > FIRST_PAUSE)
                 {
                     self.slow.insert(key.clone());
                 }
@@ -174,10 +177,14 @@ impl Handoff {
 impl Host {
     /// Advances the handoff. Returns `true` once the shard has no actors and can be released.
     fn advance_handoff(&mut self, router: &Router) -> bool {
-        let Some(mut handoff) = self.handoff.take_if(|it| it.listing == Listing::Done) else {
+        let Some(mut handoff) = self
+            .handoff
+            .take_if(|handoff| handoff.listing == Listing::Done)
+        else {
             return false;
         };
-        let (timeout, now) = (router.config.handoff_timeout, Instant::now());
+        let timeout = router.config.handoff_timeout;
+        let now = Instant::now();
         let residents = &mut handoff.residents;
         residents.retain(|_, it| it.cell.header().stop_reason().is_none());
         let forced_limit = *router.forced_handoff_limit.lock();
@@ -229,7 +236,10 @@ impl Router {
     fn list_residents(&self, moving: &[u32]) {
         let with_handoff = |shard: u32, change: &mut dyn FnMut(&mut Handoff)| {
             let mut shard = self.shards[shard as usize].lock();
-            let handoff = shard.host.as_mut().and_then(|it| it.handoff.as_deref_mut());
+            let handoff = shard
+                .host
+                .as_mut()
+                .and_then(|host| host.handoff.as_deref_mut());
             handoff.into_iter().for_each(change);
         };
         let mut found = BTreeMap::<u32, Vec<_>>::new();
@@ -272,7 +282,8 @@ impl Router {
             self.moving.lock().remove(&number);
             return None;
         };
-        let (is_done, epoch) = (host.advance_handoff(self), host.epoch);
+        let is_done = host.advance_handoff(self);
+        let epoch = host.epoch;
         // This node's marker must not find the shard released, and queue up behind itself.
         let is_done = is_done && shard.link.is_none();
         if is_done {

@@ -62,7 +62,10 @@ pub(super) fn is_over(attachment: &dyn Attachment) -> bool {
 }
 
 pub(super) fn is_ask<T>(envelope: &Envelope<T>) -> bool {
-    envelope.attachment.as_ref().is_some_and(|it| it.is_ask())
+    envelope
+        .attachment
+        .as_ref()
+        .is_some_and(|attachment| attachment.is_ask())
 }
 
 pub(super) fn with_key<M>(key: &str, envelope: Envelope<M>) -> Envelope<Routed<M>> {
@@ -171,7 +174,11 @@ impl Host {
         admission: Admission,
         has_lease: bool,
     ) -> Result<(), Undelivered<M>> {
-        let is_open = has_lease && self.handoff.as_ref().is_none_or(|it| it.admits(key));
+        let is_open = has_lease
+            && self
+                .handoff
+                .as_ref()
+                .is_none_or(|handoff| handoff.admits(key));
         if is_open && !self.held.contains_key(key) {
             let actor = match Self::actor(&mut self.handoff, router, mailboxes.get_local, key) {
                 Ok(actor) => actor,
@@ -259,9 +266,11 @@ impl Host {
         refused: &mut Vec<Refused<Routed<AnyMessage>>>,
         cx: &mut Context<'_>,
     ) -> bool {
-        let (mut must_retry, handoff, len) = (false, &mut self.handoff, &mut self.len);
+        let mut must_retry = false;
+        let handoff = &mut self.handoff;
+        let len = &mut self.len;
         self.held.retain(|key, held| {
-            if !router.has_lease() || handoff.as_ref().is_some_and(|it| !it.admits(key)) {
+            if !router.has_lease() || handoff.as_ref().is_some_and(|handoff| !handoff.admits(key)) {
                 held.outlet = None;
                 return !held.messages.is_empty();
             }
@@ -271,14 +280,16 @@ impl Host {
                     None => Self::actor(handoff, router, &*router.messages.get_local, key)
                         .map(Outlet::new),
                 };
-                let ready = outlet.and_then(|it| match held.outlet.insert(it).poll_ready(cx) {
-                    Poll::Ready(result) => result.map(|()| true),
-                    Poll::Pending => Ok(false),
-                });
+                let ready =
+                    outlet.and_then(|outlet| match held.outlet.insert(outlet).poll_ready(cx) {
+                        Poll::Ready(result) => result.map(|()| true),
+                        Poll::Pending => Ok(false),
+                    });
                 match ready {
                     Ok(false) => break,
                     Err(RefusalReason::Stopped) if !router.is_stopping() => {
-                        (held.outlet, must_retry) = (None, true);
+                        held.outlet = None;
+                        must_retry = true;
                         break;
                     }
                     _ => *len -= 1,

@@ -82,7 +82,8 @@ impl Pump {
             Some((_, connecting)) => connecting.poll_unpin(cx),
             None => Poll::Pending,
         };
-        let (mut refused, mut shard) = (Vec::new(), router.shards[self.shard as usize].lock());
+        let mut refused = Vec::new();
+        let mut shard = router.shards[self.shard as usize].lock();
         if router.is_closed() {
             return Poll::Ready(());
         }
@@ -205,7 +206,8 @@ impl Pump {
         }
         let previous = shard.link.as_ref();
         let previous = previous.map(|it| (it.peer.clone(), it.epoch, it.outlet.actor.clone()));
-        let (epoch, router) = (owner.epoch, Arc::clone(&self.router));
+        let epoch = owner.epoch;
+        let router = Arc::clone(&self.router);
         let connect = router.connect(self.shard, previous, owner);
         self.connecting = Some((epoch, Box::pin(connect)));
         true
@@ -220,7 +222,8 @@ impl Router {
         previous: Option<(Peer, u64, ActorRef<Routed<AnyMessage>>)>,
         owner: ShardOwner,
     ) -> Connected {
-        let (mut delay, mut is_needed) = (RETRY_DELAYS[0], true);
+        let mut delay = RETRY_DELAYS[0];
+        let mut is_needed = true;
         if let Some((peer, epoch, endpoint)) = &previous
             && *epoch < owner.epoch
         {

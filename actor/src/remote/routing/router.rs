@@ -169,7 +169,8 @@ where
                 Err(RefusalReason::Stopped)
             }
             result => {
-                let (actor_type, error) = (local.name(), result.map(|it| it.map(Result::err)));
+                let actor_type = local.name();
+                let error = result.map(|it| it.map(Result::err));
                 tracing::error!(actor_type, ?error, "cannot create a sharded actor");
                 Err(RefusalReason::ClosurePanicked)
             }
@@ -178,9 +179,11 @@ where
     let get_local: Arc<GetFn<A::Msg>> = Arc::new(get_local);
     let messages = MessageType::of(Arc::clone(&get_local));
     let router = Router::start(node, actors.supervisor(), messages, config);
-    let (published, published_get) = (Arc::downgrade(&router), Arc::downgrade(&get_local));
+    let published = Arc::downgrade(&router);
+    let published_get = Arc::downgrade(&get_local);
     node.publish_prefix(router.name(), move |name| {
-        let (router, get_local) = (published.upgrade()?, published_get.upgrade()?);
+        let router = published.upgrade()?;
+        let get_local = published_get.upgrade()?;
         let (shard, epoch) = router.resolve(name)?;
         Some(RoutedRef::endpoint(&router, get_local, shard, epoch))
     });
@@ -223,7 +226,8 @@ impl Router {
             supervisor,
             config,
         });
-        let (owner, environment) = (Arc::clone(&router), router.environment());
+        let owner = Arc::clone(&router);
+        let environment = router.environment();
         if router.messages.is_loss_tolerant {
             environment.dead_letters.tolerate_loss(router.messages.name);
         }
@@ -237,7 +241,8 @@ impl Router {
     /// Parses the name `shard/epoch` of a lookup, if this node can answer it.
     fn resolve(&self, name: &str) -> Option<(u32, u64)> {
         let (shard, epoch) = name.split_once('/')?;
-        let (shard, epoch) = (shard.parse::<u32>().ok()?, epoch.parse::<u64>().ok()?);
+        let shard = shard.parse::<u32>().ok()?;
+        let epoch = epoch.parse::<u64>().ok()?;
         let owner = self
             .shards
             .get(shard as usize)?
@@ -381,7 +386,9 @@ impl ShardRouter for Router {
         self.lease_expiry
             .store(expiry.as_micros() as u64, Ordering::Release);
         if !had_lease && self.has_lease() {
-            self.shards.iter().for_each(|it| it.lock().wake_pump(&self));
+            self.shards
+                .iter()
+                .for_each(|shard| shard.lock().wake_pump(&self));
         }
     }
 
@@ -436,7 +443,8 @@ impl ShardRouter for Router {
                 Some((link.peer.clone(), link.outlet.actor.clone()))
             });
             let links: Vec<_> = links.filter(|_| self.has_lease()).collect();
-            let (flushes, limit) = (links.iter(), self.config.handoff_timeout);
+            let flushes = links.iter();
+            let limit = self.config.handoff_timeout;
             join_all(
                 flushes.map(|(peer, link)| self.flush(peer.clone(), link, Routed::Ping, limit)),
             )
@@ -445,7 +453,11 @@ impl ShardRouter for Router {
     }
 
     fn stats(&self) -> RouterStats {
-        let buffered = self.shards.iter().map(|it| it.lock().buffered()).sum();
+        let buffered = self
+            .shards
+            .iter()
+            .map(|shard| shard.lock().buffered())
+            .sum();
         RouterStats {
             buffered,
             buffer_full: self.buffer_full.load(Ordering::Relaxed),

@@ -87,7 +87,9 @@ impl Shard {
     }
 
     pub(super) fn has_stale_link(&self) -> bool {
-        self.link.as_ref().is_some_and(|it| it.epoch < self.epoch())
+        self.link
+            .as_ref()
+            .is_some_and(|link| link.epoch < self.epoch())
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -157,7 +159,8 @@ impl Shard {
     ) {
         self.release();
         self.queue.extend(take(&mut self.discarded));
-        (self.link, self.relayed_asks) = (None, Vec::new());
+        self.link = None;
+        self.relayed_asks = Vec::new();
         let wakers = self.waiters.take_all_wakers().into_iter();
         (take(&mut self.queue), wakers.chain(self.pump.clone()))
     }
@@ -253,7 +256,8 @@ impl Shard {
         let Routed::Message(_, message) = refused.envelope.message else {
             return Err(Undelivered::Lost(refused.reason));
         };
-        let (attachment, reason) = (refused.envelope.attachment, refused.reason);
+        let attachment = refused.envelope.attachment;
+        let reason = refused.reason;
         let envelope = Envelope {
             message,
             attachment,
@@ -356,7 +360,8 @@ impl Shard {
                 return;
             };
             if queued.is_expired() {
-                let (envelope, reason) = (queued.envelope, RefusalReason::Expired);
+                let envelope = queued.envelope;
+                let reason = RefusalReason::Expired;
                 refused.push(Refused { envelope, reason });
                 link.outlet.stop_waiting();
                 continue;

@@ -85,8 +85,8 @@ impl SessionConfig {
     /// Checks that the timeouts are consistent. The error names the offending values.
     pub(in crate::remote) fn validate(&self) -> Result<(), ConfigError> {
         if self.heartbeat_timeout < self.heartbeat_interval * MIN_HEARTBEATS_PER_TIMEOUT {
-            let (heartbeat_timeout, heartbeat_interval) =
-                (self.heartbeat_timeout, self.heartbeat_interval);
+            let heartbeat_timeout = self.heartbeat_timeout;
+            let heartbeat_interval = self.heartbeat_interval;
             let reason = format!(
                 "a heartbeat timeout of {heartbeat_timeout:?} would close healthy connections: \
                  with a heartbeat every {heartbeat_interval:?} it must be at least {:?}",

@@ -110,7 +110,8 @@ impl<M> Drop for Receiver<M> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.is_discarding = true;
-        let (sender, _message) = (state.sender.take(), state.message.take());
+        let sender = state.sender.take();
+        let _message = state.message.take();
         drop(state);
         sender.into_iter().for_each(Waker::wake);
     }

@@ -83,7 +83,8 @@ async fn peer_with_only_a_control_connection_times_out() {
 async fn excess_replies_are_dropped_without_disconnecting() {
     let network = MemoryNetwork::default();
     let mut config = SessionConfig::default();
-    (config.backpressure_threshold, config.max_unacked_bytes) = (1 << 18, 4 << 20);
+    config.backpressure_threshold = 1 << 18;
+    config.max_unacked_bytes = 4 << 20;
     let remote = start_node_with_config(&network, "there", "shop", config).await;
     let local = start_node(&network, "here", "shop").await;
     remote
@@ -235,10 +236,8 @@ async fn exports_per_association_are_limited() {
     let association = &pair.peer.main.association;
     // Each adapter is a separate export of the same actor. The directory takes one more entry.
     let export_adapter = |_| {
-        let (id, port) = (
-            local.inner().environment().next_id(),
-            Arc::clone(local.inner()),
-        );
+        let id = local.inner().environment().next_id();
+        let port = Arc::clone(local.inner());
         let adapter = Adapter::new(id, port, |msg: Msg| Ok(msg), Arc::default());
         association.encode_ref(&ActorRef::new(Arc::new(adapter)))
     };

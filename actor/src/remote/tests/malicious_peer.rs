@@ -102,7 +102,8 @@ pub(super) async fn dial_raw(network: &MemoryNetwork) -> Box<dyn ByteStream> {
 async fn setup() -> (MemoryNetwork, TestNode, TestNode, ActorRef<Msg>) {
     let network = MemoryNetwork::default();
     let mut config = SessionConfig::default();
-    (config.backpressure_threshold, config.max_unacked_bytes) = (1 << 18, 1 << 20);
+    config.backpressure_threshold = 1 << 18;
+    config.max_unacked_bytes = 1 << 20;
     let remote = start_node_with_config(&network, "there", "shop", config).await;
     let local = start_node(&network, "here", "shop").await;
     let counter = spawn_counter(&remote.system, "sum", 4).await;

@@ -60,7 +60,8 @@ async fn criticality_propagates_across_two_hops() {
             asked.criticality(criticality).await
         })
     };
-    let (high, low) = (Criticality::CriticalPlus, Criticality::Sheddable);
+    let high = Criticality::CriticalPlus;
+    let low = Criticality::Sheddable;
     // Build a standing queue of five messages, so that each message waits for 25 ms.
     let mut critical: Vec<_> = (0..5).map(|_| ask(high)).collect();
     let mut sheddable = Vec::new();

@@ -48,15 +48,11 @@ async fn lookup_finds_published_actor_by_name_and_type() {
 #[tokio::test(start_paused = true)]
 async fn simultaneous_dials_result_in_one_connection() {
     let network = MemoryNetwork::default();
-    let (one, two) = (
-        start_node(&network, "one", "shop").await,
-        start_node(&network, "two", "shop").await,
-    );
+    let one = start_node(&network, "one", "shop").await;
+    let two = start_node(&network, "two", "shop").await;
     let (remote, reverse_peer) = tokio::join!(one.node.connect("two"), two.node.connect("one"));
-    let (remote, reverse_peer) = (
-        remote.expect("the node connects"),
-        reverse_peer.expect("the node connects"),
-    );
+    let remote = remote.expect("the node connects");
+    let reverse_peer = reverse_peer.expect("the node connects");
     for (mut peer, name) in [(remote, "two"), (reverse_peer, "one")] {
         assert_eq!((peer.name(), peer.state()), (name, PeerState::Connected));
         let changed = timeout(ms(20_000), peer.changed()).await;
@@ -313,7 +309,8 @@ async fn watcher_is_notified_once_even_if_the_node_is_lost() {
     let pair = NodePair::new().await;
     let local = spawn_counter(&pair.local.system, "here", 4).await;
     let [one, two] = ["one", "two"].map(|name| spawn_counter(&pair.remote.system, name, 4));
-    let (one, two) = (one.await, two.await);
+    let one = one.await;
+    let two = two.await;
     for remote in [&one, &two] {
         let watched = Msg::Watch(pair.remote_ref(remote).await);
         local.tell(watched).await.expect("the send succeeds");

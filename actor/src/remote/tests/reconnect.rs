@@ -9,7 +9,8 @@ async fn each_message_is_handled_once_or_dead_lettered_across_resets() {
     let counter = pair
         .remote_ref(&spawn_counter(&pair.remote.system, "sum", 8).await)
         .await;
-    let (mut sent, mut unanswered) = (0, 0);
+    let mut sent = 0;
+    let mut unanswered = 0;
     for _ in 0..20 {
         for _ in 0..100 {
             sent += 1;

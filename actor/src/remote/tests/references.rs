@@ -125,10 +125,8 @@ async fn reply_is_closed_when_the_asking_node_is_lost() {
     let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
     let remote_ref = pair.remote_ref(&remote).await;
     let [first, second] = [(); 2].map(|()| remote_ref.ask(Msg::Callback));
-    let (first, second) = (
-        first.await.expect("a reply"),
-        second.await.expect("a reply"),
-    );
+    let first = first.await.expect("a reply");
+    let second = second.await.expect("a reply");
     let second = second.adapt(|text: String| text.len() as u64);
     assert!(first.is_awaited() && second.is_awaited());
     let generation = pair.remote.node.generation();
@@ -215,10 +213,8 @@ async fn export_is_released_when_peer_drops_its_last_ref() {
 async fn reimported_ref_keeps_its_flow_control_state() {
     let pair = NodePair::new().await;
     let local = spawn_counter(&pair.local.system, "here", 64).await;
-    let (association, reverse_association) = (
-        &pair.peer.main.association,
-        &pair.reverse_peer().main.association,
-    );
+    let association = &pair.peer.main.association;
+    let reverse_association = &pair.reverse_peer().main.association;
     let export = || association.encode_ref(&local).expect("encoding succeeds");
     let mut remote_ref = reverse_association
         .decode_ref::<Msg>(export())

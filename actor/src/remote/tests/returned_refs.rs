@@ -36,7 +36,8 @@ async fn returned_ref_resolves_after_its_sender_has_left() {
     let worker = spawn_counter(&pair.remote.system, "worker", 1).await;
     let manager = spawn_counter(&pair.remote.system, "manager", 1).await;
     let forward = Msg::Forward(pair.remote_ref(&worker).await, 7);
-    let (remote_ref, reverse_peer) = (pair.remote_ref(&manager).await, pair.reverse_peer());
+    let remote_ref = pair.remote_ref(&manager).await;
+    let reverse_peer = pair.reverse_peer();
     block_mailbox(&remote_ref).await;
     remote_ref.tell(forward).await.expect("the send succeeds");
     pair.local.node.leave().await;

@@ -194,7 +194,8 @@ async fn stuck_subscriber_does_not_block_new_peers() {
         shared.expect("sharing starts");
         topic
     };
-    let (local_topic, remote_topic) = (share(&nodes[0]).await, share(&nodes[1]).await);
+    let local_topic = share(&nodes[0]).await;
+    let remote_topic = share(&nodes[1]).await;
     let stuck = nodes[0]
         .system
         .spawn("stuck", || Stuck)

@@ -57,7 +57,8 @@ async fn own_certificate_is_validated_at_start() {
         ("no intermediate", Some("UnknownIssuer")),
     ] {
         let mut params = CertificateParams::new(["here".to_owned()]).unwrap();
-        let (key, mut intermediate) = (key(), issuer.pem());
+        let key = key();
+        let mut intermediate = issuer.pem();
         match case {
             "expired" => params.not_after = date_time_ymd(2000, 1, 1),
             "future" => params.not_before = date_time_ymd(3000, 1, 1),
@@ -107,7 +108,8 @@ async fn nodes_with_the_same_ca_communicate_over_tls() {
 
 #[tokio::test]
 async fn invalid_certificate_is_refused_in_both_directions() {
-    let (ca, other_ca) = (new_ca(), new_ca());
+    let ca = new_ca();
+    let other_ca = new_ca();
     let local = start_tls_node("here", identity(&ca, "here", 4000)).await;
     let address = local.node.address().to_string();
     for (name, identity) in [
@@ -132,7 +134,8 @@ async fn invalid_certificate_is_refused_in_both_directions() {
 
 #[tokio::test]
 async fn ca_can_be_rotated_while_nodes_run() {
-    let (old, new) = (new_ca(), new_ca());
+    let old = new_ca();
+    let new = new_ca();
     let issue = |ca: &TestCa, name: &str| ca.issue(name).expect("valid node name");
     let [old_pem, new_pem] = [&old, &new].map(|ca| issue(ca, "node").ca_certificate);
     let both = format!("{old_pem}{new_pem}");
@@ -217,7 +220,8 @@ async fn flood_of_silent_connections_does_not_block_peers() {
 #[tokio::test]
 async fn certificate_can_be_rotated_while_the_node_runs() {
     let ca = new_ca();
-    let (expired, valid) = (2000, 4000);
+    let expired = 2000;
+    let valid = 4000;
     // Expire first the dialing node's certificate, then the accepting node's.
     for years in [(expired, valid), (valid, expired)] {
         let local_identity = identity(&ca, "here", years.0);

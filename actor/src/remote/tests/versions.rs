@@ -259,7 +259,8 @@ async fn internal_message_encodings_match_golden_file() {
     // A fixed seed makes the export keys deterministic.
     let system = System::builder("golden").seed([7; 32]).build();
     let association = detached_association(&system);
-    let (type_name, error_text) = (TypeName::of::<V2>, || "no".to_owned());
+    let type_name = TypeName::of::<V2>;
+    let error_text = || "no".to_owned();
     let mut bodies = GoldenBodies {
         association: &association,
         text: String::new(),

@@ -185,7 +185,8 @@ impl MemoryNetwork {
             return Err(io::ErrorKind::ConnectionRefused.into());
         };
         while state.streams.try_join_next().is_some() {}
-        let (from, to) = (state.host(&self.local_address), state.host(address));
+        let from = state.host(&self.local_address);
+        let to = state.host(address);
         let relay = self.links.relay(&from, &to, [client_side, server_side]);
         state.streams.spawn(relay);
         Ok(unverified_stream(client))
@@ -229,7 +230,8 @@ impl Transport for MemoryNetwork {
     }
 
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<OpenedStream>> {
-        let (network, address) = (self.clone(), address.to_owned());
+        let network = self.clone();
+        let address = address.to_owned();
         Box::pin(async move {
             let (from, to) = {
                 let mut state = network.state.lock();

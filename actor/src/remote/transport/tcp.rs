@@ -38,7 +38,8 @@ impl Transport for TcpTransport {
     }
 
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<OpenedStream>> {
-        let (identity, address) = (self.identity.clone(), address.to_owned());
+        let identity = self.identity.clone();
+        let address = address.to_owned();
         let is_insecure = self.is_insecure;
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;

@@ -144,7 +144,8 @@ impl TlsIdentity {
         for root in parse_certificates("CA", ca_certificates.as_ref())? {
             roots.add(root).map_err(invalid)?;
         }
-        let (roots, provider) = (Arc::new(roots), Arc::new(aws_lc_rs::default_provider()));
+        let roots = Arc::new(roots);
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let verifier_builder =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
         let client_verifier = verifier_builder
@@ -309,8 +310,10 @@ impl TlsIdentity {
 impl TlsConfigs {
     /// Checks the node's own certificate chain in both TLS roles.
     fn verify_chain(&self) -> io::Result<()> {
-        let (leaf, intermediates) = (&self.chain[0], &self.chain[1..]);
-        let (name, now) = (TlsIdentity::placeholder_server_name(), UnixTime::now());
+        let leaf = &self.chain[0];
+        let intermediates = &self.chain[1..];
+        let name = TlsIdentity::placeholder_server_name();
+        let now = UnixTime::now();
         self.server_verifier
             .verify_server_cert(leaf, intermediates, &name, &[], now)
             .map_err(io::Error::other)?;

@@ -75,10 +75,12 @@ impl TlsIdentity {
             return pending().await;
         };
         let path = files[0].display();
-        let (mut has_failed, mut warnings) = (false, WarningLimiter::default());
+        let mut has_failed = false;
+        let mut warnings = WarningLimiter::default();
         loop {
             sleep(self.reload_interval).await;
-            let (identity, files) = (self.clone(), Arc::clone(files));
+            let identity = self.clone();
+            let files = Arc::clone(files);
             let Ok(result) = spawn_blocking(move || identity.rotate(&load(&files)?)).await else {
                 // The runtime is shutting down.
                 continue;

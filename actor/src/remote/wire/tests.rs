@@ -153,7 +153,8 @@ fn invalid_frame_error_states_the_cause() {
 #[test]
 fn empty_truncated_and_oversized_batches_are_rejected() {
     let count = |batch: &[u8]| measure_batch(batch).map(|amount| amount.messages);
-    let (entry, max_entries) = (b"\0\x02hi", MAX_WINDOW as usize);
+    let entry = b"\0\x02hi";
+    let max_entries = MAX_WINDOW as usize;
     assert_eq!(count(&entry.repeat(max_entries)), Some(MAX_WINDOW));
     assert_eq!(count(&entry.repeat(max_entries + 1)), None);
     assert_eq!(count(&entry.repeat(2)[..7]), None);

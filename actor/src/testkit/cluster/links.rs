@@ -214,7 +214,8 @@ impl SimLinks {
 
 impl LinkModel for SimLinks {
     fn connect_delay(&self, from: &str, to: &str) -> BoxFuture<'static, ()> {
-        let (links, direction) = (self.clone(), Direction::new(from, to));
+        let links = self.clone();
+        let direction = Direction::new(from, to);
         Box::pin(async move {
             let arrival = links.schedule_arrival(
                 &direction,
@@ -239,8 +240,10 @@ impl LinkModel for SimLinks {
         to: &str,
         [client, server]: [DuplexStream; 2],
     ) -> BoxFuture<'static, ()> {
-        let (links, direction) = (self.clone(), Direction::new(from, to));
-        let (pair, reverse) = (direction.undirected(), direction.reversed());
+        let links = self.clone();
+        let direction = Direction::new(from, to);
+        let pair = direction.undirected();
+        let reverse = direction.reversed();
         let reset_count = move |state: &State| state.reset_counts.get(&pair).copied();
         let (stream_id, initial_reset_count) = {
             let mut state = self.0.state.lock();
@@ -248,8 +251,8 @@ impl LinkModel for SimLinks {
             (state.last_stream_id, reset_count(&state))
         };
         Box::pin(async move {
-            let ((client_reader, client_writer), (server_reader, server_writer)) =
-                (split(client), split(server));
+            let (client_reader, client_writer) = split(client);
+            let (server_reader, server_writer) = split(server);
             let upstream = links.forward(&direction, stream_id, client_reader, server_writer);
             let downstream = links.forward(&reverse, stream_id, server_reader, client_writer);
             let reset = links.wait_until(|state| reset_count(state) != initial_reset_count);

@@ -501,7 +501,8 @@ impl TestCluster {
         let started_at = self.time_limit.started_at;
         let wall_clock = move || {
             let offset = offset.load(Ordering::Relaxed);
-            let (now, step) = (wall_time(started_at), offset.unsigned_abs());
+            let now = wall_time(started_at);
+            let step = offset.unsigned_abs();
             match offset < 0 {
                 true => now - Duration::from_millis(step),
                 false => now + Duration::from_millis(step),

@@ -13,7 +13,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(30);
 
 #[test]
 fn delivery_guarantees_hold_under_random_faults() {
-    let (mut lost, mut terminations) = (0, 0);
+    let mut lost = 0;
+    let mut terminations = 0;
     for_seeds(0..20, |seed| {
         run_cluster(seed, async |cluster| {
             let log = start(cluster).await;

@@ -574,7 +574,8 @@ fn gap_in_the_items_is_an_error() {
         let system = System::new("publisher");
         let publisher = system.spawn("publisher", || SkippingPublisher).await;
         let stream = transfer_as(cluster, publisher.unwrap()).await;
-        let (expected, received) = (1, 2);
+        let expected = 1;
+        let received = 2;
         let error = StreamError::OutOfSequence { expected, received };
         assert_eq!(until_error(stream).await, (vec!['a'], error));
     });

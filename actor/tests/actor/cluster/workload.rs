@@ -40,7 +40,8 @@ impl Log {
     /// which the flow started.
     pub(crate) fn liveness(&self, flow: &Flow) -> (bool, bool) {
         let is_current = |name, generation| self.generations.get(name) == Some(&generation);
-        let ((from, to), (from_generation, to_generation)) = (flow.endpoints, flow.generations);
+        let (from, to) = flow.endpoints;
+        let (from_generation, to_generation) = flow.generations;
         (
             is_current(from, from_generation),
             is_current(to, to_generation),
@@ -171,7 +172,8 @@ impl Writer {
             ledger
         };
         self.target = Some((flow, ledger));
-        (self.tells_sent, self.asks_sent) = (0, 0);
+        self.tells_sent = 0;
+        self.asks_sent = 0;
     }
 
     fn index(&self) -> usize {
@@ -214,7 +216,8 @@ async fn setup_node(name: &'static str, log: SharedLog, system: System, node: No
         subscriber.await.expect("actor starts");
     }
     for to in NODES.into_iter().filter(|to| *to != name) {
-        let (node, log) = (node.clone(), Arc::clone(&log));
+        let node = node.clone();
+        let log = Arc::clone(&log);
         let writer = system.spawn(format!("to-{to}"), move || Writer {
             node: node.clone(),
             generation,

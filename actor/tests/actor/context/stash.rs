@@ -70,7 +70,8 @@ impl Actor for Stasher {
 }
 
 async fn spawn_stasher(system: &System, harness: &Harness, open_on_restart: bool) -> ActorRef<Msg> {
-    let (harness, mut starts) = (harness.clone(), 0);
+    let harness = harness.clone();
+    let mut starts = 0;
     let factory = move || {
         starts += 1;
         Stasher {
@@ -93,7 +94,8 @@ async fn settle() {
 
 #[tokio::test(start_paused = true)]
 async fn unstashed_messages_come_in_order_before_queued_ones() {
-    let (system, harness) = (System::new("stash"), Harness::default());
+    let system = System::new("stash");
+    let harness = Harness::default();
     let stasher = spawn_stasher(&system, &harness, false).await;
     send(&stasher, (1..=3).map(Msg::Number));
     send(&stasher, [Msg::Open, Msg::Number(4), Msg::Number(5)]);
@@ -103,7 +105,8 @@ async fn unstashed_messages_come_in_order_before_queued_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn restart_returns_stash_to_mailbox_front_in_order() {
-    let (system, harness) = (System::new("stash"), Harness::default());
+    let system = System::new("stash");
+    let harness = Harness::default();
     let stasher = spawn_stasher(&system, &harness, true).await;
     send(&stasher, (1..=3).map(Msg::Number));
     send(&stasher, [Msg::Fail, Msg::Number(4)]);
@@ -118,7 +121,8 @@ async fn restart_returns_stash_to_mailbox_front_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn repeated_restarts_neither_lose_nor_duplicate_stashed_messages() {
-    let (system, harness) = (System::new("stash"), Harness::default());
+    let system = System::new("stash");
+    let harness = Harness::default();
     let stasher = spawn_stasher(&system, &harness, false).await;
     for round in 0..4 {
         send(&stasher, [Msg::Number(round), Msg::Fail]);
@@ -130,7 +134,8 @@ async fn repeated_restarts_neither_lose_nor_duplicate_stashed_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn full_stash_returns_the_message() {
-    let (system, harness) = (System::new("stash"), Harness::default());
+    let system = System::new("stash");
+    let harness = Harness::default();
     let stasher = spawn_stasher(&system, &harness, false).await;
     send(&stasher, [Msg::SetCapacity(2)]);
     send(&stasher, (1..=3).map(Msg::Number));
@@ -159,7 +164,8 @@ async fn spawn_overfilled_stasher(system: &System, harness: &Harness) -> ActorRe
 #[tokio::test(start_paused = true)]
 async fn stash_becomes_dead_letters_in_order_on_termination() {
     for kill in [false, true] {
-        let (system, harness) = (System::new("stash"), Harness::default());
+        let system = System::new("stash");
+        let harness = Harness::default();
         let mut dead_letters = system.dead_letters(16);
         let stasher = spawn_stasher(&system, &harness, false).await;
         send(&stasher, (1..=3).map(Msg::Number));
@@ -187,7 +193,8 @@ async fn stash_becomes_dead_letters_in_order_on_termination() {
 
 #[tokio::test(start_paused = true)]
 async fn stashed_ask_is_answered_after_restart() {
-    let (system, harness) = (System::new("stash"), Harness::default());
+    let system = System::new("stash");
+    let harness = Harness::default();
     let stasher = spawn_stasher(&system, &harness, true).await;
     let response = tokio::spawn({
         let stasher = stasher.clone();
@@ -203,7 +210,8 @@ async fn stashed_ask(
     ask: fn(Reply<u32>) -> Msg,
     timeout: Duration,
 ) -> (Result<u32, AskError>, System) {
-    let (system, harness) = (System::new("stash"), Harness::default());
+    let system = System::new("stash");
+    let harness = Harness::default();
     let stasher = spawn_stasher(&system, &harness, false).await;
     let open = async {
         settle().await;
@@ -235,7 +243,8 @@ async fn stashed_ask_keeps_its_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn message_stashed_after_replying_is_independent_of_the_ask() {
-    let (system, harness) = (System::new("stash"), Harness::default());
+    let system = System::new("stash");
+    let harness = Harness::default();
     let stasher = spawn_stasher(&system, &harness, false).await;
     let response = stasher.ask(|reply| Msg::ReplyAndStash(1, reply)).await;
     assert!(matches!(response, Ok(1)));
@@ -247,7 +256,8 @@ async fn message_stashed_after_replying_is_independent_of_the_ask() {
 #[tokio::test(start_paused = true)]
 async fn unstash_may_exceed_mailbox_capacity() {
     for lanes in [false, true] {
-        let (system, harness) = (System::new("stash"), Harness::default());
+        let system = System::new("stash");
+        let harness = Harness::default();
         let harness_clone = harness.clone();
         let factory = move || Stasher {
             open: false,
@@ -276,7 +286,8 @@ async fn unstash_may_exceed_mailbox_capacity() {
 
 #[tokio::test(start_paused = true)]
 async fn stash_and_unstash_in_one_handler_keeps_ask_metadata() {
-    let (system, harness) = (System::new("stash"), Harness::default());
+    let system = System::new("stash");
+    let harness = Harness::default();
     let stasher = spawn_stasher(&system, &harness, false).await;
     let response = stasher.ask(Msg::StashAndUnstash).await;
     assert!(matches!(response, Err(AskError::Failed(_))), "{response:?}");

@@ -17,7 +17,8 @@ const ENDED: u32 = 1_000;
 const FAILED: u32 = 2_000;
 
 async fn setup(capacity: usize) -> (System, Harness, ActorRef<Command>) {
-    let (system, harness) = (System::new("streams"), Harness::default());
+    let system = System::new("streams");
+    let harness = Harness::default();
     let a = system.spawn("a", harness.factory(&spec("a")));
     let a = a.mailbox(move |m| m.capacity(capacity)).await;
     let a = a.expect("actor starts");
@@ -335,7 +336,8 @@ const ITEM_COUNT: u32 = 20_000;
 /// Spawns an actor with the given mailbox, attaches an always-ready stream and keeps the actor busy
 /// for 10 s. The returned counter holds the number of items pulled.
 async fn spawn_with_stream(configure: Configure) -> (System, Harness, Arc<AtomicUsize>) {
-    let (system, harness) = (System::new("streams"), Harness::default());
+    let system = System::new("streams");
+    let harness = Harness::default();
     let spawn = system.spawn("a", harness.factory(&spec("a")));
     let a = spawn.mailbox(configure).await.expect("actor starts");
     let (items, pulled) = counted(stream::iter(0..ITEM_COUNT));

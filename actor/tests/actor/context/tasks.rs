@@ -7,7 +7,8 @@ use greenroom::prelude::*;
 use crate::support::*;
 
 async fn setup() -> (System, Harness) {
-    let (system, harness) = (System::new("tasks"), Harness::default());
+    let system = System::new("tasks");
+    let harness = Harness::default();
     harness.spawn(&system, &spec("a")).await;
     harness.take_log();
     (system, harness)
@@ -91,7 +92,8 @@ async fn result_queued_for_previous_instance_becomes_stale_dead_letter() {
 
 #[tokio::test(start_paused = true)]
 async fn results_and_items_awaiting_capacity_become_stale_on_restart() {
-    let (system, harness) = (System::new("tasks"), Harness::default());
+    let system = System::new("tasks");
+    let harness = Harness::default();
     let a = system
         .spawn("a", harness.factory(&spec("a")))
         .mailbox(|m| m.capacity(1));
@@ -134,7 +136,8 @@ async fn resumed_instance_keeps_its_tasks_and_results() {
 
 #[tokio::test(start_paused = true)]
 async fn task_result_waits_for_mailbox_capacity() {
-    let (system, harness) = (System::new("tasks"), Harness::default());
+    let system = System::new("tasks");
+    let harness = Harness::default();
     let a = system
         .spawn("a", harness.factory(&spec("a")))
         .mailbox(|m| m.capacity(1));
@@ -178,7 +181,8 @@ async fn task_result_for_stopping_actor_becomes_dead_letter() {
 #[tokio::test(start_paused = true)]
 async fn task_result_waits_for_capacity_under_any_overflow_policy() {
     for overflow in [Overflow::Reject, Overflow::DropNewest, Overflow::DropOldest] {
-        let (system, harness) = (System::new("tasks"), Harness::default());
+        let system = System::new("tasks");
+        let harness = Harness::default();
         let a = system
             .spawn("a", harness.factory(&spec("a")))
             .mailbox(move |m| m.capacity(1).overflow(overflow));

@@ -26,7 +26,8 @@ async fn with_context(
 }
 
 async fn setup() -> (System, Harness) {
-    let (system, harness) = (System::new("timers"), Harness::default());
+    let system = System::new("timers");
+    let harness = Harness::default();
     harness.spawn(&system, &spec("a")).await;
     harness.take_log();
     (system, harness)
@@ -137,7 +138,8 @@ async fn cancel_suppresses_tick_that_came_due_during_the_handler() {
 #[tokio::test(start_paused = true)]
 async fn interval_keeps_its_schedule_and_coalesces_missed_ticks() {
     let (_system, harness) = setup().await;
-    let (harness_clone, start) = (harness.clone(), Instant::now());
+    let harness_clone = harness.clone();
+    let start = Instant::now();
     with_context(&harness, move |ctx| {
         let make_tick = move || {
             harness_clone.log(format!("at {}", start.elapsed().as_millis()));

@@ -29,7 +29,8 @@ const TERMINATED_LINE: &str = "watcher observes a ended: stopped";
 
 #[tokio::test(start_paused = true)]
 async fn termination_is_signalled_exactly_once() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let (watcher, a) = spawn_pair(&system, &harness).await;
     watch(&watcher, &a).await;
     watch(&watcher, &a).await;
@@ -47,7 +48,8 @@ async fn termination_is_signalled_exactly_once() {
 
 #[tokio::test(start_paused = true)]
 async fn each_watch_of_terminated_actor_signals_immediately() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let (watcher, a) = spawn_pair(&system, &harness).await;
     a.stop();
     a.terminated().await;
@@ -62,7 +64,8 @@ async fn each_watch_of_terminated_actor_signals_immediately() {
 
 #[tokio::test(start_paused = true)]
 async fn watch_does_not_apply_to_later_actor_with_same_name() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let (watcher, a) = spawn_pair(&system, &harness).await;
     watch(&watcher, &a).await;
     a.stop();
@@ -76,7 +79,8 @@ async fn watch_does_not_apply_to_later_actor_with_same_name() {
 
 #[tokio::test(start_paused = true)]
 async fn unwatch_cancels_only_that_watch() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let (watcher, a) = spawn_pair(&system, &harness).await;
     let other = harness.spawn(&system, &spec("other")).await;
     watch(&watcher, &a).await;
@@ -104,7 +108,8 @@ async fn unwatch_cancels_only_that_watch() {
 
 #[tokio::test(start_paused = true)]
 async fn watch_with_delivers_the_latest_custom_message() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let (_watcher, a) = spawn_pair(&system, &harness).await;
     let target = a.clone();
     harness.tell(
@@ -126,7 +131,8 @@ async fn watch_with_delivers_the_latest_custom_message() {
 
 #[tokio::test(start_paused = true)]
 async fn watch_through_dropped_adapter_is_removed_when_watcher_stops() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let (watcher, a) = spawn_pair(&system, &harness).await;
     let (sender, mut adapters) = tokio::sync::mpsc::channel(1);
     harness.tell(
@@ -165,7 +171,8 @@ async fn watch_through_dropped_adapter_is_removed_when_watcher_stops() {
 
 #[tokio::test(start_paused = true)]
 async fn thousands_of_watched_actors_signal_once_each() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let watcher = harness.spawn(&system, &spec("watcher")).await;
     let mut targets = Vec::new();
     for number in 0..2_000 {
@@ -196,7 +203,8 @@ async fn thousands_of_watched_actors_signal_once_each() {
 
 #[tokio::test(start_paused = true)]
 async fn watch_survives_restarts_of_watcher_and_target() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let (watcher, a) = spawn_pair(&system, &harness).await;
     watch(&watcher, &a).await;
     for _ in 0..2 {
@@ -223,7 +231,8 @@ async fn watch_survives_restarts_of_watcher_and_target() {
 
 #[tokio::test(start_paused = true)]
 async fn termination_during_watcher_backoff_reaches_next_instance() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let (watcher, a) = spawn_pair(&system, &harness).await;
     watch(&watcher, &a).await;
     watcher.tell(Command::Fail).await.expect("tell succeeds");
@@ -238,7 +247,8 @@ async fn termination_during_watcher_backoff_reaches_next_instance() {
 
 #[tokio::test(start_paused = true)]
 async fn stopped_watcher_releases_its_watch_messages() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let (watcher, a) = spawn_pair(&system, &harness).await;
     let alive = Arc::new(());
     let held = Arc::clone(&alive);
@@ -273,7 +283,8 @@ async fn stopped_watcher_releases_its_watch_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn actor_watching_itself_can_stop() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     watch(&a, &a.clone()).await;
     a.stop();
@@ -282,7 +293,8 @@ async fn actor_watching_itself_can_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn mutual_watchers_shut_down_without_deadlock() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let (watcher, a) = spawn_pair(&system, &harness).await;
     watch(&watcher, &a).await;
     watch(&a, &watcher).await;
@@ -296,7 +308,8 @@ async fn mutual_watchers_shut_down_without_deadlock() {
 
 #[tokio::test(start_paused = true)]
 async fn rewatch_before_pending_signal_does_not_duplicate_it() {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let (watcher, a) = spawn_pair(&system, &harness).await;
     watch(&watcher, &a).await;
     watcher

@@ -33,7 +33,8 @@ fn notifications(harness: &Harness) -> usize {
 }
 
 async fn spawn_family() -> (System, Harness) {
-    let (system, harness) = (System::new("watch"), Harness::default());
+    let system = System::new("watch");
+    let harness = Harness::default();
     let parent = spec("boss").child(spec("child").child(spec("grandchild")));
     harness.spawn(&system, &parent).await;
     (system, harness)
@@ -120,7 +121,8 @@ async fn group_restart_hides_only_the_actors_that_it_terminates() {
         ("a's child", 1),
     ] {
         for watch in WATCHES {
-            let (system, harness) = (System::new("watch"), Harness::default());
+            let system = System::new("watch");
+            let harness = Harness::default();
             let parent = spec("boss")
                 .strategy(rest_for_one())
                 .child(spec("a").child(spec("a's child")))

@@ -45,7 +45,8 @@ async fn ask_that_expires_while_queued_is_never_handled() {
 
 #[tokio::test(start_paused = true)]
 async fn ask_after_task_deadline_is_not_sent() {
-    let (system, harness) = (System::new("deadline"), Harness::new());
+    let system = System::new("deadline");
+    let harness = Harness::new();
     let actor = system.spawn("idle", harness.factory()).await.unwrap();
     let deadline = Deadline::after(Duration::from_millis(50));
     let late = deadline.scope(async {

@@ -70,7 +70,8 @@ async fn waiting_tell_returns_its_message_on_timeout() {
 #[tokio::test(start_paused = true)]
 async fn waiting_tell_and_ask_proceed_when_capacity_frees_up() {
     let full = full_mailbox(Overflow::Wait).await;
-    let (actor, asker) = (full.actor.clone(), full.actor.clone());
+    let actor = full.actor.clone();
+    let asker = full.actor.clone();
     let sent = tokio::spawn(async move { actor.tell(Msg::Record(2)).await.is_ok() });
     settle().await;
     let response = tokio::spawn(async move { asker.ask(|reply| Msg::Get(3, reply)).await });

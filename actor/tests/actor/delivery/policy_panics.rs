@@ -27,7 +27,8 @@ const POLICIES: [(&str, Configure); 3] = [
 #[tokio::test(start_paused = true)]
 async fn policy_panic_returns_policy_error_for_tell_and_ask() {
     for (name, configure) in POLICIES {
-        let (system, harness) = (System::new("policies"), Harness::new());
+        let system = System::new("policies");
+        let harness = Harness::new();
         let actor = system.spawn("actor", harness.factory()).mailbox(configure);
         let actor = actor.await.unwrap();
         let sent = actor.tell(Msg::Record(POISON)).await;
@@ -61,7 +62,8 @@ async fn policy_panic_returns_policy_error_for_tell_and_ask() {
 #[tokio::test(start_paused = true)]
 async fn policy_panic_returns_waiting_message_and_frees_the_slot() {
     for (name, configure) in POLICIES {
-        let (system, harness) = (System::new("policies"), Harness::new());
+        let system = System::new("policies");
+        let harness = Harness::new();
         let actor = system.spawn("actor", harness.factory());
         let actor = actor
             .mailbox(move |m| configure(m.capacity(1)))
@@ -72,7 +74,8 @@ async fn policy_panic_returns_waiting_message_and_frees_the_slot() {
         }));
         settle().await;
         actor.try_tell(Msg::Record(1)).unwrap();
-        let (bad, good) = (actor.clone(), actor.clone());
+        let bad = actor.clone();
+        let good = actor.clone();
         let bad = tokio::spawn(async move { bad.tell(Msg::Record(POISON)).await });
         settle().await;
         let good = tokio::spawn(async move { good.tell(Msg::Record(2)).await });
@@ -90,7 +93,8 @@ async fn policy_panic_returns_waiting_message_and_frees_the_slot() {
 
 #[tokio::test(start_paused = true)]
 async fn panic_in_mailbox_config_fails_the_spawn() {
-    let (system, harness) = (System::new("policies"), Harness::new());
+    let system = System::new("policies");
+    let harness = Harness::new();
     let spawn = system.spawn("actor", harness.factory());
     let refused = spawn.mailbox(|_| panic!("injected config panic")).await;
     assert!(matches!(refused, Err(SpawnError::Failed(_))), "{refused:?}");

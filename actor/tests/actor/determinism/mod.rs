@@ -133,7 +133,8 @@ fn run(seed: u8) -> Vec<String> {
         let failures = Arc::<Mutex<u32>>::default();
         let mut workers = Vec::new();
         for number in 0..24 {
-            let (trace, failures) = (trace.clone(), Arc::clone(&failures));
+            let trace = trace.clone();
+            let failures = Arc::clone(&failures);
             let peers = workers.clone();
             let factory = move || Worker {
                 number,
@@ -164,7 +165,8 @@ fn run(seed: u8) -> Vec<String> {
 
 #[test]
 fn same_seed_gives_identical_run() {
-    let (first, second) = (run(1), run(1));
+    let first = run(1);
+    let second = run(1);
     assert!(first.len() > 2_000, "{} lines", first.len());
     let restarts = first
         .iter()

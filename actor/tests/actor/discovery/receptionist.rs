@@ -84,10 +84,8 @@ async fn spawn_subscriber(
 async fn registration_survives_restart_and_ends_on_termination() {
     let system = System::new("names");
     let receptionist = system.receptionist();
-    let (a, b) = (
-        spawn_recorder(&system, "a").await,
-        spawn_recorder(&system, "b").await,
-    );
+    let a = spawn_recorder(&system, "a").await;
+    let b = spawn_recorder(&system, "b").await;
     assert!(receptionist.register(&RECORDERS, &a));
     assert!(receptionist.register(&RECORDERS, &b));
     assert!(
@@ -111,12 +109,11 @@ async fn registration_survives_restart_and_ends_on_termination() {
 
 #[tokio::test(start_paused = true)]
 async fn termination_in_another_system_does_not_deregister_local_actor() {
-    let (local, other) = (System::new("here"), System::new("there"));
+    let local = System::new("here");
+    let other = System::new("there");
     let receptionist = local.receptionist();
-    let (ours, theirs) = (
-        spawn_recorder(&local, "k").await,
-        spawn_recorder(&other, "k").await,
-    );
+    let ours = spawn_recorder(&local, "k").await;
+    let theirs = spawn_recorder(&other, "k").await;
     assert_eq!(ours.id(), theirs.id(), "ids are unique only per system");
     assert!(receptionist.register(&RECORDERS, &ours));
     assert!(receptionist.register(&RECORDERS, &theirs));

@@ -237,7 +237,8 @@ async fn sender_that_never_blocks_does_not_starve_other_tasks() {
         for method in ["tell", "adapter", "sink"] {
             sent.store(0, Ordering::Relaxed);
             let adapter = actor.ask(Msg::Adapt).await.expect("actor replies");
-            let (actor, count) = (actor.clone(), Arc::clone(&sent));
+            let actor = actor.clone();
+            let count = Arc::clone(&sent);
             let should_send = move || count.fetch_add(1, Ordering::Relaxed) < MAX_SENDS;
             let sender = tokio::spawn(async move {
                 match method {
@@ -269,7 +270,8 @@ async fn sender_retrying_refused_sends_does_not_starve_other_tasks() {
     stopped.stop();
     stopped.terminated().await;
     for method in ["tell", "ask"] {
-        let (stopped, sent) = (stopped.clone(), Arc::new(AtomicU64::new(0)));
+        let stopped = stopped.clone();
+        let sent = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&sent);
         let should_send = move || count.fetch_add(1, Ordering::Relaxed) < MAX_SENDS;
         let sender = tokio::spawn(async move {

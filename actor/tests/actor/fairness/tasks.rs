@@ -89,7 +89,8 @@ fn dropped_runtime_kills_its_idle_actors() {
         }
     }
 
-    let ((alive, dropped), system) = (mpsc::channel::<()>(), System::new("test"));
+    let (alive, dropped) = mpsc::channel::<()>();
+    let system = System::new("test");
     let captured = PanicOnDrop;
     let factory = move || Worker((alive.clone(), size_of_val(&captured)));
     let worker = runtime(2).block_on(async {
@@ -111,7 +112,8 @@ fn dropped_runtime_kills_its_idle_actors() {
 )]
 fn dropped_runtime_kills_its_busy_actors() {
     for round in 0..40 {
-        let (runtime, system) = (runtime(2), System::new("test"));
+        let runtime = runtime(2);
+        let system = System::new("test");
         let workers = runtime.block_on(workers::<200>(&system));
         for worker in &workers {
             send(worker, || std::thread::sleep(Duration::from_micros(100)));
@@ -180,8 +182,10 @@ fn blocked_handler_does_not_hold_up_the_backlog_of_its_sender() {
 
 #[test]
 fn tell_times_out_while_the_actor_blocks_the_senders_worker() {
-    let (runtime, system) = (runtime(2), System::new("test"));
-    let ((_release, released), (result, timed_out)) = (mpsc::channel::<()>(), mpsc::channel());
+    let runtime = runtime(2);
+    let system = System::new("test");
+    let (_release, released) = mpsc::channel::<()>();
+    let (result, timed_out) = mpsc::channel();
     runtime.spawn(async move {
         let blocker = system.spawn_value(Worker(())).mailbox(|it| it.capacity(1));
         let blocker = blocker.start().unwrap();
@@ -203,7 +207,9 @@ fn saturated_actor_lets_its_worker_poll_sockets_and_timers() {
         _ = actor.try_tell(job(move || repeat(&myself, count)));
     }
 
-    let (runtime, (sender, gaps), count) = (runtime(1), mpsc::channel(), Arc::default());
+    let runtime = runtime(1);
+    let (sender, gaps) = mpsc::channel();
+    let count = Arc::default();
     let [actor] = runtime.block_on(workers(&System::new("test")));
     (0..100).for_each(|_| repeat(&actor, Arc::clone(&count)));
     runtime.spawn(async move {

@@ -26,10 +26,11 @@ async fn ask_refused_by_full_mailbox_is_retried_with_same_message() {
         let _moved: NotClone = not_clone;
         ShopMsg::Count(reply)
     });
-    let (start, open_gate) = (Instant::now(), async {
+    let start = Instant::now();
+    let open_gate = async {
         tokio::time::sleep(ms(15)).await;
         gate.open(2);
-    });
+    };
     let (answer, ()) = tokio::join!(request, open_gate);
     assert_eq!(answer.unwrap(), 3);
     assert_eq!(start.elapsed(), ms(20), "the third attempt should succeed");
@@ -126,10 +127,11 @@ async fn ask_expired_in_mailbox_is_rebuilt_and_retried() {
     let guarded = shop.guarded(&retry_pipeline());
     // The first attempt expires in the mailbox, so its outcome is `Refused`.
     let request = guarded.ask_retryable(ShopMsg::Count).timeout(ms(5));
-    let (start, open_gate) = (Instant::now(), async {
+    let start = Instant::now();
+    let open_gate = async {
         tokio::time::sleep(ms(12)).await;
         gate.open(1);
-    });
+    };
     let (answer, ()) = tokio::join!(request, open_gate);
     assert_eq!(
         answer.unwrap(),

@@ -120,10 +120,8 @@ async fn nested_ask_expires_with_outer_ask_and_is_never_handled() {
     let mut dead_letters = system.dead_letters(8);
     let (shop, gate) = spawn_busy_shop(&system).await;
     let proxy = spawn_proxy(&system, &shop).await;
-    let (start, request) = (
-        Instant::now(),
-        proxy.ask(ProxyMsg::AskShop).timeout(ms(100)),
-    );
+    let start = Instant::now();
+    let request = proxy.ask(ProxyMsg::AskShop).timeout(ms(100));
     let (error, _) = tokio::join!(request, async {
         // By now the nested ask is queued in the shop's mailbox.
         tokio::time::sleep(ms(150)).await;
@@ -266,7 +264,8 @@ async fn task_deadline_bounds_guarded_ask_without_timeouts() {
     let system = System::new("deadlines");
     let (shop, _gate) = spawn_busy_shop(&system).await;
     let guarded = shop.guarded(&build(pipeline_builder().retry(retry_config())));
-    let (start, deadline) = (Instant::now(), Deadline::after(ms(70)));
+    let start = Instant::now();
+    let deadline = Deadline::after(ms(70));
     let error = deadline
         .scope(guarded.ask_retryable(ShopMsg::Count))
         .await

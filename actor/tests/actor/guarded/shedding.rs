@@ -102,7 +102,8 @@ async fn criticality_decides_shedding_for_plain_and_guarded_sends() {
     overload(&shop, &gate).await;
     tokio::time::sleep(ms(40)).await;
     let guarded = shop.guarded(&build(pipeline_builder()));
-    let (low, high) = (Criticality::Sheddable, Criticality::CriticalPlus);
+    let low = Criticality::Sheddable;
+    let high = Criticality::CriticalPlus;
     let handled = gate.handled();
     for criticality in [low, high] {
         shop.tell(ShopMsg::Record(1))

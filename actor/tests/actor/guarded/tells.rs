@@ -17,10 +17,11 @@ async fn tell_refused_by_full_mailbox_is_retried() {
     let system = System::new("tells");
     let (shop, gate) = spawn_full_shop(&system).await;
     let guarded = shop.guarded(&retry_pipeline());
-    let (start, open_gate) = (Instant::now(), async {
+    let start = Instant::now();
+    let open_gate = async {
         tokio::time::sleep(ms(15)).await;
         gate.open(2);
-    });
+    };
     let (sent, ()) = tokio::join!(guarded.tell(ShopMsg::Record(1)), open_gate);
     sent.unwrap();
     assert_eq!(start.elapsed(), ms(20));

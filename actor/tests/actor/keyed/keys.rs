@@ -8,7 +8,8 @@ use crate::keyed::{AccountCalls, AccountMsg, Bank, spawn_accounts};
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_lookups_of_a_key_get_the_same_actor() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_accounts(&system, &bank).await;
     let deposits = (0..100).map(|_| {
         let accounts = accounts.clone();
@@ -22,16 +23,15 @@ async fn concurrent_lookups_of_a_key_get_the_same_actor() {
     );
     assert_eq!(bank.balance("ann"), 100);
     assert_eq!(bank.log(), ["ann started"]);
-    let (one, other) = (
-        accounts.get(&"ann".to_owned()),
-        accounts.get(&"bob".to_owned()),
-    );
+    let one = accounts.get(&"ann".to_owned());
+    let other = accounts.get(&"bob".to_owned());
     assert_ne!(one.unwrap(), other.unwrap());
 }
 
 #[tokio::test(start_paused = true)]
 async fn actor_does_not_start_before_first_message() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_accounts(&system, &bank).await;
     let _ann = accounts.get(&"ann".to_owned()).unwrap();
     tokio::task::yield_now().await;
@@ -41,7 +41,8 @@ async fn actor_does_not_start_before_first_message() {
 
 #[tokio::test(start_paused = true)]
 async fn keys_allow_any_characters_within_length_limits() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_accounts(&system, &bank).await;
     for key in ["a/b", "a%2Fb", "\0", "%00", "%", "..", "ä"] {
         accounts
@@ -61,7 +62,8 @@ async fn keys_allow_any_characters_within_length_limits() {
 
 #[tokio::test(start_paused = true)]
 async fn terminated_actor_is_recreated_on_next_lookup() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     ann.deposit(1).await.unwrap();
@@ -80,7 +82,8 @@ async fn terminated_actor_is_recreated_on_next_lookup() {
 
 #[tokio::test(start_paused = true)]
 async fn actor_that_fails_to_start_does_not_affect_others() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     ann.deposit(1).await.unwrap();
@@ -101,7 +104,8 @@ async fn actor_that_fails_to_start_does_not_affect_others() {
 
 #[tokio::test(start_paused = true)]
 async fn two_actor_types_cannot_share_a_name() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let _first = spawn_accounts(&system, &bank).await;
     let second = system.keyed_actors("accounts", move |owner: &u64| {
         bank.account(&owner.to_string())
@@ -111,7 +115,8 @@ async fn two_actor_types_cannot_share_a_name() {
 
 #[tokio::test(start_paused = true)]
 async fn stop_drains_all_actors_and_refuses_new_ones() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     ann.try_tell(AccountMsg::Passivate).unwrap();

@@ -24,7 +24,8 @@ async fn spawn_bounded_accounts(
 
 #[tokio::test(start_paused = true)]
 async fn idle_actor_is_passivated_and_busy_actor_stays_active() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_accounts(&system, &bank).await;
     let [ann, bob] = ["ann", "bob"].map(|key| accounts.get(&key.to_owned()).unwrap());
     ann.deposit(1).await.unwrap();
@@ -46,7 +47,8 @@ async fn idle_actor_is_passivated_and_busy_actor_stays_active() {
 
 #[tokio::test(start_paused = true)]
 async fn passivated_actor_without_references_is_removed() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     ann.deposit(1).await.unwrap();
@@ -76,7 +78,8 @@ async fn passivated_actor_without_references_is_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn watched_actor_is_not_removed_after_passivation() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     let terminated = tokio::spawn(async move { ann.terminated().await });
@@ -95,7 +98,8 @@ async fn watched_actor_is_not_removed_after_passivation() {
 
 #[tokio::test(start_paused = true)]
 async fn least_recently_used_actors_are_passivated_above_limit() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_bounded_accounts(&system, &bank, 100).await;
     for key in 0..1_000 {
         accounts.get(&key).unwrap().deposit(1).await.unwrap();
@@ -120,7 +124,8 @@ async fn least_recently_used_actors_are_passivated_above_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn evicted_actors_are_removed_without_a_sweep() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_bounded_accounts(&system, &bank, 100).await;
     for key in 0..2_000 {
         accounts.get(&key).unwrap().deposit(1).await.unwrap();
@@ -131,7 +136,8 @@ async fn evicted_actors_are_removed_without_a_sweep() {
 
 #[tokio::test(start_paused = true)]
 async fn idle_timeout_mailbox_and_supervision_config_is_applied() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let bank_clone = bank.clone();
     let accounts = system
         .keyed_actors("accounts", move |key: &u32| {
@@ -193,7 +199,8 @@ async fn actors_stop_concurrently() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn random_access_to_100k_actors_loses_no_state() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let accounts = spawn_bounded_accounts(&system, &bank, 1_000).await;
     let mut rng = ChaCha8Rng::seed_from_u64(7);
     for key in 0..100_000 {

@@ -17,7 +17,8 @@ async fn spawn_ann(system: &System, bank: &Bank) -> ActorRef<crate::keyed::Accou
 
 #[tokio::test(start_paused = true)]
 async fn next_message_reactivates_passivated_actor() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let ann = spawn_ann(&system, &bank).await;
     assert_eq!(ann.deposit(3).await.unwrap(), 3);
     ann.passivate().await.unwrap();
@@ -32,7 +33,8 @@ async fn next_message_reactivates_passivated_actor() {
 
 #[tokio::test(start_paused = true)]
 async fn queued_messages_are_handled_before_passivation() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let ann = spawn_ann(&system, &bank).await;
     ann.passivate().await.unwrap();
     for _ in 0..10 {
@@ -45,7 +47,8 @@ async fn queued_messages_are_handled_before_passivation() {
 
 #[tokio::test(start_paused = true)]
 async fn passivation_waits_for_tasks() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let ann = spawn_ann(&system, &bank).await;
     assert_eq!(ann.deposit_later(5).await.unwrap(), 5);
     wait_until_passivated(&system, "/user/ann").await;
@@ -54,7 +57,8 @@ async fn passivation_waits_for_tasks() {
 
 #[tokio::test(start_paused = true)]
 async fn passivated_actor_can_be_stopped_or_killed() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let first = spawn_ann(&system, &bank).await;
     first.passivate().await.unwrap();
     wait_until_passivated(&system, "/user/ann").await;
@@ -71,7 +75,8 @@ async fn passivated_actor_can_be_stopped_or_killed() {
 
 #[tokio::test(start_paused = true)]
 async fn message_sent_before_stop_reactivates_and_is_handled() {
-    let (system, bank) = (System::new("test"), Bank::default());
+    let system = System::new("test");
+    let bank = Bank::default();
     let ann = spawn_ann(&system, &bank).await;
     ann.passivate().await.unwrap();
     wait_until_passivated(&system, "/user/ann").await;
@@ -128,7 +133,8 @@ impl EagerPassivator {
 /// Senders on other threads race with every stage of passivation and reactivation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_message_is_lost_during_passivation_or_reactivation() {
-    let (system, sum) = (System::new("test"), Arc::new(AtomicU64::new(0)));
+    let system = System::new("test");
+    let sum = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&sum);
     let actor = system
         .spawn("eager", move || EagerPassivator(Arc::clone(&counter)))
@@ -189,7 +195,8 @@ impl SlowPassivator {
 /// instance is still passivating.
 #[tokio::test(start_paused = true)]
 async fn stop_during_passivation_is_bounded_by_the_grace_period() {
-    let (system, instances) = (System::new("test"), Arc::new(AtomicU64::new(0)));
+    let system = System::new("test");
+    let instances = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&instances);
     let actor = system
         .spawn("slow", move || SlowPassivator(Arc::clone(&counter)))

@@ -22,7 +22,8 @@ pub(crate) fn blocking_command(
     before: impl FnOnce(&mut Context<TestActor>) + Send + 'static,
     after: impl FnOnce(&mut Context<TestActor>) + Send + 'static,
 ) -> (Command, Arc<AtomicBool>) {
-    let (flag, entered) = (Arc::clone(flag), Arc::new(AtomicBool::new(false)));
+    let flag = Arc::clone(flag);
+    let entered = Arc::new(AtomicBool::new(false));
     let entered_clone = Arc::clone(&entered);
     let command = exec(move |ctx| {
         before(ctx);
@@ -182,7 +183,8 @@ async fn actor_that_yields_within_kill_grace_is_not_abandoned() {
         .stop_grace(ms(5))
         .kill_grace(secs(30))
         .build();
-    let (harness, flag) = (Harness::default(), Arc::new(AtomicBool::new(true)));
+    let harness = Harness::default();
+    let flag = Arc::new(AtomicBool::new(true));
     let a = harness.spawn(&system, &spec("a")).await;
     block_actor(&a, &flag).await;
     a.stop();

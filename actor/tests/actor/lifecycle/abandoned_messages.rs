@@ -226,7 +226,8 @@ async fn blocked_timer_tick_does_not_change_dead_letter_counts() {
         let fixture = setup();
         let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
         let other = fixture.harness.spawn(&fixture.system, &spec("other")).await;
-        let (flag, entered) = (Arc::clone(&fixture.flag), Arc::new(AtomicBool::new(false)));
+        let flag = Arc::clone(&fixture.flag);
+        let entered = Arc::new(AtomicBool::new(false));
         let entered_clone = Arc::clone(&entered);
         let block = Arc::new(move || {
             entered_clone.store(true, Ordering::SeqCst);

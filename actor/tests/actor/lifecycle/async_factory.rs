@@ -95,10 +95,8 @@ impl Store {
 
 #[tokio::test(start_paused = true)]
 async fn first_failure_reaches_the_spawner_and_frees_the_name() {
-    let (system, script) = (
-        System::new("async"),
-        Script::new(&[Step::Fail, Step::Panic]),
-    );
+    let system = System::new("async");
+    let script = Script::new(&[Step::Fail, Step::Panic]);
     let Err(SpawnError::Failed(failure)) = script.spawn(&system).await else {
         panic!("the first attempt should fail")
     };
@@ -134,7 +132,8 @@ async fn failures_on_restart_count_toward_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn timeout_around_spawn_cancels_the_constructor() {
-    let (system, script) = (System::new("async"), Script::new(&[Step::Hang]));
+    let system = System::new("async");
+    let script = Script::new(&[Step::Hang]);
     timeout(secs(1), script.spawn(&system)).await.unwrap_err();
     sleep(ms(1)).await;
     assert_eq!(script.harness.take_log(), ["canceled"]);
@@ -144,7 +143,8 @@ async fn timeout_around_spawn_cancels_the_constructor() {
 #[tokio::test(start_paused = true)]
 async fn kill_cancels_the_constructor_at_once_and_stop_after_the_grace_period() {
     for (is_kill, expected_secs) in [(true, 0), (false, 1)] {
-        let (system, script) = (System::new("async"), Script::new(&[Step::Open, Step::Hang]));
+        let system = System::new("async");
+        let script = Script::new(&[Step::Open, Step::Hang]);
         let store = script.spawn(&system).await.unwrap();
         store.crash().await.unwrap();
         sleep(secs(1)).await;
@@ -163,7 +163,8 @@ async fn kill_cancels_the_constructor_at_once_and_stop_after_the_grace_period() 
 #[tokio::test(start_paused = true)]
 async fn group_restart_cancels_the_constructor_and_calls_it_again() {
     let system = System::builder("async").supervision(one_for_all()).build();
-    let (script, harness) = (Script::new(&[Step::Open, Step::Hang]), Harness::default());
+    let script = Script::new(&[Step::Open, Step::Hang]);
+    let harness = Harness::default();
     harness.spawn(&system, &spec("sibling")).await;
     script.spawn(&system).await.unwrap();
     for _ in 0..2 {
@@ -196,7 +197,8 @@ impl Parent {
 
 #[tokio::test(start_paused = true)]
 async fn parent_receives_the_failure_of_a_child() {
-    let (system, script) = (System::new("async"), Script::new(&[Step::Fail]));
+    let system = System::new("async");
+    let script = Script::new(&[Step::Fail]);
     let harness = script.harness.clone();
     let factory = move || Parent(script.clone());
     let Err(SpawnError::Failed(failure)) = system.spawn("parent", factory.clone()).await else {
@@ -209,7 +211,8 @@ async fn parent_receives_the_failure_of_a_child() {
 
 #[tokio::test(start_paused = true)]
 async fn pool_fails_if_a_worker_cannot_be_created() {
-    let (system, script) = (System::new("async"), Script::new(&[Step::Open, Step::Fail]));
+    let system = System::new("async");
+    let script = Script::new(&[Step::Open, Step::Fail]);
     let open = move || script.clone().open();
     let error: PoolError = system
         .pool_async("pool", 2, open.clone())
@@ -223,7 +226,8 @@ async fn pool_fails_if_a_worker_cannot_be_created() {
 
 #[tokio::test(start_paused = true)]
 async fn keyed_actor_keeps_its_first_message_while_the_constructor_is_retried() {
-    let (system, script) = (System::new("async"), Script::new(&[Step::Fail]));
+    let system = System::new("async");
+    let script = Script::new(&[Step::Fail]);
     let actors = system.keyed_actors_async("stores", move |key: u32| {
         let script = script.clone();
         async move {
@@ -238,7 +242,8 @@ async fn keyed_actor_keeps_its_first_message_while_the_constructor_is_retried() 
 
 #[tokio::test]
 async fn constructor_runs_on_the_dedicated_thread() {
-    let (system, script) = (System::new("async"), Script::new(&[]));
+    let system = System::new("async");
+    let script = Script::new(&[]);
     let caller = thread::current().id();
     let spawn = system.spawn_async("store", async move || {
         assert_ne!(thread::current().id(), caller);

@@ -42,7 +42,8 @@ async fn spawn_blocking(
 /// Returns a command whose handler blocks its thread, a receiver that is signaled when the handler
 /// starts, and a sender that unblocks the handler when dropped.
 fn blocking_command() -> (Command, Receiver<()>, Sender<()>) {
-    let ((entered_tx, entered), (release, release_rx)) = (channel(), channel::<()>());
+    let (entered_tx, entered) = channel();
+    let (release, release_rx) = channel::<()>();
     let command = exec(move |_| {
         entered_tx.send(()).expect("the test holds the receiver");
         assert!(
@@ -100,8 +101,9 @@ impl Actor for ThreadReporter {
 
 #[test]
 fn all_hooks_run_on_one_thread_named_after_the_actor() {
-    let (runtime, system, (sender, receiver)) =
-        (multi_thread_runtime(), System::new("blocking"), channel());
+    let runtime = multi_thread_runtime();
+    let system = System::new("blocking");
+    let (sender, receiver) = channel();
     let spawn = async {
         system
             .spawn_blocking_actor("worker", move || ThreadReporter(sender.clone()))
@@ -133,7 +135,8 @@ fn all_hooks_run_on_one_thread_named_after_the_actor() {
 
 #[tokio::test]
 async fn blocking_handler_does_not_stall_single_threaded_runtime() {
-    let (system, harness) = (System::new("blocking"), Harness::default());
+    let system = System::new("blocking");
+    let harness = Harness::default();
     let blocker = spawn_blocking(&system, &harness, &spec("blocker")).await;
     let other = harness.spawn(&system, &spec("other")).await;
     let (command, _entered, release) = blocking_command();
@@ -150,7 +153,8 @@ async fn blocking_handler_does_not_stall_single_threaded_runtime() {
 #[test]
 fn failure_restarts_blocking_actor_and_keeps_queued_messages() {
     for fail in [|| Command::Fail, || Command::Panic] {
-        let (runtime, harness) = (multi_thread_runtime(), Harness::default());
+        let runtime = multi_thread_runtime();
+        let harness = Harness::default();
         let system = System::builder("blocking")
             .supervision(one_for_one())
             .build();
@@ -173,11 +177,9 @@ fn failure_restarts_blocking_actor_and_keeps_queued_messages() {
 
 #[test]
 fn failed_first_start_ends_the_thread() {
-    let (runtime, system, harness) = (
-        multi_thread_runtime(),
-        System::new("blocking"),
-        Harness::default(),
-    );
+    let runtime = multi_thread_runtime();
+    let system = System::new("blocking");
+    let harness = Harness::default();
     let a = spec("a").start_behaviors(&[StartBehavior::Fails, StartBehavior::FactoryPanics]);
     for _ in 0..2 {
         let spawn = async { system.spawn_blocking_actor("a", harness.factory(&a)).await };
@@ -189,11 +191,9 @@ fn failed_first_start_ends_the_thread() {
 
 #[test]
 fn stop_drains_queued_messages() {
-    let (runtime, system, harness) = (
-        multi_thread_runtime(),
-        System::new("blocking"),
-        Harness::default(),
-    );
+    let runtime = multi_thread_runtime();
+    let system = System::new("blocking");
+    let harness = Harness::default();
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
     let (command, entered, release) = blocking_command();
     a.blocking_tell(command).expect("tell succeeds");
@@ -213,11 +213,9 @@ fn stop_drains_queued_messages() {
 
 #[test]
 fn kill_drops_awaiting_handler() {
-    let (runtime, system, harness) = (
-        multi_thread_runtime(),
-        System::new("blocking"),
-        Harness::default(),
-    );
+    let runtime = multi_thread_runtime();
+    let system = System::new("blocking");
+    let harness = Harness::default();
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
     a.blocking_tell(Command::Work(secs(600)))
         .expect("tell succeeds");
@@ -232,11 +230,9 @@ fn kill_drops_awaiting_handler() {
 #[test]
 fn actor_blocked_past_grace_is_abandoned_and_exits_later() {
     for kill in [false, true] {
-        let (runtime, system, harness) = (
-            multi_thread_runtime(),
-            short_grace_system(),
-            Harness::default(),
-        );
+        let runtime = multi_thread_runtime();
+        let system = short_grace_system();
+        let harness = Harness::default();
         let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
         let (command, entered, release) = blocking_command();
         a.blocking_tell(command).expect("tell succeeds");
@@ -265,11 +261,9 @@ fn actor_blocked_past_grace_is_abandoned_and_exits_later() {
 
 #[test]
 fn idle_blocking_actor_terminates_with_its_runtime() {
-    let (runtime, system, harness) = (
-        multi_thread_runtime(),
-        System::new("blocking"),
-        Harness::default(),
-    );
+    let runtime = multi_thread_runtime();
+    let system = System::new("blocking");
+    let harness = Harness::default();
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
     drop(runtime);
     wait_for_line(&harness, "a dropped");
@@ -286,7 +280,8 @@ fn idle_blocking_actor_terminates_with_its_runtime() {
 fn blocking_actor_in_backoff_terminates_with_its_runtime() {
     let backoff = Backoff::exponential(secs(600)..=secs(600));
     let strategy = Strategy::one_for_one().backoff(backoff);
-    let (runtime, harness) = (multi_thread_runtime(), Harness::default());
+    let runtime = multi_thread_runtime();
+    let harness = Harness::default();
     let system = System::builder("blocking").supervision(strategy).build();
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
     a.blocking_tell(Command::Fail).expect("tell succeeds");
@@ -299,11 +294,9 @@ fn blocking_actor_in_backoff_terminates_with_its_runtime() {
 
 #[test]
 fn blocked_actor_exits_after_handler_when_runtime_is_dropped() {
-    let (runtime, system, harness) = (
-        multi_thread_runtime(),
-        System::new("blocking"),
-        Harness::default(),
-    );
+    let runtime = multi_thread_runtime();
+    let system = System::new("blocking");
+    let harness = Harness::default();
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
     let (command, entered, release) = blocking_command();
     a.blocking_tell(command).expect("tell succeeds");
@@ -335,7 +328,8 @@ where
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocking_tell_and_ask_work_in_blocking_actor_hooks() {
-    let (system, harness) = (System::new("blocking"), Harness::default());
+    let system = System::new("blocking");
+    let harness = Harness::default();
     let a = spawn_blocking(&system, &harness, &spec("a")).await;
     let other = harness.spawn(&system, &spec("other")).await;
     let response = a.ask(check_in_handler(move |_| {
@@ -366,7 +360,8 @@ async fn blocking_tell_and_ask_work_in_blocking_actor_hooks() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocking_actor_can_await_spawn_and_set_timers() {
-    let (system, harness) = (System::new("blocking"), Harness::default());
+    let system = System::new("blocking");
+    let harness = Harness::default();
     let a = spawn_blocking(&system, &harness, &spec("a").child(spec("child"))).await;
     let child = harness.actor("child");
     let response = a.ask(move |reply: Reply<u32>| {
@@ -434,7 +429,8 @@ async fn blocking_child_stops_with_parent_instance() {
 #[tokio::test(start_paused = true)]
 async fn default_stop_and_kill_grace_are_5s_each() {
     for (kill, expected) in [(true, secs(5)), (false, secs(10))] {
-        let (system, harness) = (System::new("patient"), Harness::default());
+        let system = System::new("patient");
+        let harness = Harness::default();
         let a = spawn_blocking(&system, &harness, &spec("a")).await;
         let (command, entered, release) = blocking_command();
         a.try_tell(command).expect("tell succeeds");
@@ -469,7 +465,8 @@ impl Drop for BlockingDrop {
 #[test]
 fn actor_blocked_in_its_destructor_is_abandoned() {
     for kill in [false, true] {
-        let (runtime, system) = (multi_thread_runtime(), short_grace_system());
+        let runtime = multi_thread_runtime();
+        let system = short_grace_system();
         let (_release, blocked) = channel();
         let mut instance = Some(BlockingDrop(blocked));
         let reason = runtime.block_on(async {

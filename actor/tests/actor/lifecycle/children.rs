@@ -6,7 +6,8 @@ use crate::support::*;
 
 #[tokio::test(start_paused = true)]
 async fn killed_parent_terminates_its_children_first() {
-    let (system, harness) = (System::new("children"), Harness::default());
+    let system = System::new("children");
+    let harness = Harness::default();
     let parent = spec("boss")
         .child(spec("a").child(spec("deep")))
         .child(spec("b"));
@@ -25,7 +26,8 @@ async fn killed_parent_terminates_its_children_first() {
 
 #[tokio::test(start_paused = true)]
 async fn panicked_parent_stops_its_children_before_restart() {
-    let (system, harness) = (System::new("children"), Harness::default());
+    let system = System::new("children");
+    let harness = Harness::default();
     let parent = spec("boss").child(spec("a").stop_delay(secs(2)));
     harness.spawn(&system, &parent).await;
     let first = harness.actor("a");
@@ -74,7 +76,8 @@ impl Actor for SpawnsOnStop {
 #[tokio::test(start_paused = true)]
 async fn stopping_instance_cannot_spawn_children() {
     for early in [None, Some(spec("early"))] {
-        let (system, harness) = (System::new("children"), Harness::default());
+        let system = System::new("children");
+        let harness = Harness::default();
         let harness_clone = harness.clone();
         let factory = move || SpawnsOnStop(harness_clone.clone(), early.clone());
         let parent = system.spawn("parent", factory).await.expect("actor starts");
@@ -96,9 +99,11 @@ async fn stopping_instance_cannot_spawn_children() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn actors_spawned_during_shutdown_do_not_outlive_the_system() {
     for _ in 0..200 {
-        let (system, harness) = (System::new("children"), Harness::default());
+        let system = System::new("children");
+        let harness = Harness::default();
         let spawner = {
-            let (system, harness) = (system.clone(), harness.clone());
+            let system = system.clone();
+            let harness = harness.clone();
             tokio::spawn(async move {
                 let mut spawned = Vec::new();
                 for number in 0.. {
@@ -123,7 +128,8 @@ async fn actors_spawned_during_shutdown_do_not_outlive_the_system() {
 
 #[tokio::test(start_paused = true)]
 async fn parent_stops_gracefully_when_child_panic_escalates() {
-    let (system, harness) = (System::new("children"), Harness::default());
+    let system = System::new("children");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_one().intensity(0, secs(1)))
         .child(spec("a"));

@@ -17,7 +17,8 @@ impl Actor for ChainActor {
             self.last.send(ctx.myself()).await?;
             return Ok(());
         }
-        let (remaining_depth, last) = (self.remaining_depth - 1, self.last.clone());
+        let remaining_depth = self.remaining_depth - 1;
+        let last = self.last.clone();
         let factory = move || Self {
             remaining_depth,
             last: last.clone(),

@@ -31,7 +31,8 @@ async fn stopped_runs_after_stop_and_errors_not_after_panic_or_kill() {
         ("kill", |a| a.kill(), &[]),
     ];
     for (case, terminate, expected) in cases {
-        let (system, harness) = (System::new("hooks"), Harness::default());
+        let system = System::new("hooks");
+        let harness = Harness::default();
         let a = harness.spawn(&system, &spec("a")).await;
         terminate(&a);
         sleep(ms(5)).await;
@@ -48,7 +49,8 @@ async fn stopped_runs_after_stop_and_errors_not_after_panic_or_kill() {
 
 #[tokio::test(start_paused = true)]
 async fn stopped_hook_does_not_run_after_failed_start() {
-    let (system, harness) = (System::new("hooks"), Harness::default());
+    let system = System::new("hooks");
+    let harness = Harness::default();
     harness
         .spawn(
             &system,
@@ -66,7 +68,8 @@ async fn stopped_hook_does_not_run_after_failed_start() {
 #[tokio::test(start_paused = true)]
 async fn hanging_stopped_hook_is_bounded_by_stop_grace() {
     for fails in [false, true] {
-        let (system, harness) = (System::new("hooks"), Harness::default());
+        let system = System::new("hooks");
+        let harness = Harness::default();
         let a = spec("a").stop_delay(secs(3_600)).stop_grace(secs(2));
         let a = harness.spawn(&system, &a).await;
         let start = Instant::now();

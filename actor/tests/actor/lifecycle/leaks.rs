@@ -37,7 +37,8 @@ fn system_is_freed_when_runtime_drops_with_pending_timer() {
         .build()
         .expect("runtime builds");
     runtime.block_on(async {
-        let (system, harness) = (system_holding(&held), Harness::default());
+        let system = system_holding(&held);
+        let harness = Harness::default();
         let a = harness.spawn(&system, &spec("a")).await;
         let command = exec(|ctx| {
             ctx.set_timer("t", secs(100), Command::Log(1))
@@ -54,8 +55,10 @@ fn system_is_freed_when_runtime_drops_with_pending_timer() {
 
 #[tokio::test(start_paused = true)]
 async fn system_with_topics_and_subscribers_is_freed() {
-    let (held, held_by_hook) = (Arc::new(()), Arc::new(()));
-    let (system, harness) = (system_holding(&held), Harness::default());
+    let held = Arc::new(());
+    let held_by_hook = Arc::new(());
+    let system = system_holding(&held);
+    let harness = Harness::default();
     let subscriber = system
         .spawn("one", || NoopActor)
         .await
@@ -67,7 +70,8 @@ async fn system_with_topics_and_subscribers_is_freed() {
     assert_eq!(topic.subscriber_count(), 0);
     // This hook is registered too late to run. It is retained until the system's shared state is
     // freed.
-    let (ran, hook_ref) = (Arc::new(AtomicBool::new(false)), Arc::clone(&held_by_hook));
+    let ran = Arc::new(AtomicBool::new(false));
+    let hook_ref = Arc::clone(&held_by_hook);
     let flag = Arc::clone(&ran);
     system.on_shutdown(ShutdownPhase::Close, "late", secs(1), move || {
         flag.store(true, Ordering::Relaxed);

@@ -6,7 +6,8 @@ use crate::support::*;
 
 #[tokio::test(start_paused = true)]
 async fn names_are_unique_only_among_siblings() {
-    let (system, harness) = (System::new("names"), Harness::default());
+    let system = System::new("names");
+    let harness = Harness::default();
     let nested = spec("a").child(spec("x").child(spec("a")));
     let outer = system
         .spawn("a", harness.factory(&nested))
@@ -25,7 +26,8 @@ async fn names_are_unique_only_among_siblings() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_name_or_mailbox_config_fails_the_spawn() {
-    let (system, harness) = (System::new("names"), Harness::default());
+    let system = System::new("names");
+    let harness = Harness::default();
     for name in ["", "/", "a/b", "/a", "a\0b"] {
         let factory = || harness.factory(&spec("a"));
         for refused in [
@@ -52,7 +54,8 @@ async fn invalid_name_or_mailbox_config_fails_the_spawn() {
 
 #[tokio::test(start_paused = true)]
 async fn name_stays_reserved_while_actor_restarts_or_stops() {
-    let (system, harness) = (System::new("names"), Harness::default());
+    let system = System::new("names");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a").stop_delay(secs(1))).await;
     a.try_tell(Command::Panic).expect("tell succeeds");
     sleep(ms(1)).await;
@@ -73,7 +76,8 @@ async fn name_stays_reserved_while_actor_restarts_or_stops() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn name_is_free_once_termination_is_signalled() {
-    let (system, harness) = (System::new("names"), Harness::default());
+    let system = System::new("names");
+    let harness = Harness::default();
     let mut last = None;
     for round in 0..500 {
         let a = harness.spawn(&system, &spec("a")).await;

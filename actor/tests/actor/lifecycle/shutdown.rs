@@ -9,7 +9,8 @@ use crate::support::*;
 
 #[tokio::test(start_paused = true)]
 async fn sends_after_shutdown_fail_with_stopped() {
-    let (system, harness) = (System::new("shutdown"), Harness::default());
+    let system = System::new("shutdown");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     system.shutdown().await.expect("clean shutdown");
     assert!(a.is_stopped());
@@ -30,7 +31,8 @@ async fn sends_after_shutdown_fail_with_stopped() {
 
 #[tokio::test(start_paused = true)]
 async fn spawn_during_or_after_shutdown_is_refused() {
-    let (system, harness) = (System::new("shutdown"), Harness::default());
+    let system = System::new("shutdown");
+    let harness = Harness::default();
     harness
         .spawn(&system, &spec("slow").stop_delay(secs(2)))
         .await;
@@ -55,7 +57,8 @@ async fn spawn_during_or_after_shutdown_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_continues_when_its_future_is_dropped() {
-    let (system, harness) = (System::new("shutdown"), Harness::default());
+    let system = System::new("shutdown");
+    let harness = Harness::default();
     let slow = harness
         .spawn(&system, &spec("slow").stop_delay(secs(2)))
         .await;
@@ -67,7 +70,8 @@ async fn shutdown_continues_when_its_future_is_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn actor_awaiting_shutdown_is_killed_after_its_grace() {
-    let (system, harness) = (System::new("shutdown"), Harness::default());
+    let system = System::new("shutdown");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a").stop_grace(secs(2))).await;
     let system_clone = system.clone();
     harness.tell(
@@ -85,7 +89,8 @@ async fn actor_awaiting_shutdown_is_killed_after_its_grace() {
 
 #[tokio::test(start_paused = true)]
 async fn unused_system_shuts_down_and_refuses_spawns() {
-    let (system, harness) = (System::new("shutdown"), Harness::default());
+    let system = System::new("shutdown");
+    let harness = Harness::default();
     system.shutdown().await.expect("clean shutdown");
     let refused = system.spawn("late", harness.factory(&spec("late"))).await;
     assert!(
@@ -96,7 +101,8 @@ async fn unused_system_shuts_down_and_refuses_spawns() {
 
 #[tokio::test(start_paused = true)]
 async fn ask_with_retained_reply_times_out_after_shutdown() {
-    let (system, harness) = (System::new("shutdown"), Harness::default());
+    let system = System::new("shutdown");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     let (reply_tx, mut reply_rx) = tokio::sync::mpsc::channel(1);
     let response = tokio::spawn(async move {
@@ -123,7 +129,8 @@ async fn ask_with_retained_reply_times_out_after_shutdown() {
 #[tokio::test(start_paused = true)]
 async fn systems_share_nothing() {
     let harness = Harness::default();
-    let (one, two) = (System::new("same"), System::new("same"));
+    let one = System::new("same");
+    let two = System::new("same");
     let a = harness.spawn(&one, &spec("a")).await;
     let b = harness.spawn(&two, &spec("a")).await;
     assert_eq!((a.path(), a.id()), (b.path(), b.id()));
@@ -152,7 +159,8 @@ fn runtimes() -> [Runtime; 2] {
 #[test]
 fn dropping_the_runtime_kills_live_actors() {
     for runtime in runtimes() {
-        let (system, harness) = (System::new("shutdown"), Harness::default());
+        let system = System::new("shutdown");
+        let harness = Harness::default();
         let a = runtime.block_on(async {
             let parent = spec("boss")
                 .strategy(one_for_all())

@@ -14,7 +14,8 @@ async fn failed_first_start_is_returned_to_spawner_and_frees_the_name() {
         StartBehavior::Panics,
         StartBehavior::FactoryPanics,
     ] {
-        let (system, harness) = (System::new("spawn"), Harness::default());
+        let system = System::new("spawn");
+        let harness = Harness::default();
         let fails_once = spec("a").start_behaviors(&[bad]);
         let refused = system.spawn("a", harness.factory(&fails_once)).await;
         let Err(SpawnError::Failed(failure)) = refused else {
@@ -42,7 +43,8 @@ async fn failed_first_start_is_returned_to_spawner_and_frees_the_name() {
 
 #[tokio::test(start_paused = true)]
 async fn spawn_returns_after_started_hook() {
-    let (system, harness) = (System::new("spawn"), Harness::default());
+    let system = System::new("spawn");
+    let harness = Harness::default();
     let slow = spec("a").start_behaviors(&[StartBehavior::Delayed(secs(2))]);
     let mut spawn = Box::pin(system.spawn("a", harness.factory(&slow)).into_future());
     assert!(is_pending(&mut spawn).await);
@@ -55,7 +57,8 @@ async fn spawn_returns_after_started_hook() {
 
 #[tokio::test(start_paused = true)]
 async fn dropped_spawn_leaves_no_actor() {
-    let (system, harness) = (System::new("spawn"), Harness::default());
+    let system = System::new("spawn");
+    let harness = Harness::default();
     let slow = spec("a").child(spec("b").start_behaviors(&[StartBehavior::Delayed(secs(60))]));
     let mut spawn = Box::pin(system.spawn("a", harness.factory(&slow)).into_future());
     assert!(is_pending(&mut spawn).await);
@@ -78,7 +81,8 @@ async fn dropped_spawn_leaves_no_actor() {
 
 #[tokio::test(start_paused = true)]
 async fn unpolled_spawn_does_nothing() {
-    let (system, harness) = (System::new("spawn"), Harness::default());
+    let system = System::new("spawn");
+    let harness = Harness::default();
     drop(system.spawn("a", harness.factory(&spec("a"))));
     sleep(ms(10)).await;
     assert_eq!(harness.take_log(), [""; 0]);
@@ -116,7 +120,8 @@ async fn kill_during_first_start_fails_the_spawn() {
 
 #[tokio::test(start_paused = true)]
 async fn child_start_failure_is_returned_to_the_parent() {
-    let (system, harness) = (System::new("spawn"), Harness::default());
+    let system = System::new("spawn");
+    let harness = Harness::default();
     let bad = spec("boss")
         .child(spec("a"))
         .child(spec("b").start_behaviors(&[StartBehavior::Fails]));
@@ -144,7 +149,8 @@ async fn message_sent_from_started_is_handled_first() {
             Ok(())
         }
     }
-    let (system, harness) = (System::new("spawn"), Harness::default());
+    let system = System::new("spawn");
+    let harness = Harness::default();
     let harness_clone = harness.clone();
     let actor = system
         .spawn("eager", move || SendsOnStart(harness_clone.clone()))
@@ -160,7 +166,8 @@ async fn message_sent_from_started_is_handled_first() {
 
 #[test]
 fn spawn_without_runtime_fails_with_no_runtime() {
-    let (system, harness) = (System::new("spawn"), Harness::default());
+    let system = System::new("spawn");
+    let harness = Harness::default();
     let spawn = system.spawn("a", harness.factory(&spec("a"))).into_future();
     let refused = futures::executor::block_on(spawn);
     assert!(matches!(refused, Err(SpawnError::NoRuntime)), "{refused:?}");
@@ -168,7 +175,8 @@ fn spawn_without_runtime_fails_with_no_runtime() {
 
 #[test]
 fn spawn_without_time_driver_fails_with_no_runtime() {
-    let (system, harness) = (System::new("spawn"), Harness::default());
+    let system = System::new("spawn");
+    let harness = Harness::default();
     let spawn = system.spawn("a", harness.factory(&spec("a"))).into_future();
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.expect("runtime builds");
@@ -178,7 +186,8 @@ fn spawn_without_time_driver_fails_with_no_runtime() {
 
 #[tokio::test(start_paused = true)]
 async fn reference_and_mailbox_survive_a_restart() {
-    let (system, harness) = (System::new("spawn"), Harness::default());
+    let system = System::new("spawn");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     let id = a.id();
     for number in 0..3 {
@@ -209,7 +218,8 @@ async fn factory_is_dropped_with_its_actor() {
             self.0.store(true, Ordering::SeqCst);
         }
     }
-    let (system, harness) = (System::new("spawn"), Harness::default());
+    let system = System::new("spawn");
+    let harness = Harness::default();
     let dropped = Arc::new(AtomicBool::new(false));
     let flag = Flag(Arc::clone(&dropped));
     let mut inner_factory = harness.factory(&spec("a"));
@@ -232,7 +242,8 @@ async fn start_returns_at_once_and_messages_outlast_failed_starts() {
     use StartBehavior::{FactoryPanics, Fails, Panics};
 
     for failures in [&[][..], &[Fails], &[Panics], &[FactoryPanics, Fails]] {
-        let (system, harness) = (System::new("spawn"), Harness::default());
+        let system = System::new("spawn");
+        let harness = Harness::default();
         let factory = harness.factory(&spec("a").start_behaviors(failures));
         let actor = system.spawn("a", factory).start().unwrap();
         assert_eq!(harness.take_log(), [""; 0]);
@@ -249,7 +260,8 @@ async fn start_returns_at_once_and_messages_outlast_failed_starts() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_start_of_a_value_reaches_its_watchers_and_senders() {
-    let (system, harness) = (System::new("spawn"), Harness::default());
+    let system = System::new("spawn");
+    let harness = Harness::default();
     let value = harness.factory(&spec("a").start_behaviors(&[StartBehavior::Fails]))();
     let actor = system.spawn_value(value).start().unwrap();
     assert!(actor.ask(Command::GetInstance).await.is_err());
@@ -259,7 +271,8 @@ async fn failed_start_of_a_value_reaches_its_watchers_and_senders() {
 
 #[tokio::test(start_paused = true)]
 async fn start_works_on_any_thread_once_the_system_has_a_runtime() {
-    let (system, harness) = (System::new("spawn"), Harness::default());
+    let system = System::new("spawn");
+    let harness = Harness::default();
     let start = || system.spawn("a", harness.factory(&spec("a"))).start();
     let start_on_thread = || std::thread::scope(|scope| scope.spawn(start).join().unwrap());
     assert!(matches!(start_on_thread(), Err(SpawnError::NoRuntime)));

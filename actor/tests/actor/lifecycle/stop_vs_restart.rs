@@ -8,7 +8,8 @@ use crate::support::*;
 
 /// Spawns `boss` with the child `a`, supervised by `strategy`.
 async fn setup(strategy: Strategy, a: TestActorSpec) -> (System, Harness, ActorRef<Command>) {
-    let (system, harness) = (System::new("ending"), Harness::default());
+    let system = System::new("ending");
+    let harness = Harness::default();
     let parent = spec("boss").strategy(strategy).child(a);
     harness.spawn(&system, &parent).await;
     let a = harness.actor("a");
@@ -121,7 +122,8 @@ async fn failure_after_self_stop_restarts_only_permanent_child() {
 
 #[tokio::test(start_paused = true)]
 async fn self_stopping_actor_is_not_restarted_with_its_sibling() {
-    let (system, harness) = (System::new("ending"), Harness::default());
+    let system = System::new("ending");
+    let harness = Harness::default();
     let parent = spec("boss").strategy(one_for_all());
     let parent = parent.child(spec("a")).child(spec("b"));
     harness.spawn(&system, &parent).await;
@@ -141,7 +143,8 @@ async fn self_stopping_actor_is_not_restarted_with_its_sibling() {
 
 #[tokio::test(start_paused = true)]
 async fn failure_while_stopping_does_not_wait_for_group_restart() {
-    let (system, harness) = (System::new("ending"), Harness::default());
+    let system = System::new("ending");
+    let harness = Harness::default();
     let parent = spec("boss").strategy(rest_for_one());
     let slow = spec("c").stop_delay(secs(3));
     let parent = parent.child(spec("a")).child(spec("b")).child(slow);

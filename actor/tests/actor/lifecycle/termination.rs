@@ -10,7 +10,8 @@ use crate::support::*;
 
 #[tokio::test(start_paused = true)]
 async fn stop_drains_queued_messages_and_refuses_new_ones() {
-    let (system, harness) = (System::new("ends"), Harness::default());
+    let system = System::new("ends");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     harness.tell("a", Command::Work(ms(10)));
     harness.tell("a", Command::Log(1));
@@ -30,7 +31,8 @@ async fn stop_drains_queued_messages_and_refuses_new_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn self_stop_drains_queued_messages() {
-    let (system, harness) = (System::new("ends"), Harness::default());
+    let system = System::new("ends");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     harness.tell("a", Command::Finish);
     harness.tell("a", Command::Log(1));
@@ -40,7 +42,8 @@ async fn self_stop_drains_queued_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn no_queued_message_is_handled_after_kill() {
-    let (system, harness) = (System::new("ends"), Harness::default());
+    let system = System::new("ends");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     sleep(ms(1)).await;
     // The actor is idle, so the message wakes it before the kill does.
@@ -53,7 +56,8 @@ async fn no_queued_message_is_handled_after_kill() {
 
 #[tokio::test(start_paused = true)]
 async fn kill_drops_the_handler_at_its_await() {
-    let (system, harness) = (System::new("ends"), Harness::default());
+    let system = System::new("ends");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     harness.tell("a", Command::Work(secs(60)));
     harness.tell("a", Command::Log(1));
@@ -72,7 +76,8 @@ async fn kill_drops_the_handler_at_its_await() {
 
 #[tokio::test(start_paused = true)]
 async fn kill_dead_letters_both_dequeued_and_queued_messages() {
-    let (system, harness) = (System::new("ends"), Harness::default());
+    let system = System::new("ends");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     harness.tell("a", Command::Work(secs(60)));
     (0..300).for_each(|number| harness.tell("a", Command::Log(number)));
@@ -84,7 +89,8 @@ async fn kill_dead_letters_both_dequeued_and_queued_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn stop_escalates_to_kill_after_grace_period() {
-    let (system, harness) = (System::new("ends"), Harness::default());
+    let system = System::new("ends");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a").stop_grace(secs(2))).await;
     harness.tell("a", Command::Work(secs(60)));
     harness.tell("a", Command::Log(1));
@@ -100,7 +106,8 @@ async fn stop_escalates_to_kill_after_grace_period() {
 
 #[tokio::test(start_paused = true)]
 async fn unlimited_stop_grace_waits_for_the_handler() {
-    let (system, harness) = (System::new("ends"), Harness::default());
+    let system = System::new("ends");
+    let harness = Harness::default();
     let a = harness
         .spawn(&system, &spec("a").stop_grace(std::time::Duration::MAX))
         .await;
@@ -117,7 +124,8 @@ async fn terminated_actor_is_never_reported_as_abandoned() {
         |a: &ActorRef<Command>| a.stop(),
         |a: &ActorRef<Command>| a.kill(),
     ] {
-        let (system, harness) = (System::new("ends"), Harness::default());
+        let system = System::new("ends");
+        let harness = Harness::default();
         let a = harness.spawn(&system, &spec("a")).await;
         harness.tell("a", Command::Finish);
         assert!(matches!(a.terminated().await, StopReason::Finished));
@@ -133,7 +141,8 @@ async fn terminated_actor_is_never_reported_as_abandoned() {
 
 #[tokio::test(start_paused = true)]
 async fn kill_while_children_stop_kills_them_without_abandoning() {
-    let (system, harness) = (System::new("ends"), Harness::default());
+    let system = System::new("ends");
+    let harness = Harness::default();
     let slow = spec("child").stop_grace(secs(60)).stop_delay(secs(30));
     let parent = harness.spawn(&system, &spec("boss").child(slow)).await;
     parent.stop();
@@ -152,7 +161,8 @@ async fn kill_while_children_stop_kills_them_without_abandoning() {
 
 #[tokio::test(start_paused = true)]
 async fn children_of_killed_actor_are_killed_concurrently() {
-    let (system, harness) = (System::new("ends"), Harness::default());
+    let system = System::new("ends");
+    let harness = Harness::default();
     let names = ["a", "b", "c"];
     let parent = names.map(|name| spec(name).stop_grace(secs(60)));
     let parent = parent
@@ -171,7 +181,8 @@ async fn children_of_killed_actor_are_killed_concurrently() {
 
 #[tokio::test(start_paused = true)]
 async fn all_termination_waiters_are_notified() {
-    let (system, harness) = (System::new("ends"), Harness::default());
+    let system = System::new("ends");
+    let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     let waiters: Vec<_> = (0..100)
         .map(|_| {

@@ -8,7 +8,8 @@ use crate::support::*;
 
 #[tokio::test(start_paused = true)]
 async fn name_is_generated_unless_it_is_set() {
-    let (system, harness) = (System::new("values"), Harness::default());
+    let system = System::new("values");
+    let harness = Harness::default();
     let mut create = harness.factory(&spec("a"));
     let first = system.spawn_value(create()).await.unwrap();
     let second = system.spawn_value(create()).await.unwrap();
@@ -29,7 +30,8 @@ async fn actor_terminates_when_it_would_need_another_instance() {
         Box::pin(async { Ok(()) })
     });
     for (command, reason) in [(Command::Panic, "panic"), (passivate, "from a value")] {
-        let (system, harness) = (System::new("values"), Harness::default());
+        let system = System::new("values");
+        let harness = Harness::default();
         let sibling = harness.spawn(&system, &spec("sibling")).await;
         let value = harness.factory(&spec("a"))();
         let actor = system.spawn_value(value).await.unwrap();

@@ -123,9 +123,7 @@ impl CustomStrategy {
 
 #[test]
 fn supervision_attribute_overrides_default_strategy() {
-    let (custom, default) = (
-        <CustomStrategy as Actor>::supervision(),
-        Strategy::default(),
-    );
+    let custom = <CustomStrategy as Actor>::supervision();
+    let default = Strategy::default();
     assert_ne!(format!("{custom:?}"), format!("{default:?}"));
 }

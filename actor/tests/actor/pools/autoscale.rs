@@ -29,11 +29,13 @@ async fn spawn_pool(
 
 #[tokio::test(start_paused = true)]
 async fn pool_grows_under_load_and_shrinks_when_idle() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = spawn_pool(&system, &job_log, 2).await.expect("pool starts");
     assert!(pool.mailbox_utilization() == 0.0);
     // Each job takes 1 s, so 5 jobs per second overload two or three workers.
-    let (mut max_size, mut refused) = (0, 0);
+    let mut max_size = 0;
+    let mut refused = 0;
     for key in 0..200 {
         refused += u32::from(pool.try_tell(Job::Work(key)).is_err());
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -52,7 +54,8 @@ async fn pool_grows_under_load_and_shrinks_when_idle() {
 
 #[tokio::test(start_paused = true)]
 async fn autoscaling_continues_from_manual_resize() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = spawn_pool(&system, &job_log, 2).await.expect("pool starts");
     pool.resize(5).await.expect("resize succeeds");
     tokio::time::sleep(Duration::from_millis(3_500)).await;
@@ -64,7 +67,8 @@ async fn autoscaling_continues_from_manual_resize() {
 
 #[tokio::test(start_paused = true)]
 async fn initial_size_outside_bounds_fails_the_spawn() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let error = spawn_pool(&system, &job_log, 9)
         .await
         .expect_err("9 exceeds the maximum");

@@ -24,7 +24,8 @@ impl Wake for NoopWaker {
 #[tokio::test(start_paused = true)]
 async fn failed_worker_restarts_and_preserves_per_key_order() {
     for panics in [false, true] {
-        let (system, job_log) = (System::new("pools"), JobLog::default());
+        let system = System::new("pools");
+        let job_log = JobLog::default();
         let pool = system.pool("pool", 4, job_log.factory());
         let pool = pool
             .routing(Routing::by_key(Job::key))
@@ -63,7 +64,8 @@ async fn failed_worker_restarts_and_preserves_per_key_order() {
 
 #[tokio::test(start_paused = true)]
 async fn asks_queued_at_failed_worker_are_answered_after_restart() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = system
         .pool("pool", 1, job_log.factory())
         .await
@@ -76,7 +78,8 @@ async fn asks_queued_at_failed_worker_are_answered_after_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn stopped_worker_is_removed_from_routing() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = system.pool("pool", 3, job_log.factory());
     let pool = pool
         .routing(Routing::by_key(Job::key))
@@ -98,7 +101,8 @@ async fn stopped_worker_is_removed_from_routing() {
 #[tokio::test(start_paused = true)]
 async fn self_stopped_worker_restarts_if_permanent_not_if_temporary() {
     for (kind, remaining) in [(RestartType::Permanent, 2), (RestartType::Temporary, 1)] {
-        let (system, job_log) = (System::new("pools"), JobLog::default());
+        let system = System::new("pools");
+        let job_log = JobLog::default();
         let pool = system
             .pool("pool", 2, job_log.factory())
             .restart(kind)
@@ -115,7 +119,8 @@ async fn self_stopped_worker_restarts_if_permanent_not_if_temporary() {
 
 #[tokio::test(start_paused = true)]
 async fn empty_pool_refuses_and_returns_messages() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = system.pool("pool", 1, job_log.factory());
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Stop);
     let pool = pool.supervision(strategy).await.expect("pool starts");
@@ -135,7 +140,8 @@ async fn empty_pool_refuses_and_returns_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn restarted_pool_keeps_its_last_size() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = system.pool("pool", 2, job_log.factory());
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
     let pool = pool.supervision(strategy).await.expect("pool starts");
@@ -150,7 +156,8 @@ async fn restarted_pool_keeps_its_last_size() {
 
 #[tokio::test(start_paused = true)]
 async fn senders_wait_while_pool_restarts() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = system.pool("pool", 2, job_log.factory());
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
     let pool = pool.supervision(strategy).await.expect("pool starts");
@@ -196,9 +203,11 @@ async fn senders_wait_while_pool_restarts() {
 /// A waiting sender is woken for a new worker, which may terminate before the message is sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sender_keeps_waiting_if_pool_restarts_again_during_routing() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = Arc::new(OnceLock::<Pool<Job>>::new());
-    let (failures_left, pool_cell) = (AtomicUsize::new(3), Arc::clone(&pool));
+    let failures_left = AtomicUsize::new(3);
+    let pool_cell = Arc::clone(&pool);
     let key = move |job: &Job| {
         let worker = pool_cell.get().and_then(|pool| pool.workers().pop());
         let decrement = |remaining: usize| remaining.checked_sub(1);
@@ -229,7 +238,8 @@ async fn sender_keeps_waiting_if_pool_restarts_again_during_routing() {
 
 #[tokio::test(start_paused = true)]
 async fn key_closure_panic_propagates_to_the_sender() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = system.pool("pool", 2, job_log.factory());
     let key = |job: &Job| {
         assert!(job.key() != 13, "injected panic");

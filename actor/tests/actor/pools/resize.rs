@@ -12,7 +12,8 @@ use super::{Job, JobLog, worker_name};
 
 #[tokio::test(start_paused = true)]
 async fn resize_under_load_loses_nothing() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = system.pool("pool", 4, job_log.factory());
     let pool = pool.mailbox(|m| m.capacity(4)).await.expect("pool starts");
     let senders: Vec<_> = (0..8)
@@ -51,7 +52,8 @@ async fn resize_under_load_loses_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn removed_worker_drains_its_mailbox() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = system
         .pool("pool", 2, job_log.factory())
         .await
@@ -72,7 +74,8 @@ async fn removed_worker_drains_its_mailbox() {
 
 #[tokio::test(start_paused = true)]
 async fn resize_moves_only_keys_of_added_or_removed_workers() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = system.pool("pool", 4, job_log.factory());
     let pool = pool
         .routing(Routing::by_key(Job::key))
@@ -104,7 +107,8 @@ async fn resize_moves_only_keys_of_added_or_removed_workers() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_spawn_or_resize_fails_and_changes_nothing() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let none = system.pool("none", 0, job_log.factory()).await;
     assert!(
         matches!(none, Err(PoolError::Config(ref error)) if error.key() == "workers"),
@@ -132,7 +136,8 @@ async fn invalid_spawn_or_resize_fails_and_changes_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn worker_start_failure_during_resize_keeps_started_workers() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let remaining = std::sync::atomic::AtomicUsize::new(3);
     let worker = job_log.factory();
     let factory = move || {
@@ -154,7 +159,8 @@ async fn worker_start_failure_during_resize_keeps_started_workers() {
 
 #[tokio::test(start_paused = true)]
 async fn stopped_pool_drains_queued_messages_and_refuses_new_ones() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let pool = system
         .pool("pool", 3, job_log.factory())
         .await
@@ -197,7 +203,8 @@ impl Actor for Counter {
 
 #[tokio::test(start_paused = true)]
 async fn broadcast_reaches_each_worker_once_and_reports_refusals() {
-    let (system, received) = (System::new("pools"), std::sync::Arc::default());
+    let system = System::new("pools");
+    let received = std::sync::Arc::default();
     let received_clone = std::sync::Arc::clone(&received);
     let pool = system.pool("pool", 5, move || {
         Counter(std::sync::Arc::clone(&received_clone))
@@ -221,7 +228,8 @@ struct LockProbe(Pool<Job>, mpsc::Sender<bool>);
 
 impl Drop for LockProbe {
     fn drop(&mut self) {
-        let (pool, (sender, receiver)) = (self.0.clone(), mpsc::channel());
+        let pool = self.0.clone();
+        let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || sender.send(pool.size()).is_ok());
         // The timeout elapses only if the lock is held, which fails the test.
         let unlocked = receiver.recv_timeout(Duration::from_secs(5)).is_ok();
@@ -231,7 +239,8 @@ impl Drop for LockProbe {
 
 #[tokio::test(start_paused = true)]
 async fn removed_worker_is_dropped_outside_the_lock() {
-    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let system = System::new("pools");
+    let job_log = JobLog::default();
     let results = mpsc::channel();
     let slot = std::sync::Arc::new(parking_lot::Mutex::new(None::<LockProbe>));
     let slot_clone = std::sync::Arc::clone(&slot);
@@ -256,7 +265,8 @@ async fn removed_worker_is_dropped_outside_the_lock() {
 async fn waiting_tell_is_rerouted_when_its_worker_stops() {
     for polls in [1, 5, 20] {
         for stopped_index in [0, 1] {
-            let (system, job_log) = (System::new("pools"), JobLog::default());
+            let system = System::new("pools");
+            let job_log = JobLog::default();
             let pool = system.pool("pool", 2, job_log.factory());
             let pool = pool.mailbox(|m| m.capacity(1)).await.expect("pool starts");
             for _ in 0..2 {

@@ -45,7 +45,8 @@ async fn spawn_pool(
 
 #[tokio::test]
 async fn least_loaded_counts_the_current_message() {
-    let (system, gate) = (System::new("test"), Arc::new(Semaphore::new(0)));
+    let system = System::new("test");
+    let gate = Arc::new(Semaphore::new(0));
     let pool = spawn_least_loaded(&system, &gate).await;
     let mut names = BTreeSet::new();
     for _ in 0..3 {
@@ -58,7 +59,8 @@ async fn least_loaded_counts_the_current_message() {
 
 #[tokio::test]
 async fn least_loaded_counts_queued_messages() {
-    let (system, gate) = (System::new("test"), Arc::new(Semaphore::new(0)));
+    let system = System::new("test");
+    let gate = Arc::new(Semaphore::new(0));
     let pool = spawn_least_loaded(&system, &gate).await;
     for _ in 0..3 {
         pool.ask(|reply| reply).await.unwrap();
@@ -76,7 +78,8 @@ async fn least_loaded_counts_queued_messages() {
 
 #[tokio::test]
 async fn worker_is_chosen_when_ask_is_polled_not_when_created() {
-    let (system, gate) = (System::new("test"), Arc::new(Semaphore::new(3)));
+    let system = System::new("test");
+    let gate = Arc::new(Semaphore::new(3));
     let pool = spawn_least_loaded(&system, &gate).await;
     let asks: Vec<_> = (0..3).map(|_| pool.ask(|reply| reply)).collect();
     let names = join_all(asks).await;

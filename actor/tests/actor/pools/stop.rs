@@ -8,7 +8,8 @@ use crate::support::*;
 
 /// Spawns a pool of `size` workers that each take 1 s to stop.
 async fn slow_pool(strategy: Strategy, size: usize) -> (System, Pool<Command>) {
-    let (system, harness) = (System::new("pools"), Harness::default());
+    let system = System::new("pools");
+    let harness = Harness::default();
     let factory = move || harness.factory(&spec("worker").stop_delay(secs(1)))();
     let pool = system.pool("pool", size, factory).supervision(strategy);
     let pool = pool.await.expect("pool starts");
@@ -45,7 +46,8 @@ async fn pool_restart_stops_workers_concurrently() {
 #[tokio::test(start_paused = true)]
 async fn group_restart_stops_workers_concurrently() {
     for (strategy, first_restarted) in [(one_for_all(), 0), (rest_for_one(), 8)] {
-        let (system, harness) = (System::new("pools"), Harness::default());
+        let system = System::new("pools");
+        let harness = Harness::default();
         let worker = spec("worker").stop_delay(secs(1));
         let logged = harness.clone();
         let pool = system.pool("pool", 32, move || logged.factory(&worker)());
@@ -66,7 +68,8 @@ async fn group_restart_stops_workers_concurrently() {
 #[tokio::test(start_paused = true)]
 async fn shrinking_stops_workers_concurrently() {
     let (_system, pool) = slow_pool(one_for_one(), 32).await;
-    let (workers, start) = (pool.workers(), Instant::now());
+    let workers = pool.workers();
+    let start = Instant::now();
     pool.resize(2).await.expect("resize succeeds");
     for worker in &workers[2..] {
         worker.terminated().await;

@@ -199,7 +199,8 @@ impl Driver {
     /// aborted.
     fn pipe(&mut self) {
         let inner = self.tree.tracker.new_token(false);
-        let (id, actor) = (inner.id(), self.random_actor());
+        let id = inner.id();
+        let actor = self.random_actor();
         let token = self.tree.tracker.new_token(false);
         let action = Action::Pipe(inner);
         if let Err(error) = actor.try_tell(Op { action, token }) {
@@ -213,7 +214,8 @@ impl Driver {
     }
 
     fn tell_with_timeout(&mut self) {
-        let (actor, token) = (self.random_actor(), self.tree.tracker.new_token(false));
+        let actor = self.random_actor();
+        let token = self.tree.tracker.new_token(false);
         let timeout = Duration::from_millis(1 + self.rng.below(200));
         let cancels = self.rng.below(5) == 0;
         let id = token.id();
@@ -235,8 +237,10 @@ impl Driver {
     }
 
     fn ask(&mut self) {
-        let (actor, token) = (self.random_actor(), self.tree.tracker.new_token(true));
-        let (tracker, id) = (Arc::clone(&self.tree.tracker), token.id());
+        let actor = self.random_actor();
+        let token = self.tree.tracker.new_token(true);
+        let tracker = Arc::clone(&self.tree.tracker);
+        let id = token.id();
         let reply_delay = self.rng.choose(&[1, 20, 400]);
         let choice = self.rng.below(6);
         let timeout = Duration::from_millis(self.rng.choose(&[10, 300, 5_000]));

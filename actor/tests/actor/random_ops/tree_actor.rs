@@ -124,7 +124,8 @@ pub(crate) fn factory(
     tree: &Tree,
     config: ActorConfig,
 ) -> impl FnMut() -> TreeActor + Send + use<> {
-    let (tree, mut instance) = (tree.clone(), 0);
+    let tree = tree.clone();
+    let mut instance = 0;
     move || {
         instance += 1;
         let mut rng = SplitMix64::new(config.seed.wrapping_add(instance));

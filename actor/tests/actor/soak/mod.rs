@@ -71,7 +71,8 @@ async fn drive(leaves: Leaves) -> SendCounts {
 }
 
 async fn soak() {
-    let (branches, stats) = (branch_count(), LeafStats::default());
+    let branches = branch_count();
+    let stats = LeafStats::default();
     let system = System::builder("soak")
         .stop_grace(Duration::from_secs(600))
         .build();
@@ -112,9 +113,8 @@ async fn soak() {
 
 /// Checks that each actor and each message was counted exactly once.
 fn verify_counts(system: &System, stats: &LeafStats, branches: u64, sent: SendCounts) {
-    let (total, count_of) = (branches * LEAVES, |scenario| {
-        branches * Scenario::count(scenario)
-    });
+    let total = branches * LEAVES;
+    let count_of = |scenario| branches * Scenario::count(scenario);
     assert_eq!(stats.alive(), 0, "every instance should be dropped");
     assert_eq!(stats.created(), total + count_of(Scenario::FailsOnce));
     let graceful = total - count_of(Scenario::Killed);

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use crate::support::*;
 
 async fn setup_exponential(reset_after: Duration) -> (System, Harness) {
-    let (system, harness) = (System::new("backoff"), Harness::default());
+    let system = System::new("backoff");
+    let harness = Harness::default();
     let strategy = one_for_one()
         .intensity(1_000, secs(1))
         .reset_backoff_after(reset_after)
@@ -112,7 +113,8 @@ async fn messages_sent_during_backoff_are_kept_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn kill_during_restart_terminates_the_child() {
-    let (system, harness) = (System::new("backoff"), Harness::default());
+    let system = System::new("backoff");
+    let harness = Harness::default();
     let slow =
         spec("a").start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Delayed(secs(60))]);
     harness.spawn(&system, &spec("boss").child(slow)).await;
@@ -134,7 +136,8 @@ async fn kill_during_restart_terminates_the_child() {
 #[tokio::test(start_paused = true)]
 async fn stop_during_restart_waits_for_start_up_to_the_grace() {
     for (start_delay, handled) in [(secs(1), true), (secs(600), false)] {
-        let (system, harness) = (System::new("backoff"), Harness::default());
+        let system = System::new("backoff");
+        let harness = Harness::default();
         let slow = spec("a")
             .start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Delayed(start_delay)]);
         harness.spawn(&system, &spec("boss").child(slow)).await;
@@ -153,7 +156,8 @@ async fn stop_during_restart_waits_for_start_up_to_the_grace() {
 
 #[tokio::test(start_paused = true)]
 async fn stop_while_failed_instance_shuts_down_cancels_restart() {
-    let (system, harness) = (System::new("backoff"), Harness::default());
+    let system = System::new("backoff");
+    let harness = Harness::default();
     let strategy = one_for_one().backoff(Backoff::constant(Duration::ZERO));
     let slow = spec("a")
         .start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Delayed(secs(600))])
@@ -173,7 +177,8 @@ async fn stop_while_failed_instance_shuts_down_cancels_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn maximum_backoff_delay_does_not_overflow() {
-    let (system, harness) = (System::new("backoff"), Harness::default());
+    let system = System::new("backoff");
+    let harness = Harness::default();
     let strategy = one_for_one().backoff(Backoff::constant(Duration::MAX).jitter(Jitter::None));
     harness
         .spawn(&system, &spec("boss").strategy(strategy).child(spec("a")))

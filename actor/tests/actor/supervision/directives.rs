@@ -6,7 +6,8 @@ use greenroom::supervision::{OnFailure, RestartType};
 use crate::support::*;
 
 async fn setup(decision: OnFailure, kind: RestartType) -> (System, Harness) {
-    let (system, harness) = (System::new("directives"), Harness::default());
+    let system = System::new("directives");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_one().on_failure(move |_| decision))
         .child(spec("a").restart(kind));
@@ -83,7 +84,8 @@ async fn stop_terminates_the_child_with_its_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn panicking_decider_falls_back_to_restart() {
-    let (system, harness) = (System::new("directives"), Harness::default());
+    let system = System::new("directives");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_one().on_failure(|_| panic!("injected decider panic")))
         .child(spec("a"));

@@ -20,7 +20,8 @@ type ProbeResults = Arc<Mutex<Vec<bool>>>;
 
 impl Drop for LockProbe {
     fn drop(&mut self) {
-        let (system, (sender, receiver)) = (self.system.clone(), mpsc::channel());
+        let system = self.system.clone();
+        let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {
             let _ = sender.send(system.inspect().actors.len());
         });
@@ -246,7 +247,8 @@ async fn member_leaving_group_restart_is_dropped_outside_the_lock() {
     let fixture = Fixture::with_parent(parent_of_three().strategy(one_for_all())).await;
     // The mailbox's priority closure owns a probe, which is dropped with the last reference to the
     // child.
-    let (fixture_clone, probe) = (fixture.clone(), fixture.probe());
+    let fixture_clone = fixture.clone();
+    let probe = fixture.probe();
     let spawn_child = exec(move |ctx| {
         Box::pin(async move {
             let closure = move |_: &Command| {

@@ -40,7 +40,8 @@ impl std::error::Error for PanicOnDisplay {}
 
 #[tokio::test(start_paused = true)]
 async fn error_that_panics_on_drop_harms_neither_child_nor_parent() {
-    let (system, harness) = (System::new("errors"), Harness::default());
+    let system = System::new("errors");
+    let harness = Harness::default();
     harness.spawn(&system, &spec("p").child(spec("a"))).await;
     for instance in 2..5 {
         harness.tell("a", exec(|_| Box::pin(async { Err(PanicOnDrop.into()) })));

@@ -10,7 +10,8 @@ use crate::support::*;
 
 #[tokio::test(start_paused = true)]
 async fn exceeding_intensity_restarts_parent_and_children() {
-    let (system, harness) = (System::new("escalation"), Harness::default());
+    let system = System::new("escalation");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_one().intensity(2, secs(10)))
         .child(spec("a"))
@@ -33,7 +34,8 @@ async fn exceeding_intensity_restarts_parent_and_children() {
 
 #[tokio::test(start_paused = true)]
 async fn failures_far_enough_apart_never_escalate() {
-    let (system, harness) = (System::new("escalation"), Harness::default());
+    let system = System::new("escalation");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_one().intensity(2, secs(10)))
         .child(spec("a"));
@@ -49,7 +51,8 @@ async fn failures_far_enough_apart_never_escalate() {
 #[tokio::test(start_paused = true)]
 async fn group_intensity_counts_failures_of_all_children() {
     for (strategy, escalates) in [(one_for_one(), false), (one_for_all(), true)] {
-        let (system, harness) = (System::new("escalation"), Harness::default());
+        let system = System::new("escalation");
+        let harness = Harness::default();
         let parent = spec("boss")
             .strategy(strategy.intensity(2, secs(60)))
             .child(spec("a"))
@@ -67,7 +70,8 @@ async fn group_intensity_counts_failures_of_all_children() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_starts_count_and_escalate() {
-    let (system, harness) = (System::new("escalation"), Harness::default());
+    let system = System::new("escalation");
+    let harness = Harness::default();
     let bad = [
         StartBehavior::Succeeds,
         StartBehavior::Fails,
@@ -184,7 +188,8 @@ async fn escalation_restarts_parent_despite_resume() {
 
 #[tokio::test(start_paused = true)]
 async fn escalation_waits_for_parent_handler_up_to_its_grace() {
-    let (system, harness) = (System::new("escalation"), Harness::default());
+    let system = System::new("escalation");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_one().intensity(0, secs(1)))
         .stop_grace(secs(3))
@@ -202,7 +207,8 @@ async fn escalation_waits_for_parent_handler_up_to_its_grace() {
 
 #[tokio::test(start_paused = true)]
 async fn escalation_waits_for_parent_to_finish_current_message() {
-    let (system, harness) = (System::new("escalation"), Harness::default());
+    let system = System::new("escalation");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_one().intensity(0, secs(1)))
         .child(spec("a"));
@@ -222,7 +228,8 @@ async fn escalation_waits_for_parent_to_finish_current_message() {
 #[tokio::test(start_paused = true)]
 async fn escalation_during_started_fails_the_start() {
     for is_first_start in [true, false] {
-        let (system, harness) = (System::new("escalation"), Harness::default());
+        let system = System::new("escalation");
+        let harness = Harness::default();
         let mut starts = vec![StartBehavior::Delayed(secs(3_600))];
         if !is_first_start {
             starts.insert(0, StartBehavior::Succeeds);

@@ -34,7 +34,8 @@ async fn failed_start_restarts_the_group_again() {
         StartBehavior::Panics,
         StartBehavior::FactoryPanics,
     ] {
-        let (system, harness) = (System::new("groups"), Harness::default());
+        let system = System::new("groups");
+        let harness = Harness::default();
         let parent = spec("boss")
             .strategy(one_for_all())
             .child(spec("a"))
@@ -57,7 +58,8 @@ async fn failed_start_restarts_the_group_again() {
 
 #[tokio::test(start_paused = true)]
 async fn failure_right_after_start_restarts_the_group_again() {
-    let (system, harness) = (System::new("groups"), Harness::default());
+    let system = System::new("groups");
+    let harness = Harness::default();
     harness
         .spawn(&system, &parent_of_three(one_for_all()))
         .await;
@@ -100,7 +102,8 @@ async fn top_level_group_restarts_once_its_temporary_member_has_terminated() {
 #[tokio::test(start_paused = true)]
 async fn group_survives_poison_messages_in_every_mailbox() {
     for strategy in [one_for_all(), rest_for_one()] {
-        let (system, harness) = (System::new("groups"), Harness::default());
+        let system = System::new("groups");
+        let harness = Harness::default();
         harness
             .spawn(&system, &parent_of_three(strategy.intensity(100, secs(1))))
             .await;
@@ -120,7 +123,8 @@ async fn group_survives_poison_messages_in_every_mailbox() {
 
 #[tokio::test(start_paused = true)]
 async fn earlier_sibling_failing_during_rest_for_one_is_restarted() {
-    let (system, harness) = (System::new("groups"), Harness::default());
+    let system = System::new("groups");
+    let harness = Harness::default();
     let backoff = Backoff::constant(secs(1)).jitter(Jitter::None);
     harness
         .spawn(&system, &parent_of_three(rest_for_one().backoff(backoff)))
@@ -140,7 +144,8 @@ async fn earlier_sibling_failing_during_rest_for_one_is_restarted() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_start_under_rest_for_one_spares_earlier_members() {
-    let (system, harness) = (System::new("groups"), Harness::default());
+    let system = System::new("groups");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(rest_for_one())
         .child(spec("a"))
@@ -158,7 +163,8 @@ async fn member_that_was_just_resumed_restarts_in_order() {
         true => OnFailure::Restart,
         false => OnFailure::Resume,
     });
-    let (system, harness) = (System::new("groups"), Harness::default());
+    let system = System::new("groups");
+    let harness = Harness::default();
     harness.spawn(&system, &parent_of_three(strategy)).await;
     harness.take_log();
     // The supervisor handles both failures before `c` receives the first decision.
@@ -176,7 +182,8 @@ async fn member_that_was_just_resumed_restarts_in_order() {
 async fn group_restart_continues_without_stopped_member() {
     for victim in ["a", "b", "c"] {
         for kill in [false, true] {
-            let (system, harness) = (System::new("groups"), Harness::default());
+            let system = System::new("groups");
+            let harness = Harness::default();
             let backoff = Backoff::constant(secs(1)).jitter(Jitter::None);
             harness
                 .spawn(&system, &parent_of_three(one_for_all().backoff(backoff)))
@@ -213,7 +220,8 @@ async fn instance_that_failed_to_start_is_not_resumed() {
             }
         })
     };
-    let (system, harness) = (System::new("groups"), Harness::default());
+    let system = System::new("groups");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(strategy())
         .child(spec("a").start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Fails]))
@@ -229,7 +237,8 @@ async fn instance_that_failed_to_start_is_not_resumed() {
 
 #[tokio::test(start_paused = true)]
 async fn child_failure_during_parent_restart_spares_next_instance() {
-    let (system, harness) = (System::new("groups"), Harness::default());
+    let system = System::new("groups");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_all())
         .child(spec("a"))
@@ -249,7 +258,8 @@ async fn child_failure_during_parent_restart_spares_next_instance() {
 #[tokio::test(start_paused = true)]
 async fn parent_stop_during_group_restart_stops_all_children() {
     for delay_ms in [0, 5, 12, 40, 70, 100] {
-        let (system, harness) = (System::new("groups"), Harness::default());
+        let system = System::new("groups");
+        let harness = Harness::default();
         let slow = |name| {
             spec(name)
                 .start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Delayed(ms(20))])
@@ -280,7 +290,8 @@ async fn parent_stop_during_group_restart_stops_all_children() {
 
 #[tokio::test(start_paused = true)]
 async fn child_spawned_during_group_restart_is_supervised() {
-    let (system, harness) = (System::new("groups"), Harness::default());
+    let system = System::new("groups");
+    let harness = Harness::default();
     let backoff = Backoff::constant(secs(1)).jitter(Jitter::None);
     harness
         .spawn(&system, &parent_of_three(one_for_all().backoff(backoff)))
@@ -316,7 +327,8 @@ async fn concurrent_failures_never_stall_a_group() {
                 0 => OnFailure::Resume,
                 _ => OnFailure::Restart,
             });
-        let (system, harness) = (System::new("groups"), Harness::default());
+        let system = System::new("groups");
+        let harness = Harness::default();
         harness.spawn(&system, &parent_of_three(strategy)).await;
         for _ in 0..300 {
             for name in ["c", "a", "b", "c"] {
@@ -349,7 +361,8 @@ async fn member_awaiting_failed_sibling_does_not_delay_restart() {
         ("d", rest_for_one()),
         ("d", one_for_all()),
     ] {
-        let (system, harness) = (System::new("groups"), Harness::default());
+        let system = System::new("groups");
+        let harness = Harness::default();
         let parent = spec("boss")
             .strategy(strategy)
             .child(spec("a"))
@@ -372,7 +385,8 @@ async fn member_awaiting_failed_sibling_does_not_delay_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn child_that_later_awaits_failed_member_does_not_delay_restart() {
-    let (system, harness) = (System::new("groups"), Harness::default());
+    let system = System::new("groups");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(rest_for_one())
         .child(spec("a"))
@@ -394,7 +408,8 @@ async fn child_that_later_awaits_failed_member_does_not_delay_restart() {
 async fn member_awaiting_sibling_that_fails_later_does_not_delay_restart() {
     // `a` is either a member already, or joins the restart when it fails.
     for strategy in [one_for_all(), rest_for_one()] {
-        let (system, harness) = (System::new("groups"), Harness::default());
+        let system = System::new("groups");
+        let harness = Harness::default();
         harness.spawn(&system, &parent_of_three(strategy)).await;
         harness.tell("a", Command::Work(ms(500)));
         harness.tell("a", Command::Fail);
@@ -410,7 +425,8 @@ async fn member_awaiting_sibling_that_fails_later_does_not_delay_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn member_awaiting_unrelated_actor_gets_its_grace_period() {
-    let (system, harness) = (System::new("groups"), Harness::default());
+    let system = System::new("groups");
+    let harness = Harness::default();
     harness
         .spawn(&system, &parent_of_three(one_for_all()))
         .await;

@@ -26,7 +26,8 @@ fn parent_of_three(strategy: Strategy) -> TestActorSpec {
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_stops_children_in_reverse_order_and_parent_last() {
-    let (system, harness) = (System::new("order"), Harness::default());
+    let system = System::new("order");
+    let harness = Harness::default();
     harness
         .spawn(&system, &parent_of_three(one_for_one()))
         .await;
@@ -57,7 +58,8 @@ async fn shutdown_stops_children_in_reverse_order_and_parent_last() {
 
 #[tokio::test(start_paused = true)]
 async fn one_for_all_stops_in_reverse_and_starts_in_order() {
-    let (system, harness) = (System::new("order"), Harness::default());
+    let system = System::new("order");
+    let harness = Harness::default();
     harness
         .spawn(&system, &parent_of_three(one_for_all()))
         .await;
@@ -73,7 +75,8 @@ async fn one_for_all_stops_in_reverse_and_starts_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn rest_for_one_stops_in_reverse_and_starts_from_failed_child() {
-    let (system, harness) = (System::new("order"), Harness::default());
+    let system = System::new("order");
+    let harness = Harness::default();
     harness
         .spawn(&system, &parent_of_three(rest_for_one()))
         .await;
@@ -90,7 +93,8 @@ async fn rest_for_one_stops_in_reverse_and_starts_from_failed_child() {
 
 #[tokio::test(start_paused = true)]
 async fn children_stop_before_their_parent_restarts() {
-    let (system, harness) = (System::new("order"), Harness::default());
+    let system = System::new("order");
+    let harness = Harness::default();
     harness
         .spawn(&system, &parent_of_three(one_for_one()))
         .await;
@@ -117,7 +121,8 @@ async fn children_stop_before_their_parent_restarts() {
 
 #[tokio::test(start_paused = true)]
 async fn sibling_finishes_current_message_within_its_grace() {
-    let (system, harness) = (System::new("order"), Harness::default());
+    let system = System::new("order");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_all())
         .child(spec("a"))
@@ -138,7 +143,8 @@ async fn sibling_finishes_current_message_within_its_grace() {
 
 #[tokio::test(start_paused = true)]
 async fn sibling_exceeding_its_grace_is_cancelled_at_its_await() {
-    let (system, harness) = (System::new("order"), Harness::default());
+    let system = System::new("order");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_all())
         .child(spec("a"))
@@ -186,7 +192,8 @@ async fn sibling_exceeding_its_grace_is_cancelled_at_its_await() {
 
 #[tokio::test(start_paused = true)]
 async fn each_child_has_its_own_grace_when_the_parent_stops() {
-    let (system, harness) = (System::new("order"), Harness::default());
+    let system = System::new("order");
+    let harness = Harness::default();
     let parent = spec("boss")
         .child(spec("a").stop_grace(secs(60)))
         .child(spec("b").stop_grace(ms(50)));

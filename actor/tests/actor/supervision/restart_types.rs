@@ -17,7 +17,8 @@ enum Exit {
 /// Makes the second of three children exit, and returns the instance number of each child
 /// afterwards, or `None` if it terminated.
 async fn instances_after(strategy: Strategy, kind: RestartType, exit: Exit) -> [Option<u32>; 3] {
-    let (system, harness) = (System::new("kinds"), Harness::default());
+    let system = System::new("kinds");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(strategy)
         .child(spec("a"))
@@ -93,7 +94,8 @@ async fn rest_for_one_restarts_the_child_and_later_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn group_restart_permanently_stops_temporary_sibling() {
-    let (system, harness) = (System::new("kinds"), Harness::default());
+    let system = System::new("kinds");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_all())
         .child(spec("a"))
@@ -128,8 +130,10 @@ async fn permanent_child_that_self_stops_in_started_is_restarted() {
             Ok(())
         }
     }
-    let (system, harness) = (System::new("kinds"), Harness::default());
-    let (mut instance, harness_clone) = (0, harness.clone());
+    let system = System::new("kinds");
+    let harness = Harness::default();
+    let mut instance = 0;
+    let harness_clone = harness.clone();
     let factory = move || {
         instance += 1;
         StopsOnFirstStart(instance, harness_clone.clone())

@@ -7,7 +7,8 @@ use crate::support::*;
 
 #[tokio::test(start_paused = true)]
 async fn supervisor_is_signalled_on_child_restart_and_stop() {
-    let (system, harness) = (System::new("signals"), Harness::default());
+    let system = System::new("signals");
+    let harness = Harness::default();
     harness.spawn(&system, &spec("boss").child(spec("a"))).await;
     harness.take_log();
     harness.tell("a", Command::Fail);
@@ -27,7 +28,8 @@ async fn supervisor_is_signalled_on_child_restart_and_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn restart_signals_are_coalesced_while_supervisor_is_busy() {
-    let (system, harness) = (System::new("signals"), Harness::default());
+    let system = System::new("signals");
+    let harness = Harness::default();
     harness.spawn(&system, &spec("boss").child(spec("a"))).await;
     harness.tell("boss", Command::Work(secs(1)));
     sleep(ms(1)).await;
@@ -50,7 +52,8 @@ async fn restart_signals_are_coalesced_while_supervisor_is_busy() {
 
 #[tokio::test(start_paused = true)]
 async fn group_restarts_while_supervisor_handler_awaits() {
-    let (system, harness) = (System::new("signals"), Harness::default());
+    let system = System::new("signals");
+    let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_all())
         .child(spec("a"))
@@ -67,7 +70,8 @@ async fn group_restarts_while_supervisor_handler_awaits() {
 
 #[tokio::test(start_paused = true)]
 async fn group_restarts_while_supervisor_awaits_a_slow_spawn() {
-    let (system, harness) = (System::new("signals"), Harness::default());
+    let system = System::new("signals");
+    let harness = Harness::default();
     let parent = spec("boss").strategy(one_for_all()).child(spec("a"));
     harness.spawn(&system, &parent).await;
     let late = spec("late").start_behaviors(&[StartBehavior::Delayed(secs(1))]);
@@ -94,7 +98,8 @@ async fn group_restarts_while_supervisor_awaits_a_slow_spawn() {
 
 #[tokio::test(start_paused = true)]
 async fn signals_of_children_with_the_same_name_stay_in_order() {
-    let (system, harness) = (System::new("signals"), Harness::default());
+    let system = System::new("signals");
+    let harness = Harness::default();
     harness.spawn(&system, &spec("boss").child(spec("a"))).await;
     let replacement = spec("a");
     let factory = harness.factory(&replacement);
@@ -128,7 +133,8 @@ async fn signals_of_children_with_the_same_name_stay_in_order() {
 #[tokio::test(start_paused = true)]
 async fn busy_supervisor_receives_every_child_stop_signal() {
     const CHILDREN: usize = 5_000;
-    let (system, harness) = (System::new("signals"), Harness::default());
+    let system = System::new("signals");
+    let harness = Harness::default();
     harness.spawn(&system, &spec("boss")).await;
     let harness_clone = harness.clone();
     let busy = exec(move |ctx| {
@@ -152,7 +158,8 @@ async fn busy_supervisor_receives_every_child_stop_signal() {
 
 #[tokio::test(start_paused = true)]
 async fn new_instance_gets_no_signals_from_previous_children() {
-    let (system, harness) = (System::new("signals"), Harness::default());
+    let system = System::new("signals");
+    let harness = Harness::default();
     harness
         .spawn(&system, &spec("boss").child(spec("a")).child(spec("b")))
         .await;

@@ -25,7 +25,8 @@ impl Actor for SelfFiller {
 
     async fn handle(&mut self, msg: Self::Msg, ctx: &mut greenroom::Context<Self>) -> ActorResult {
         let Some(reply) = msg else { return Ok(()) };
-        let (myself, start) = (ctx.myself(), Instant::now());
+        let myself = ctx.myself();
+        let start = Instant::now();
         while myself.try_tell(None).is_ok() {}
         let sent = matches!(myself.tell(None).await, Err(SendError::SelfFull(None)));
         let response = matches!(myself.ask(Some).await, Err(AskError::SelfFull));
@@ -76,10 +77,12 @@ impl Actor for Flooder {
 async fn two_actors_filling_each_others_mailboxes_time_out() {
     let system = System::new("pair");
     let spawn = |name| system.spawn(name, || Flooder).mailbox(|m| m.capacity(1));
-    let (left, right) = (spawn("left").await.unwrap(), spawn("right").await.unwrap());
+    let left = spawn("left").await.unwrap();
+    let right = spawn("right").await.unwrap();
     let start = Instant::now();
     let ask = |from: &ActorRef<FlooderMsg>, to: &ActorRef<FlooderMsg>| {
-        let (from, to) = (from.clone(), to.clone());
+        let from = from.clone();
+        let to = to.clone();
         async move {
             let response = from.ask(|reply| FlooderMsg::Start(to, reply));
             response.timeout(Duration::from_secs(60)).await
@@ -94,7 +97,8 @@ async fn two_actors_filling_each_others_mailboxes_time_out() {
 
 #[tokio::test(start_paused = true)]
 async fn waiting_tells_are_admitted_in_order() {
-    let (system, harness) = (System::new("order"), Harness::default());
+    let system = System::new("order");
+    let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     let tells = (2..6).map(|number| actor.tell(Msg::Record(number)));
     let joined = join_all(tells);
@@ -110,7 +114,8 @@ async fn waiting_tells_are_admitted_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn cancelled_tell_leaves_nothing_behind() {
-    let (system, harness) = (System::new("cancel"), Harness::default());
+    let system = System::new("cancel");
+    let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     let mut tell = actor.tell(Msg::Record(2));
     assert!(poll_once(&mut tell).is_pending());
@@ -123,7 +128,8 @@ async fn cancelled_tell_leaves_nothing_behind() {
 
 #[tokio::test(start_paused = true)]
 async fn cancelled_tell_passes_its_permit_to_the_next_waiter() {
-    let (system, harness) = (System::new("cancel"), Harness::default());
+    let system = System::new("cancel");
+    let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     let mut first = actor.tell(Msg::Record(2));
     assert!(poll_once(&mut first).is_pending());
@@ -142,7 +148,8 @@ async fn cancelled_tell_passes_its_permit_to_the_next_waiter() {
 
 #[tokio::test(start_paused = true)]
 async fn cancelled_ask_leaves_nothing_behind() {
-    let (system, harness) = (System::new("cancel"), Harness::default());
+    let system = System::new("cancel");
+    let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     let mut ask = actor.ask(|reply| Msg::Get(2, reply));
     assert!(poll_once(&mut ask).is_pending());
@@ -156,7 +163,8 @@ async fn cancelled_ask_leaves_nothing_behind() {
 
 #[tokio::test(start_paused = true)]
 async fn timed_out_tell_and_ask_hold_no_permit_before_drop() {
-    let (system, harness) = (System::new("kept"), Harness::default());
+    let system = System::new("kept");
+    let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     let timeout = Duration::from_millis(10);
     let mut tell = pin!(actor.tell(Msg::Record(2)).timeout(timeout));
@@ -172,7 +180,8 @@ async fn timed_out_tell_and_ask_hold_no_permit_before_drop() {
 
 #[tokio::test(start_paused = true)]
 async fn waiting_senders_fail_when_the_actor_is_killed() {
-    let (system, harness) = (System::new("stops"), Harness::default());
+    let system = System::new("stops");
+    let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     let mut tell = actor.tell(Msg::Record(2));
     let mut ask = actor.ask(|reply| Msg::Get(3, reply));
@@ -190,7 +199,8 @@ async fn waiting_senders_fail_when_the_actor_is_killed() {
 
 #[tokio::test(start_paused = true)]
 async fn zero_timeouts_are_errors_that_send_nothing() {
-    let (system, harness) = (System::new("zero"), Harness::default());
+    let system = System::new("zero");
+    let harness = Harness::default();
     let actor = spawn(&system, "actor", &harness, 1).await;
     let sent = actor.tell(Msg::Record(1)).timeout(Duration::ZERO).await;
     assert!(matches!(sent, Err(SendError::ZeroTimeout(Msg::Record(1)))));
@@ -203,7 +213,8 @@ async fn zero_timeouts_are_errors_that_send_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn maximum_timeout_does_not_overflow() {
-    let (system, harness) = (System::new("long"), Harness::default());
+    let system = System::new("long");
+    let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     let tell = actor.tell(Msg::Record(2)).timeout(Duration::MAX);
     let ask = actor.ask(|reply| Msg::Get(3, reply)).timeout(Duration::MAX);
@@ -217,7 +228,8 @@ async fn maximum_timeout_does_not_overflow() {
 
 #[tokio::test(start_paused = true)]
 async fn sink_waits_for_capacity_and_releases_its_permit_on_drop() {
-    let (system, harness) = (System::new("sink"), Harness::default());
+    let system = System::new("sink");
+    let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     let mut sink = actor.sink();
     let release = async {
@@ -240,7 +252,8 @@ async fn sink_waits_for_capacity_and_releases_its_permit_on_drop() {
 
 #[tokio::test(start_paused = true)]
 async fn sink_displaces_a_message_only_when_it_sends_one() {
-    let (system, harness) = (System::new("sink"), Harness::default());
+    let system = System::new("sink");
+    let harness = Harness::default();
     let actor = system
         .spawn("actor", harness.factory())
         .mailbox(|m| m.capacity(1).overflow(Overflow::DropOldest))
@@ -262,7 +275,8 @@ async fn sink_displaces_a_message_only_when_it_sends_one() {
 
 #[tokio::test(start_paused = true)]
 async fn sink_to_stopped_actor_returns_the_item() {
-    let (system, harness) = (System::new("sink"), Harness::default());
+    let system = System::new("sink");
+    let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     let mut sink = actor.sink();
     let kill = async {

@@ -48,7 +48,8 @@ fn spawn_blocker(runtime: &Runtime, system: &System) -> (ActorRef<Block>, Sender
 
 #[test]
 fn ask_times_out_while_its_handler_blocks_the_thread() {
-    let (runtime, system) = (multi_thread_runtime(), System::new("held"));
+    let runtime = multi_thread_runtime();
+    let system = System::new("held");
     let (blocker, release) = spawn_blocker(&runtime, &system);
     let (result_tx, result_rx) = channel();
     runtime.spawn(async move {
@@ -75,7 +76,8 @@ impl Actor for Asker {
 
 #[test]
 fn asker_is_polled_again_while_its_thread_is_blocked() {
-    let (runtime, system) = (multi_thread_runtime(), System::new("held"));
+    let runtime = multi_thread_runtime();
+    let system = System::new("held");
     let (blocker, release) = spawn_blocker(&runtime, &system);
     let factory = {
         let blocker = blocker.clone();

@@ -11,7 +11,8 @@ use crate::tell_ask::worker::{Harness, Msg, spawn};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocking_tell_and_ask_work_from_a_thread() {
-    let (system, harness) = (System::new("blocking"), Harness::default());
+    let system = System::new("blocking");
+    let harness = Harness::default();
     let actor = spawn(&system, "actor", &harness, 1).await;
     let sender = actor.clone();
     let thread = thread::spawn(move || {
@@ -29,7 +30,8 @@ async fn blocking_tell_and_ask_work_from_a_thread() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocking_tell_and_ask_report_stopped_actor() {
-    let (system, harness) = (System::new("blocking"), Harness::default());
+    let system = System::new("blocking");
+    let harness = Harness::default();
     let actor = spawn(&system, "actor", &harness, 1).await;
     actor.kill();
     actor.terminated().await;
@@ -48,7 +50,8 @@ fn blocking_ask_times_out_when_runtime_is_not_driven() {
         .enable_time()
         .build()
         .unwrap();
-    let (system, harness) = (System::new("blocking"), Harness::default());
+    let system = System::new("blocking");
+    let harness = Harness::default();
     let actor = runtime.block_on(spawn(&system, "actor", &harness, 1));
     let (result_tx, result_rx) = mpsc::channel();
     thread::spawn(move || {

@@ -31,7 +31,8 @@ async fn dead_letters_are_counted_by_reason_without_a_subscriber() {
 #[tokio::test(start_paused = true)]
 async fn all_subscribers_see_a_dead_letter_but_one_takes_its_message() {
     let system = System::new("letters");
-    let (mut one, mut two) = (system.dead_letters(10), system.dead_letters(10));
+    let mut one = system.dead_letters(10);
+    let mut two = system.dead_letters(10);
     kill_with_queued(&system, "actor", 1).await;
     let killed = one.next().await.unwrap();
     assert!(matches!(killed.reason, DeadLetterReason::Killed));
@@ -88,7 +89,8 @@ async fn dead_letter_stream_ends_with_its_system() {
 
 #[tokio::test(start_paused = true)]
 async fn message_returned_to_sender_is_not_a_dead_letter() {
-    let (system, harness) = (System::new("letters"), Harness::default());
+    let system = System::new("letters");
+    let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     assert!(matches!(
         actor.try_tell(Msg::Record(1)),

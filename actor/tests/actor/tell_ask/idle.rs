@@ -37,7 +37,8 @@ impl Actor for Counter {
             }
             Msg::Stash => drop(ctx.stash(Msg::Stash)),
             Msg::Open(last) => {
-                (self.open, self.last) = (true, Some(last));
+                self.open = true;
+                self.last = Some(last);
                 ctx.unstash_all();
             }
             Msg::WaitFor(signal) => signal.await.expect("the test sends the signal"),

@@ -9,8 +9,10 @@ use crate::tell_ask::worker::{Harness, Msg, settle, spawn, spawn_full};
 
 #[tokio::test(start_paused = true)]
 async fn send_to_same_id_in_another_system_waits_for_capacity() {
-    let (local, other) = (System::new("here"), System::new("there"));
-    let (ours, theirs) = (Harness::default(), Harness::default());
+    let local = System::new("here");
+    let other = System::new("there");
+    let ours = Harness::default();
+    let theirs = Harness::default();
     let target = spawn_full(&other, &theirs, 1).await;
     let sender = spawn(&local, "sender", &ours, 4).await;
     assert_eq!(sender.id(), target.id(), "the test requires equal ids");
@@ -48,14 +50,17 @@ impl Actor for Watcher {
 }
 
 async fn spawn_watcher(system: &System, target: &ActorRef<Msg>, harness: &Harness) -> ActorRef<()> {
-    let (target, harness) = (target.clone(), harness.clone());
+    let target = target.clone();
+    let harness = harness.clone();
     let factory = move || Watcher(target.clone(), harness.clone());
     system.spawn("watches", factory).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn watchers_with_same_id_in_different_systems_are_distinct() {
-    let (one, two, home) = (System::new("one"), System::new("two"), System::new("home"));
+    let one = System::new("one");
+    let two = System::new("two");
+    let home = System::new("home");
     let harness = Harness::default();
     let target = spawn(&home, "target", &harness, 4).await;
     let first = spawn_watcher(&one, &target, &harness).await;
@@ -71,7 +76,9 @@ async fn watchers_with_same_id_in_different_systems_are_distinct() {
 
 #[tokio::test(start_paused = true)]
 async fn unwatch_in_one_system_does_not_affect_the_other() {
-    let (one, two, home) = (System::new("one"), System::new("two"), System::new("home"));
+    let one = System::new("one");
+    let two = System::new("two");
+    let home = System::new("home");
     let harness = Harness::default();
     let target = spawn(&home, "target", &harness, 4).await;
     let first = spawn_watcher(&one, &target, &harness).await;
@@ -86,12 +93,11 @@ async fn unwatch_in_one_system_does_not_affect_the_other() {
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_of_one_system_does_not_affect_the_other() {
-    let (one, two) = (System::new("one"), System::new("two"));
+    let one = System::new("one");
+    let two = System::new("two");
     let harness = Harness::default();
-    let (first, second) = (
-        spawn(&one, "actor", &harness, 4).await,
-        spawn(&two, "actor", &harness, 4).await,
-    );
+    let first = spawn(&one, "actor", &harness, 4).await;
+    let second = spawn(&two, "actor", &harness, 4).await;
     one.shutdown().await.unwrap();
     assert!(first.is_stopped());
     let response: JoinHandle<_> = tokio::spawn(async move {

@@ -17,7 +17,8 @@ fn spawn_ask(
 }
 
 async fn setup() -> (System, Harness, ActorRef<Msg>) {
-    let (system, harness) = (System::new("answers"), Harness::default());
+    let system = System::new("answers");
+    let harness = Harness::default();
     let actor = spawn(&system, "actor", &harness, 8).await;
     (system, harness, actor)
 }

@@ -22,7 +22,8 @@ impl Wake for PanickingWaker {
 
 #[tokio::test(start_paused = true)]
 async fn waker_panic_on_timeout_does_not_break_other_timeouts() {
-    let (system, harness) = (System::new("wakers"), Harness::default());
+    let system = System::new("wakers");
+    let harness = Harness::default();
     let actor = spawn(&system, "actor", &harness, 8).await;
     let mut ask = pin!(actor.ask(Msg::RetainReply).timeout(Duration::from_secs(1)));
     let panicking = Waker::from(Arc::new(PanickingWaker));
@@ -53,7 +54,8 @@ impl Wake for LockProbe {
 
 impl Drop for LockProbe {
     fn drop(&mut self) {
-        let (take_lock, (sender, receiver)) = (self.take_lock.take(), mpsc::channel());
+        let take_lock = self.take_lock.take();
+        let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {
             take_lock.into_iter().for_each(|take_lock| take_lock());
             sender.send(()).is_ok()
@@ -100,7 +102,8 @@ async fn ask_waker_is_replaced_outside_the_lock() {
             sent.map_err(|_| Failure::message("receiver dropped"))
         }
     }
-    let (system, (sender, replies)) = (System::new("wakers"), mpsc::channel());
+    let system = System::new("wakers");
+    let (sender, replies) = mpsc::channel();
     let actor = system
         .spawn("actor", move || ReplyForwarder(sender.clone()))
         .await
@@ -118,7 +121,8 @@ async fn ask_waker_is_replaced_outside_the_lock() {
 #[tokio::test(start_paused = true)]
 async fn waiting_sender_waker_is_replaced_and_dropped_outside_the_lock() {
     for cancel in [false, true] {
-        let (system, harness) = (System::new("wakers"), Harness::default());
+        let system = System::new("wakers");
+        let harness = Harness::default();
         let actor = spawn_full(&system, &harness, 1).await;
         let mut sink = actor.sink();
         let actor_clone = actor.clone();

@@ -114,7 +114,8 @@ impl<C: SharedResource> PeerWatcher<C> {
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         for peer in self.peer_set.node.peers().into_iter().filter(predicate) {
-            let (peer_set, receiver) = (Arc::clone(&self.peer_set), self.receiver.clone());
+            let peer_set = Arc::clone(&self.peer_set);
+            let receiver = self.receiver.clone();
             ctx.spawn_task(async move { peer_set.discover(peer, receiver).await })?;
         }
         Ok(())

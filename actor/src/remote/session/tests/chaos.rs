@@ -47,7 +47,8 @@ impl Outcomes {
 
     fn check(&self, sent: u32) {
         for seq in 1..=sent {
-            let (received, lost) = (self.received.get(&seq), self.lost.get(&seq));
+            let received = self.received.get(&seq);
+            let lost = self.lost.get(&seq);
             match (received, lost) {
                 (Some(1), None | Some(DeliveryOutcome::Unknown))
                 | (None, Some(DeliveryOutcome::Unknown | DeliveryOutcome::Unreachable)) => {}
@@ -65,7 +66,8 @@ fn run(seed: u64) -> (Outcomes, u64) {
     // Connect before injecting faults: an accepting side that is never dialed closes its session.
     pair.run(ms(2_000));
     let mut rng = ChaCha8Rng::seed_from_u64(!seed);
-    let (a, b) = (pair.a, pair.b);
+    let a = pair.a;
+    let b = pair.b;
     let mut blocked_steps = 0;
     for _ in 0..300 {
         let random = rng.next_u32();
@@ -105,7 +107,10 @@ fn run(seed: u64) -> (Outcomes, u64) {
 
 #[test]
 fn each_packet_is_delivered_once_or_reported_undelivered() {
-    let (mut received, mut resumed, mut fresh_sessions, mut outcomes) = (0, 0, 0, BTreeMap::new());
+    let mut received = 0;
+    let mut resumed = 0;
+    let mut fresh_sessions = 0;
+    let mut outcomes = BTreeMap::new();
     for_seeds(0..100, |seed| {
         let (run, _) = run(seed);
         received += run.received.len();

@@ -43,10 +43,8 @@ fn idle_connection_closes_and_reopens_on_send() {
 
 #[test]
 fn idle_connection_stays_open_without_dialing_or_with_down_timeout() {
-    let (link, identities) = (
-        Link::stream(ms(5)..ms(10)),
-        [identity("a"), identity("b-1")],
-    );
+    let link = Link::stream(ms(5)..ms(10));
+    let identities = [identity("a"), identity("b-1")];
     let mut with_down_timeout = SessionPair::new(1, link.clone());
     with_down_timeout.run(ms(100));
     with_down_timeout.input(with_down_timeout.b, Input::EnableDialing);

@@ -70,7 +70,8 @@ fn packet_sent_after_leave_fails_as_unreachable() {
 
 #[test]
 fn incompatible_nodes_both_report_the_refusal_reason() {
-    let (a, b) = (identity("a"), identity("b"));
+    let a = identity("a");
+    let b = identity("b");
     let newer = ProtocolVersions {
         oldest: 3,
         newest: 4,
@@ -264,7 +265,8 @@ fn peer_lost_during_handshake_restarts_with_new_association() {
             });
         written.expect("the session sends `Hello`")
     };
-    let (mut a, mut b) = (a, b);
+    let mut a = a;
+    let mut b = b;
     let peer_hello = hello(&mut b, ms(0));
     let first = hello(&mut a, ms(0));
     a.handle(ms(0), Input::Frame(Frame::Hello(peer_hello.clone())));
@@ -321,7 +323,8 @@ fn reconnect_attempts_back_off_with_jitter() {
         let rng = ChaCha8Rng::seed_from_u64(seed);
         let mut session =
             Session::<TestPacket>::new(SessionConfig::default(), identity("a"), true, rng);
-        let (mut gaps, mut last) = (Vec::new(), None);
+        let mut gaps = Vec::new();
+        let mut last = None;
         while gaps.len() < 12 {
             let now = session.poll_timeout().expect("a redial is scheduled");
             session.handle_timeout(now);

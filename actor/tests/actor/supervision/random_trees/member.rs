@@ -193,7 +193,8 @@ impl Member {
             Kind::OneForAll => Strategy::one_for_all(),
             Kind::RestForOne => Strategy::rest_for_one(),
         };
-        let (id, world) = (self.id, Arc::clone(&self.world));
+        let id = self.id;
+        let world = Arc::clone(&self.world);
         strategy
             // The window outlasts the run, so that the model only has to count.
             .intensity(self.node.max_restarts, secs(1_000_000))

@@ -166,7 +166,9 @@ impl Model {
             self.actors[id].group.clear();
         }
         let actor = &mut self.actors[id];
-        (actor.state, actor.failure, actor.has_escalated) = (State::Starting, None, false);
+        actor.state = State::Starting;
+        actor.failure = None;
+        actor.has_escalated = false;
         actor.instances += 1;
         actor.restarts.clear();
     }
@@ -174,7 +176,8 @@ impl Model {
     /// Removes the watches of the actors that the restart of `id` has terminated.
     fn cancel_watches(&mut self, id: Id) {
         let mut watches = std::mem::take(&mut self.actors[id].watches);
-        let (parent, group) = (self.actors[id].parent, self.actors[id].group.clone());
+        let parent = self.actors[id].parent;
+        let group = self.actors[id].group.clone();
         watches.retain(|target, watch| {
             let sibling = parent.and_then(|parent| self.child_toward(parent, *target));
             let Some(sibling) = sibling.filter(|it| it != target || self.node(*it).is_temporary)
@@ -232,10 +235,8 @@ impl Model {
         let holds = has_failed && self.actors[child].fate.is_none();
         self.require(child, holds, "each decision is for a new failure");
         let is_resumable = failure.is_some_and(|(_, is_resumable)| is_resumable);
-        let (kind, max_restarts) = (
-            self.node(supervisor).kind,
-            self.node(supervisor).max_restarts,
-        );
+        let kind = self.node(supervisor).kind;
+        let max_restarts = self.node(supervisor).max_restarts;
         let is_group = matches!(kind, Kind::OneForAll | Kind::RestForOne);
         let restarts = &mut self.actors[supervisor].restarts;
         let restarts = restarts.entry((!is_group).then_some(child)).or_default();
