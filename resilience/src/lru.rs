@@ -142,7 +142,8 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
             newer: NIL,
             older: NIL,
         });
-        let (slots, hasher) = (&self.slots, &self.hasher);
+        let slots = &self.slots;
+        let hasher = &self.hasher;
         let rehash = |&slot: &u32| hasher.hash_one(&slots[slot as usize].key);
         self.table.insert_unique(hash, slot, rehash);
         self.link(slot);
@@ -194,7 +195,8 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
     fn link(&mut self, slot: u32) {
         let previous_newest = self.newest;
         let linked = &mut self.slots[slot as usize];
-        (linked.newer, linked.older) = (NIL, previous_newest);
+        linked.newer = NIL;
+        linked.older = previous_newest;
         *self.newer_link_mut(previous_newest) = slot;
         self.newest = slot;
     }

@@ -35,7 +35,8 @@ mod tests {
                 let ratio = f64::from(numerator) / f64::from(denominator);
                 for total in (1..=100).chain([300, 512, 1_000, 1_000_000]) {
                     let product = numerator * total;
-                    let (floor, ceil) = (product / denominator, product.div_ceil(denominator));
+                    let floor = product / denominator;
+                    let ceil = product.div_ceil(denominator);
                     let case = (numerator, denominator, total);
                     assert_eq!(floor_of(ratio, total.into()) as u32, floor, "{case:?}");
                     assert_eq!(ceil_of(ratio, total.into()) as u32, ceil, "{case:?}");

@@ -132,7 +132,8 @@ async fn breaker_state_transitions_allocate_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn keyed_pipeline_memory_is_bounded_by_capacity() {
-    let (keys, capacity) = (2_000, 100);
+    let keys = 2_000;
+    let capacity = 100;
     let template =
         Pipeline::builder("each").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5));
     let pipelines = KeyedPipeline::<u64>::new(template, capacity).expect("the config is valid");

@@ -91,7 +91,8 @@ impl LimitEstimator {
         self.base_latency = Some(base_latency);
         let queued = limit * (1.0 - latency_ratio(base_latency, latency));
         let step = limit.log10().max(1.0);
-        let (alpha, beta) = (3.0 * step, 6.0 * step);
+        let alpha = 3.0 * step;
+        let beta = 6.0 * step;
         if queued <= step {
             limit + beta
         } else if queued < alpha {

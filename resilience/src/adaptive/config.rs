@@ -103,7 +103,8 @@ impl AdaptiveLimiterConfig {
     /// Fewer than 4 calls give too few samples, and few services handle more than 200 concurrently.
     #[must_use]
     pub const fn limit_range(mut self, bounds: std::ops::RangeInclusive<usize>) -> Self {
-        (self.min_limit, self.max_limit) = (*bounds.start(), *bounds.end());
+        self.min_limit = *bounds.start();
+        self.max_limit = *bounds.end();
         self
     }
 

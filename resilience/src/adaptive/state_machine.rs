@@ -251,7 +251,8 @@ impl AdaptiveLimiterCore {
 
     fn set_limit(&mut self, limit: f64) {
         let previous = self.limit;
-        let (min, max) = (self.config.min_limit as f64, self.config.max_limit as f64);
+        let min = self.config.min_limit as f64;
+        let max = self.config.max_limit as f64;
         self.limit = limit.clamp(min, max);
         if self.limit < previous {
             self.generation += 1;

@@ -293,7 +293,8 @@ mod tests {
         assert_eq!(Backoff::constant(ms(1)).jitter, Jitter::Full);
         assert_eq!(Backoff::fibonacci(ms(1)..=ms(2)).jitter, Jitter::Full);
         assert_eq!(exponential().jitter, Jitter::default());
-        let (implied, explicit) = (exponential(), exponential().factor(2.0));
+        let implied = exponential();
+        let explicit = exponential().factor(2.0);
         assert_eq!(implied.delay(3, None, 0.5), explicit.delay(3, None, 0.5));
         assert_eq!(implied.delay(3, None, 0.5), ms(200));
     }
@@ -341,7 +342,8 @@ mod tests {
     fn decorrelated_jitter_clamps_previous_delay_to_range() {
         let backoff = exponential().jitter(Jitter::Decorrelated);
         assert_eq!(backoff.delay(0, Some(Duration::ZERO), 1.0), ms(150));
-        let (above, end) = (Some(Duration::MAX), Some(ms(1000)));
+        let above = Some(Duration::MAX);
+        let end = Some(ms(1000));
         assert_eq!(backoff.delay(0, above, 0.1), backoff.delay(0, end, 0.1));
     }
 
@@ -424,7 +426,8 @@ mod tests {
 
     #[test]
     fn validate_rejects_inverted_range() {
-        let (min, max) = (ms(2), ms(1));
+        let min = ms(2);
+        let max = ms(1);
         assert_eq!(
             Backoff::exponential(min..=max)
                 .validate()

@@ -52,7 +52,8 @@ impl Schedule {
 /// smaller value, so the ceilings are monotonic. `powi` can also differ between platforms, which
 /// would make seeded runs irreproducible.
 fn exponential(min: Duration, max: Duration, factor: f64, steps: u32) -> Duration {
-    let (start, limit) = (min.as_secs_f64(), max.as_secs_f64());
+    let start = min.as_secs_f64();
+    let limit = max.as_secs_f64();
     let mut ceiling = start;
     for _ in 0..steps {
         let next = ceiling * factor;
@@ -72,7 +73,8 @@ fn exponential(min: Duration, max: Duration, factor: f64, steps: u32) -> Duratio
 }
 
 fn fibonacci(min: Duration, max: Duration, steps: u32) -> Duration {
-    let (mut ceiling, mut next) = (min, min);
+    let mut ceiling = min;
+    let mut next = min;
     for _ in 0..steps {
         if ceiling >= max || next.is_zero() {
             break;
@@ -95,7 +97,8 @@ mod tests {
     ];
 
     fn ceilings_ms(schedule: Schedule, factor: f64, attempts: u32) -> Vec<u128> {
-        let (min, max) = (Duration::from_millis(50), Duration::from_secs(1));
+        let min = Duration::from_millis(50);
+        let max = Duration::from_secs(1);
         (0..attempts)
             .map(|n| schedule.ceiling(min, max, factor, n).as_millis())
             .collect()
@@ -152,7 +155,8 @@ mod tests {
     #[test]
     fn tiny_factor_stops_growing_after_max_steps() {
         let factor = 1.0 + f64::EPSILON;
-        let (min, max) = (Duration::from_secs(1), Duration::MAX);
+        let min = Duration::from_secs(1);
+        let max = Duration::MAX;
         let last = Schedule::Exponential.ceiling(min, max, factor, u32::MAX);
         assert_eq!(
             last,

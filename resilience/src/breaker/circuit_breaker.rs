@@ -342,10 +342,8 @@ impl CircuitBreaker {
         let result = f(core, rng);
         // Publish the state word under the lock, so that it never reverts to an earlier state.
         // Write it only when it changes, because every caller reads it.
-        let (previous, state_word) = (
-            self.state_word.load(Ordering::Relaxed),
-            encode_state_word(core),
-        );
+        let previous = self.state_word.load(Ordering::Relaxed);
+        let state_word = encode_state_word(core);
         if previous != state_word {
             self.state_word.store(state_word, Ordering::Release);
             let open_until = saturating_nanos(core.open_until().unwrap_or_default());

@@ -173,7 +173,8 @@ impl HalfOpenTrial {
                 step_duration,
                 step,
             };
-            (self.started_at, self.completed) = (now, Counts::default());
+            self.started_at = now;
+            self.completed = Counts::default();
         }
     }
 

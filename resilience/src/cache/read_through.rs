@@ -240,7 +240,9 @@ where
             return result;
         }
         let is_loading = Arc::<AtomicBool>::default();
-        let (cache, key, flag) = (Arc::clone(self), key.to_owned(), Arc::clone(&is_loading));
+        let cache = Arc::clone(self);
+        let key = key.to_owned();
+        let flag = Arc::clone(&is_loading);
         let load = async move {
             let make_call = move |can_be_cached| {
                 flag.store(can_be_cached, Ordering::Relaxed);

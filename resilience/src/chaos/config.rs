@@ -112,7 +112,8 @@ impl ChaosConfig {
                 &format!("{unknown} plus `refused_rate` ({refused}) must not exceed 1"),
             ));
         }
-        let (min, max) = (*self.latency.start(), *self.latency.end());
+        let min = *self.latency.start();
+        let max = *self.latency.end();
         if min > max {
             return Err(ConfigError::new(
                 "chaos.latency",

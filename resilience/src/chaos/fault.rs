@@ -25,7 +25,8 @@ impl ChaosConfig {
     /// which calls are delayed, and vice versa.
     pub(crate) fn sample(&self, rng: &mut (impl Rng + ?Sized)) -> InjectedFault {
         let [failure_roll, latency_roll, fraction] = std::array::from_fn(|_| random_fraction(rng));
-        let (min, max) = (*self.latency.start(), *self.latency.end());
+        let min = *self.latency.start();
+        let max = *self.latency.end();
         let spread = max.saturating_sub(min);
         InjectedFault {
             latency: if latency_roll < self.latency_rate {

@@ -31,7 +31,8 @@ fn builder() -> PipelineBuilder {
 /// Makes one call. Returns its result, the number of times the service was called, and the elapsed
 /// time.
 async fn call(pipeline: &Pipeline) -> (Result<u32, CallError<&'static str>>, u32, Duration) {
-    let (calls, started_at) = (Cell::new(0), Instant::now());
+    let calls = Cell::new(0);
+    let started_at = Instant::now();
     let result = pipeline.call(|| {
         calls.set(calls.get() + 1);
         async { TestResult::Ok(7) }
@@ -69,10 +70,12 @@ fn invalid_config_is_rejected() {
         );
     }
     assert!(chaos().refused_rate(f64::NAN).validate().is_err());
-    let (refused, unknown) = (0.6, 0.5);
+    let refused = 0.6;
+    let unknown = 0.5;
     let both = chaos().refused_rate(refused).unknown_rate(unknown);
     assert_eq!(both.validate().unwrap_err().key(), "chaos.unknown_rate");
-    let (min, max) = (ms(2), ms(1));
+    let min = ms(2);
+    let max = ms(1);
     assert_eq!(
         chaos()
             .latency(0.1, min..=max)

@@ -155,7 +155,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn earlier_is_commutative() {
-        let (near, far) = (Deadline::after(SECOND), Deadline::after(2 * SECOND));
+        let near = Deadline::after(SECOND);
+        let far = Deadline::after(2 * SECOND);
         assert_eq!(near.earlier(far), near);
         assert_eq!(far.earlier(near), near);
     }

@@ -47,7 +47,8 @@ async fn creating_scope_does_not_enter_it() {
 
 #[tokio::test(start_paused = true)]
 async fn nested_scope_shrinks_and_never_extends() {
-    let (near, far) = (secs(1), secs(2));
+    let near = secs(1);
+    let far = secs(2);
     far.scope(async {
         near.scope(async { assert_eq!(Deadline::current(), Some(near)) })
             .await;
@@ -64,7 +65,8 @@ async fn nested_scope_shrinks_and_never_extends() {
 
 #[tokio::test(start_paused = true)]
 async fn outer_deadline_applies_at_poll_not_at_creation() {
-    let (near, far) = (secs(1), secs(2));
+    let near = secs(1);
+    let far = secs(2);
     let created_inside = near.sync_scope(|| far.scope(async { Deadline::current() }));
     assert_eq!(created_inside.await, Some(far));
     let created_outside = far.scope(async { Deadline::current() });
@@ -89,7 +91,8 @@ async fn none_clears_and_restores_outer_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn scope_inside_none_ignores_outer_deadline() {
-    let (near, far) = (secs(1), secs(2));
+    let near = secs(1);
+    let far = secs(2);
     let current = near
         .scope(none(far.scope(async { Deadline::current() })))
         .await;
@@ -107,7 +110,8 @@ async fn spawned_task_inherits_no_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn interleaved_scopes_are_isolated() {
-    let (one, two) = (secs(1), secs(2));
+    let one = secs(1);
+    let two = secs(2);
     let body = |expected| async move {
         for _ in 0..5 {
             assert_eq!(Deadline::current(), Some(expected));
@@ -125,7 +129,8 @@ async fn interleaved_scopes_are_isolated() {
 
 #[tokio::test(start_paused = true)]
 async fn panic_in_scope_restores_outer_deadline() {
-    let (near, far) = (secs(1), secs(2));
+    let near = secs(1);
+    let far = secs(2);
     far.sync_scope(|| {
         let caught = catch_unwind(|| near.sync_scope(|| panic!("intentional panic")));
         assert!(caught.is_err());

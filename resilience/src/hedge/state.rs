@@ -96,7 +96,8 @@ impl Hedger {
         if let Some(budget) = &self.budget {
             lock_with_backoff(budget).deposit(now.since_origin(&self.clock));
         }
-        let (started_at, delay) = (now.instant(), self.delay().filter(|_| idempotent));
+        let started_at = now.instant();
+        let delay = self.delay().filter(|_| idempotent);
         HedgeSchedule {
             started_at,
             delay,

@@ -355,7 +355,9 @@ impl PipelineBuilder {
 
     /// Gives each policy the settings of the others on which its defaults depend.
     fn fit_defaults(&mut self) {
-        let (mut timeout, mut attempt_timeout, mut hedged_attempts) = (None, None, 1);
+        let mut timeout = None;
+        let mut attempt_timeout = None;
+        let mut hedged_attempts = 1;
         for spec in &self.specs {
             match spec {
                 PolicySpec::Timeout(limit) => timeout = Some(*limit),

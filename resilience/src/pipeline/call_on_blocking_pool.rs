@@ -345,7 +345,8 @@ where
             started: OnceLock::new(),
             permits: Mutex::default(),
         });
-        let (deadline, span) = (Deadline::current(), Span::current());
+        let deadline = Deadline::current();
+        let span = Span::current();
         let operation = Arc::clone(&self.operation);
         let operation = move || match deadline {
             Some(deadline) => span.in_scope(|| deadline.sync_scope(&*operation)),

@@ -308,7 +308,8 @@ impl CallState {
         let attempted = self.was_attempted();
         let is_injected_fault = attempted && self.stage != Stage::Running;
         self.attempts += u32::from(is_injected_fault);
-        let (reason, retry_after) = (&rejection.reason, rejection.retry_after);
+        let reason = &rejection.reason;
+        let retry_after = rejection.retry_after;
         let event = || EventKind::from_rejection(*reason, retry_after);
         shared.event_bus.emit(reason.policy(), event);
         let classification = match attempted {

@@ -61,7 +61,8 @@ impl<Fut> HedgedAttempts<Fut> {
         mut reclaim: impl FnMut(Pin<&mut Fut>) -> bool,
     ) -> bool {
         let this = self.project();
-        let (mut primary, mut reached_service) = (this.primary, false);
+        let mut primary = this.primary;
+        let mut reached_service = false;
         if let Some(attempt) = primary.as_mut().as_pin_mut() {
             reached_service = reclaim(attempt);
             primary.set(None);

@@ -157,7 +157,8 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
             table.created += 1;
             table.created - 1
         };
-        let (key, pipeline) = (key.to_owned(), self.build_pipeline(seed_offset));
+        let key = key.to_owned();
+        let pipeline = self.build_pipeline(seed_offset);
         let mut table = lock_with_backoff(&self.table);
         // Another thread may have inserted the key while the lock was released.
         if let Some(pipeline) = table.find(key.borrow()) {

@@ -239,8 +239,10 @@ impl LintContext<'_> {
     }
 
     fn lint_retry(self) -> Option<Lint> {
-        let (retry, timeout) = (self.retry?, self.timeout?);
-        let (max_attempts, total_backoff) = (retry.attempt_limit(), self.total_backoff());
+        let retry = self.retry?;
+        let timeout = self.timeout?;
+        let max_attempts = retry.attempt_limit();
+        let total_backoff = self.total_backoff();
         let longest = retry.max_delays().max().unwrap_or_default();
         if longest >= timeout {
             let max_backoff = longest;
@@ -330,7 +332,8 @@ impl LintContext<'_> {
 }
 
 fn lint_max_elapsed(retry: &RetryConfig) -> Option<Lint> {
-    let (min_backoff, max_elapsed) = (retry.min_delays().next()?, retry.max_elapsed?);
+    let min_backoff = retry.min_delays().next()?;
+    let max_elapsed = retry.max_elapsed?;
     (min_backoff >= max_elapsed).then_some(Lint::BackoffExceedsMaxElapsed {
         min_backoff,
         max_elapsed,

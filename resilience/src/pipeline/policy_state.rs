@@ -120,7 +120,8 @@ impl Policy {
                 Self::Chaos(Arc::new(FaultInjector::new(config.clone(), seed)?))
             }
             PolicySpec::Breaker(config) => {
-                let (name, event_bus) = (spec.name(), Arc::clone(event_bus));
+                let name = spec.name();
+                let event_bus = Arc::clone(event_bus);
                 let breaker = CircuitBreaker::new(config.clone(), seed)?;
                 let breaker = breaker.on_transition(move |transition| {
                     event_bus.emit_and_log(name, transition.into())

@@ -98,7 +98,8 @@ impl Pipeline {
         };
         let mut specs = reloadable.specs.lock();
         let previous = reloadable.current.load_full();
-        let (event_bus, seed) = (&reloadable.event_bus, builder.seed_or_random());
+        let event_bus = &reloadable.event_bus;
+        let seed = builder.seed_or_random();
         let make_policy = |spec: &PolicySpec| {
             let same_kind = |old: &PolicySpec| old.name() == spec.name();
             match specs.iter().position(same_kind) {

@@ -42,7 +42,8 @@ fn validate_position(
 ) -> Option<ConfigError> {
     let spec = &specs[index];
     let policy = spec.name();
-    let (before, after) = (&specs[..index], &specs[index + 1..]);
+    let before = &specs[..index];
+    let after = &specs[index + 1..];
     let refuse = |reason: &str| Some(ConfigError::new(policy, reason));
     let is_retry = |other: &PolicySpec| matches!(other, PolicySpec::Retry(_));
     if before.iter().any(|other| other.name() == policy) {

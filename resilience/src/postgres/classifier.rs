@@ -103,7 +103,8 @@ fn is_pool_failure(error: &(dyn Error + 'static)) -> bool {
 #[cfg(feature = "sqlx")]
 fn classify_sqlx(error: &(dyn Error + 'static)) -> Option<Classification> {
     use sqlx::Error::{PoolClosed, PoolTimedOut, Protocol, Tls};
-    let (message, driver_error) = (error.to_string(), error.downcast_ref::<sqlx::Error>());
+    let message = error.to_string();
+    let driver_error = error.downcast_ref::<sqlx::Error>();
     if message.starts_with("error communicating with database: ") {
         return Some(match io_source(error)?.kind() {
             // `NotFound` is the error for a Unix socket that does not exist.

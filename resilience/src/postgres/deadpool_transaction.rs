@@ -67,7 +67,8 @@ impl TransactionBuilder<'_> {
     {
         async move {
             let progress = &Progress::default();
-            let (level, canceler) = (self.isolation_level.into(), &self.canceler);
+            let level = self.isolation_level.into();
+            let canceler = &self.canceler;
             let call = self.run(progress, true, move || {
                 let body = body.clone();
                 Box::pin(async move {

@@ -62,7 +62,8 @@ impl TransactionBuilder<'_> {
     {
         async move {
             // The mutex lends the client to one attempt after another. It is never contended.
-            let (client, progress) = (&Mutex::new(client), &Progress::default());
+            let client = &Mutex::new(client);
+            let progress = &Progress::default();
             let level = self.isolation_level.into();
             let call = self.run(progress, false, move || {
                 let body = body.clone();

@@ -35,7 +35,8 @@ impl Rate {
     /// Precomputes the integer parameters of the rate limit in `config`, which must be valid.
     pub(super) fn new(config: &RateLimiterConfig) -> Self {
         debug_assert!(config.validate().is_ok(), "{config:?} must be valid");
-        let (permits, period) = (u128::from(config.permits), config.period.as_nanos());
+        let permits = u128::from(config.permits);
+        let period = config.period.as_nanos();
         let capacity = config.capacity();
         let max_wait_nanos = config.max_wait.as_nanos();
         Self {

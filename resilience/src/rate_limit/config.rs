@@ -129,7 +129,8 @@ impl RateLimiterConfig {
 
     /// Returns the maximum number of permits granted within `interval`. The limit must be valid.
     pub(crate) fn max_permits_within(&self, interval: Duration) -> u128 {
-        let (interval, period) = (interval.as_nanos(), self.period.as_nanos());
+        let interval = interval.as_nanos();
+        let period = self.period.as_nanos();
         let permits = u128::from(self.permits);
         match self.algorithm {
             Algorithm::TokenBucket => u128::from(self.capacity()) + interval * permits / period,
@@ -339,7 +340,8 @@ mod tests {
         assert_eq!(config.validate_keyed(u32::MAX as usize - 1), Ok(()));
 
         let window = RateLimiterConfig::per_second(101).sliding_window();
-        let (calls, limit) = (10_100_000, 10_000_000);
+        let calls = 10_100_000;
+        let limit = 10_000_000;
         assert_eq!(
             window.validate_keyed(100_000),
             validate_log_size(calls, limit)

@@ -179,7 +179,8 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
     {
         self.last_now = self.last_now.max(now);
-        let (rate, now) = (&self.rate, self.last_now);
+        let rate = &self.rate;
+        let now = self.last_now;
         let capacity = self.capacity;
         with_key_map!(&mut self.keys, keys => {
             if let Some(slot) = keys.find(key) {
@@ -240,7 +241,8 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
     /// This scans every key, so do not call it for each request.
     pub fn evict_idle(&mut self, now: Duration) -> usize {
         self.last_now = self.last_now.max(now);
-        let (rate, now) = (&self.rate, self.last_now);
+        let rate = &self.rate;
+        let now = self.last_now;
         with_key_map!(&mut self.keys, keys => {
             let before = keys.len();
             // Iterate in reverse, so that an entry that `remove` moves into the freed slot has

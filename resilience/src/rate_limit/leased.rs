@@ -77,7 +77,8 @@ impl LeasedRateLimiter {
         now: &mut CachedNow,
         slot: &mut Option<Reservation>,
     ) -> Result<(), RateLimited> {
-        let (limit, retry_after) = (self.0.max_cost, self.0.retry_after);
+        let limit = self.0.max_cost;
+        let retry_after = self.0.retry_after;
         if cost > limit {
             return Err(RateLimited::InsufficientCapacity { cost, limit });
         }

@@ -62,7 +62,9 @@ impl RateLimiterCore {
     ) -> Result<(), ConfigError> {
         config.validate()?;
         self.last_now = self.last_now.max(now);
-        let (old, new, now) = (self.rate, Rate::new(config), self.last_now);
+        let old = self.rate;
+        let new = Rate::new(config);
+        let now = self.last_now;
         self.rate = new;
         match (&self.state, config.algorithm) {
             (State::Window(_), Algorithm::SlidingWindow) => return Ok(()),

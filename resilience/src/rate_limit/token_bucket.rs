@@ -134,7 +134,8 @@ impl Meter for RefundableBucket {
 
     fn refund(&mut self, rate: &Rate, reservation: &Reservation) {
         let reserved = reserved_range(rate, reservation);
-        let (full_at, pending_refund) = (&mut self.bucket.full_at, &mut self.pending_refund);
+        let full_at = &mut self.bucket.full_at;
+        let pending_refund = &mut self.pending_refund;
         if reserved.end == *full_at {
             *full_at = reserved.start;
         } else if reserved.end > *full_at {

@@ -35,7 +35,8 @@ impl<'a> MakeAttempt<Response, Error> for AttemptFactory<'a, '_> {
         if self.request.is_none() && may_retry() {
             tracing::debug!(pipeline, "request with a streaming body is sent only once");
         }
-        let (next, shared_extensions) = (self.next.clone(), self.extensions);
+        let next = self.next.clone();
+        let shared_extensions = self.extensions;
         let deadline = Deadline::current();
         Box::pin(async move {
             // Hedged attempts run concurrently, so each needs its own copy.

@@ -137,7 +137,8 @@ impl Middleware for PipelineMiddleware {
         let options = options
             .or_idempotent(is_idempotent(request.method(), request.headers()))
             .enforce_deadline(pipeline);
-        let (extensions, last_failure) = (Mutex::new(extensions), Mutex::new(None));
+        let extensions = Mutex::new(extensions);
+        let last_failure = Mutex::new(None);
         let classifier = ResponseClassifier {
             custom: self.custom_classifier.as_deref(),
             last_failure: &last_failure,

@@ -218,13 +218,15 @@ impl RetryBudget {
     /// Returns how many attempts this budget allows a single call, whose attempts after the first
     /// start after `delays` and all fail at once.
     pub(crate) fn attempts_of_one_call(mut self, delays: impl Iterator<Item = Duration>) -> u32 {
-        let (mut now, mut attempts) = (Duration::ZERO, 1);
+        let mut now = Duration::ZERO;
+        let mut attempts = 1;
         self.deposit(now);
         for delay in delays {
             if !self.try_withdraw(now) {
                 break;
             }
-            (now, attempts) = (now.saturating_add(delay), attempts + 1);
+            now = now.saturating_add(delay);
+            attempts = attempts + 1;
         }
         attempts
     }
@@ -599,7 +601,8 @@ mod tests {
         }
         budget.buckets[1].retries = full;
         budget.current_index = 1;
-        (budget.calls, budget.retries) = (2 * u64::from(full), u64::from(full));
+        budget.calls = 2 * u64::from(full);
+        budget.retries = u64::from(full);
         budget.deposit(ms(100));
         assert!(!budget.try_withdraw(ms(100)));
         assert!(budget.try_withdraw(ms(200)), "the next bucket is not full");
@@ -616,7 +619,9 @@ mod tests {
             retries: full,
         }; BUCKETS];
         let sum = BUCKETS as u64 * u64::from(full);
-        (budget.calls, budget.retries, budget.current_index) = (sum, sum, 99);
+        budget.calls = sum;
+        budget.retries = sum;
+        budget.current_index = 99;
         assert!(!budget.try_withdraw(ms(9_900)));
     }
 
@@ -702,7 +707,8 @@ mod tests {
         }
 
         fn apply(&mut self, step: Step) {
-            let (budget, model) = (&mut self.budget, &mut self.model);
+            let budget = &mut self.budget;
+            let model = &mut self.model;
             match step {
                 Step::Deposit => {
                     budget.deposit(self.now);

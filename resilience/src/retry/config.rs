@@ -296,7 +296,8 @@ mod tests {
 
     #[test]
     fn validate_rejects_invalid_backoff() {
-        let (min, max) = (Duration::from_secs(2), Duration::from_secs(1));
+        let min = Duration::from_secs(2);
+        let max = Duration::from_secs(1);
         for retry in [
             RetryConfig::exponential(min..=max),
             RetryConfig::fibonacci(min..=max),

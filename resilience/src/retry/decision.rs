@@ -295,7 +295,8 @@ mod tests {
                 let index = REASONS.iter().position(|candidate| candidate == *reason);
                 index.is_some_and(|index| set >> index & 1 == 1)
             };
-            let (mut retry, mut failed) = (retry().max_elapsed(ms(1_000)), refused());
+            let mut retry = retry().max_elapsed(ms(1_000));
+            let mut failed = refused();
             failed.remaining = Some(DELAY + ms(1));
             for reason in REASONS.iter().filter(is_selected) {
                 match reason {

@@ -137,7 +137,8 @@ fn budget_limits_extra_load_to_20_percent_during_outage() {
     let retry = RetryConfig::constant(Duration::ZERO);
     let mut rng = ChaCha8Rng::seed_from_u64(7);
     let mut budget = retry.new_budget().expect("there is a budget by default");
-    let (mut calls, mut attempts) = (0_u32, 0_u32);
+    let mut calls = 0_u32;
+    let mut attempts = 0_u32;
     for millis in 0..60_000 {
         let now = Duration::from_millis(millis);
         budget.deposit(now);

@@ -216,7 +216,8 @@ impl RequestWindow {
         if requests < u64::from(config.min_calls) {
             return 0.0;
         }
-        let (requests, accepts) = (requests as f64, self.total.accepts as f64);
+        let requests = requests as f64;
+        let accepts = self.total.accepts as f64;
         // Compare the quotient, because the product below is not exact at the threshold.
         if requests / accepts <= config.factor {
             return 0.0;

@@ -90,7 +90,8 @@ fn failing_service_is_throttled_until_window_expires() {
 fn sent_calls_converge_to_factor_times_accepted() {
     for factor in [1.1, 2.0, 3.0] {
         let mut client = Client::new(ThrottleConfig::default().factor(factor));
-        let (mut sent, mut accepted) = (0, 0);
+        let mut sent = 0;
+        let mut accepted = 0;
         for second in 0..600 {
             let mut accepts = 20;
             for _ in 0..100 {
@@ -268,7 +269,8 @@ fn expected(calls: &[Option<Call>], now: u64) -> f64 {
         .iter()
         .flatten()
         .filter(|call| bucket - call.bucket < 10);
-    let (mut requests, mut accepts) = (0.0, 0.0);
+    let mut requests = 0.0;
+    let mut accepts = 0.0;
     for call in in_window {
         requests += f64::from(u8::from(!call.in_flight || call.bucket < bucket));
         accepts += f64::from(u8::from(call.accepted));

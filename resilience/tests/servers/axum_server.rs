@@ -154,8 +154,10 @@ async fn rate_limit_is_shared_across_connections() {
 
 #[tokio::test]
 async fn breaker_opens_on_error_statuses_and_closes_on_recovery() {
-    let (fails, calls) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicU32::new(0)));
-    let (handler_fails, handler_calls) = (Arc::clone(&fails), Arc::clone(&calls));
+    let fails = Arc::new(AtomicBool::new(true));
+    let calls = Arc::new(AtomicU32::new(0));
+    let handler_fails = Arc::clone(&fails);
+    let handler_calls = Arc::clone(&calls);
     let handler = async move || {
         handler_calls.fetch_add(1, Ordering::Relaxed);
         if handler_fails.load(Ordering::Relaxed) {

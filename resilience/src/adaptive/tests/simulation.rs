@@ -69,7 +69,9 @@ impl Simulation {
 
     fn run(&mut self, duration: Duration) -> RunStats {
         let run_end = self.now + duration;
-        let (mut limit_sum, mut latency_sum, mut calls) = (0.0, 0.0, 0.0);
+        let mut limit_sum = 0.0;
+        let mut latency_sum = 0.0;
+        let mut calls = 0.0;
         self.start_calls();
         while let Some(next) = self.in_flight.first_entry()
             && next.key().0 < run_end

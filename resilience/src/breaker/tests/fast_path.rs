@@ -92,7 +92,8 @@ async fn run(seed: u64) -> u32 {
     let mut rng = TestRng(ChaCha8Rng::seed_from_u64(!seed));
     let config = rng.random_config();
     let mut harness = Harness::new(config.clone(), seed);
-    let (failure_threshold, mut open_count) = (rng.below(10), 0);
+    let failure_threshold = rng.below(10);
+    let mut open_count = 0;
     for step in 0..300 {
         let before = harness.core.state();
         match rng.below(20) {
@@ -115,7 +116,8 @@ async fn run(seed: u64) -> u32 {
             18 if rng.one_in(10) => advance(ms(9_900)).await,
             _ => advance(ms(rng.below(12))).await,
         }
-        let (status, now) = (harness.breaker.status(), harness.origin.elapsed());
+        let status = harness.breaker.status();
+        let now = harness.origin.elapsed();
         let actual = (status.state, status.window, status.open_remaining);
         let core = &mut harness.core;
         let expected = (core.state(), core.counts(now), core.open_remaining(now));

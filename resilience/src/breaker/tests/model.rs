@@ -75,7 +75,9 @@ impl Model {
         if let Phase::Open { until } = self.phase
             && now >= until
         {
-            let (since, admitted, failed) = (now, 0, Vec::new());
+            let since = now;
+            let admitted = 0;
+            let failed = Vec::new();
             self.transition_to(Phase::HalfOpen {
                 since,
                 admitted,

@@ -154,7 +154,8 @@ fn cancelled_call_counts_according_to_on_cancel() {
         harness.fail(usize::from(harness.core.state() == BreakerState::Closed));
         harness.core.state()
     });
-    let (closed, open) = (BreakerState::Closed, BreakerState::Open);
+    let closed = BreakerState::Closed;
+    let open = BreakerState::Open;
     assert_eq!(states, [closed, closed, open]);
 }
 
@@ -236,7 +237,9 @@ fn manual_control_overrides_call_results() {
     assert_eq!(harness.core.counts(harness.now), Counts::default());
     harness.core.set_control(ManualControl::MetricsOnly);
     harness.fail(100);
-    let (calls, failed, slow) = (100, 100, 0);
+    let calls = 100;
+    let failed = 100;
+    let slow = 0;
     let expected = Counts {
         calls,
         failed,

@@ -318,7 +318,8 @@ async fn burst_respects_concurrency_and_queue_limits() {
     let in_flight = Arc::new(AtomicUsize::new(0));
     let mut tasks = JoinSet::new();
     for caller in 0..CALLERS {
-        let (bulkhead, in_flight) = (bulkhead.clone(), Arc::clone(&in_flight));
+        let bulkhead = bulkhead.clone();
+        let in_flight = Arc::clone(&in_flight);
         tasks.spawn(async move {
             let permit = bulkhead.acquire((caller % 4) as u8).await?;
             let others = in_flight.fetch_add(1, Ordering::Relaxed);

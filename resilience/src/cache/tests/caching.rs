@@ -40,7 +40,8 @@ async fn ttl_starts_when_call_completes() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_misses_share_one_call() {
-    let (cache, call_count) = (cache(short_ttl()), Cell::new(0));
+    let cache = cache(short_ttl());
+    let call_count = Cell::new(0);
     let call = || {
         cache.get_or_call("a", || async {
             call_count.set(call_count.get() + 1);
@@ -106,7 +107,8 @@ async fn result_of_call_started_before_invalidation_is_not_cached() {
             Ok(2)
         })
     };
-    let (mut first, mut second) = (Box::pin(slow()), Box::pin(slow()));
+    let mut first = Box::pin(slow());
+    let mut second = Box::pin(slow());
     assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
     cache.invalidate("a");
     let third = timeout(ms(1), fetch(&cache, Ok(3)));
@@ -182,7 +184,8 @@ async fn older_call_does_not_overwrite_newer_entry() {
 async fn load_slower_than_max_join_age_fills_the_cache() {
     let config = short_ttl().ttl(ms(60_000)).max_join_age(ms(200));
     for (latency, expected_loads) in [(199, 1), (300, 2), (1_900, 10)] {
-        let (cache, loads) = (cache(config), Cell::new(0));
+        let cache = cache(config);
+        let loads = Cell::new(0);
         let load = || async {
             loads.set(loads.get() + 1);
             sleep(ms(latency)).await;

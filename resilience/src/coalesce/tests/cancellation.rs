@@ -6,7 +6,8 @@ use super::*;
 
 #[tokio::test]
 async fn next_waiter_calls_when_leader_is_dropped() {
-    let (single_flight, service) = (single_flight(), Service::default());
+    let single_flight = single_flight();
+    let service = Service::default();
     let [first, mut second, mut third] = enqueue_callers(&single_flight, &service, [1, 2, 3]).await;
     drop(first);
     assert_eq!(service.running.get(), 0, "the leader's call is cancelled");
@@ -22,7 +23,8 @@ async fn next_waiter_calls_when_leader_is_dropped() {
 
 #[tokio::test]
 async fn dropping_waiter_does_not_affect_others() {
-    let (single_flight, service) = (single_flight(), Service::default());
+    let single_flight = single_flight();
+    let service = Service::default();
     let [mut first, second, mut third] = enqueue_callers(&single_flight, &service, [1, 2, 3]).await;
     drop(second);
     service.respond();
@@ -33,7 +35,8 @@ async fn dropping_waiter_does_not_affect_others() {
 
 #[tokio::test]
 async fn leadership_skips_waiter_dropped_before_it_runs() {
-    let (single_flight, service) = (single_flight(), Service::default());
+    let single_flight = single_flight();
+    let service = Service::default();
     let [first, second, mut third] = enqueue_callers(&single_flight, &service, [1, 2, 3]).await;
     drop(first);
     drop(second);
@@ -45,7 +48,8 @@ async fn leadership_skips_waiter_dropped_before_it_runs() {
 
 #[tokio::test]
 async fn leadership_passes_on_when_second_leader_is_dropped() {
-    let (single_flight, service) = (single_flight(), Service::default());
+    let single_flight = single_flight();
+    let service = Service::default();
     let [first, mut second, mut third] = enqueue_callers(&single_flight, &service, [1, 2, 3]).await;
     drop(first);
     assert!(poll!(&mut second).is_pending());
@@ -59,7 +63,8 @@ async fn leadership_passes_on_when_second_leader_is_dropped() {
 
 #[tokio::test]
 async fn dropping_all_callers_removes_flight() {
-    let (single_flight, service) = (single_flight(), Service::default());
+    let single_flight = single_flight();
+    let service = Service::default();
     let [first, second] = enqueue_callers(&single_flight, &service, [1, 2]).await;
     let unpolled = single_flight.call("a", || service.call(3));
     drop((second, first, unpolled));
@@ -71,7 +76,8 @@ async fn dropping_all_callers_removes_flight() {
 
 #[tokio::test]
 async fn dropping_last_waiter_after_completion_removes_flight() {
-    let (single_flight, service) = (single_flight(), Service::default());
+    let single_flight = single_flight();
+    let service = Service::default();
     let [mut first, second] = enqueue_callers(&single_flight, &service, [1, 2]).await;
     service.respond();
     assert_eq!(poll!(&mut first), Poll::Ready(1));

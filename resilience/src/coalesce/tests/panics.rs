@@ -34,7 +34,8 @@ async fn leader_panic_is_isolated_and_next_waiter_calls() {
 
 #[tokio::test]
 async fn caught_panic_unblocks_waiters_before_future_is_dropped() {
-    let (single_flight, service) = (single_flight(), Service::default());
+    let single_flight = single_flight();
+    let service = Service::default();
     let mut panicking = Box::pin(single_flight.call("a", || async {
         yield_now().await;
         panic!("deliberate panic on the second poll")
@@ -53,10 +54,8 @@ async fn caught_panic_unblocks_waiters_before_future_is_dropped() {
 
 #[tokio::test]
 async fn panic_in_factory_or_share_predicate_unblocks_waiters() {
-    let (single_flight, service) = (
-        single_flight().share_if(|number| *number > 0),
-        Service::default(),
-    );
+    let single_flight = single_flight().share_if(|number| *number > 0);
+    let service = Service::default();
     let mut cx = Context::from_waker(Waker::noop());
     let panicking_factory = || -> std::future::Ready<u32> { panic!("deliberate panic") };
     let mut first = Box::pin(single_flight.call("a", panicking_factory));

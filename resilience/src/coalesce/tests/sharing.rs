@@ -21,7 +21,8 @@ async fn slow_call(result: TestResult, call_count: &Cell<u32>) -> TestResult {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_calls_for_same_key_share_one_result() {
-    let (single_flight, call_count) = (single_flight(), Cell::new(0));
+    let single_flight = single_flight();
+    let call_count = Cell::new(0);
     let started_at = Instant::now();
     let callers = (0..100).map(|number| {
         let call_count = &call_count;
@@ -40,7 +41,8 @@ async fn concurrent_calls_for_same_key_share_one_result() {
 
 #[tokio::test(start_paused = true)]
 async fn calls_for_different_keys_run_independently() {
-    let (single_flight, call_count) = (single_flight(), Cell::new(0));
+    let single_flight = single_flight();
+    let call_count = Cell::new(0);
     let mut hanging = Box::pin(single_flight.call("a", pending::<TestResult>));
     assert!(poll!(&mut hanging).is_pending());
     assert_eq!(
@@ -54,7 +56,8 @@ async fn calls_for_different_keys_run_independently() {
 
 #[tokio::test(start_paused = true)]
 async fn call_after_completion_starts_new_flight() {
-    let (single_flight, call_count) = (single_flight(), Cell::new(0));
+    let single_flight = single_flight();
+    let call_count = Cell::new(0);
     for number in 0..3 {
         let result = single_flight.call("a", || slow_call(Ok(number), &call_count));
         assert_eq!(result.await, Ok(number));
@@ -64,7 +67,8 @@ async fn call_after_completion_starts_new_flight() {
 
 #[tokio::test(start_paused = true)]
 async fn new_caller_does_not_join_completed_flight() {
-    let (single_flight, service) = (single_flight(), Service::default());
+    let single_flight = single_flight();
+    let service = Service::default();
     let [mut first, mut second] = enqueue_callers(&single_flight, &service, [1, 2]).await;
     service.respond();
     assert_eq!(poll!(&mut first), Poll::Ready(1));
@@ -82,7 +86,8 @@ async fn new_caller_does_not_join_completed_flight() {
 
 #[tokio::test(start_paused = true)]
 async fn errors_are_shared_by_default() {
-    let (single_flight, call_count) = (single_flight(), Cell::new(0));
+    let single_flight = single_flight();
+    let call_count = Cell::new(0);
     let call = || single_flight.call("a", || slow_call(Err("down"), &call_count));
     let results = tokio::join!(call(), call(), call());
     let down = Err("down");
@@ -91,7 +96,8 @@ async fn errors_are_shared_by_default() {
 
 #[tokio::test(start_paused = true)]
 async fn unshared_result_goes_to_leader_and_next_waiter_calls() {
-    let (single_flight, call_count) = (single_flight().share_if(Result::is_ok), Cell::new(0));
+    let single_flight = single_flight().share_if(Result::is_ok);
+    let call_count = Cell::new(0);
     let started_at = Instant::now();
     let call = async |result| {
         let result = single_flight
@@ -175,7 +181,8 @@ async fn flight_older_than_max_join_age_is_not_joined() {
 
 #[tokio::test(start_paused = true)]
 async fn forgotten_flight_keeps_waiters_but_accepts_no_more() {
-    let (single_flight, call_count) = (single_flight(), Cell::new(0));
+    let single_flight = single_flight();
+    let call_count = Cell::new(0);
     let mut first = Box::pin(single_flight.call("a", || slow_call(Ok(1), &call_count)));
     let mut second = Box::pin(single_flight.call("a", || slow_call(Ok(2), &call_count)));
     assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
@@ -193,7 +200,8 @@ async fn coalesced_call_passes_through_pipeline_once() {
         .attempt_timeout(ms(5))
         .build()
         .expect("valid pipeline");
-    let (single_flight, call_count) = (single_flight(), Cell::new(0));
+    let single_flight = single_flight();
+    let call_count = Cell::new(0);
     let call = || single_flight.call("a", || pipeline.call(|| slow_call(Ok(1), &call_count)));
     let results = tokio::join!(call(), call(), call());
     for result in [results.0, results.1, results.2] {

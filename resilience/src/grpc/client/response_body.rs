@@ -106,7 +106,8 @@ impl http_body::Body for ResponseBody {
         while let Some(call) = &mut this.call {
             // The call is polled first, so that a stream that is always ready still times out.
             if let Poll::Ready(result) = call.as_mut().poll(cx) {
-                (this.call, this.body) = (None, Body::empty());
+                this.call = None;
+                this.body = Body::empty();
                 return Poll::Ready(this.last_frame(result.err()));
             }
             if this.finish.is_none() {

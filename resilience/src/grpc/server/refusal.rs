@@ -19,7 +19,8 @@ const STOP: HeaderValue = HeaderValue::from_static("-1");
 /// Converts `rejected` to a status, with pushback if the handler was not called and the rejection
 /// is not a timeout. `remaining` is the time until the client's deadline.
 pub(super) fn rejection_status(rejected: Rejected, remaining: Option<Duration>) -> Status {
-    let (outcome, reason) = (rejected.outcome(), rejected.reason);
+    let outcome = rejected.outcome();
+    let reason = rejected.reason;
     let delay = rejected.retry_after.unwrap_or(DEFAULT_DELAY);
     let mut status = Status::from(rejected);
     if outcome != Outcome::Refused || status.code() == Code::DeadlineExceeded {

@@ -78,7 +78,8 @@ where
             }
         };
         let request = request.map(Body::new);
-        let (layer, handler) = (self.layer.clone(), Handler(self.inner.clone()));
+        let layer = self.layer.clone();
+        let handler = Handler(self.inner.clone());
         Box::pin(respond(move |sender| {
             let call = start_call(&layer, handler, (request, sender), deadline);
             enforce(deadline, call)

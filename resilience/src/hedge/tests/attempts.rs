@@ -53,7 +53,8 @@ async fn call(
     pipeline: &Pipeline,
     attempts: &[(u64, TestResult)],
 ) -> (Result<u32, CallError<&'static str>>, usize, Duration) {
-    let (started, started_at) = (Cell::new(0), Instant::now());
+    let started = Cell::new(0);
+    let started_at = Instant::now();
     let call = pipeline.call_builder().classify(classify).call(|| {
         let attempt = attempts.get(started.get()).copied();
         started.set(started.get() + 1);
@@ -174,7 +175,8 @@ async fn no_attempt_starts_during_the_delay_that_the_service_requested() {
         ),
         (&retried, &[(60, None), (1, Some(50))], &[0, 20, 71]),
     ] {
-        let (pipeline, origin) = (build(builder.clone()), Instant::now());
+        let pipeline = build(builder.clone());
+        let origin = Instant::now();
         let starts = RefCell::new(Vec::new());
         let requested = |result: &Result<(), Option<u64>>| result.err()?.map(ms);
         let call = pipeline.call_builder().retry_after(requested);
@@ -196,7 +198,8 @@ async fn no_attempt_starts_during_the_delay_that_the_service_requested() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_result_is_dropped_before_next_attempt() {
-    let (pipeline, connection) = (build(builder().hedge(hedge())), Rc::new(()));
+    let pipeline = build(builder().hedge(hedge()));
+    let connection = Rc::new(());
     let call = pipeline.call(|| {
         assert_eq!(Rc::strong_count(&connection), 1);
         std::future::ready(Err::<(), _>(Rc::clone(&connection)))
@@ -459,7 +462,8 @@ proptest! {
 /// and its latency.
 fn simulate(attempts: &[(u64, TestResult)], delay: u64) -> (TestResult, usize, u64) {
     let mut running = vec![(0, attempts[0])];
-    let (mut started, mut next_at) = (1, delay);
+    let mut started = 1;
+    let mut next_at = delay;
     for now in 0.. {
         while let Some(at) = running
             .iter()
@@ -468,14 +472,16 @@ fn simulate(attempts: &[(u64, TestResult)], delay: u64) -> (TestResult, usize, u
             let (_, (_, result)) = running.remove(at);
             if result == Err("busy") && started < attempts.len() {
                 running.push((now, attempts[started]));
-                (started, next_at) = (started + 1, now + delay);
+                started = started + 1;
+                next_at = now + delay;
             } else if result != Err("busy") || running.is_empty() {
                 return (result, started, now);
             }
         }
         if started < attempts.len() && now == next_at {
             running.push((now, attempts[started]));
-            (started, next_at) = (started + 1, now + delay);
+            started = started + 1;
+            next_at = now + delay;
         }
     }
     unreachable!("every attempt eventually completes")
@@ -483,7 +489,8 @@ fn simulate(attempts: &[(u64, TestResult)], delay: u64) -> (TestResult, usize, u
 
 #[tokio::test(start_paused = true)]
 async fn no_hedged_attempt_starts_after_the_deadline() {
-    let (pipeline, attempts) = (build(builder().hedge(hedge())), Cell::new(0));
+    let pipeline = build(builder().hedge(hedge()));
+    let attempts = Cell::new(0);
     let call = pipeline.call(|| async {
         attempts.set(attempts.get() + 1);
         sleep(ms(100)).await;

@@ -70,7 +70,8 @@ impl EventBus {
 
     /// Emits [`EventKind::GaveUp`], and logs it if the retry budget is exhausted.
     pub(in crate::pipeline) fn emit_gave_up(&self, reason: GiveUpReason) {
-        let (policy, kind) = ("retry", EventKind::GaveUp { reason });
+        let policy = "retry";
+        let kind = EventKind::GaveUp { reason };
         match reason {
             GiveUpReason::BudgetExhausted => self.emit_and_log(policy, kind),
             _ => self.emit(policy, || kind),

@@ -113,7 +113,8 @@ fn single_thread_pool() -> Runtime {
 
 #[tokio::test(start_paused = true)]
 async fn timed_out_threads_keep_their_bulkhead_permits() {
-    let (pipeline, service) = (database(2).build().unwrap(), Service::default());
+    let pipeline = database(2).build().unwrap();
+    let service = Service::default();
     for _ in 0..2 {
         let rejected = service.time_out(&pipeline).await;
         assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(100)));
@@ -130,7 +131,8 @@ async fn timed_out_threads_keep_their_bulkhead_permits() {
 async fn dropped_call_passes_its_permit_to_a_waiter_only_when_the_thread_finishes() {
     let bulkhead = BulkheadConfig::max_concurrent_calls(1).max_queued(1);
     let builder = Pipeline::builder("db").bulkhead(bulkhead.max_wait(ms(500)));
-    let (pipeline, service) = (builder.build().unwrap(), Service::default());
+    let pipeline = builder.build().unwrap();
+    let service = Service::default();
     let mut first = Box::pin(pipeline.call_blocking(service.operation()));
     service.run(first.as_mut(), 1).await;
     let mut second = pin!(probe(&pipeline));
@@ -149,7 +151,8 @@ async fn breaker_records_a_timeout_at_once_and_limiters_count_the_thread() {
         .circuit_breaker(CircuitBreakerConfig::consecutive_failures(1))
         .adaptive_concurrency(AdaptiveLimiterConfig::aimd())
         .attempt_timeout(ms(100));
-    let (pipeline, service) = (pipeline.build().unwrap(), Service::default());
+    let pipeline = pipeline.build().unwrap();
+    let service = Service::default();
     let load = || {
         let snapshot = pipeline.snapshot();
         (snapshot.adaptive_in_flight.unwrap(), snapshot.utilization)
@@ -190,7 +193,8 @@ async fn each_retry_after_a_timeout_needs_its_own_permit() {
 #[tokio::test(start_paused = true)]
 async fn losing_hedged_attempt_keeps_a_permit() {
     for winner in [0, 1] {
-        let (pipeline, service) = (hedged(2), Service::default());
+        let pipeline = hedged(2);
+        let service = Service::default();
         let mut call = pin!(pipeline.call_blocking(service.operation()));
         service.run(call.as_mut(), 1).await;
         advance(ms(50)).await;
@@ -207,7 +211,8 @@ async fn losing_hedged_attempt_keeps_a_permit() {
 fn hedged_attempt_without_a_permit_starts_only_if_the_first_fails() {
     single_thread_pool().block_on(async {
         for (first, started) in [(Ok(1), 1), (Err("down"), 2)] {
-            let (pipeline, service) = (hedged(1), Service::default());
+            let pipeline = hedged(1);
+            let service = Service::default();
             let mut call = pin!(pipeline.call_blocking(service.operation()));
             service.run(call.as_mut(), 1).await;
             advance(ms(50)).await;
@@ -239,7 +244,8 @@ async fn running_thread_keeps_its_keyed_pipeline_from_eviction() {
 
 #[tokio::test(start_paused = true)]
 async fn thread_keeps_its_permit_across_a_reload() {
-    let (registry, service) = (Registry::new(), Service::default());
+    let registry = Registry::new();
+    let service = Service::default();
     let pipeline = registry.insert(database(2)).unwrap();
     let mut call = pin!(pipeline.call_blocking(service.operation()));
     service.run(call.as_mut(), 1).await;
@@ -254,7 +260,8 @@ async fn thread_keeps_its_permit_across_a_reload() {
 #[test]
 fn attempt_canceled_while_it_waits_for_a_thread_never_runs() {
     single_thread_pool().block_on(async {
-        let (pipeline, service) = (database(2).build().unwrap(), Service::default());
+        let pipeline = database(2).build().unwrap();
+        let service = Service::default();
         let busy = spawn_blocking(service.operation());
         let runs = Arc::new(AtomicUsize::new(0));
         let call = || {
@@ -262,7 +269,8 @@ fn attempt_canceled_while_it_waits_for_a_thread_never_runs() {
             let count = move || ServiceResult::Ok(runs.fetch_add(1, Ordering::SeqCst) as u32);
             Box::pin(pipeline.call_blocking(count))
         };
-        let (mut dropped, mut timed_out) = (call(), call());
+        let mut dropped = call();
+        let mut timed_out = call();
         service.run(dropped.as_mut(), 1).await;
         service.run(timed_out.as_mut(), 1).await;
         drop(dropped);
@@ -318,7 +326,8 @@ fn call_after_runtime_shutdown_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_while_another_hedged_attempt_runs_has_an_unknown_outcome() {
-    let (pipeline, service) = (hedged(2), Service::default());
+    let pipeline = hedged(2);
+    let service = Service::default();
     let mut call = pin!(pipeline.call_blocking(service.operation()));
     service.run(call.as_mut(), 1).await;
     advance(ms(50)).await;

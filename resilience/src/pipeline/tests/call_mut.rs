@@ -28,7 +28,8 @@ fn retrying() -> PipelineBuilder {
 #[tokio::test(start_paused = true)]
 async fn client_is_reused_after_timeout_and_error_in_spawned_task() {
     let task = tokio::spawn(async {
-        let (pipeline, key) = (retrying().build().unwrap(), "tea".to_owned());
+        let pipeline = retrying().build().unwrap();
+        let key = "tea".to_owned();
         let mut client = Client::default();
         let call = pipeline.call_mut(&mut client, async |mut client| client.get(&key).await);
         (call.await, client.keys.len())
@@ -39,7 +40,8 @@ async fn client_is_reused_after_timeout_and_error_in_spawned_task() {
 #[tokio::test(start_paused = true)]
 async fn call_is_not_hedged() {
     let pipeline = retrying().hedge(HedgeConfig::delay(ms(5))).build().unwrap();
-    let (mut client, start) = (Client::default(), Instant::now());
+    let mut client = Client::default();
+    let start = Instant::now();
     let call = pipeline.call_mut(&mut client, async |mut client| client.get("tea").await);
     assert_eq!(call.await, Ok(7));
     assert!(start.elapsed() >= ms(100));

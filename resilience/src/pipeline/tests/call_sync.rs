@@ -98,7 +98,8 @@ fn breaker_events_and_registry_need_no_runtime() {
 
 #[test]
 fn released_permit_wakes_a_waiting_thread() {
-    let (pipeline, started_at) = (one_at_a_time(LONG), Instant::now());
+    let pipeline = one_at_a_time(LONG);
+    let started_at = Instant::now();
     thread::scope(|scope| {
         let waiter = while_full(&pipeline, || {
             let waiter = scope.spawn(|| pipeline.call_sync(succeed));

@@ -86,7 +86,8 @@ async fn earliest_timeout_rejects_call_and_drops_attempt() {
         (&call_only, RejectReason::Timeout(ms(100)), 100),
     ];
     for (pipeline, reason, expected_ms) in cases {
-        let (dropped, start) = (Cell::new(false), Instant::now());
+        let dropped = Cell::new(false);
+        let start = Instant::now();
         let response = pipeline.call(|| {
             let flag = DropFlag(&dropped);
             async move {

@@ -146,7 +146,8 @@ impl Service {
 async fn make_calls(policies: &[Policy], pipeline: &Pipeline, service: &Rc<Service>) -> bool {
     let mut calls = JoinSet::new();
     for number in 0..RECOVERED.end * CALLS_PER_SECOND {
-        let (pipeline, service) = (pipeline.clone(), Rc::clone(service));
+        let pipeline = pipeline.clone();
+        let service = Rc::clone(service);
         calls.spawn_local(async move {
             let start = Instant::now();
             let result = pipeline.call(|| service.serve()).await;

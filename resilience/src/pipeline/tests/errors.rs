@@ -129,7 +129,8 @@ async fn rejected_retry_carries_timeout_of_last_attempt() {
 #[tokio::test(start_paused = true)]
 async fn failed_attempt_releases_its_resources_before_next_attempt() {
     let pipeline = retrying().attempt_timeout(ms(5_000)).build().unwrap();
-    let (pool, reached) = (tokio::sync::Semaphore::new(1), Cell::new(0));
+    let pool = tokio::sync::Semaphore::new(1);
+    let reached = Cell::new(0);
     let get = || async {
         let connection = pool.acquire().await.unwrap();
         reached.set(reached.get() + 1);
@@ -144,7 +145,8 @@ async fn failed_attempt_releases_its_resources_before_next_attempt() {
 
 #[tokio::test(start_paused = true)]
 async fn call_dropped_during_backoff_drops_last_error() {
-    let (pipeline, error) = (retrying().build().unwrap(), std::rc::Rc::new(()));
+    let pipeline = retrying().build().unwrap();
+    let error = std::rc::Rc::new(());
     let mut call = Box::pin(pipeline.call(|| async { Err::<(), _>(error.clone()) }));
     assert!(futures::poll!(&mut call).is_pending());
     assert_eq!(std::rc::Rc::strong_count(&error), 2);

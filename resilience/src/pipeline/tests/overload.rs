@@ -95,7 +95,8 @@ async fn queue_delay_is_reset_for_each_retry() {
             .rate_limit(rate_limit)
             .load_shed(LoadShedderConfig::queue_delay(ms(1))),
     );
-    let (start, calls) = (Instant::now(), Cell::new(0));
+    let start = Instant::now();
+    let calls = Cell::new(0);
     let result = pipeline.call(|| {
         calls.set(calls.get() + 1);
         async { ServiceResult::Err("down") }

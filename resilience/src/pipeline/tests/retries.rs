@@ -34,7 +34,8 @@ async fn call_scripted(
     pipeline: &Pipeline,
     responses: &[ServiceResult],
 ) -> (Result<u32, CallError<&'static str>>, usize, Duration) {
-    let (calls, start) = (Cell::new(0), Instant::now());
+    let calls = Cell::new(0);
+    let start = Instant::now();
     let call = pipeline.call_builder().classify(classify).call(|| {
         let response = responses[calls.get().min(responses.len() - 1)];
         calls.set(calls.get() + 1);
@@ -91,7 +92,8 @@ async fn attempt_timeout_and_call_timeout_apply_independently() {
             .attempt_timeout(ms(25))
             .idempotent(),
     );
-    let (calls, start) = (Cell::new(0), Instant::now());
+    let calls = Cell::new(0);
+    let start = Instant::now();
     let result = pipeline.call(|| {
         calls.set(calls.get() + 1);
         pending::<ServiceResult>()

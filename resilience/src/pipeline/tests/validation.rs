@@ -19,7 +19,8 @@ fn builder() -> PipelineBuilder {
 
 #[test]
 fn incompatible_policies_fail_validation() {
-    let (attempt_timeout, timeout) = (ms(100), ms(100));
+    let attempt_timeout = ms(100);
+    let timeout = ms(100);
     assert_eq!(
         build_error(builder().timeout(timeout).attempt_timeout(attempt_timeout)).key(),
         "attempt_timeout"
@@ -76,7 +77,8 @@ fn hedge_must_be_innermost_and_requires_declared_idempotency() {
     assert!(builder().hedge(hedge()).non_idempotent().build().is_ok());
     let with_attempt_timeout = || builder().attempt_timeout(ms(100)).idempotent();
     assert!(with_attempt_timeout().hedge(hedge()).build().is_ok());
-    let (attempt_timeout, timeout) = (ms(100), ms(100));
+    let attempt_timeout = ms(100);
+    let timeout = ms(100);
     assert_eq!(
         build_error(
             builder()

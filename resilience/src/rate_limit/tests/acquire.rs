@@ -12,7 +12,8 @@ fn ten_per_second() -> RateLimiter {
 
 #[tokio::test(start_paused = true)]
 async fn acquire_waits_for_reservation_delay() {
-    let (limiter, started_at) = (ten_per_second(), Instant::now());
+    let limiter = ten_per_second();
+    let started_at = Instant::now();
     for call in 0..3 {
         assert_eq!(limiter.acquire(1).await, Ok(()));
         assert_eq!(started_at.elapsed(), ms(100 * call));
@@ -31,7 +32,8 @@ async fn cancelled_acquire_refunds_reservation() {
 
 #[tokio::test(start_paused = true)]
 async fn acquire_fails_immediately_beyond_max_wait() {
-    let (limiter, started_at) = (ten_per_second(), Instant::now());
+    let limiter = ten_per_second();
+    let started_at = Instant::now();
     for _ in 0..3 {
         let _reserved = limiter.try_acquire(1).expect("delay is within `max_wait`");
     }
@@ -43,7 +45,8 @@ async fn acquire_fails_immediately_beyond_max_wait() {
 
 #[test]
 fn blocking_acquire_waits_without_a_runtime() {
-    let (started_at, limiter) = (Instant::now(), ten_per_second());
+    let started_at = Instant::now();
+    let limiter = ten_per_second();
     for _ in 0..2 {
         assert_eq!(limiter.blocking_acquire(1), Ok(()));
     }

@@ -54,7 +54,8 @@ impl Model {
 
     /// Returns whether the limit holds for every interval that ends with the call at index `last`.
     fn is_within_limit_at(&self, list: &[(u128, u32)], last: usize) -> bool {
-        let (permits, period) = (self.ticks_per_nano(), self.config.period.as_nanos());
+        let permits = self.ticks_per_nano();
+        let period = self.config.period.as_nanos();
         let capacity = u128::from(self.config.capacity());
         let end = list[last].0;
         let mut sum = 0;

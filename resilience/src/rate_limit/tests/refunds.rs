@@ -137,8 +137,10 @@ fn any_step() -> impl Strategy<Value = Step> {
 
 /// Runs `steps` and returns a model of the calls that were admitted and not canceled.
 fn run(config: &RateLimiterConfig, steps: &[Step]) -> Model {
-    let (mut limiter, mut model) = (limiter(config), Model::new(config));
-    let (mut now, mut held) = (Duration::ZERO, Vec::new());
+    let mut limiter = limiter(config);
+    let mut model = Model::new(config);
+    let mut now = Duration::ZERO;
+    let mut held = Vec::new();
     for step in steps {
         match *step {
             Step::Advance(nanos) => now += Duration::from_nanos(nanos),

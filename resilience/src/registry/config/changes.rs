@@ -84,9 +84,11 @@ impl ConfigChanges {
 
     /// Records a change for each setting of `pipeline` that differs between `old` and `new`.
     pub(super) fn record_diff(&mut self, pipeline: &Arc<str>, old: &Table, new: &Table) {
-        let (old, new) = (flatten(old), flatten(new));
+        let old = flatten(old);
+        let new = flatten(new);
         for path in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
-            let (old, new) = (old.get(path).copied(), new.get(path).copied());
+            let old = old.get(path).copied();
+            let new = new.get(path).copied();
             if !old.zip(new).is_some_and(|(old, new)| is_same(old, new)) {
                 self.list.push(ConfigChange::Modified {
                     pipeline: Arc::clone(pipeline),

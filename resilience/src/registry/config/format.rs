@@ -69,7 +69,8 @@ fn from_json<T: DeserializeOwned>(text: &str, track: &mut Track) -> Result<T, Pa
     let result = T::deserialize(Deserializer::new(&mut json, track));
     let result = result.and_then(|value| json.end().map(|()| value));
     result.map_err(|error| {
-        let (line, column) = (error.line(), error.column());
+        let line = error.line();
+        let column = error.column();
         let suffix = format!(" at line {line} column {column}");
         let message = error.to_string().replace(&suffix, "");
         (message, (line > 0).then_some((line, column.max(1))))

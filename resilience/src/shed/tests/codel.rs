@@ -128,7 +128,8 @@ fn invalid_config_is_rejected() {
         "load_shed.max_in_flight"
     );
     assert!(LoadShedder::new(&LoadShedderConfig::in_flight(0), 1).is_err());
-    let (by_count, by_delay) = (LoadShedderConfig::in_flight, LoadShedderConfig::queue_delay);
+    let by_count = LoadShedderConfig::in_flight;
+    let by_delay = LoadShedderConfig::queue_delay;
     for (config, key) in [
         (by_count(9).watermarks(Critical, 0.0..=0.0), "watermarks"),
         (
@@ -152,7 +153,8 @@ async fn calls_are_shed_after_delay_exceeds_target_for_interval() {
     let shed = shedder
         .try_acquire(Critical, ms(50))
         .expect_err("the delay exceeded the target for 100 ms");
-    let (criticality, waited) = (Critical, ms(50));
+    let criticality = Critical;
+    let waited = ms(50);
     assert_eq!(
         shed,
         ShedReason::QueueDelay {

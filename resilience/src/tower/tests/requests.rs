@@ -24,7 +24,8 @@ where
     K: crate::pipeline::Classify<u32, &'static str> + Clone,
     Q: RequestPolicy<Request> + Clone,
 {
-    let (calls, clones) = (Cell::new(0), Rc::default());
+    let calls = Cell::new(0);
+    let clones = Rc::default();
     let inner = service_fn(|_: Request| {
         calls.set(calls.get() + 1);
         let result = if calls.get() > failures {
@@ -117,7 +118,8 @@ async fn non_clone_requests_work_with_non_default_request_policies() {
 
 #[tokio::test(start_paused = true)]
 async fn call_options_are_derived_per_request() {
-    let (calls, pipeline) = (Cell::new(0), build(retrying()));
+    let calls = Cell::new(0);
+    let pipeline = build(retrying());
     let inner = service_fn(|_: &'static str| {
         calls.set(calls.get() + 1);
         ready(ServiceResult::Err("lost"))

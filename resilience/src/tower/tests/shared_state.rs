@@ -178,7 +178,8 @@ async fn hedge_layer_sends_a_failed_request_again_at_once() {
     for hedge in [HedgeConfig::delay(ms(20)), HedgeConfig::quantile(0.9)] {
         let layer = hedge.layer("hedge").expect("the policies are valid");
         let layer = layer.options(|_: &bool| CallOptions::new().idempotent());
-        let (calls, start) = (Cell::new(0), Instant::now());
+        let calls = Cell::new(0);
+        let start = Instant::now();
         let flaky = service_fn(|_: bool| {
             let is_first = calls.replace(calls.get() + 1) == 0;
             ready(if is_first { Err("down") } else { Ok(7) })

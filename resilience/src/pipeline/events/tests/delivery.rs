@@ -104,7 +104,8 @@ fn event_is_not_constructed_without_subscribers() {
 #[tokio::test(start_paused = true)]
 async fn slow_subscriber_loses_oldest_events_without_blocking() {
     let shop = build(builder().circuit_breaker(sensitive_breaker()));
-    let (mut slow, mut fast) = (shop.subscribe(), shop.subscribe());
+    let mut slow = shop.subscribe();
+    let mut fast = shop.subscribe();
     shop.breaker()
         .expect("the policy is configured")
         .set_control(ManualControl::ForceOpen);

@@ -74,7 +74,8 @@ impl BreakerSettings {
             let rate = required(slow.rate_threshold, table, "rate_threshold")?;
             breaker = breaker.slow_calls(duration.into(), rate);
         }
-        let (min, max) = (Duration::from_secs(5), Duration::from_secs(60));
+        let min = Duration::from_secs(5);
+        let max = Duration::from_secs(60);
         Ok(match self.open_duration.unwrap_or_default() {
             Or::First(backoff) => breaker.open_backoff(backoff.config(min, max, Jitter::Equal)),
             Or::Second(duration) => breaker.open_duration(duration.into()),

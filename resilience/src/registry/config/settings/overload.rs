@@ -110,7 +110,8 @@ enum Algorithm {
 
 impl AdaptiveSettings {
     pub(super) fn config(self) -> Result<AdaptiveLimiterConfig, InvalidSetting> {
-        let (min, max) = (self.min_limit.unwrap_or(4), self.max_limit.unwrap_or(200));
+        let min = self.min_limit.unwrap_or(4);
+        let max = self.max_limit.unwrap_or(200);
         let initial = self.initial_limit.map(|limit| limit as usize);
         let threshold = enabled(self.latency_threshold);
         let limiter = match required(self.algorithm, "adaptive_concurrency", "algorithm")? {

@@ -33,7 +33,8 @@ pub(super) struct RetrySettings {
 
 impl RetrySettings {
     pub(super) fn config(self) -> RetryConfig {
-        let (min, max) = (Duration::from_millis(50), Duration::from_secs(1));
+        let min = Duration::from_millis(50);
+        let max = Duration::from_secs(1);
         let backoff = match self.backoff.unwrap_or_default() {
             Or::First(backoff) => backoff.config(min, max, Jitter::Full),
             Or::Second(delay) => Backoff::constant(delay.into()),

@@ -117,7 +117,8 @@ fn pipeline_name_is_owned_by_code_or_one_file() {
         .load_str("test.toml", "[instances.inventory]")
         .expect_err("another file defines the name");
     let update = registry.update(Pipeline::builder("inventory"));
-    let (name, file) = ("inventory".into(), "other.toml".into());
+    let name = "inventory".into();
+    let file = "other.toml".into();
     assert_eq!(update, Err(RegistryError::ManagedByFile { name, file }));
     let changes = registry
         .load_str("./other.toml", "instances = {}")
