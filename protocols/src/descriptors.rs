@@ -101,7 +101,8 @@ mod tests {
     #[test]
     fn only_a_lack_of_descriptors_is_retried() {
         for (code, expected) in [(24, 3), (23, 3), (28, 1)] {
-            let (reserve, mut spares) = (Reserve::new(2), Vec::new());
+            let reserve = Reserve::new(2);
+            let mut spares = Vec::new();
             let result = reserve.run(|| {
                 spares.push(reserve.spares.lock().len());
                 let error = io::Error::from_raw_os_error(code);

@@ -137,10 +137,11 @@ impl StateMachine for Locks {
                 None => Ok(self.grant(name, waiter.ticket, ttl, None)),
                 // The waiter claims its reservation, or did not get the earlier response.
                 Some(holder) if holder.ticket == waiter.ticket => {
-                    (holder.renewals, holder.ttl) = (holder.renewals + 1, ttl);
+                    holder.renewals = holder.renewals + 1;
+                    holder.ttl = ttl;
                     Ok(holder.epoch)
                 }
-                Some(holder) if expired.is_some_and(|it| it.is_same_lease(holder)) => {
+                Some(holder) if expired.is_some_and(|expired| expired.is_same_lease(holder)) => {
                     let next = holder.next.filter(|next| next.ticket != waiter.ticket);
                     Ok(self.grant(name, waiter.ticket, ttl, next))
                 }
@@ -313,7 +314,8 @@ struct SeenLease {
 
 impl SeenLeases {
     fn observe(&self, name: &str, holder: Holder) {
-        let (mut table, now) = (self.0.lock(), Instant::now());
+        let mut table = self.0.lock();
+        let now = Instant::now();
         if table.by_name.len() >= table.sweep_at.max(1_024) {
             // Forgetting a lease only delays its takeover.
             let is_recent = |it: &SeenLease| now - it.last_seen < it.holder.ttl * 2;
@@ -324,7 +326,7 @@ impl SeenLeases {
         let earlier = earlier.filter(|it| it.holder.is_same_lease(&holder));
         let seen = SeenLease {
             holder,
-            first_seen: earlier.map_or(now, |it| it.first_seen),
+            first_seen: earlier.map_or(now, |earlier| earlier.first_seen),
             last_seen: now,
         };
         table.by_name.insert(name.to_owned(), seen);
@@ -350,8 +352,10 @@ struct Claim<'a> {
 
 impl Claim<'_> {
     async fn acquire(&self) -> Result<LockLease, LockError> {
-        let (ttl, leases) = (self.ttl, self.log.observations::<SeenLeases>());
-        let (mut next_since, mut round_trip) = (Instant::now(), Duration::ZERO);
+        let ttl = self.ttl;
+        let leases = self.log.observations::<SeenLeases>();
+        let mut next_since = Instant::now();
+        let mut round_trip = Duration::ZERO;
         let mut was_late = false;
         // The spread keeps waiters that arrived together from polling together.
         let base = ttl.min(MAX_POLLING_TTL);

@@ -158,7 +158,9 @@ async fn replicas_use_less_memory_than_their_events() {
     };
     let started = Instant::now();
     let report = |stage: &str| {
-        let (now, peak, time) = (memory("VmRSS"), memory("VmHWM"), started.elapsed());
+        let now = memory("VmRSS");
+        let peak = memory("VmHWM");
+        let time = started.elapsed();
         println!("{stage}: RSS {now} MiB, peak {peak} MiB, after {time:.1?}");
     };
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -178,7 +180,8 @@ async fn replicas_use_less_memory_than_their_events() {
     events.verify(&follower).await;
     report("second replica");
     // Events in memory would take twice `stored`. The margin is for what the allocator retains.
-    let (peak, stored) = (memory("VmHWM"), (entities * ROUNDS * size) >> 20);
+    let peak = memory("VmHWM");
+    let stored = (entities * ROUNDS * size) >> 20;
     assert!(
         peak < stored * 3 / 2,
         "two replicas of {stored} MiB took {peak} MiB"

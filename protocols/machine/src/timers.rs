@@ -149,7 +149,8 @@ mod tests {
             timers.set(1, ms(now + 10));
             timers
         };
-        let (early, late) = (timers_at(0), timers_at(3_600_000));
+        let early = timers_at(0);
+        let late = timers_at(3_600_000);
         assert_eq!(early, late);
         assert_eq!(hashed(&early), hashed(&late));
         let mut other = timers_at(0);

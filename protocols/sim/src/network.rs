@@ -23,7 +23,8 @@ impl<N: Node> World<N> {
     pub(crate) fn send(&mut self, from: NodeId, to: NodeId, message: N::Message) {
         let is_reachable = self.is_reachable(from, to);
         let link = self.links.get(&(from, to)).unwrap_or(&self.default_link);
-        let (now, rng) = (self.now, &mut self.rng);
+        let now = self.now;
+        let rng = &mut self.rng;
         match &link.kind {
             LinkKind::Datagram { loss, .. } if !is_reachable || rng.random_bool(*loss) => {
                 self.counters.lost += 1;

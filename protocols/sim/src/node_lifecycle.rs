@@ -116,7 +116,8 @@ impl<N: Node> World<N> {
     /// instant.
     pub(crate) fn schedule_received(&mut self, node: NodeId, received: Received<N::Message>) {
         if let Some(slot) = self.slots.get(node.index()) {
-            let (boot_count, input) = (slot.boot_count, N::received(received));
+            let boot_count = slot.boot_count;
+            let input = N::received(received);
             self.queue.schedule(
                 self.now,
                 SimEvent::Input {

@@ -183,7 +183,8 @@ impl<N: Node> World<N> {
         let end = self.now + duration;
         while let Some((at, seq, next)) = self.queue.pop(end) {
             if at > self.now {
-                (self.now, self.steps_this_instant) = (at, 0);
+                self.now = at;
+                self.steps_this_instant = 0;
             }
             match next {
                 Next::Event(event) => {

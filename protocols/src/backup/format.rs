@@ -85,7 +85,8 @@ impl Encoder {
             }
             WriteOp::Put(key, record) => Frame::Put(key.journal, key.keyspace, key.index, record),
             WriteOp::DeleteRange(keys) => {
-                let (first, last) = (keys.start(), keys.end());
+                let first = keys.start();
+                let last = keys.end();
                 Frame::Delete(first.journal, first.keyspace, first.index, last.index)
             }
         });

@@ -79,7 +79,7 @@ impl<'a> Chunks<'a> {
         let read = spawn_blocking(move || snapshots.next_page().map(|ops| (ops, snapshots))).await;
         let read = read.unwrap_or_else(|error| Err(io::Error::other(error)));
         let (ops, snapshots) =
-            read.map_err(|it| JournalError::from(StorageError::from_error(it)))?;
+            read.map_err(|error| JournalError::from(StorageError::from_error(error)))?;
         self.snapshots = (!ops.is_empty()).then_some(snapshots);
         Ok(Some(ops))
     }
@@ -141,7 +141,8 @@ pub async fn save(
     let path = path.into();
     let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     let dir = parent.unwrap_or_else(|| Path::new(".")).to_owned();
-    let (temp_dir, target) = (dir.clone(), path.clone());
+    let temp_dir = dir.clone();
+    let target = path.clone();
     let create = move || {
         let mut builder = tempfile::Builder::new();
         builder.suffix(".partial").tempfile_in(temp_dir)

@@ -154,7 +154,8 @@ impl Restore {
         store: &mut OfflineStore<'_>,
         members: &BTreeMap<NodeName, MemberKind>,
     ) -> Result<Vec<RecoveredLog>, BackupError> {
-        let (mut logs, mut id) = (Vec::new(), 0);
+        let mut logs = Vec::new();
+        let mut id = 0;
         while let Some(journal) = store.next_journal(id)? {
             id = journal.id;
             match (self.contents, journal.is_replica, &journal.claim) {
@@ -222,7 +223,8 @@ pub fn force_new_cluster(
     storage: &mut impl Storage,
 ) -> Result<Vec<RecoveredLog>, BackupError> {
     let mut store = OfflineStore::open(storage)?;
-    let (mut logs, mut id) = (Vec::new(), 0);
+    let mut logs = Vec::new();
+    let mut id = 0;
     while let Some(journal) = store.next_journal(id)? {
         id = journal.id;
         if let Some((name, _)) = journal.claim.filter(|_| journal.is_replica)

@@ -93,7 +93,8 @@ impl LookupBatcher {
             batch.callers.push(caller);
             return answer;
         }
-        let (keys, callers) = (vec![key], vec![caller]);
+        let keys = vec![key];
+        let callers = vec![caller];
         let open = Arc::new(Mutex::new(Some(Batch { keys, callers })));
         *newest = Arc::downgrade(&open);
         drop(newest);

@@ -91,7 +91,8 @@ impl Shared {
     /// Returns the reply to a [`Request::Lookup`].
     fn lookup_batch(&self, keys: &[String]) -> Vec<Option<Bytes>> {
         let now = self.started_at.elapsed();
-        let (mut hits, mut bytes_left) = (0, MAX_LOOKUP_BYTES);
+        let mut hits = 0;
+        let mut bytes_left = MAX_LOOKUP_BYTES;
         let lookup = |key: &String| {
             let value = self.store.get(now, key)?;
             bytes_left = bytes_left.checked_sub(value.len())?;
@@ -127,10 +128,8 @@ impl CacheHost {
     }
 
     fn load(&self, id: u64, key: String, ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        let (loader, limit) = (
-            Arc::clone(&self.loader),
-            self.shared.config.values().load_timeout,
-        );
+        let loader = Arc::clone(&self.loader);
+        let limit = self.shared.config.values().load_timeout;
         let load = async move {
             let result = timeout(limit, loader(&key)).await;
             result.unwrap_or(Err(LoadError::TimedOut(limit)))

@@ -103,7 +103,8 @@ impl FromStr for SessionToken {
 fn parse_position(field: &str) -> Option<(&str, Position)> {
     let mut parts = field.rsplitn(3, '.');
     let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
-    let (sequence, log_id) = (number()?, number()?);
+    let sequence = number()?;
+    let log_id = number()?;
     let log = parts.next().filter(|name| is_valid_name(name))?;
     Some((log, Position { log_id, sequence }))
 }

@@ -164,7 +164,8 @@ pub(crate) fn delay_after(
     delays: RangeInclusive<Duration>,
     random: u64,
 ) -> Duration {
-    let (backoff, attempt) = (Backoff::exponential(delays), failures.saturating_sub(1));
+    let backoff = Backoff::exponential(delays);
+    let attempt = failures.saturating_sub(1);
     let spread = backoff.delay(attempt, None, fraction(random));
     let mean = backoff.jitter(Jitter::None).delay(attempt, None, 0.0);
     (mean / 2).saturating_add(spread)
@@ -216,7 +217,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn run_ends_at_a_permanent_error_or_at_the_limit() {
         for (permanent, last, elapsed) in [(2, 2, MS * 40), (9, 4, MS * 100)] {
-            let (start, mut attempts) = (Instant::now(), 0);
+            let start = Instant::now();
+            let mut attempts = 0;
             let attempt = || {
                 attempts += 1;
                 ready(Err::<(), u32>(attempts))

@@ -316,9 +316,11 @@ impl Inspector {
             "" => field.to_owned(),
             name => format!("{field}.{name}"),
         };
-        let (name, source) = (name.to_owned(), source.clone());
+        let name = name.to_owned();
+        let source = source.clone();
         let collector: Collector = Arc::new(move || {
-            let (name, result) = (name.clone(), timeout(QUERY_TIMEOUT, query(source.clone())));
+            let name = name.clone();
+            let result = timeout(QUERY_TIMEOUT, query(source.clone()));
             let result = result.map(move |result| {
                 let result = result.ok().flatten()?;
                 Some(

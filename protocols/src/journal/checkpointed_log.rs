@@ -69,11 +69,9 @@ impl<S: Default + Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>
             return;
         }
         let state = postcard::to_allocvec(&self.state).expect("journal state is serializable");
-        (
-            self.checkpoint_bytes,
-            self.bytes_since_checkpoint,
-            self.next_index,
-        ) = (state.len(), 0, 1);
+        self.checkpoint_bytes = state.len();
+        self.bytes_since_checkpoint = 0;
+        self.next_index = 1;
         batch.delete_range(self.keyspace, ..);
         batch.put(self.keyspace, 0, state);
     }

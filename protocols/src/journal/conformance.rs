@@ -94,7 +94,8 @@ fn writes_are_applied_in_order(storage: &mut impl Storage) {
 
 fn reads_and_deletes_follow_key_order(storage: &mut impl Storage) {
     write(storage, &[WriteOp::DeleteRange(RecordKey::ALL)]);
-    let (max, high_bit) = (u64::MAX, 1 << 63);
+    let max = u64::MAX;
+    let high_bit = 1 << 63;
     let keys = [
         record_key(0, 0, 0),
         record_key(0, 0, max),
@@ -163,7 +164,8 @@ fn single_records_are_read_and_deleted(storage: &mut impl Storage) {
     let delete = |index| WriteOp::DeleteRange(key_at(index)..=key_at(index));
     let old = [1, 2, 3, 5].map(|index| put(key_at(index), "old"));
     write(storage, &old);
-    let (restored, lost) = (put(key_at(2), "new"), put(key_at(4), "lost"));
+    let restored = put(key_at(2), "new");
+    let lost = put(key_at(4), "lost");
     write(storage, &[delete(1), delete(2), restored, lost, delete(4)]);
     let records = storage.read(key_at(1)..=key_at(4), 1 << 20);
     let records = records.expect("reading the storage must succeed");

@@ -142,7 +142,8 @@ impl<S: Storage> GroupCommitWriter<S> {
             wait(delay).await;
             self.commit(ops, ctx);
             wait(delay).await;
-            let (last, started_at) = (start.elapsed(), None);
+            let last = start.elapsed();
+            let started_at = None;
             *self.timing.lock() = WriteTiming { last, started_at };
         }
         let result = self.failure.clone().map_or(Ok(()), Err);

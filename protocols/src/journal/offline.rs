@@ -119,7 +119,8 @@ impl<'a> OfflineStore<'a> {
             return Ok(None);
         };
         let keys = keyspace_range(key.journal, OWNER_KEYSPACE);
-        let (mut texts, mut is_replica) = (Vec::new(), false);
+        let mut texts = Vec::new();
+        let mut is_replica = false;
         for (key, record) in self.storage.read_page(keys, READ_PAGE_BYTES)? {
             is_replica |= key.index == REPLICA_INDEX;
             texts.push(String::from_utf8_lossy(&verify_unnamed(key, record)?).into_owned());

@@ -38,7 +38,8 @@ const DELETE: &str = "
 
 /// Returns the SQL condition that selects `keys`, given the parameters of [`range_parameters`].
 fn condition(keys: &RangeInclusive<RecordKey>) -> &'static str {
-    let (start, end) = (keys.start(), keys.end());
+    let start = keys.start();
+    let end = keys.end();
     if (start.journal, start.keyspace) == (end.journal, end.keyspace) {
         // With a row comparison, PostgreSQL scans to the end of the journal.
         "journal = $1 AND keyspace = $2 AND index BETWEEN $3 AND $6"
@@ -200,7 +201,8 @@ impl PostgresStorage {
         if !self.pool.is_lazy() {
             return Ok(());
         }
-        let (journal, shard) = (to_signed(journal), 0_i64);
+        let journal = to_signed(journal);
+        let shard = 0_i64;
         let transaction = self.pool.begin().await?;
         self.check_shard(&transaction, true).await?;
         transaction
@@ -229,7 +231,8 @@ impl PostgresStorage {
         keys: &RangeInclusive<RecordKey>,
         max_bytes: usize,
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, PostgresError> {
-        let (start, mut observed) = (keys.start(), None);
+        let start = keys.start();
+        let mut observed = None;
         let name = owner_key(start.journal);
         if start.journal == keys.end().journal && !self.sequences.contains_key(&name) {
             observed = Some(retry(self.reconnect_timeout, || self.read_owner(&name)).await?);
@@ -291,7 +294,8 @@ impl PostgresStorage {
             )
             .await?
         {
-            let (journal, sequence): (&str, i64) = (row.try_get(0)?, row.try_get(1)?);
+            let journal: &str = row.try_get(0)?;
+            let sequence: i64 = row.try_get(1)?;
             if sequence != self.sequences[journal] + 1 {
                 self.check_shard(&transaction, false).await?;
                 transaction.finish("ROLLBACK").await?;
@@ -312,7 +316,8 @@ impl PostgresStorage {
                 }
                 WriteOp::DeleteRange(keys) => {
                     apply(&transaction, std::mem::take(&mut records)).await?;
-                    let (start, end) = (columns(keys.start()), columns(keys.end()));
+                    let start = columns(keys.start());
+                    let end = columns(keys.end());
                     let remove = format!("DELETE FROM greenroom_journal WHERE {}", condition(keys));
                     transaction
                         .execute_typed(&remove, &range_parameters(&start, &end))
@@ -368,7 +373,8 @@ impl PostgresStorage {
         keys: &RangeInclusive<RecordKey>,
         max_bytes: usize,
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, PostgresError> {
-        let (start, end) = (columns(keys.start()), columns(keys.end()));
+        let start = columns(keys.start());
+        let end = columns(keys.end());
         let max_bytes = i64::try_from(max_bytes).unwrap_or(i64::MAX);
         // Every record has a trailer with its key and checksum, so none is shorter than 16 bytes.
         let rows = max_bytes / 16 + 1;

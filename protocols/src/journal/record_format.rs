@@ -75,10 +75,8 @@ pub(super) fn verify_and_strip_trailer(
     let (body, checksum) = record
         .split_last_chunk()
         .expect("the trailer contains a checksum");
-    let (checksum, computed) = (
-        u32::from_le_bytes(*checksum),
-        crc32c_append(CHECKSUM_SEED, body),
-    );
+    let checksum = u32::from_le_bytes(*checksum);
+    let computed = crc32c_append(CHECKSUM_SEED, body);
     if checksum != computed {
         return Err(corrupt(CorruptionKind::ChecksumMismatch {
             stored: checksum,

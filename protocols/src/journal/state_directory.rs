@@ -33,7 +33,8 @@ impl StateDirectory {
 
     /// Keeps [`remove`](Self::remove) from deleting anything in `path` until the result is dropped.
     pub(crate) fn retain(&self, path: &Path) -> Arc<Path> {
-        let (path, mut retained) = (Arc::from(path), self.retained.lock());
+        let path = Arc::from(path);
+        let mut retained = self.retained.lock();
         retained.retain(|it| it.strong_count() > 0);
         retained.push(Arc::downgrade(&path));
         path

@@ -605,7 +605,8 @@ mod tests {
     #[test]
     fn stop_commits_the_queued_writes_together() {
         testkit::run(1, async |system| {
-            let (disk, latency) = (MemoryDisk::default(), Duration::from_millis(10));
+            let disk = MemoryDisk::default();
+            let latency = Duration::from_millis(10);
             disk.set_latency(latency);
             let store = JournalStore::open(&system, "store", MemoryStorage::with_disk(&disk));
             let journal = store.await.unwrap().journal("stopped");

@@ -139,7 +139,9 @@ impl MembershipBuilder {
             gossip.handle(Duration::ZERO, Input::Join(self.seeds));
             let events = system.topic(&name)?;
             let changed = Arc::default();
-            let (host_node, topic, notify) = (node.clone(), events.clone(), Arc::clone(&changed));
+            let host_node = node.clone();
+            let topic = events.clone();
+            let notify = Arc::clone(&changed);
             let driver = system.spawn(name, move || {
                 Driver::new(
                     gossip.clone(),

@@ -77,7 +77,8 @@ impl GossipHost {
                 // No cluster has this many members, so a peer must be sending bogus addresses.
                 return Ok(());
             }
-            let (node, address) = (self.node.clone(), to.clone());
+            let node = self.node.clone();
+            let address = to.clone();
             let queue = SendQueue::default();
             let sender_queue = Arc::clone(&queue);
             self.senders_spawned += 1;
@@ -109,7 +110,8 @@ impl GossipHost {
     /// Marks a member that has left as down after [`LEAVE_GRACE_PERIOD`]. It is no longer probed,
     /// so nothing else would detect its failure.
     fn schedule_mark_down(&self, id: MemberId, ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        let (node, timer) = (self.node.clone(), format!("mark-down-{}", id.name));
+        let node = self.node.clone();
+        let timer = format!("mark-down-{}", id.name);
         let mark_down = DriverMsg::Query(Box::new(move |gossip: &Gossip<_>, _| {
             if !gossip.state(&id.name).is_some_and(MemberState::is_active) {
                 node.mark_down(id.name.as_str(), id.generation);
@@ -125,7 +127,8 @@ impl GossipHost {
         member: Arc<Member>,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
-        let (node, address) = (self.node.clone(), member.address.clone());
+        let node = self.node.clone();
+        let address = member.address.clone();
         let probe = async move { node.connect_to(node.name(), &address).await };
         ctx.pipe_to_self(probe, move |result| {
             let is_running = matches!(result, Ok(Err(ConnectError::Duplicate { .. })));

@@ -29,7 +29,10 @@ pub(crate) enum MemberChange {
 }
 
 pub(crate) fn member_names(members: &[Arc<Member>]) -> BTreeSet<NodeName> {
-    members.iter().map(|it| it.id.name.clone()).collect()
+    members
+        .iter()
+        .map(|member| member.id.name.clone())
+        .collect()
 }
 
 /// The actors that the members of a cluster publish under one name. Cheap to clone.
@@ -69,9 +72,11 @@ impl<M: RemoteMessage> PeerGroup<M> {
         ctx: &mut Context<A>,
         convert: impl Fn(MemberChange) -> Option<A::Msg> + Send + Sync + 'static,
     ) -> ActorResult {
-        let (group, actor) = (self.clone(), ctx.myself());
+        let group = self.clone();
+        let actor = ctx.myself();
         ctx.spawn_task(async move {
-            let (mut known, mut is_member) = (Vec::new(), true);
+            let mut known = Vec::new();
+            let mut is_member = true;
             while is_member {
                 let changes = group.next_changes(&mut known).await;
                 is_member = changes.is_ok();

@@ -63,7 +63,8 @@ impl Membership {
         loop {
             let (current, all_alive) = self.reachable_members().await?;
             if current != reachable || !all_alive {
-                (reachable, stable_since) = (current, Instant::now());
+                reachable = current;
+                stable_since = Instant::now();
             } else if stable_since.elapsed() >= stable_after {
                 members = self.exclude_left(members).await?;
                 let none_lost = members.is_subset(&reachable);

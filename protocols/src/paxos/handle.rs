@@ -178,7 +178,8 @@ fn spawn<'a>(
         if voters.is_empty() {
             return Err(StartError::NoVoters);
         }
-        let (system, node) = (&membership.system, &membership.node);
+        let system = &membership.system;
+        let node = &membership.node;
         let journal = journal.claim(&format!("Paxos register {name:?}")).await?;
         // A system with a fixed seed draws the same number after each restart, so mix in the
         // node's generation.

@@ -101,10 +101,12 @@ impl PbftConfig {
         let members = [self.replicas.as_slice(), &self.clients].concat();
         let count = |len: usize| u16::try_from(len).unwrap_or(u16::MAX);
         let mut protocol = self.protocol;
-        (protocol.replicas, protocol.members) = (count(self.replicas.len()), count(members.len()));
+        protocol.replicas = count(self.replicas.len());
+        protocol.members = count(members.len());
         protocol.validate()?;
 
-        let (mut nodes, mut keys) = (Vec::<NodeName>::new(), BTreeSet::new());
+        let mut nodes = Vec::<NodeName>::new();
+        let mut keys = BTreeSet::new();
         for (index, (member, key)) in members.iter().enumerate() {
             let is_replica = index < self.replicas.len();
             let setter = if is_replica { "replica" } else { "client" };

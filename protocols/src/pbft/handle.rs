@@ -56,7 +56,8 @@ impl<A: StateMachine> Pbft<A> {
     /// If cancelled, the command may still be applied.
     pub async fn propose(&self, command: &A::Command) -> Result<A::Response, PbftError> {
         let command = codec::encode(A::VERSION, command).map_err(PbftError::InvalidCommand)?;
-        let (bytes, limit) = (command.len(), self.max_command_size);
+        let bytes = command.len();
+        let limit = self.max_command_size;
         let invoke = |caller| DriverMsg::Input(MemberInput::Invoke(caller, command));
         match self.actor.ask(invoke).timeout(self.timeout).await {
             Ok(Ok(result)) => decode_result::<A>(&result),

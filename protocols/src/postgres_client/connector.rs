@@ -56,7 +56,8 @@ impl CurrentHost {
     /// Waits until it changes from `seen` to another host than `host`.
     async fn left(self: Arc<Self>, host: usize, mut seen: usize) {
         loop {
-            let (changed, current) = (self.changed.notified(), self.get());
+            let changed = self.changed.notified();
+            let current = self.get();
             if current != seen && current != host {
                 return;
             }
@@ -75,9 +76,11 @@ impl Connector {
     }
 
     async fn connect(&self) -> Result<Connection, PostgresError> {
-        let (count, first) = (self.0.config.get_hosts().len(), self.0.current.get());
+        let count = self.0.config.get_hosts().len();
+        let first = self.0.current.get();
         let mut untried = (0..count).map(|offset| (first + offset) % count);
-        let (mut attempts, mut errors) = (FuturesUnordered::new(), BTreeMap::new());
+        let mut attempts = FuturesUnordered::new();
+        let mut errors = BTreeMap::new();
         let mut failed = Vec::new();
         let attempt = async |host| (host, self.connect_to(host).await);
         while errors.len() < count {
@@ -109,7 +112,8 @@ impl Connector {
 
     fn change_host(&self, from: usize, to: usize) {
         if self.0.current.change(from, to) {
-            let (from, to) = (self.describe(from), self.describe(to));
+            let from = self.describe(from);
+            let to = self.describe(to);
             tracing::info!(from, to, "using another PostgreSQL host");
         }
     }
@@ -195,7 +199,9 @@ fn with_one_host(all: &Config, host: usize) -> Config {
         .load_balance_hosts(all.get_load_balance_hosts())
         .keepalives(all.get_keepalives())
         .keepalives_idle(all.get_keepalives_idle());
-    all.get_hostaddrs().get(host).map(|it| one.hostaddr(*it));
+    all.get_hostaddrs()
+        .get(host)
+        .map(|get_hostaddr| one.hostaddr(*get_hostaddr));
     all.get_user().map(|it| one.user(it));
     all.get_password().map(|it| one.password(it));
     all.get_dbname().map(|it| one.dbname(it));
@@ -208,7 +214,7 @@ fn with_one_host(all: &Config, host: usize) -> Config {
     all.get_keepalives_interval()
         .map(|it| one.keepalives_interval(it));
     all.get_keepalives_retries()
-        .map(|it| one.keepalives_retries(it));
+        .map(|retry| one.keepalives_retries(retry));
     one
 }
 

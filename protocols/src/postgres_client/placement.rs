@@ -106,7 +106,8 @@ pub(crate) async fn check_schema_privilege(client: &Client) -> Result<(), Postgr
     let Some(row) = client.query_typed_opt(QUERY, &[]).await? else {
         return Ok(());
     };
-    let (schema, role): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
+    let schema: &str = row.try_get(0)?;
+    let role: &str = row.try_get(1)?;
     Err(PostgresError::config(format!(
         "the role {role} lacks the privilege to use the schema {schema}; run `GRANT USAGE ON \
          SCHEMA {schema} TO {role}`"

@@ -155,7 +155,8 @@ impl PostgresPool {
 
     async fn connect(&self) -> Result<PooledConnection, PostgresError> {
         let connection = if self.is_detached {
-            let (pool, mut timeouts) = (self.connections.clone(), Timeouts::new());
+            let pool = self.connections.clone();
+            let mut timeouts = Timeouts::new();
             timeouts.wait = Some(DETACHED_WAIT);
             let attempt = tokio::spawn(async move { pool.timeout_get(&timeouts).await });
             let stopped = |error| PostgresError::Unavailable(format!("cannot connect: {error}"));
@@ -381,7 +382,8 @@ where
         let attempt = tokio::time::timeout(limit, operation());
         attempt.map(move |result| result.map_err(timed_out)?)
     };
-    let (started, mut warnings) = (Instant::now(), WarningLimiter::default());
+    let started = Instant::now();
+    let mut warnings = WarningLimiter::default();
     let is_transient = |error: &PostgresError| {
         if error.is_transient()
             && let Some(suppressed) = warnings.admit()

@@ -159,7 +159,8 @@ impl ServerCertVerifier for AnyHostName {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if let Some(roots) = &self.roots {
-            let (leaf, algorithms) = (ParsedCertificate::try_from(leaf)?, self.algorithms.all);
+            let leaf = ParsedCertificate::try_from(leaf)?;
+            let algorithms = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(
                 &leaf,
                 roots,

@@ -32,7 +32,9 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
     } else {
         keyword_parameters(url)
     };
-    let (mut tls, mut password_file, mut rest) = (TlsOptions::default(), None, Vec::new());
+    let mut tls = TlsOptions::default();
+    let mut password_file = None;
+    let mut rest = Vec::new();
     for (text, value) in parameters {
         let key = text.split('=').next().unwrap_or_default().trim();
         match &*percent_decode_str(key).decode_utf8_lossy() {
@@ -75,7 +77,8 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
 }
 
 fn check_hosts(config: &Config) -> Result<(), PostgresError> {
-    let (hosts, addresses) = (config.get_hosts().len(), config.get_hostaddrs().len());
+    let hosts = config.get_hosts().len();
+    let addresses = config.get_hostaddrs().len();
     let reason = if addresses > 0 && addresses != hosts {
         "give one `hostaddr` for each host"
     } else if config.get_ports().len() > 1 && config.get_ports().len() != hosts {
@@ -118,7 +121,8 @@ fn keyword_parameters(mut input: &str) -> Vec<(&str, String)> {
     while !input.trim().is_empty() {
         let rest = input.split_once('=').unwrap_or_default().1.trim_start();
         let quoted = rest.strip_prefix('\'');
-        let (mut chars, mut value) = (quoted.unwrap_or(rest).chars(), String::new());
+        let mut chars = quoted.unwrap_or(rest).chars();
+        let mut value = String::new();
         while let Some(next) = chars.next() {
             match next {
                 '\\' => value.extend(chars.next()),

@@ -62,7 +62,8 @@ impl RateLimitHost {
     }
 
     fn log_changes(&mut self, machine: &RateLimitNode) {
-        let (coordinator, nodes) = (machine.coordinator(), machine.node_count());
+        let coordinator = machine.coordinator();
+        let nodes = machine.node_count();
         let current = Some((coordinator.clone(), nodes));
         if self.logged != current {
             self.logged = current;

@@ -89,7 +89,8 @@ impl Catalog {
         runtime: &EntityRuntime,
         next: &Self,
     ) -> Result<bool, Failure> {
-        let (stored, mut changes) = (self.records(), next.records());
+        let stored = self.records();
+        let mut changes = next.records();
         for key in stored.keys() {
             changes.entry(key.clone()).or_default();
         }
@@ -99,7 +100,8 @@ impl Catalog {
         }
         // All claims have the same epoch, so each one fences the previous one.
         let token = runtime.sharding().unique_number(runtime.system());
-        let (store, owner) = (runtime.store(), Owner { epoch: 0, token });
+        let store = runtime.store();
+        let owner = Owner { epoch: 0, token };
         if store
             .claim(NAME, 1, &[(0, owner)])
             .await?
@@ -124,7 +126,7 @@ impl Catalog {
 
     /// Returns the record of `node`, which is added if it is missing.
     pub(super) fn node_mut(&mut self, node: &str) -> &mut NodeRecord {
-        let number = self.nodes.values().map(|it| it.number + 1).max();
+        let number = self.nodes.values().map(|node| node.number + 1).max();
         let record = self.nodes.entry(node.to_owned());
         record.or_insert_with(|| NodeRecord {
             number: number.unwrap_or(0),
@@ -161,7 +163,7 @@ impl Catalog {
             _ => self
                 .nodes
                 .values()
-                .flat_map(|it| it.types.keys())
+                .flat_map(|node| node.types.keys())
                 .cloned()
                 .collect(),
         }
@@ -177,16 +179,17 @@ impl Catalog {
             return Names::new();
         };
         let types_of = |it: &NodeRecord| it.types.keys().cloned().collect::<Names>();
-        let accepted = self.nodes.values().filter(|it| it.is_accepted);
-        let (mut types, roles) = (types_of(own), BTreeSet::from_iter(accepted.map(types_of)));
+        let accepted = self.nodes.values().filter(|node| node.is_accepted);
+        let mut types = types_of(own);
+        let roles = BTreeSet::from_iter(accepted.map(types_of));
         if roles.contains(&types) {
             return types;
         }
         if types
             .iter()
-            .any(|name| roles.iter().all(|it| !it.contains(name)))
+            .any(|name| roles.iter().all(|role| !role.contains(name)))
         {
-            let similar = roles.iter().filter(|it| !it.is_disjoint(&types));
+            let similar = roles.iter().filter(|role| !role.is_disjoint(&types));
             let distance = |it: &&Names| (types.difference(it).count(), it.len());
             let replaced = similar.min_by_key(distance).cloned();
             types.extend(replaced.into_iter().flatten());
@@ -207,7 +210,7 @@ mod tests {
 
     fn add(catalog: &mut Catalog, node: &str, types: &str, is_accepted: bool) {
         let record = catalog.node_mut(node);
-        record.types = names(types).into_iter().map(|it| (it, 0)).collect();
+        record.types = names(types).into_iter().map(|name| (name, 0)).collect();
         record.is_accepted = is_accepted;
     }
 

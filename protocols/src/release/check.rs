@@ -234,13 +234,16 @@ impl Checker<'_> {
     }
 
     fn publish(&mut self, revision: u64, verdict: Verdict) {
-        let (node, findings) = (self.node.name(), &verdict.findings);
+        let node = self.node.name();
+        let findings = &verdict.findings;
         let has_changed = self.shared.state.lock().verdict.findings.len() != findings.len();
         if findings.is_empty() && has_changed {
             tracing::info!(node, "this release no longer strands any work");
         } else if !findings.is_empty() && (self.warnings.admit_key("work").is_some() || has_changed)
         {
-            findings.iter().for_each(|it| tracing::error!(node, "{it}"));
+            findings
+                .iter()
+                .for_each(|finding| tracing::error!(node, "{finding}"));
         }
         self.node.set_strands_work(!findings.is_empty());
         let mut state = self.shared.state.lock();
@@ -251,7 +254,9 @@ impl Checker<'_> {
         if findings.is_empty() && verdict.awaited.is_empty() {
             state.passed = Some(revision);
         }
-        (state.checked, state.verdict, state.error) = (Some(revision), verdict, None);
+        state.checked = Some(revision);
+        state.verdict = verdict;
+        state.error = None;
         drop(state);
         self.shared.progressed.notify_waiters();
     }
@@ -269,7 +274,8 @@ impl Checker<'_> {
     /// Checks the release and records it. Returns its revision and the verdict, or `None` if
     /// another node has changed the catalog meanwhile.
     async fn round(&self) -> Result<Option<(u64, Verdict)>, Failure> {
-        let (runtime, node) = (self.runtime, self.node.name());
+        let runtime = self.runtime;
+        let node = self.node.name();
         let stored = self.read_catalog().await?;
         let running = self.node.members().await?;
         let release = self.shared.state.lock().release.clone();
@@ -310,7 +316,8 @@ impl Checker<'_> {
             return Names::new();
         }
         let upgraded = release.types.iter().filter(|(name, host)| {
-            let (owners, own) = (sharding.owners(name), checksum(host.capabilities()));
+            let owners = sharding.owners(name);
+            let own = checksum(host.capabilities());
             let is_owner = |node: &str| owners.iter().flatten().any(|it| it.name() == node);
             let mut others = catalog.hosts_of(name).filter(|(_, it)| *it != own);
             !others.any(|(node, _)| running.contains(node) || is_owner(node))
@@ -339,9 +346,9 @@ fn forget_unused(catalog: &mut Catalog, node: &str, survey: &Survey, upgraded: &
     let Some(record) = catalog.nodes.get_mut(node) else {
         return;
     };
-    let mut missing_types = survey.gaps.iter().filter(|it| it.capability.is_none());
-    record.is_accepted |= !missing_types.any(|it| it.has_work());
-    for gap in survey.gaps.iter().filter(|it| !it.has_work()) {
+    let mut missing_types = survey.gaps.iter().filter(|gap| gap.capability.is_none());
+    record.is_accepted |= !missing_types.any(|missing_type| missing_type.has_work());
+    for gap in survey.gaps.iter().filter(|gap| !gap.has_work()) {
         let name = &gap.entity_type;
         match (&gap.capability, catalog.types.get_mut(name)) {
             (None, _) => _ = record.types.remove(name),

@@ -94,8 +94,9 @@ impl Gap {
                 let command =
                     Stored::parse(it).and_then(Stored::decode::<BTreeMap<String, RawValue>>);
                 // A migration may pass the command to another handler.
-                command.is_ok_and(|it| it.keys().any(|variant| is_variant_of(variant, method)))
-                    && !release.types[&self.entity_type].has_handler_for(it)
+                command.is_ok_and(|command| {
+                    command.keys().any(|variant| is_variant_of(variant, method))
+                }) && !release.types[&self.entity_type].has_handler_for(it)
             }
             _ => false,
         }
@@ -170,7 +171,11 @@ impl Survey {
         catalog: &Catalog,
         release: &Release,
     ) -> Result<(), CommandError> {
-        let affected: Names = self.gaps.iter().map(|it| it.entity_type.clone()).collect();
+        let affected: Names = self
+            .gaps
+            .iter()
+            .map(|gap| gap.entity_type.clone())
+            .collect();
         let visit = &mut |name: &str, work: StoredWork<'_>| self.count(name, work, release);
         if affected.iter().any(|it| it.starts_with(STEP_TYPE_PREFIX)) {
             visit_choreographies(runtime, visit).await?;
@@ -196,8 +201,8 @@ impl Survey {
     }
 
     fn count(&mut self, name: &str, work: StoredWork<'_>, release: &Release) -> ControlFlow<()> {
-        let mut gaps = self.gaps.iter_mut().filter(|it| it.entity_type == name);
-        if let Some(gap) = gaps.find(|it| it.is_needed_by(work, release)) {
+        let mut gaps = self.gaps.iter_mut().filter(|gap| gap.entity_type == name);
+        if let Some(gap) = gaps.find(|gap| gap.is_needed_by(work, release)) {
             let nouns = match work {
                 StoredWork::Entity => ["entity", "entities"],
                 StoredWork::Timer(_) => ["timer", "timers"],
@@ -230,7 +235,7 @@ impl Survey {
         };
         self.gaps
             .iter()
-            .filter(|it| it.has_work())
+            .filter(|gap| gap.has_work())
             .map(describe)
             .collect()
     }

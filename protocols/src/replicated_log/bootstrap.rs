@@ -83,7 +83,8 @@ pub(super) async fn bootstrap(
         .collect();
     let creator = members.iter().find(|(_, kind)| kind.is_voting());
     let creator = creator.map(|(name, _)| name);
-    let (started_at, mut warnings) = (Instant::now(), WarningLimiter::default());
+    let started_at = Instant::now();
+    let mut warnings = WarningLimiter::default();
     loop {
         let states = others
             .iter()

@@ -315,7 +315,7 @@ impl ReplicaOptions {
         // Validate first, because bootstrapping can wait indefinitely for peers.
         self.config.validate().map_err(RaftOpenError::from)?;
         let heartbeats = &mut self.transport.heartbeats;
-        if let Some(heartbeats) = heartbeats.take_if(|it| !it.suits(&self.config)) {
+        if let Some(heartbeats) = heartbeats.take_if(|heartbeat| !heartbeat.suits(&self.config)) {
             tracing::warn!(
                 log = self.name,
                 ?heartbeats,
@@ -363,13 +363,15 @@ impl ReplicaOptions {
 
     /// Returns the function that looks up the replica on another node.
     fn resolver(&self) -> Resolver {
-        let (transport, log_name) = (self.transport.clone(), self.name.clone());
+        let transport = self.transport.clone();
+        let log_name = self.name.clone();
         let addresses = self.initial_members.iter();
         let addresses = addresses.map(|(name, _, address)| (name.clone(), address.clone()));
         let shared = Arc::new((transport, log_name, addresses.collect::<BTreeMap<_, _>>()));
         let lookup = Arc::clone(&self.address_lookup.0);
         Arc::new(move |target| {
-            let (shared, current) = (Arc::clone(&shared), lookup(&target));
+            let shared = Arc::clone(&shared);
+            let current = lookup(&target);
             async move {
                 let (transport, log_name, addresses) = &*shared;
                 let initial = addresses.get(&target).filter(|address| !address.is_empty());
@@ -434,7 +436,8 @@ impl ReplicaOptions {
 
     /// Returns the role that this replica asks for, and the other initial members.
     fn join_as(&self, raft: &Raft<Bytes>) -> (MemberKind, Vec<NodeName>) {
-        let (local, members) = (self.transport.local_name(), self.initial_members.iter());
+        let local = self.transport.local_name();
+        let members = self.initial_members.iter();
         let (own, others): (Vec<_>, Vec<_>) = members.partition(|member| member.0 == local);
         // The persisted configuration takes precedence over the initial members.
         let kind = raft.configuration().kind_of(raft.id());
@@ -451,7 +454,8 @@ impl ReplicaOptions {
     ) -> Result<(Raft<Bytes>, bool), StartError> {
         let own_timeout = self.config.values().election_timeout_min;
         let recorded_timeout = journal.raise_election_timeout(own_timeout).await?;
-        let (state, config) = (journal.state().clone(), self.config.clone());
+        let state = journal.state().clone();
+        let config = self.config.clone();
         let rng = ChaCha8Rng::seed_from_u64(system.random());
         let mut raft = Raft::open(Duration::ZERO, state.group, state, config, rng)?;
         raft.extend_startup_grace(Duration::ZERO, recorded_timeout);
@@ -485,14 +489,19 @@ impl ReplicaOptions {
         let (raft, has_lowered_timeout) = self.open_raft(system, &journal).await?;
         let repair = self.start_repair(damage, &raft)?;
         let started_at = Instant::now();
-        let (lease, halted) = (LeaderLease::new(started_at), Arc::default());
+        let lease = LeaderLease::new(started_at);
+        let halted = Arc::default();
         let group = journal.state().group;
         let events = system.topic(&self.actor_name())?;
-        let (actor_name, local) = (self.actor_name(), self.transport.local_name());
+        let actor_name = self.actor_name();
+        let local = self.transport.local_name();
         let join_as = self.join_as(&raft);
-        let (transport, name) = (self.transport, self.name);
-        let (heartbeats, applied_index) = (transport.heartbeats.clone(), raft.snapshot_index());
-        let (raft, changed) = (SharedRaft::new(raft, started_at, &lease), Arc::default());
+        let transport = self.transport;
+        let name = self.name;
+        let heartbeats = transport.heartbeats.clone();
+        let applied_index = raft.snapshot_index();
+        let raft = SharedRaft::new(raft, started_at, &lease);
+        let changed = Arc::default();
         let owner = describe_replica(&name, &local);
         let logger = ReplicaLogger::new(&name, local);
         let publish = Box::new(move |replica: &_| transport.publish(&name, replica));

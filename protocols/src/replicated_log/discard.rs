@@ -59,7 +59,8 @@ impl RaftHandle {
             };
             // A backup that has begun keeps its snapshot.
             loop {
-                let (directory, snapshots) = (Arc::clone(directory), snapshots.clone());
+                let directory = Arc::clone(directory);
+                let snapshots = snapshots.clone();
                 let removed = spawn_blocking(move || directory.remove(&snapshots)).await;
                 let removed = removed.map_err(|_| JournalError::Closed)?;
                 if removed.map_err(StorageError::from_error)? {

@@ -78,7 +78,8 @@ pub enum DumpError {
 /// Returns [`DumpError::Journal`] if `storage` is unreadable.
 pub fn list_journals(storage: &mut impl Storage) -> Result<Vec<JournalInfo>, DumpError> {
     let mut store = OfflineStore::open(storage)?;
-    let (mut journals, mut id) = (Vec::new(), 0);
+    let mut journals = Vec::new();
+    let mut id = 0;
     while let Some(journal) = store.next_journal(id)? {
         id = journal.id;
         let claim = journal.claim;

@@ -284,7 +284,8 @@ fn propose_with_retry(
     command: Result<Bytes, ProposeError>,
 ) -> BoxFuture<'static, Result<Retried<AnyValue>, ProposeError>> {
     Box::pin(async move {
-        let (command, mut is_repeat) = (command?, false);
+        let command = command?;
+        let mut is_repeat = false;
         for _ in 0..MAX_ATTEMPTS {
             match propose_encoded(&*log, &command).await {
                 Ok(response) => {
@@ -368,7 +369,8 @@ async fn retry_until_leader<R, F: Future<Output = Result<R, ProposeError>>>(
     mut attempt: impl FnMut() -> F,
 ) -> Result<R, ProposeError> {
     // The time starts at the first failure, and the last attempt follows the timeout.
-    let (mut retry, limit) = (None, LEADER_WAIT_TIMEOUT + RETRY_DELAY);
+    let mut retry = None;
+    let limit = LEADER_WAIT_TIMEOUT + RETRY_DELAY;
     loop {
         let result = attempt().await;
         if !matches!(result, Err(ProposeError::NoLeader)) {

@@ -116,7 +116,8 @@ impl SharedHeartbeats {
         config: &'a RaftConfig,
     ) -> BoxFuture<'a, Result<Self, SpawnError>> {
         Box::pin(async move {
-            let (replicas, interval) = (Replicas::default(), idle_interval(config));
+            let replicas = Replicas::default();
+            let interval = idle_interval(config);
             let actor = once(HeartbeatActor {
                 node: node.clone(),
                 replicas: Arc::clone(&replicas),
@@ -146,7 +147,8 @@ impl SharedHeartbeats {
         core: &Arc<ReplicaCore>,
         actor: ActorRef<DriverMsg<ReplicaHost>>,
     ) {
-        let (mut replicas, core) = (self.replicas.lock(), Arc::downgrade(core));
+        let mut replicas = self.replicas.lock();
+        let core = Arc::downgrade(core);
         replicas.retain(|_, replica| replica.core.strong_count() > 0);
         replicas.insert(group, Replica { core, actor });
     }
@@ -229,7 +231,8 @@ impl HeartbeatActor {
         let replicas = self.replicas.lock();
         for message in messages {
             let replica = replicas.get(&message.group);
-            let Some((replica, core)) = replica.and_then(|it| Some((it, it.core.upgrade()?)))
+            let Some((replica, core)) =
+                replica.and_then(|replica| Some((replica, replica.core.upgrade()?)))
             else {
                 continue;
             };

@@ -233,10 +233,11 @@ impl StoredReplica {
 
     /// Decodes the entries in `record`, and appends those that have not been compacted.
     fn add_entries(&mut self, record: &[u8]) -> Result<(), StartError> {
-        let (entries, compacted): (Vec<Arc<Entry<_>>>, _) = (decode(record)?, self.state.compacted);
+        let entries: Vec<Arc<Entry<_>>> = decode(record)?;
+        let compacted = self.state.compacted;
         let retained = entries
             .into_iter()
-            .filter(|it| it.id.index > compacted.index);
+            .filter(|entry| entry.id.index > compacted.index);
         self.state.entries.extend(retained);
         Ok(())
     }
@@ -271,8 +272,9 @@ impl StoredReplica {
             return Ok(None);
         };
         let snapshot = this.state.snapshot.as_ref().filter(|_| !keeps_all);
-        let included = snapshot.map_or(0, |it| it.last_included.index);
-        let (mut added, mut evicted) = (Ok(()), 0);
+        let included = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
+        let mut added = Ok(());
+        let mut evicted = 0;
         store.for_each(name, ENTRIES_KEYSPACE, 0..=u64::MAX, |_, record| {
             if added.is_ok() {
                 added = this.add_entries(&record);
@@ -282,7 +284,8 @@ impl StoredReplica {
         })?;
         added?;
         this.check_end()?;
-        let (state, last) = (&this.state, this.last_entry().index);
+        let state = &this.state;
+        let last = this.last_entry().index;
         let snapshot = state.snapshot.as_ref();
         let index = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
         if last >= u64::MAX >> CHUNK_INDEX_BITS
@@ -408,7 +411,9 @@ impl ReplicaJournal {
         check_owner(&stored.state.replica, node)?;
         let snapshot = stored.state.snapshot.as_ref();
         let snapshot = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
-        let (mut first_indices, mut evicted_index, mut next) = (VecDeque::new(), 0, 0);
+        let mut first_indices = VecDeque::new();
+        let mut evicted_index = 0;
+        let mut next = 0;
         while let records @ [_, ..] = &journal.read(ENTRIES_KEYSPACE, next..).await?[..] {
             for (first, record) in records {
                 if (1..=snapshot).contains(first) {
@@ -444,7 +449,7 @@ impl ReplicaJournal {
             return Ok(());
         }
         let partial = self.state.partial_snapshot.as_ref();
-        let partial = partial.map_or(0, |it| it.snapshot.last_included.index);
+        let partial = partial.map_or(0, |partial| partial.snapshot.last_included.index);
         let mut batch = WriteBatch::default();
         batch.delete_range(SNAPSHOTS_KEYSPACE, first..chunk_index(partial, 0));
         batch.delete_range(SNAPSHOTS_KEYSPACE, first.max(chunk_index(partial + 1, 0))..);
@@ -512,7 +517,8 @@ impl ReplicaJournal {
         &self,
         timeout: Duration,
     ) -> impl Future<Output = Result<(), JournalError>> + Send + use<> {
-        let (journal, mut batch) = (self.journal.clone(), WriteBatch::default());
+        let journal = self.journal.clone();
+        let mut batch = WriteBatch::default();
         batch.put(TIMEOUT_KEYSPACE, 0, encode(&timeout));
         async move { journal.write(batch).await }
     }
@@ -573,7 +579,8 @@ impl ReplicaJournal {
     ) -> Option<BoxFuture<'_, Result<(), JournalError>>> {
         let mut batch = WriteBatch::default();
         let seq = write.seq;
-        let (last, previous_snapshot) = (self.last_index(), self.snapshot_index());
+        let last = self.last_index();
+        let previous_snapshot = self.snapshot_index();
         let first = write.entries.first().map(|entry| entry.id.index);
         let compacted = write
             .compaction
@@ -679,7 +686,8 @@ impl ReplicaJournal {
         &self,
         index: u64,
     ) -> impl Future<Output = Result<Vec<Arc<Entry<Bytes>>>, StartError>> + Send + use<> {
-        let (journal, first) = (self.journal.clone(), self.record_of(index).unwrap_or(index));
+        let journal = self.journal.clone();
+        let first = self.record_of(index).unwrap_or(index);
         async move {
             let mut entries = Vec::new();
             for (_, record) in journal.read(ENTRIES_KEYSPACE, first..).await? {

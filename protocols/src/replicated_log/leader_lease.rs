@@ -149,7 +149,8 @@ impl LeaderLease {
     /// acknowledged the leader and [`extend`](Self::extend) is called.
     pub fn on_elected(&self, epoch: Epoch<GroupId>) {
         let mut state = self.state.lock();
-        (state.epoch, state.expires_at) = (Some(epoch), Duration::ZERO);
+        state.epoch = Some(epoch);
+        state.expires_at = Duration::ZERO;
     }
 
     /// Sets the expiry time, measured from the clock origin. A quorum must have promised not to

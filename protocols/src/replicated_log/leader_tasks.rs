@@ -212,7 +212,8 @@ impl LeaderElection {
             let Some(_running) = self.lease.start_singleton(system.stop_grace()) else {
                 break;
             };
-            let (factory, current) = (factory.clone(), leadership.clone());
+            let factory = factory.clone();
+            let current = leadership.clone();
             let start = system.spawn(name, move || factory(current.clone()));
             let start = pin!(start.into_future());
             // Leadership can be lost while a slow actor is still starting.

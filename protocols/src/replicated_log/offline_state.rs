@@ -40,10 +40,14 @@ impl StoppedReplica {
         if found().any(|(_, it)| it.state.group != state.group) {
             return Err("the data directories belong to different clusters".into());
         }
-        let changed = state.entries.iter().rev().find_map(|it| match &it.payload {
-            Payload::Configuration(members) => Some(members),
-            _ => None,
-        });
+        let changed = state
+            .entries
+            .iter()
+            .rev()
+            .find_map(|entry| match &entry.payload {
+                Payload::Configuration(members) => Some(members),
+                _ => None,
+            });
         let members = changed.unwrap_or(&state.configuration);
         let voters = members.members().filter(|(_, kind)| kind.is_voting());
         let (given, missing): (Vec<_>, Vec<_>) =
@@ -65,9 +69,10 @@ impl StoppedReplica {
         store: &mut OfflineStore<'_>,
         scratch: &Path,
     ) -> Result<A, Failure> {
-        let (replica, name) = (&self.0, self.log());
+        let replica = &self.0;
+        let name = self.log();
         let snapshot = replica.state.snapshot.as_ref();
-        let index = snapshot.map_or(0, |it| it.last_included.index);
+        let index = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
         let mut state = if let Some(directory) = replica.snapshot_directory(store, name)? {
             let (records, files) = directory.split()?;
             let mut source = &records[..];
@@ -76,7 +81,8 @@ impl StoppedReplica {
             read_state(&mut reader, index)?
         } else if let Some(snapshot) = snapshot {
             // It can be larger than the memory.
-            let (mut file, mut written) = (tempfile::tempfile_in(scratch)?, io::Result::Ok(()));
+            let mut file = tempfile::tempfile_in(scratch)?;
+            let mut written = io::Result::Ok(());
             replica.read_chunks(store, name, &mut |chunk| {
                 if written.is_ok() {
                     written = file.write_all(chunk);
@@ -96,7 +102,7 @@ impl StoppedReplica {
             .state
             .entries
             .into_iter()
-            .filter(|it| it.id.index > index)
+            .filter(|entry| entry.id.index > index)
         {
             if let Payload::Command(command) = &entry.payload {
                 apply_command(&mut state, command)?;
@@ -112,8 +118,9 @@ impl StoppedReplica {
         log: &str,
         state: &impl StateMachine,
     ) -> Result<SnapshotDigest, Failure> {
-        let (root, mut digest, mut pending) =
-            (store.directory(log), SnapshotDigest::default(), Vec::new());
+        let root = store.directory(log);
+        let mut digest = SnapshotDigest::default();
+        let mut pending = Vec::new();
         let mut stage = |bytes: &[u8]| {
             for chunk in bytes.chunks(CHUNK_SIZE) {
                 let index = chunk_index(FIRST_ENTRY.index, digest.length);

@@ -132,7 +132,11 @@ impl<A: StateMachine> LogProxy<A> {
         if let Some(replica) = self.replica() {
             let result = Arc::clone(query).run(&replica).await;
             let has_bad_files = matches!(result, Ok(Err(_)) | Err(ProposeError::Damaged(_)));
-            let has_other_voter = || self.client.as_ref().is_some_and(|it| it.voter_count() > 0);
+            let has_other_voter = || {
+                self.client
+                    .as_ref()
+                    .is_some_and(|client| client.voter_count() > 0)
+            };
             let is_forwarded = has_bad_files && has_other_voter() || self.was_withdrawn(&result);
             if !is_forwarded {
                 return result;

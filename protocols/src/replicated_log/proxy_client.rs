@@ -225,7 +225,10 @@ impl Client {
             return;
         }
         state.term = leader.term;
-        let position = state.voters.iter().position(|it| it.name == leader.node);
+        let position = state
+            .voters
+            .iter()
+            .position(|voter| voter.name == leader.node);
         if let Some(position @ 1..) = position
             && state.voters[position].server.is_connected()
         {

@@ -103,7 +103,8 @@ impl StoppedReplica {
         node: &NodeName,
         members: &BTreeMap<NodeName, MemberKind>,
     ) -> Result<WriteBatch, ConfigurationError> {
-        let (state, last) = (&self.0.state, self.0.last_entry());
+        let state = &self.0.state;
+        let last = self.0.last_entry();
         let term = token_floor(cluster_id);
         let original = toggle_cluster_id(state.group, state.hard_state.term);
         let group = toggle_cluster_id(original, term);

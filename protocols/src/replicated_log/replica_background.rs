@@ -20,7 +20,8 @@ use crate::host::DriverMsg;
 impl ReplicaHost {
     /// Moves the state machine to a task that writes a snapshot, if one is due.
     pub(super) fn snapshot_if_due(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
-        let (index, snapshots) = (self.applied_index, &mut self.snapshots);
+        let index = self.applied_index;
+        let snapshots = &mut self.snapshots;
         let is_due = snapshots.schedule.is_due()
             && snapshots.save.is_none()
             && !snapshots.is_postponed
@@ -62,7 +63,8 @@ impl ReplicaHost {
         match result {
             Background::Released(state_machine) => self.resume(state_machine, ctx)?,
             Background::Saved(index, Ok(Saved { digest, cost })) => {
-                (self.snapshots.save, self.snapshots.saved_index) = (None, index);
+                self.snapshots.save = None;
+                self.snapshots.saved_index = index;
                 self.snapshots.schedule.set_size(digest.length, cost);
                 self.logger.snapshot_taken(index, digest.length);
                 return Ok(Some(Input::SnapshotTaken { index, digest }));
@@ -80,9 +82,11 @@ impl ReplicaHost {
                 return Err(self.halt(error));
             }
             Background::Restored(index, loaded) => {
-                let (loaded, schedule) = (loaded?, &mut self.snapshots.schedule);
+                let loaded = loaded?;
+                let schedule = &mut self.snapshots.schedule;
                 schedule.on_loaded(&loaded);
-                (self.applied_index, self.snapshots.is_restoring) = (index, false);
+                self.applied_index = index;
+                self.snapshots.is_restoring = false;
                 self.logger.snapshot_installed(index);
                 if self.repair.on_restored() {
                     tracing::info!(log = &*self.logger.group, "the damaged state is repaired");
@@ -131,7 +135,7 @@ impl ReplicaHost {
             && self.journal.snapshot_index() == raft.snapshot_index();
         // Raft may have ignored the last snapshot that was saved.
         let latest = self.journal.state().snapshot.as_deref();
-        let latest = latest.map_or(0, |it| it.last_included.index);
+        let latest = latest.map_or(0, |latest| latest.last_included.index);
         let last = latest.max(snapshots.saved_index);
         let is_due = |index: &mut u64| is_unused && *index < last;
         if let Some(cleaned) = snapshots.cleaned_index.take_if(is_due) {
@@ -151,7 +155,8 @@ impl ReplicaHost {
         ctx: &mut ReplicaContext,
     ) -> ActorResult {
         self.pending.on_applied(self.applied_index, &*state_machine);
-        (self.state_machine, self.snapshots.backlog) = (Some(state_machine), 0);
+        self.state_machine = Some(state_machine);
+        self.snapshots.backlog = 0;
         for output in std::mem::take(&mut self.snapshots.deferred) {
             match output {
                 Output::Apply(committed) => self.apply(committed, ctx)?,
@@ -169,7 +174,8 @@ impl ReplicaHost {
                 LoaderStep::Send(message) => self.send_raft(message, ctx)?,
                 LoaderStep::Read(index) => {
                     ctx.pipe_to_self(self.journal.read_entries(index), move |entries| {
-                        let read = entries.and_then(|it| Ok(Background::EntriesRead(index, it?)));
+                        let read =
+                            entries.and_then(|entry| Ok(Background::EntriesRead(index, entry?)));
                         Background::into_message(read)
                     })?;
                 }

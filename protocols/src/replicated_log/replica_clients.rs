@@ -17,7 +17,8 @@ use crate::host::DriverMsg;
 /// Checks that `command` fits into a remote message.
 pub(super) fn check_size(command: &[u8]) -> Result<(), ProposeError> {
     if command.len() > MAX_COMMAND_SIZE {
-        let (bytes, limit) = (command.len() as u64, MAX_COMMAND_SIZE as u64);
+        let bytes = command.len() as u64;
+        let limit = MAX_COMMAND_SIZE as u64;
         return Err(ProposeError::TooLarge { bytes, limit });
     }
     Ok(())

@@ -81,7 +81,9 @@ impl Repair {
 
     /// Returns whether no command may be applied to the state.
     pub(super) fn is_state_lost(&self) -> bool {
-        self.damage.as_ref().is_some_and(|it| !it.is_state_valid)
+        self.damage
+            .as_ref()
+            .is_some_and(|damage| !damage.is_state_valid)
     }
 
     /// Returns the error for a read, if another replica must serve it.
@@ -175,11 +177,17 @@ impl ReplicaHost {
     /// The journal could not survive a disk that fills up.
     fn missing_room(&self) -> u64 {
         let state = self.journal.state();
-        let own = state.snapshot.as_ref().map_or(0, |it| it.length());
+        let own = state
+            .snapshot
+            .as_ref()
+            .map_or(0, |snapshot| snapshot.length());
         let partial = state.partial_snapshot.as_ref();
         let partial = partial.filter(|it| it.snapshot.last_included.index > self.applied_index);
-        let needed = partial.map_or(own, |it| {
-            it.snapshot.length().saturating_sub(it.digest.length)
+        let needed = partial.map_or(own, |partial| {
+            partial
+                .snapshot
+                .length()
+                .saturating_sub(partial.digest.length)
         });
         let available = fs4::available_space(&self.snapshots.store.scratch_directory);
         let needed = needed.saturating_add(self.repair.disk_reserve);
@@ -213,7 +221,8 @@ impl ReplicaHost {
         let list = |state: Result<&dyn AnyState, _>| drop(sender.send(state.map(AnyState::files)));
         self.read_at(0, Box::new(list));
         let snapshot = self.journal.state().snapshot.as_deref();
-        let (store, snapshot) = (self.snapshots.store.clone(), snapshot.map(SnapshotId::of));
+        let store = self.snapshots.store.clone();
+        let snapshot = snapshot.map(SnapshotId::of);
         let rate = reply
             .is_none()
             .then_some(self.repair.config.bytes_per_second);
@@ -247,7 +256,7 @@ impl ReplicaHost {
                 // A later snapshot may have replaced the damaged file.
                 repair
                     .damage
-                    .take_if(|it| it.is_state_valid && !repair.is_replacing);
+                    .take_if(|damage| damage.is_state_valid && !repair.is_replacing);
                 Ok(bytes)
             }
             Err(damage) => {

@@ -51,7 +51,8 @@ impl<A: StateMachine> ReplicatedLog<A> {
 }
 
 async fn resign(log: &dyn AnyBackend) {
-    let (lease, limit) = (log.lease(), step_timeout(log));
+    let lease = log.lease();
+    let limit = step_timeout(log);
     let must_hand_over = async || lease.is_elected() && log.has_successor().await;
     let had_successor = timeout(limit, must_hand_over()).await == Ok(true);
     if had_successor {

@@ -136,7 +136,8 @@ impl<R: Clone> SessionTable<R> {
     }
 
     fn open(&mut self) -> SessionResponse<R> {
-        let (limit, command_count) = (self.usage.limit, self.usage.command_count);
+        let limit = self.usage.limit;
+        let command_count = self.usage.command_count;
         while self.clients.len() as u64 >= limit {
             let Some((_, &idle)) = self.usage.lru.range(..=self.usage.idle_until).next() else {
                 self.usage.refused += 1;
@@ -266,7 +267,8 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
             table: SessionTable<RawValue>,
         }
 
-        let (raw, version) = (stored.decode::<RawSessions>()?, stored.version());
+        let raw = stored.decode::<RawSessions>()?;
+        let version = stored.version();
         Ok(Self {
             state_machine: A::migrate_state(raw.state_machine.as_stored(version))?,
             table: migrate_table::<A>(raw.table, version)?,

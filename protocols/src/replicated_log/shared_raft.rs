@@ -214,7 +214,8 @@ impl ReplicaCore {
             return Err(message);
         }
         self.has_received.store(true, Ordering::Relaxed);
-        let (now, deadline) = (self.started_at.elapsed(), raft.poll_timeout());
+        let now = self.started_at.elapsed();
+        let deadline = raft.poll_timeout();
         let now = state.advance(now);
         state.raft.handle(now, Input::Received(*message));
         let step = self.flush(&mut state, send);
@@ -246,7 +247,8 @@ impl ReplicaCore {
                 (Output::Send(message), Some(channel)) => send(channel, message),
                 (Output::Event(Event::LeaseExtended(expiry)), _) => self.lease.extend(expiry),
                 (output, _) => {
-                    (state.next_output, state.is_flushed) = (Some(output), false);
+                    state.next_output = Some(output);
+                    state.is_flushed = false;
                     return Step::Wake;
                 }
             }

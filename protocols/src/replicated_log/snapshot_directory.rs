@@ -43,7 +43,8 @@ pub(super) struct SnapshotId {
 
 impl SnapshotId {
     pub(super) const fn of(snapshot: &SnapshotMeta) -> Self {
-        let (index, digest) = (snapshot.last_included.index, snapshot.digest);
+        let index = snapshot.last_included.index;
+        let digest = snapshot.digest;
         Self { index, digest }
     }
 
@@ -79,7 +80,8 @@ impl SnapshotDirectory {
         });
         let parts = parts.ok_or_else(|| corrupt(&path, 0, "the checksum does not match"))?;
         let files = parts.into_iter().enumerate().map(|(number, part)| {
-            let (path, (checksums, is_linked)) = (directory.join(number.to_string()), part);
+            let path = directory.join(number.to_string());
+            let (checksums, is_linked) = part;
             (SnapshotFile { path, checksums }, is_linked)
         });
         let this = Self(files.collect());
@@ -125,7 +127,8 @@ impl SnapshotDirectory {
 
     /// Returns the stream without the files of the state machine, and those files.
     pub(super) fn split(self) -> io::Result<(Vec<u8>, VecDeque<SnapshotFile>)> {
-        let (mut records, mut files) = (Vec::new(), VecDeque::new());
+        let mut records = Vec::new();
+        let mut files = VecDeque::new();
         for (file, is_linked) in self.0 {
             match is_linked {
                 true => files.push_back(file),

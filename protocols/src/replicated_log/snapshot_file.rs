@@ -36,7 +36,8 @@ pub(super) fn extend_digest(digest: &mut SnapshotDigest, bytes: &[u8]) {
 impl Checksums {
     /// Passes all of `source` to `sink`, and returns its checksums.
     fn of(mut source: impl Read, mut sink: impl Write) -> io::Result<Self> {
-        let (mut this, mut block) = (Self::default(), Vec::with_capacity(BLOCK_SIZE as usize));
+        let mut this = Self::default();
+        let mut block = Vec::with_capacity(BLOCK_SIZE as usize);
         while source.by_ref().take(BLOCK_SIZE).read_to_end(&mut block)? > 0 {
             extend_digest(&mut this.digest, &block);
             this.blocks.push(crc32c(&block));
@@ -119,7 +120,8 @@ impl SnapshotFile {
         range: Range<u64>,
         mut visit: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (first, end) = (range.start / BLOCK_SIZE, range.end.min(self.length()));
+        let first = range.start / BLOCK_SIZE;
+        let end = range.end.min(self.length());
         if range.start >= end {
             return Ok(());
         }

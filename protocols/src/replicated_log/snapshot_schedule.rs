@@ -44,7 +44,8 @@ impl SnapshotSchedule {
 
     /// Records that the latest snapshot has `length` bytes, of which `cost` are not linked.
     pub(super) const fn set_size(&mut self, length: u64, cost: u64) {
-        (self.size, self.is_linked) = (cost, cost < length);
+        self.size = cost;
+        self.is_linked = cost < length;
     }
 
     /// Starts over after a snapshot was loaded. If the journal holds files that the next one
@@ -68,7 +69,8 @@ impl SnapshotSchedule {
     }
 
     pub(super) const fn reset(&mut self) {
-        (self.entries, self.bytes) = (0, 0);
+        self.entries = 0;
+        self.bytes = 0;
     }
 
     /// Returns whether to take a snapshot now. Both thresholds grow with the snapshot, so that a

@@ -113,7 +113,8 @@ impl SnapshotStore {
         release: oneshot::Sender<Box<dyn AnyState>>,
         (latest, index): (u64, u64),
     ) -> Result<Result<Saved, CodecError>, JournalError> {
-        let ((blocks, receiver), root) = (self.channel(), self.root());
+        let (blocks, receiver) = self.channel();
+        let root = self.root();
         let encode = self.run(move || {
             let mut send = |block| {
                 match blocks.try_send(block) {
@@ -160,7 +161,8 @@ impl SnapshotStore {
     ) -> Result<Result<SnapshotDigest, CodecError>, JournalError> {
         // The journal appends a trailer to each record.
         let new_chunk = || Vec::with_capacity(CHUNK_SIZE + 32);
-        let (mut digest, mut chunk) = (SnapshotDigest::default(), Vec::new());
+        let mut digest = SnapshotDigest::default();
+        let mut chunk = Vec::new();
         let mut next = chunk_index(index, 0);
         while let Some(block) = blocks.recv().await {
             let mut rest = &block[..];
@@ -238,7 +240,8 @@ impl SnapshotStore {
                 can_link: false,
             });
         };
-        let (directory, read_state) = (Arc::clone(&self.scratch_directory), self.state_type.read);
+        let directory = Arc::clone(&self.scratch_directory);
+        let read_state = self.state_type.read;
         let has_root = self.root().is_some();
         let decode = move |source: &mut dyn Read, cost, linked_files| {
             drop(previous);
@@ -285,7 +288,8 @@ impl SnapshotStore {
         pages: mpsc::Sender<Vec<Vec<u8>>>,
     ) -> Result<(), StartError> {
         let mut actual = SnapshotDigest::default();
-        let (mut next, end) = (chunk_index(index, 0), chunk_index(index + 1, 0));
+        let mut next = chunk_index(index, 0);
+        let end = chunk_index(index + 1, 0);
         while actual.length < expected.length {
             let mut page = Vec::new();
             for (position, chunk) in self.journal.read(SNAPSHOTS_KEYSPACE, next..end).await? {

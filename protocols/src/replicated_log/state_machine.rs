@@ -258,7 +258,8 @@ pub(crate) fn decode_state<A: StateMachine>(
     mut snapshot: &[u8],
     index: u64,
 ) -> Result<A, CodecError> {
-    let (length, directory) = (snapshot.len() as u64, std::env::temp_dir());
+    let length = snapshot.len() as u64;
+    let directory = std::env::temp_dir();
     let mut reader = SnapshotReader::new(&mut snapshot, length, &directory);
     read_state(&mut reader, index)
 }

@@ -248,8 +248,10 @@ impl Peers {
         system: &System,
     ) -> Option<(NodeName, impl Future<Output = Resolution> + use<>)> {
         let name = self.unresolved.pop()?;
-        let (resolver, target) = (Arc::clone(&self.resolver), name.clone());
-        let (group, ours) = (self.group, self.initial_members.clone());
+        let resolver = Arc::clone(&self.resolver);
+        let target = name.clone();
+        let group = self.group;
+        let ours = self.initial_members.clone();
         let mut retry = Retry::fixed(RESOLVE_RETRY_DELAY, system);
         let resolve = async move {
             let mut resolution = Resolution::Unreachable;

@@ -58,7 +58,8 @@ impl SnapshotStore {
         let mut total = 0;
         for file in files {
             for start in (0..file.length()).step_by(STEP as usize) {
-                let (length, file) = (STEP.min(file.length() - start), file.clone());
+                let length = STEP.min(file.length() - start);
+                let file = file.clone();
                 let read = move || file.visit(start..start + length, |_| Ok(()));
                 match self.run(read).await? {
                     Ok(()) => total += length,

@@ -209,7 +209,8 @@ impl CoordinatorHost {
         wall_time: i64,
         coordinator: &ShardCoordinator<MemberId>,
     ) {
-        let (config, mut reports) = (&self.routing.config, self.routing.reports.lock());
+        let config = &self.routing.config;
+        let mut reports = self.routing.reports.lock();
         let (Some(reports), limit) = (reports.as_mut(), config.values().max_clock_offset) else {
             return;
         };
@@ -287,7 +288,8 @@ impl Host for CoordinatorHost {
     ) -> Result<Option<Input<MemberId>>, Failure> {
         match message {
             CoordinatorMsg::RenewLease(request) => {
-                let (member, mut renewal) = (request.member, request.renewal);
+                let member = request.member;
+                let mut renewal = request.renewal;
                 if !coordinator.accepts(&renewal) {
                     if self.warnings.admit_key("renewal").is_some() {
                         tracing::error!(
@@ -408,7 +410,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn start_is_not_retried_during_a_shutdown() {
         // The replica is in another system, so that it stays the leader.
-        let (system, stopped) = (System::new("test"), System::new("stopped"));
+        let system = System::new("test");
+        let stopped = System::new("stopped");
         let (routing, log) = sole_voter(&system).await;
         let patience = Duration::from_secs(10);
         stopped.shutdown().await.unwrap();

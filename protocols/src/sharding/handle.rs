@@ -242,7 +242,8 @@ impl Sharding {
         A: Actor<Msg: RemoteMessage>,
     {
         self.check_limits(name)?;
-        let (routing, actor_type) = (Arc::clone(&self.routing), Arc::from(name));
+        let routing = Arc::clone(&self.routing);
+        let actor_type = Arc::from(name);
         let factory = move |key: &K| {
             let lease = ShardLease::new(&routing, &actor_type, routing.shard_of(key));
             factory(key, lease)
@@ -256,10 +257,8 @@ impl Sharding {
 
     /// Refuses a type that would make the coordinator ignore this node's lease renewals.
     fn check_limits(&self, name: &str) -> Result<(), SpawnError> {
-        let (max_len, max_types) = (
-            LeaseRenewal::MAX_ACTOR_TYPE_LEN,
-            LeaseRenewal::MAX_ACTOR_TYPES,
-        );
+        let max_len = LeaseRenewal::MAX_ACTOR_TYPE_LEN;
+        let max_types = LeaseRenewal::MAX_ACTOR_TYPES;
         if name.len() <= max_len && self.routing.routers().len() < max_types {
             return Ok(());
         }

@@ -109,14 +109,17 @@ impl Sharding {
 
 impl RoutingTable {
     fn clock_offset(&self, local: SystemTime) -> i64 {
-        self.cluster_time.lock().map_or(0, |it| it.offset(local))
+        self.cluster_time
+            .lock()
+            .map_or(0, |cluster_time| cluster_time.offset(local))
     }
 
     /// Returns [`Sharding::wall_time`], and logs the start and the end of a skew.
     pub(super) fn wall_time(&self, system: &System) -> SystemTime {
         let local = system.wall_time();
         let offset = self.clock_offset(local);
-        let (by, is_ahead) = (Duration::from_millis(offset.unsigned_abs()), offset > 0);
+        let by = Duration::from_millis(offset.unsigned_abs());
+        let is_ahead = offset > 0;
         let is_skewed = by > self.config.values().max_clock_offset;
         let was_skewed = &self.is_clock_skewed;
         // The load keeps the usual case from writing to shared memory.

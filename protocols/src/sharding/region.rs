@@ -69,12 +69,15 @@ impl RegionHost {
         renewal: LeaseRenewal,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
-        let (routing, name) = (Arc::clone(&self.routing), self.coordinator_name.clone());
-        let (lease, system) = (routing.lease_duration(), ctx.system());
+        let routing = Arc::clone(&self.routing);
+        let name = self.coordinator_name.clone();
+        let lease = routing.lease_duration();
+        let system = ctx.system();
         // Look up an unresponsive coordinator again, because the leader may have changed.
         self.coordinator
             .take_if(|(_, responded_at)| responded_at.elapsed() >= lease / 3);
-        let (coordinator, last_sent) = (self.coordinator.clone(), Arc::clone(&self.last_sent));
+        let coordinator = self.coordinator.clone();
+        let last_sent = Arc::clone(&self.last_sent);
         let renew = async move {
             let coordinator = match coordinator {
                 Some((coordinator, _)) => coordinator,
@@ -180,7 +183,8 @@ impl Host for RegionHost {
             DriverMsg::Input(RegionInput::SetWeight(0))
         })?;
         if let Some(log) = self.coordinator_log.take() {
-            let (routing, name) = (Arc::clone(&self.routing), self.coordinator_name.clone());
+            let routing = Arc::clone(&self.routing);
+            let name = self.coordinator_name.clone();
             ctx.spawn_task(run_coordinator(ctx.system().clone(), routing, name, log))?;
         }
         Ok(())

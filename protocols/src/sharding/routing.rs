@@ -169,7 +169,8 @@ impl RoutingTable {
     }
 
     pub(super) fn owned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
-        let (region, now) = (self.region.lock(), self.started_at.elapsed());
+        let region = self.region.lock();
+        let now = self.started_at.elapsed();
         let epoch = |shard| region.owned_epoch(now, actor_type, shard);
         (0..self.config.values().shard_count).map(epoch).collect()
     }
@@ -208,7 +209,8 @@ impl RoutingTable {
             select(pin!(changed), pin!(expired)).await;
         }
         // A sender that has not learned of the move within a lease has stopped sending.
-        let (routers, grace) = (self.routers(), self.config.values().lease_duration);
+        let routers = self.routers();
+        let grace = self.config.values().lease_duration;
         join_all(routers.into_iter().map(|(_, router)| router.settle(grace))).await;
     }
 

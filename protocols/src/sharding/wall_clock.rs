@@ -126,7 +126,8 @@ mod tests {
             (&[0], 3, None),
             (&[i64::MIN, 0, i64::MAX], 3, None),
         ] {
-            let (mut reports, second) = (Reports::new(), Duration::from_secs(1));
+            let mut reports = Reports::new();
+            let second = Duration::from_secs(1);
             for (node, offset) in offsets.iter().enumerate() {
                 reports.record(&node.to_string(), *offset);
                 reports.update(|| node_count, second, 60 * second);

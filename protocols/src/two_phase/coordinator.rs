@@ -406,10 +406,8 @@ impl Recover for CoordinatorFactory {
         jitter_seed: u64,
     ) -> Result<(EndpointName, Driver<CoordinatorHost>), Failure> {
         let recovered = DecisionStore::open(&self.backend, name, self.new_journal_id).await?;
-        let (qualified_name, config) = (
-            EndpointName::clone(&recovered.qualified_name),
-            self.config.clone(),
-        );
+        let qualified_name = EndpointName::clone(&recovered.qualified_name);
+        let config = self.config.clone();
         let machine = Machine::open(
             Duration::ZERO,
             qualified_name,

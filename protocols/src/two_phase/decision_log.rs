@@ -198,8 +198,10 @@ impl DecisionStore {
                 let Some(state) = propose_with_retry(log, &command).await? else {
                     return Err(CoordinatorFenced(name.into()).into());
                 };
-                let (epoch, coordinator_log) = (state.epoch, state.log);
-                let (log, own_name) = (log.clone(), name.into());
+                let epoch = state.epoch;
+                let coordinator_log = state.log;
+                let log = log.clone();
+                let own_name = name.into();
                 return Ok(RecoveredCoordinator {
                     qualified_name: qualified_name(name, state.journal_id),
                     epoch,
@@ -272,7 +274,8 @@ impl DecisionStore {
                 }
             }
             Self::Log { log, name, epoch } => {
-                let (log, name) = (log.clone(), EndpointName::clone(name));
+                let log = log.clone();
+                let name = EndpointName::clone(name);
                 let decision = match &record {
                     CoordinatorRecord::Decision(_, decision, _) => Some(*decision),
                     CoordinatorRecord::End(_) => None,

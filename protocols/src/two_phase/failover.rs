@@ -133,7 +133,8 @@ async fn retire_oldest(
     log: &ReplicatedLog<DecisionLog>,
     replacements: &mut BTreeMap<EndpointName, Replacement>,
 ) {
-    let (now, is_full) = (Instant::now(), replacements.len() > MAX_REPLACEMENTS);
+    let now = Instant::now();
+    let is_full = replacements.len() > MAX_REPLACEMENTS;
     let due = replacements.iter_mut();
     let due = due.filter(|(_, replacement)| is_full && replacement.keep_until <= now);
     let Some((name, oldest)) = due.min_by_key(|(_, replacement)| replacement.keep_until) else {

@@ -340,7 +340,8 @@ impl Session {
         record: &ParticipantRecord,
         operations: &[impl SqlOperation],
     ) -> Result<Vote, Failure> {
-        let (id, branch_outcome) = (record.id(), BranchOutcome::Decided(Decision::Commit));
+        let id = record.id();
+        let branch_outcome = BranchOutcome::Decided(Decision::Commit);
         let (low_watermark, gid) = match record {
             ParticipantRecord::Prepared(_, info) => (
                 info.low_watermark,
@@ -390,10 +391,8 @@ impl Session {
         if let Some(gid) = &prepared {
             // Needs no fence: every owner applies the same decision.
             let verb = if is_committed { "COMMIT" } else { "ROLLBACK" };
-            let (client, sql) = (
-                self.phase_two.get().await?,
-                format!("{verb} PREPARED '{gid}'"),
-            );
+            let client = self.phase_two.get().await?;
+            let sql = format!("{verb} PREPARED '{gid}'");
             client.batch_execute(&sql).await?;
             client.check_replicated()?;
             self.prepared.lock().remove(id);

@@ -57,7 +57,8 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
         factory: O,
     ) -> Result<ActorRef<RecoveryMsg<O::Host>>, SpawnError> {
         let valid_name = validate_name(name).map_err(|error| SpawnError::Failed(error.into()))?;
-        let (factory, random) = (Arc::new(factory), system.clone());
+        let factory = Arc::new(factory);
+        let random = system.clone();
         let supervisor = move || Self {
             name: Arc::clone(&valid_name),
             factory: Arc::clone(&factory),

@@ -122,7 +122,8 @@ impl FaultyDisk {
                 true => new.is_some(),
                 false => state.linked.contains(name),
             };
-            let (new, mut content) = (new.unwrap_or(old), old.clone());
+            let new = new.unwrap_or(old);
+            let mut content = old.clone();
             if is_persisted() {
                 content.resize(new.len(), 0);
             }
@@ -178,7 +179,8 @@ impl Directory for FaultyDisk {
     }
 
     fn read(&mut self, file: &str, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let (start, mut state) = (offset as usize, self.0.lock());
+        let start = offset as usize;
+        let mut state = self.0.lock();
         let bytes = state.file(file)?.get(start..start + buffer.len());
         buffer.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
@@ -186,7 +188,8 @@ impl Directory for FaultyDisk {
 
     fn write(&mut self, file: &str, offset: u64, data: &[u8]) -> io::Result<()> {
         let used = self.size();
-        let (start, mut state) = (offset as usize, self.0.lock());
+        let start = offset as usize;
+        let mut state = self.0.lock();
         state.count_operation()?;
         let free = state.capacity.saturating_sub(used);
         let file = state.file(file)?;

@@ -117,7 +117,8 @@ fn transfer_definition(bank: &Bank) -> SagaDefinition<i64, i64> {
 #[test]
 fn transfers_complete_once_or_are_compensated_across_crashes() {
     for_seeds(0..40, |seed| {
-        let (bank, disk) = (Bank::default(), MemoryDisk::default());
+        let bank = Bank::default();
+        let disk = MemoryDisk::default();
         bank.0.lock().balances.insert("ann", 1_000);
         // Crashes the first run after `seed` ms and the second soon after it starts. The third run
         // completes.
@@ -207,7 +208,8 @@ fn cancelled_saga_is_compensated_and_recorded_in_history() {
             .expect("the saga has a history")
             .into_iter()
             .map(|event| event.kind);
-        let (hotel, flight) = (|| "hotel".to_owned(), || "flight".to_owned());
+        let hotel = || "hotel".to_owned();
+        let flight = || "flight".to_owned();
         let expected = [
             HistoryEventKind::StepStarted(hotel()),
             HistoryEventKind::StepCompleted(hotel()),
@@ -296,7 +298,8 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
             .await
             .expect("the sagas open");
         let outcome = sagas.run("one", "ann".to_owned()).await;
-        let (step, reason) = ("payment".to_owned(), "no".to_owned());
+        let step = "payment".to_owned();
+        let reason = "no".to_owned();
         assert_eq!(outcome.ok(), Some(Err(Aborted::Refused { step, reason })));
         let expected = [
             "book travel/flight 3",
@@ -318,8 +321,8 @@ fn sagas_that_wait_or_retry_do_not_stop_the_pruning_of_idempotency_tables() {
             move |step: StepContext<u32>| {
                 let stock = Arc::clone(&stock);
                 async move {
-                    let ((table, reserved), key) =
-                        (&mut *stock.lock().await, step.idempotency_key());
+                    let (table, reserved) = &mut *stock.lock().await;
+                    let key = step.idempotency_key();
                     let mut add = |count: i32| {
                         *reserved += count;
                         Ok(())
@@ -337,7 +340,8 @@ fn sagas_that_wait_or_retry_do_not_stop_the_pruning_of_idempotency_tables() {
             .compensatable("reserve", [], step(false), step(true))
             .wait_for(PAID, ["reserve"], Duration::from_secs(3_600));
         let orders = open(&system, &MemoryDisk::default(), order.build().unwrap()).await;
-        let (orders, mut sizes) = (orders.unwrap(), Vec::new());
+        let orders = orders.unwrap();
+        let mut sizes = Vec::new();
         for order in 0..1_065 {
             orders.start(order.to_string(), order).await.unwrap();
             if order >= 65 && order % 2 == 0 {

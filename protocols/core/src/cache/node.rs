@@ -219,10 +219,12 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         match result {
             Ok(value) if is_current => {
                 for (owner, token) in load.tokens {
-                    let (key, value) = (load.key.clone(), value.clone());
+                    let key = load.key.clone();
+                    let value = value.clone();
                     self.send(owner, Body::Replicate { key, token, value });
                 }
-                let (value, expires_at) = (value.clone(), load.expires_at);
+                let value = value.clone();
+                let expires_at = load.expires_at;
                 self.store.insert(load.key, Entry { value, expires_at });
             }
             Ok(_) => self.stats.discarded += 1,
@@ -325,7 +327,8 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
                 self.send_heartbeat(from);
             }
             Body::RequestLease { key, load } if self.leases.len() < MAX_LEASES => {
-                let (token, granted_at) = (self.next_id(), now);
+                let token = self.next_id();
+                let granted_at = now;
                 self.leases.insert(key, Lease { token, granted_at });
                 self.send(from, Body::GrantLease { load, token });
             }

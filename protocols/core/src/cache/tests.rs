@@ -178,7 +178,8 @@ struct Scenario {
 impl Scenario {
     fn new(seed: u64) -> Self {
         let link = Link::datagram(ms(0)..ms(60)).loss(0.03).duplicates(0.05);
-        let (mut world, source) = (World::new(seed, link), Source::default());
+        let mut world = World::new(seed, link);
+        let source = Source::default();
         let config = DistributedCacheConfig {
             ttl: TTL,
             replication_factor: 2 + seed as usize % 2,
@@ -307,7 +308,8 @@ impl Scenario {
 
     /// Checks that concurrent gets on all nodes cause one load, whose value all owners store.
     fn check_single_load(&mut self) {
-        let (key, name) = (3, KEYS[3]);
+        let key = 3;
+        let name = KEYS[3];
         let loads = |world: &World<Host>| -> u64 {
             world
                 .nodes()

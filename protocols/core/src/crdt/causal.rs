@@ -120,7 +120,8 @@ impl<S: DotStore> Crdt for Causal<S> {
     }
 
     fn delta(&self, op: S::Op, writer: &Writer) -> Result<Self, CounterOverflow> {
-        let (mut delta, mut removed) = (Self::default(), Vec::new());
+        let mut delta = Self::default();
+        let mut removed = Vec::new();
         let own = self.writers.get(&writer.replica);
         let mut number = own.map_or(0, |writes| writes.seen.highest());
         for entry in self.store.plan(op, &mut removed) {

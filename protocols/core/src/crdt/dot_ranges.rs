@@ -31,7 +31,8 @@ impl DotRanges {
                 return false;
             }
             self.0.remove(&start);
-            (first, last) = (first.min(start), last.max(end));
+            first = first.min(start);
+            last = last.max(end);
         }
         self.0.insert(first, last);
         true

@@ -250,7 +250,8 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
             let name = Some(&entry.member.id.name);
             let mut remote = remote.iter();
             let remote = remote.find(|update| update.subject().map(|id| &id.name) == name);
-            let (update, is_active) = (entry.to_update(), entry.state().is_active());
+            let update = entry.to_update();
+            let is_active = entry.state().is_active();
             if remote.map_or(is_active, |remote| *remote != update) {
                 self.remaining_bytes = self.remaining_bytes.saturating_sub(update.size());
                 self.updates.push(update);

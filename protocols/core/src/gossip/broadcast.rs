@@ -94,7 +94,9 @@ impl BroadcastQueue {
         retransmit_limit: u32,
         member_update: impl Fn(u32) -> Update<A>,
     ) -> Vec<Update<A>> {
-        let (mut updates, mut size, mut taken) = (Vec::new(), 0, Vec::new());
+        let mut updates = Vec::new();
+        let mut size = 0;
+        let mut taken = Vec::new();
         while size < max_bytes
             && let Some((priority, queued)) = self.queue.pop_first()
         {

@@ -178,7 +178,8 @@ impl GossipConfig {
         {
             return refuse(name, "must not exceed 24 hours");
         }
-        let (probe_interval, probe_timeout) = (self.probe_interval, self.probe_timeout);
+        let probe_interval = self.probe_interval;
+        let probe_timeout = self.probe_timeout;
         if probe_interval < probe_timeout.saturating_mul(2) {
             let reason = format!(
                 "{probe_interval:?} must be at least twice `probe_timeout` ({probe_timeout:?}) to \

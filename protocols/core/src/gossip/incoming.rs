@@ -270,7 +270,8 @@ impl<A: Clone + Eq> Gossip<A> {
         incarnation: u32,
         modify: impl FnOnce(&mut Suspicion, &GossipConfig) -> bool,
     ) {
-        let (config, member_count) = (&self.config, self.table.active_count());
+        let config = &self.config;
+        let member_count = self.table.active_count();
         let existing = self.table.get(index);
         let was_suspect = existing.state() == MemberState::Suspect;
         // A higher incarnation means that the earlier suspicion was refuted, so start over.
@@ -278,7 +279,8 @@ impl<A: Clone + Eq> Gossip<A> {
         self.table.set_state(index, MemberState::Suspect);
         let (has_changed, deadline) = self.table.modify(index, |entry| {
             if is_new {
-                (entry.incarnation, entry.suspicion) = (incarnation, None);
+                entry.incarnation = incarnation;
+                entry.suspicion = None;
             }
             let suspicion = entry
                 .suspicion

@@ -334,10 +334,8 @@ impl<A: Clone + Eq> Gossip<A> {
 
     /// Sends `body` with piggybacked updates from the broadcast queue.
     pub(super) fn send(&mut self, to: A, body: Body<A>) {
-        let (table, retransmit_limit) = (
-            &self.table,
-            self.config.retransmit_limit(self.table.active_count()),
-        );
+        let table = &self.table;
+        let retransmit_limit = self.config.retransmit_limit(self.table.active_count());
         let max_bytes = self.config.max_piggyback_bytes;
         let updates = self
             .broadcast_queue

@@ -72,7 +72,8 @@ impl<A> Entry<A> {
 
     /// Returns the update that describes the member's current state.
     pub(super) fn to_update(&self) -> Update<A> {
-        let (incarnation, id) = (self.incarnation, &self.member.id);
+        let incarnation = self.incarnation;
+        let id = &self.member.id;
         match (self.state, &self.suspicion) {
             (MemberState::Suspect, Some(suspicion)) => {
                 Update::Suspect(incarnation, id.clone(), suspicion.accusers().to_vec())
@@ -89,7 +90,8 @@ impl<A> Entry<A> {
         if !self.state.is_active() {
             return 0;
         }
-        let (id, mut hasher) = (&self.member.id, SipHasher13::new());
+        let id = &self.member.id;
+        let mut hasher = SipHasher13::new();
         hasher.write(id.name.as_str().as_bytes());
         for word in [
             id.generation.number(),
@@ -231,8 +233,11 @@ impl<A> MemberTable<A> {
 
     fn adjust_totals(&mut self, index: u32, is_added: bool) {
         let entry = &self.entries[index as usize];
-        let (active, suspect) = (entry.state.is_active(), entry.state == MemberState::Suspect);
-        let (active, suspect, digest) = (usize::from(active), usize::from(suspect), entry.digest());
+        let active = entry.state.is_active();
+        let suspect = entry.state == MemberState::Suspect;
+        let active = usize::from(active);
+        let suspect = usize::from(suspect);
+        let digest = entry.digest();
         if is_added {
             (self.active_count, self.suspect_count) =
                 (self.active_count + active, self.suspect_count + suspect);

@@ -56,7 +56,8 @@ impl<A> Prober<A> {
     /// Inserts a member at a random position in the current round.
     pub(super) fn add(&mut self, index: u32, rng: &mut SeededRng) {
         self.round.push(index);
-        let (last, other) = (self.round.len() - 1, random_below(rng, self.round.len()));
+        let last = self.round.len() - 1;
+        let other = random_below(rng, self.round.len());
         self.round.swap(last, other);
     }
 
@@ -149,7 +150,8 @@ impl<A: Clone + Eq> Gossip<A> {
         };
         let seq = self.prober.next_seq();
         let target = self.table.get(index);
-        let (id, to) = (target.member.id.clone(), target.member.address.clone());
+        let id = target.member.id.clone();
+        let to = target.member.address.clone();
         let generation = id.generation;
         let ping = Body::Ping { seq, generation };
         match target.state() {
@@ -199,7 +201,8 @@ impl<A: Clone + Eq> Gossip<A> {
         };
         let entry = self.table.get(index);
         if entry.member.id == probe.target && entry.state().is_active() {
-            let (incarnation, accuser) = (entry.incarnation, self.local_member().id.name.clone());
+            let incarnation = entry.incarnation;
+            let accuser = self.local_member().id.name.clone();
             self.mark_suspect(now, index, incarnation, |suspicion, config| {
                 suspicion.confirm(&[accuser], config)
             });
@@ -213,7 +216,8 @@ impl<A: Clone + Eq> Gossip<A> {
         let Some(probe) = probe.filter(|probe| !probe.is_acked) else {
             return;
         };
-        let (seq, generation) = (probe.seq, probe.target.generation);
+        let seq = probe.seq;
+        let generation = probe.target.generation;
         let Some(target) = self.table.find(&probe.target.name) else {
             return;
         };

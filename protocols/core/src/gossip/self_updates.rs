@@ -26,7 +26,8 @@ use super::probe::Prober;
 
 impl<A: Clone + Eq> Gossip<A> {
     pub(super) fn apply_local_update(&mut self, now: Duration, id: &MemberId, update: &Update<A>) {
-        let (local_incarnation, local) = (self.table.local().incarnation, self.local_member());
+        let local_incarnation = self.table.local().incarnation;
+        let local = self.local_member();
         match (id.cmp_generation(&local.id), update) {
             _ if self.phase != Phase::Active => {}
             (Ordering::Less, _) => {}
@@ -170,10 +171,8 @@ impl<A: Clone + Eq> Gossip<A> {
     fn rejoin(&mut self, now: Duration, previous: NodeGeneration) {
         // Include down members: they may have recovered and know no other node.
         let fanout = self.config.fanout;
-        let (active, down) = (
-            self.random_members(fanout, MemberState::is_active),
-            self.random_members(fanout, |state| state == MemberState::Down),
-        );
+        let active = self.random_members(fanout, MemberState::is_active);
+        let down = self.random_members(fanout, |state| state == MemberState::Down);
         // Keep room for the members that are still missing since an earlier rejoin.
         self.rejoin_addresses
             .retain(|address| !self.table.has_address(address));

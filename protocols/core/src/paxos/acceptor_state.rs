@@ -16,7 +16,8 @@ pub struct AcceptorState<N, V> {
 /// The state of a node on its first start.
 impl<N, V> Default for AcceptorState<N, V> {
     fn default() -> Self {
-        let (promised, accepted) = (None, None);
+        let promised = None;
+        let accepted = None;
         Self { promised, accepted }
     }
 }

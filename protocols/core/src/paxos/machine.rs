@@ -126,7 +126,8 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
         };
         let members = self.quorum.members();
         for member in members.filter(|member| !proposer.responders.contains(member)) {
-            let (to, ballot) = (member.clone(), proposer.ballot.clone());
+            let to = member.clone();
+            let ballot = proposer.ballot.clone();
             if proposer.in_accept_phase {
                 let value = proposer.value.clone();
                 let proposal = Proposal { ballot, value };
@@ -148,7 +149,8 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
         };
         proposer.retry_timeout = MAX_RETRY_TIMEOUT.min(proposer.retry_timeout * 2);
         if self.acceptor.promised.as_ref() > Some(&proposer.ballot) {
-            let (value, retry_timeout) = (proposer.value.clone(), proposer.retry_timeout);
+            let value = proposer.value.clone();
+            let retry_timeout = proposer.retry_timeout;
             self.start_ballot(now, value, retry_timeout);
         } else {
             self.send_requests(now);

@@ -104,8 +104,10 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
 
     /// Starts the instance that `progress` calls for, and reports the result of the previous one.
     fn resume(&mut self, now: Duration) {
-        (self.bootstrap, self.decision) = (None, None);
-        let (local, rng) = (self.local.clone(), self.fork_rng());
+        self.bootstrap = None;
+        self.decision = None;
+        let local = self.local.clone();
+        let rng = self.fork_rng();
         match self.progress.clone() {
             Progress::Joining(state) => {
                 // Only a proposer uses its quorum, and `observe` replaces this one first.

@@ -123,13 +123,15 @@ impl<S: Service> Replica<S> {
         let (replies, state) = postcard::take_from_bytes(&bytes)
             .map_err(|error| format!("cannot decode the replies in a snapshot: {error}"))?;
         self.service.restore(snapshot.vote.seq, state)?;
-        (self.replies, self.executed) = (replies, snapshot.vote.seq);
+        self.replies = replies;
+        self.executed = snapshot.vote.seq;
         Ok(())
     }
 
     pub(super) fn fetch_chunk(&mut self) {
         if self.is_fetching_state() {
-            let (seq, index) = (self.low_watermark(), self.transfer.len());
+            let seq = self.low_watermark();
+            let index = self.transfer.len();
             let query = self.sign_query(Wanted::Chunk { seq, index });
             self.outputs.send(self.queries.state_source, query);
         }

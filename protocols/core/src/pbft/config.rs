@@ -64,7 +64,8 @@ impl Config {
     ///
     /// Returns the first limit that is violated.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let (retransmit, view_change) = (self.retransmit_interval, self.view_change_timeout);
+        let retransmit = self.retransmit_interval;
+        let view_change = self.view_change_timeout;
         let durations = [
             ("retransmit_interval", retransmit),
             ("view_change_timeout", view_change),

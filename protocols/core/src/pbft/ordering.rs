@@ -115,7 +115,8 @@ impl<S: Service> Replica<S> {
     }
 
     pub(super) fn propose(&mut self, seq: u64, request: Option<SignedRequest>) {
-        let (view, digest) = (self.view, self.auth.request_digest(request.as_ref()));
+        let view = self.view;
+        let digest = self.auth.request_digest(request.as_ref());
         let message = self.auth.sign(PrePrepare { view, seq, request });
         let request = message.body.request.clone();
         // The pre-prepare is not sent until the record that `accept` writes is durable.
@@ -124,7 +125,8 @@ impl<S: Service> Replica<S> {
     }
 
     pub(super) fn on_pre_prepare(&mut self, message: Signed<PrePrepare>) -> Verdict {
-        let (view, seq) = (message.body.view, message.body.seq);
+        let view = message.body.view;
+        let seq = message.body.seq;
         if view != self.view || !self.is_active || !self.is_in_window(seq) {
             return Ok(());
         }
@@ -313,7 +315,8 @@ impl<S: Service> Replica<S> {
         self.send_reply(client);
         // Only the oldest request resets the timer, so a primary cannot starve one client.
         if self.is_active && index == Some(0) {
-            (self.view_timer, self.failed_views) = (ViewTimer::Stopped, 0);
+            self.view_timer = ViewTimer::Stopped;
+            self.failed_views = 0;
         }
         if let Some(pending) = index.and_then(|index| self.pending.remove(index))
             && !self.is_executed(&pending.request)

@@ -57,7 +57,8 @@ impl Queries {
         if query.body.timestamp <= *latest {
             return false;
         }
-        (*latest, *count) = (query.body.timestamp, count.saturating_add(1));
+        *latest = query.body.timestamp;
+        *count = count.saturating_add(1);
         *count <= quota
     }
 }
@@ -69,7 +70,9 @@ impl<S: Service> Replica<S> {
     }
 
     pub(super) fn tick(&mut self) {
-        let (id, config, queries) = (self.auth.id, &self.auth.config, &mut self.queries);
+        let id = self.auth.id;
+        let config = &self.auth.config;
+        let queries = &mut self.queries;
         queries.is_stalled = replace(&mut queries.executed_at_tick, self.executed) == self.executed;
         for (_, count) in queries.received.values_mut() {
             *count = 0;
@@ -136,7 +139,8 @@ impl<S: Service> Replica<S> {
 
     /// Returns the messages that a replica with the progress `peer` may lack.
     fn messages_after(&self, peer: &Progress) -> Vec<Body> {
-        let (id, mut messages) = (self.auth.id, Vec::new());
+        let id = self.auth.id;
+        let mut messages = Vec::new();
         if peer.stable < self.low_watermark() {
             messages.extend(self.stable.clone().map(Body::Stable));
         }
@@ -162,7 +166,8 @@ impl<S: Service> Replica<S> {
                 && accepted.vote.view == self.view
             {
                 if self.is_primary() {
-                    let (view, request) = (self.view, accepted.request.clone());
+                    let view = self.view;
+                    let request = accepted.request.clone();
                     let message = self.auth.sign(PrePrepare { view, seq, request });
                     messages.push(Body::PrePrepare(message));
                 }

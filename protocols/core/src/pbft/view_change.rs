@@ -110,8 +110,10 @@ impl<S: Service> Replica<S> {
 
     /// Leaves the current view, as announced in this replica's own `message`.
     pub(super) fn set_view_change(&mut self, message: Arc<Signed<ViewChange>>) {
-        (self.view, self.is_active) = (message.body.view, false);
-        (self.new_view, self.view_timer) = (None, ViewTimer::Stopped);
+        self.view = message.body.view;
+        self.is_active = false;
+        self.new_view = None;
+        self.view_timer = ViewTimer::Stopped;
         self.fetched.clear();
         self.view_changes.insert(self.auth.id, message);
     }
@@ -235,10 +237,12 @@ impl<S: Service> Replica<S> {
     }
 
     pub(super) fn set_new_view(&mut self, message: Arc<Signed<NewView>>) {
-        (self.view, self.is_active) = (message.body.view, true);
+        self.view = message.body.view;
+        self.is_active = true;
         self.required = message.body.required_digests();
         self.assigned = self.required.keys().next_back().copied().unwrap_or(0);
-        (self.new_view, self.view_timer) = (Some(message), ViewTimer::Stopped);
+        self.new_view = Some(message);
+        self.view_timer = ViewTimer::Stopped;
         self.fetched.clear();
         for pending in &mut self.pending {
             pending.is_proposed = false;

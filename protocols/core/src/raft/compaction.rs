@@ -89,8 +89,9 @@ impl<C> Raft<C> {
         let mut peers = leader.peers.values();
         self.log.resident_size() < max_retained_size
             && self.log.total_size() / MAX_RETAINED_FACTOR < max_retained_size
-            && peers.any(|it| {
-                (it.match_index < index || it.snapshot_transfer.is_some()) && it.is_responsive()
+            && peers.any(|peer| {
+                (peer.match_index < index || peer.snapshot_transfer.is_some())
+                    && peer.is_responsive()
             })
     }
 
@@ -173,16 +174,14 @@ impl<C> Raft<C> {
         if !self.accept_leader(now, from) || !chunk.has_valid_checksum() {
             return;
         }
-        let (term, last_included, offset) = (
-            self.hard_state.term,
-            chunk.snapshot.last_included,
-            chunk.offset,
-        );
+        let term = self.hard_state.term;
+        let last_included = chunk.snapshot.last_included;
+        let offset = chunk.offset;
         let has_entry = self.log.entry_id(last_included.index) == Some(last_included);
         let is_repair = has_entry
             && self
                 .repair_index
-                .is_some_and(|it| it <= last_included.index);
+                .is_some_and(|repair_index| repair_index <= last_included.index);
         if (has_entry || last_included.index <= self.commit_index) && !is_repair {
             // This replica already has the entries, and a snapshot covers only committed ones.
             self.commit_index = self.commit_index.max(last_included.index);

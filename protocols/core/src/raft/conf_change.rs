@@ -160,7 +160,8 @@ impl<C> Raft<C> {
         if health >= Health::Suspect && !is_damaged || leader.transfer.is_some() {
             return None;
         }
-        let (round, index) = (leader.confirmed_round, leader.term_start_index);
+        let round = leader.confirmed_round;
+        let index = leader.term_start_index;
         let mut ready = self.successors(health).filter(|(_, progress)| {
             progress.acked_round >= round && progress.match_index >= self.commit_index.max(index)
         });
@@ -230,7 +231,8 @@ impl<C> Raft<C> {
         }
         transfer.timeout_now_sent = true;
         leader.transfer_seq += 1;
-        let (to, transfer_seq) = (transfer.to.clone(), leader.transfer_seq);
+        let to = transfer.to.clone();
+        let transfer_seq = leader.transfer_seq;
         self.end_lease(now);
         self.send(&to, ImmediateMessage::TimeoutNow(transfer_seq));
     }

@@ -182,7 +182,8 @@ impl RaftConfig {
             return refuse(name, "must be greater than zero");
         }
         let heartbeat = self.heartbeat_interval;
-        let (min, max) = (self.election_timeout_min, self.election_timeout_max);
+        let min = self.election_timeout_min;
+        let max = self.election_timeout_max;
         // Otherwise, one lost heartbeat could trigger an election.
         if min < heartbeat.saturating_mul(3) {
             let reason =

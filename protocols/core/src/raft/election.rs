@@ -42,7 +42,8 @@ impl<C> Raft<C> {
             let mut members = configuration.members();
             members.any(|(replica, kind)| kind.is_voting() && *replica != self.local_id)
         };
-        let (current, index) = (self.log.configuration(), self.log.configuration_index());
+        let current = self.log.configuration();
+        let index = self.log.configuration_index();
         current.is_voting(&self.local_id)
             && !has_other_voter(current)
             && (index <= self.commit_index
@@ -54,10 +55,8 @@ impl<C> Raft<C> {
     /// A replica that is damaged or not a voter waits an extra `election_timeout_max`, so that it
     /// becomes leader only if no other can. A candidate has already waited that long.
     pub(super) fn reset_election_timer(&mut self, now: Duration) {
-        let (min_timeout, max_timeout) = (
-            self.config.election_timeout_min,
-            self.config.election_timeout_max,
-        );
+        let min_timeout = self.config.election_timeout_min;
+        let max_timeout = self.config.election_timeout_max;
         let mut delay = self.rng.duration_up_to(max_timeout - min_timeout);
         let is_voter = self.log.configuration().is_voting(&self.local_id);
         let is_last_resort = !is_voter || self.is_damaged();
@@ -80,7 +79,9 @@ impl<C> Raft<C> {
         self.hard_state.term = term;
         self.hard_state.voted_for = None;
         self.outputs.write_hard_state(&self.hard_state);
-        (self.leader, self.received_index, self.revoked_transfer) = (None, 0, None);
+        self.leader = None;
+        self.received_index = 0;
+        self.revoked_transfer = None;
     }
 
     /// Gives up leadership and reports pending requests as unknown. Does nothing on a non-leader.
@@ -112,7 +113,8 @@ impl<C> Raft<C> {
             return;
         }
         self.pre_vote_round += 1;
-        let (round, last_entry) = (self.pre_vote_round, self.log.last_entry_id());
+        let round = self.pre_vote_round;
+        let last_entry = self.log.last_entry_id();
         self.role = Role::PreCandidate(BTreeSet::new());
         self.for_each_other_voter(|raft, voter| {
             raft.send(voter, ImmediateMessage::PreVote { round, last_entry })
@@ -201,7 +203,8 @@ impl<C> Raft<C> {
             votes: BTreeSet::new(),
         };
         self.defer_election(now);
-        let (term, last_entry) = (self.hard_state.term, self.log.last_entry_id());
+        let term = self.hard_state.term;
+        let last_entry = self.log.last_entry_id();
         self.for_each_other_voter(|raft, voter| {
             let request = PersistedMessage::RequestVote {
                 last_entry,

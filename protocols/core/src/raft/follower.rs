@@ -105,7 +105,8 @@ impl<C> Raft<C> {
             self.received_index = self.received_index.max(heartbeat.match_index);
         }
         self.update_repair(!heartbeat.is_damaged);
-        let (round, received_index) = (heartbeat.round, self.received_index);
+        let round = heartbeat.round;
+        let received_index = self.received_index;
         self.revoked_transfer = self.revoked_transfer.max(Some(heartbeat.revoked_transfer));
         self.commit_index = self
             .commit_index

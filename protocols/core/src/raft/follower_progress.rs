@@ -99,7 +99,8 @@ impl SnapshotTransfer {
     /// Resumes the snapshot transfer from the last acknowledged byte, to resend lost chunks.
     fn rewind(&mut self) {
         self.recovery_offset = self.recovery_offset.max(self.sent_bytes);
-        (self.sent_bytes, self.is_loading) = (self.acked_bytes, false);
+        self.sent_bytes = self.acked_bytes;
+        self.is_loading = false;
     }
 }
 
@@ -294,7 +295,8 @@ impl Progress {
     ) {
         // An older response may be from before a restart with a shorter timeout.
         if round >= self.acked_round {
-            (self.acked_round, self.health) = (round, state.health);
+            self.acked_round = round;
+            self.health = state.health;
             self.election_timeout = state.election_timeout;
             self.is_damaged = state.is_damaged;
             self.repair_index = state.repair_index;
@@ -305,7 +307,7 @@ impl Progress {
         // without entries does, because the follower has nothing new to acknowledge.
         let unpersisted = self.match_index + 1..=received_index;
         let oldest = self.inflight.front();
-        if oldest.is_some_and(|it| unpersisted.contains(it)) && !self.is_being_repaired() {
+        if oldest.is_some_and(|oldest| unpersisted.contains(oldest)) && !self.is_being_repaired() {
             self.stalled_ticks = 0;
         }
     }

@@ -26,7 +26,7 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return None;
         };
-        let timeouts = leader.peers.values().map(|it| it.election_timeout);
+        let timeouts = leader.peers.values().map(|peer| peer.election_timeout);
         timeouts
             .min()
             .filter(|it| *it < self.config.election_timeout_min)
@@ -124,10 +124,8 @@ impl<C> Raft<C> {
         let (true, Role::Leader(leader)) = (self.accepts_proposal(id), &self.role) else {
             return;
         };
-        let (limit, max_uncommitted_size) = (
-            self.config.max_command_size,
-            self.config.max_uncommitted_size,
-        );
+        let limit = self.config.max_command_size;
+        let max_uncommitted_size = self.config.max_uncommitted_size;
         let uncommitted_size = leader.proposals.uncommitted_size + self.throttle.waiting_size;
         if size > limit {
             return self
@@ -135,7 +133,8 @@ impl<C> Raft<C> {
                 .refuse(id, RequestError::TooLarge { size, limit });
         }
         if uncommitted_size + size as usize > max_uncommitted_size {
-            let (size, limit) = (uncommitted_size, max_uncommitted_size);
+            let size = uncommitted_size;
+            let limit = max_uncommitted_size;
             return self
                 .outputs
                 .refuse(id, RequestError::UncommittedLimit { size, limit });
@@ -376,14 +375,15 @@ impl<C> Raft<C> {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.peers.get_mut(from)
         {
-            let (round, timeout) = (round.min(leader.heartbeat_round), progress.election_timeout);
+            let round = round.min(leader.heartbeat_round);
+            let timeout = progress.election_timeout;
             progress.handle_heartbeat_response(round, received_index, state);
             if progress.election_timeout < timeout {
                 let due = now.saturating_add(self.heartbeat_interval());
                 let due = self
                     .timers
                     .get(&Timer::Heartbeat)
-                    .map_or(due, |it| it.min(due));
+                    .map_or(due, |timer| timer.min(due));
                 self.timers.set(Timer::Heartbeat, due);
             }
             self.confirm_leadership(now);

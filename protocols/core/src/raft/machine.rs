@@ -411,7 +411,8 @@ impl<C> Raft<C> {
     /// Returns the index up to which entries can be applied. A leader does not wait for its own
     /// disk (thesis, 10.2.1), until that is so far behind that it must hold up proposals.
     fn applicable_index(&self) -> u64 {
-        let (persisted, committed) = (self.outputs.persisted_index(), self.commit_index);
+        let persisted = self.outputs.persisted_index();
+        let committed = self.commit_index;
         let limit = self.config.max_uncommitted_size;
         let is_ahead = self.is_leader()
             && committed > self.applied_index.max(persisted)

@@ -363,7 +363,8 @@ impl<C> OutputQueue<C> {
         while let Some((write_seq, last_index)) = self.inflight_writes.front()
             && *write_seq <= seq
         {
-            (self.persisted_seq, self.persisted_index) = (*write_seq, *last_index);
+            self.persisted_seq = *write_seq;
+            self.persisted_index = *last_index;
             self.inflight_writes.pop_front();
         }
         while let Some((write_seq, _)) = self.awaiting_persist.front()

@@ -141,7 +141,8 @@ impl<C> PersistentState<C> {
             let mut partial =
                 partial.unwrap_or_else(|| PartialSnapshot::new(Arc::clone(&chunk.snapshot)));
             if !partial.append(chunk) {
-                let (last, next) = (partial.digest.length, chunk.offset);
+                let last = partial.digest.length;
+                let next = chunk.offset;
                 return Err(LogGapError { last, next });
             }
             self.partial_snapshot = Some(partial);

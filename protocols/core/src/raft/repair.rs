@@ -57,7 +57,7 @@ impl<C> Raft<C> {
             return false;
         };
         let possible = self.snapshot_index() + 1..=self.applied_index;
-        let responsive = leader.peers.values().filter(|it| it.is_responsive());
+        let responsive = leader.peers.values().filter(|peer| peer.is_responsive());
         let mut requests = responsive.filter_map(|progress| progress.repair_index);
         self.repair_index.is_none() && requests.any(|index| possible.contains(&index))
     }
@@ -92,7 +92,8 @@ impl<C> Raft<C> {
     /// Returns whether a damaged replica must ignore entries, which it could not evict from memory.
     /// It takes those without which the leader could not commit the entry for its snapshot.
     pub(super) fn has_no_room_until_repair(&self, leader_commit: u64) -> bool {
-        self.repair_index.is_some_and(|it| it <= leader_commit)
+        self.repair_index
+            .is_some_and(|repair_index| repair_index <= leader_commit)
             && self.log.resident_size() > self.config.max_uncommitted_size
     }
 }

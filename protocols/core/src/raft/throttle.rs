@@ -56,7 +56,8 @@ impl<C> Raft<C> {
             return;
         };
         let limit = if self.throttle.is_active { 0 } else { limit };
-        let (log, committed) = (&self.log, self.commit_index);
+        let log = &self.log;
+        let committed = self.commit_index;
         let mut peers = leader.peers.iter().filter(|(_, it)| it.is_responsive());
         self.throttle.is_active = peers.any(|(peer, progress)| {
             // A promotion needs the uncommitted entries too, so there must be few of them.
@@ -83,7 +84,10 @@ impl<C> Raft<C> {
         throttle.is_active &= matches!(&self.role, Role::Leader(it) if it.transfer.is_none());
         let mut room = usize::MAX;
         if throttle.is_active {
-            if let Some((_, start)) = throttle.window.take_if(|it| it.0 <= self.commit_index) {
+            if let Some((_, start)) = throttle
+                .window
+                .take_if(|window| window.0 <= self.commit_index)
+            {
                 // The commit may have waited for a quorum to return.
                 let pause = (now.saturating_sub(start)).min(self.config.election_timeout_min);
                 self.timers.set(Timer::Throttle, now.saturating_add(pause));

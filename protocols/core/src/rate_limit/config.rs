@@ -91,7 +91,8 @@ impl GlobalRateLimitConfig {
         }
         let leased = u128::from(self.permits) * RENEW_INTERVAL.as_nanos() * MIN_BURST_RENEWALS;
         let leased = leased.div_ceil(self.period.as_nanos());
-        let (burst, minimum) = (self.burst, leased.max(self.max_cost.into()));
+        let burst = self.burst;
+        let minimum = leased.max(self.max_cost.into());
         if u128::from(burst) < minimum {
             let reason = format!(
                 "{burst} does not cover `max_cost` and the permits of 500 ms; raise it to at least \

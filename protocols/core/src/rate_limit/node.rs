@@ -149,7 +149,8 @@ impl RateLimitNode {
         self.renewed_at = now;
         let per_period = u128::from(self.config.permits) * u128::from(UNITS_PER_PERMIT);
         let total = per_period * elapsed.as_nanos() / u128::from(self.node_count());
-        let (total, period) = (total + self.remainder, self.config.period.as_nanos());
+        let total = total + self.remainder;
+        let period = self.config.period.as_nanos();
         self.remainder = total % period;
         // A valid configuration replenishes at most twice its burst, so this fits.
         self.credit = self.credit.saturating_add((total / period) as u64);
@@ -208,7 +209,8 @@ impl RateLimitNode {
             Body::Heartbeat => {}
             // Any node serves requests, because nodes need not agree on the coordinator.
             Body::Request(request) => {
-                let (burst, nodes) = (self.config.burst, self.node_count());
+                let burst = self.config.burst;
+                let nodes = self.node_count();
                 let permits = self.pool.serve(now, &from, request, burst, nodes);
                 if permits > 0 {
                     let grant = Body::Grant {

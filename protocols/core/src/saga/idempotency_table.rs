@@ -75,12 +75,13 @@ fn contains(ranges: &[(u64, u64)], run: u64) -> bool {
 
 /// Returns the runs that are in both lists of ascending ranges.
 fn intersect(ours: &[(u64, u64)], theirs: impl Iterator<Item = (u64, u64)>) -> Vec<(u64, u64)> {
-    let (mut both, mut last_end) = (Vec::new(), 0);
+    let mut both = Vec::new();
+    let mut last_end = 0;
     for (start, end) in theirs {
         // Keeps the result ascending, whatever a key contains.
         let start = start.max(last_end);
         last_end = end.max(start);
-        let later = &ours[ours.partition_point(|it| it.1 <= start)..];
+        let later = &ours[ours.partition_point(|our| our.1 <= start)..];
         let overlapping = later.iter().take_while(|it| it.0 < end && start < end);
         both.extend(overlapping.map(|it| (it.0.max(start), it.1.min(end))));
     }

@@ -404,7 +404,9 @@ impl<R: Clone> Saga<R> {
         let dependencies = &self.plan.graph.as_slice()[step].dependencies;
         let is_ready = matches!(self.steps[step], StepState::Pending)
             && !self.abort_requested
-            && dependencies.iter().all(|it| self.steps[*it].is_done());
+            && dependencies
+                .iter()
+                .all(|dependency| self.steps[*dependency].is_done());
         if is_ready && self.kind(step).is_wait() {
             let until = now.saturating_add(self.plan.wait(step));
             self.record(SagaLogRecord::WaitStarted(step, until));
@@ -417,11 +419,13 @@ impl<R: Clone> Saga<R> {
 
     /// Compensates `step` if it may have executed and all its dependents are compensated.
     fn maybe_compensate_step(&mut self, step: usize) -> bool {
-        let (state, node) = (&self.steps[step], &self.plan.graph.as_slice()[step]);
+        let state = &self.steps[step];
+        let node = &self.plan.graph.as_slice()[step];
         let may_have_run =
             state.is_done() || matches!(state, StepState::Executing(_) | StepState::Waiting(_));
         let mut dependents = node.dependents.iter();
-        let is_ready = may_have_run && dependents.all(|it| self.steps[*it].has_no_effect());
+        let is_ready =
+            may_have_run && dependents.all(|dependent| self.steps[*dependent].has_no_effect());
         if is_ready && node.kind.is_wait() {
             // This needs no record, because recovery comes to the same conclusion.
             self.set_state(step, StepState::Compensated);
@@ -571,7 +575,7 @@ impl<R: Clone> Machine for Saga<R> {
             let is_late = self
                 .timers
                 .get(&Timer::Deadline)
-                .is_some_and(|it| it <= now);
+                .is_some_and(|timer| timer <= now);
             let can_start = |step| self.kind(step) != StepKind::Signal;
             if is_late && matches!(timer, Timer::Wait(step) if can_start(step)) {
                 self.request_abort(AbortCause::Deadline);

@@ -134,7 +134,8 @@ impl<R> OutputQueue<R> {
 
     pub(super) fn handle_persisted(&mut self, seq: u64) {
         if self.is_writing && seq + 1 == self.next_seq {
-            (self.persisted_seq, self.is_writing) = (seq, false);
+            self.persisted_seq = seq;
+            self.is_writing = false;
         }
     }
 
@@ -149,7 +150,9 @@ impl<R> OutputQueue<R> {
         if self.is_writing || !self.is_due {
             return None;
         }
-        (self.next_seq, self.is_writing, self.is_due) = (self.next_seq + 1, true, false);
+        self.next_seq = self.next_seq + 1;
+        self.is_writing = true;
+        self.is_due = false;
         let records = std::mem::take(&mut self.staged);
         Some(Output::Persist(self.next_seq - 1, records))
     }

@@ -291,7 +291,8 @@ fn validate(steps: &[Step]) -> Result<(), StepGraphError> {
         for first in 0..steps.len() {
             let phases = steps[first].kind.phase().zip(steps[later].kind.phase());
             if phases.is_some_and(|(first, later)| first < later) && !is_before(first, later) {
-                let (earlier, later) = (name(first), name(later));
+                let earlier = name(first);
+                let later = name(later);
                 return Err(match steps[first].kind {
                     StepKind::Signal => StepGraphError::LateSignal {
                         signal: earlier,

@@ -362,7 +362,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         self.record_lease_if_due(now);
         let before = self.nodes.len();
         self.nodes.retain(|_, node| now < node.lease_expiry);
-        let have_all_renewed = || self.nodes.values().all(|it| it.last_renewal.is_some());
+        let have_all_renewed = || self.nodes.values().all(|node| node.last_renewal.is_some());
         let has_waited =
             !self.may_move && (now >= self.previous_leases_expiry || have_all_renewed());
         if self.nodes.len() < before || has_waited {
@@ -407,10 +407,8 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
     fn hosts(&self, actor_type: &str) -> Vec<WeightedNode<N>> {
         let candidates = || (self.nodes.iter()).filter(|(_, it)| it.weight_for(actor_type) > 0);
         let best = candidates().map(|(_, state)| state.health()).max();
-        let (plan, owners) = (
-            self.plans.get(actor_type),
-            self.shard_map.owners(actor_type),
-        );
+        let plan = self.plans.get(actor_type);
+        let owners = self.shard_map.owners(actor_type);
         let is_host = |node: &N| match plan.filter(|plan| plan.is_complete) {
             Some(plan) => plan.hosts.iter().any(|host| host.node == *node),
             None => owners.iter().any(|owner| owner.node == *node),

@@ -98,7 +98,8 @@ fn build_ring<N: Hash>(virtual_nodes: u32, members: &[WeightedNode<N>]) -> Vec<(
 fn ring_successors(shard: u32, ring: &[(u64, usize)], node_count: usize) -> Vec<usize> {
     let shard_token = hash(&shard);
     let first = ring.partition_point(|(token, _)| *token < shard_token);
-    let (mut order, mut seen) = (Vec::with_capacity(node_count), vec![false; node_count]);
+    let mut order = Vec::with_capacity(node_count);
+    let mut seen = vec![false; node_count];
     for (_, index) in ring[first..].iter().chain(&ring[..first]) {
         if !std::mem::replace(&mut seen[*index], true) {
             order.push(*index);

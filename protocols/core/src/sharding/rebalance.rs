@@ -86,7 +86,7 @@ pub(super) fn rebalance_partitions<'a, N: Hash + Eq + Clone + 'a>(
     }
     let mut members = Vec::from_iter(members);
     members.sort_by_cached_key(|member| hash(&member.node));
-    let total_weight: u128 = members.iter().map(|it| u128::from(it.weight)).sum();
+    let total_weight: u128 = members.iter().map(|member| u128::from(member.weight)).sum();
     let mut weight_so_far = 0;
     let mut advance = |weight: u32| {
         weight_so_far += u128::from(weight);
@@ -94,9 +94,10 @@ pub(super) fn rebalance_partitions<'a, N: Hash + Eq + Clone + 'a>(
     };
     let intervals: Vec<_> = members
         .iter()
-        .map(|it| advance(0)..advance(it.weight))
+        .map(|member| advance(0)..advance(member.weight))
         .collect();
-    let (mut assignment, mut start) = (Vec::new(), 0);
+    let mut assignment = Vec::new();
+    let mut start = 0;
     for &end in config.partition_starts.iter().chain([&shard_count]) {
         let end = end.clamp(start, shard_count);
         let hosts = members

@@ -193,7 +193,10 @@ impl<N: Clone + Ord> ShardRegion<N> {
     /// Returns whether the last known owner of any shard satisfies `condition`. Ignores the
     /// [unhosted](Self::is_unhosted) types, whose owners have left.
     pub fn has_owner(&self, mut condition: impl FnMut(&N) -> bool) -> bool {
-        let hosted = self.owners.iter().filter(|it| !self.is_unhosted(it.0));
+        let hosted = self
+            .owners
+            .iter()
+            .filter(|owner| !self.is_unhosted(owner.0));
         let mut owners = hosted.flat_map(|(_, owners)| owners).flatten();
         owners.any(|owner| condition(&owner.node))
     }
@@ -245,8 +248,10 @@ impl<N: Clone + Ord> ShardRegion<N> {
         self.lease_expiry = sent_at + local_lease_duration(self.lease_duration);
         self.has_healthy_node = grant.has_healthy_node;
         self.holds_lease = true;
-        (self.renewal.version, self.renewal.seen_digest) = (grant.version, grant.digest);
-        (self.moves, self.unhosted_types) = (grant.moves, grant.unhosted_types);
+        self.renewal.version = grant.version;
+        self.renewal.seen_digest = grant.digest;
+        self.moves = grant.moves;
+        self.unhosted_types = grant.unhosted_types;
         if !grant.owners.is_empty() {
             self.live_nodes = grant.live_nodes;
             self.update_owners(grant.owners);

@@ -157,7 +157,8 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
     fn persist(&mut self, record: CoordinatorRecord<N>, waiter: Option<&TransactionId<N>>) {
         self.last_write_seq += 1;
-        let (seq, is_forced) = (self.last_write_seq, waiter.is_some());
+        let seq = self.last_write_seq;
+        let is_forced = waiter.is_some();
         self.outputs.push_back(CoordinatorOutput::Persist {
             seq,
             record,
@@ -219,7 +220,8 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
     fn set_phase(&mut self, id: &TransactionId<N>, phase: Phase) {
         if let Some(transaction) = self.transactions.get_mut(id) {
-            (transaction.phase, transaction.attempts) = (phase, 0);
+            transaction.phase = phase;
+            transaction.attempts = 0;
         }
     }
 

@@ -172,7 +172,8 @@ impl<N: Ord + Clone> ParticipantLog<N> {
             }
             ParticipantRecord::Finished(transaction, outcome) => {
                 self.prepared.remove(transaction);
-                let (epoch, number) = (transaction.epoch, transaction.number);
+                let epoch = transaction.epoch;
+                let number = transaction.number;
                 self.history_mut(transaction)
                     .record_outcome(epoch, number, *outcome);
             }

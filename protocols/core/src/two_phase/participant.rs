@@ -189,10 +189,8 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             Some(_) => return,
             None => {}
         }
-        let (is_one_phase, max_in_flight) = (
-            info.other_participants.is_empty(),
-            self.config.max_in_flight,
-        );
+        let is_one_phase = info.other_participants.is_empty();
+        let max_in_flight = self.config.max_in_flight;
         let history = self.log.coordinators.get(&coordinator);
         if let Some(outcome) = history.and_then(|seen| seen.outcome(id.epoch, id.number)) {
             let message = match outcome {

@@ -17,7 +17,8 @@ pub fn shrink<T: Clone>(items: &[T], mut fails: impl FnMut(&[T]) -> bool) -> Vec
             let mut candidate = remaining.clone();
             candidate.drain(start..remaining.len().min(start + chunk_size));
             if fails(&candidate) {
-                (remaining, has_shrunk) = (candidate, true);
+                remaining = candidate;
+                has_shrunk = true;
             } else {
                 start += chunk_size;
             }

@@ -13,7 +13,8 @@ type KvHistory = History<KeyValue<u8, u8>>;
 /// Parses consecutive calls such as `0wx1` (client 0 writes 1 to `x`), `1rx0` (client 1 finds `x`
 /// empty), `0ux1` (an indeterminate write) and `0fx1` (a refused write).
 fn history(calls: &str) -> KvHistory {
-    let (mut history, at) = (History::new(), Duration::ZERO);
+    let mut history = History::new();
+    let at = Duration::ZERO;
     for call in calls.split_whitespace() {
         let [client, kind, key, value] = call.as_bytes().try_into().expect("four characters");
         let value = value - b'0';

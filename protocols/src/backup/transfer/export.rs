@@ -94,7 +94,8 @@ impl Export {
         voters: &mut [OfflineStore<'_>],
         left_behind: &mut Vec<String>,
     ) -> Result<BTreeMap<u64, Selected>, Failure> {
-        let (mut found, mut selected) = (BTreeMap::new(), BTreeMap::new());
+        let mut found = BTreeMap::new();
+        let mut selected = BTreeMap::new();
         for store in &mut *voters {
             let mut id = 0;
             while let Some(journal) = store.next_journal(id)? {

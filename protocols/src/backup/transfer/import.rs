@@ -227,10 +227,8 @@ impl Run<'_> {
             CATALOG_TYPE => old_count,
             _ => self.settings.shard_count,
         };
-        let (read, mut written) = (
-            Tally::new(name, old_count, self.progress),
-            Tally::new(name, count, &|_| {}),
-        );
+        let read = Tally::new(name, old_count, self.progress);
+        let mut written = Tally::new(name, count, &|_| {});
         let mut has_records = vec![false; count as usize];
         let mut emit = |shard: u32, key: &[u8], value: &[u8]| {
             written.add(shard, key, value);

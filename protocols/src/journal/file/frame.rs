@@ -88,7 +88,8 @@ pub(super) fn length(bytes: &[u8]) -> Option<usize> {
 
 /// Returns the operations in `frame`, or `None` if it is malformed.
 pub(super) fn decode(frame: &[u8]) -> Option<Vec<Op>> {
-    let (mut ops, mut rest) = (Vec::new(), frame.get(HEADER..)?);
+    let mut ops = Vec::new();
+    let mut rest = frame.get(HEADER..)?;
     while let Some(kind) = rest.split_off_first() {
         let key = RecordKey::from_bytes(take(&mut rest)?);
         ops.push(match *kind {

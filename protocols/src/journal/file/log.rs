@@ -163,7 +163,8 @@ impl Log {
             Some(&newest) if first - newest < self.segment_sectors => newest,
             _ => self.create_segment()?,
         };
-        let (file, count) = (segment_name(segment), frame::sector_count(frame.len()));
+        let file = segment_name(segment);
+        let count = frame::sector_count(frame.len());
         let mut sectors = frame::to_sectors(first, frame);
         if first + count > self.allocated {
             let zeros = if count < LARGE_FRAME {
@@ -210,7 +211,8 @@ impl Log {
     }
 
     pub(super) fn write_manifest(&mut self) -> Result<(), StorageError> {
-        let (first, synced) = (self.first(), self.end);
+        let first = self.first();
+        let synced = self.end;
         self.io("write", MANIFEST, |directory, file| {
             directory.write(file, 0, &Manifest { first, synced }.encode())
         })

@@ -167,7 +167,8 @@ fn persist_tail(log: &mut Log, synced: u64) -> Result<(), StorageError> {
     let Some(&segment) = log.segments.last() else {
         return Ok(());
     };
-    let (file, length) = (segment_name(segment), bytes(log.end - segment));
+    let file = segment_name(segment);
+    let length = bytes(log.end - segment);
     // After a failed sync, Linux keeps the data in its cache but never writes it again.
     for part in parts(synced.max(segment)..log.end) {
         let sectors = log.read_sectors(part.clone())?;

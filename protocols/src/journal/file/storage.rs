@@ -104,7 +104,7 @@ impl FileStorage {
         let state_directory = directory.path().join(STATE_DIRECTORY);
         // Some file systems report no size.
         let capacity = fs4::total_space(path).ok().filter(|it| *it > 0);
-        let share = capacity.map_or(u64::MAX, |it| it / MIN_SEGMENTS_PER_DISK);
+        let share = capacity.map_or(u64::MAX, |capacity| capacity / MIN_SEGMENTS_PER_DISK);
         let mut this = Self::new(Box::new(directory), share.min(SEGMENT_BYTES), is_writable)?;
         this.state_directory = Some(state_directory);
         Ok(this)

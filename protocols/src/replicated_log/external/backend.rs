@@ -89,7 +89,8 @@ impl<A: StateMachine> ExternalLogExt for ReplicatedLog<A> {
         election: impl Election,
         token_floor: u64,
     ) -> Self {
-        let (store, election) = (Arc::new(store), Box::new(election));
+        let store = Arc::new(store);
+        let election = Box::new(election);
         let state_type = StateType::of::<A>();
         let backend = Backend::start(system, name, store, election, token_floor, state_type);
         let backend: Arc<dyn AnyBackend> = Arc::new(backend);
@@ -109,7 +110,8 @@ impl Backend {
     ) -> Self {
         let (requests, queue) = mpsc::channel(QUEUE_CAPACITY);
         let (local_reads, read_queue) = mpsc::channel(QUEUE_CAPACITY);
-        let (lease, halted) = (Arc::clone(election.lease()), Arc::default());
+        let lease = Arc::clone(election.lease());
+        let halted = Arc::default();
         let replica = Replica::new(
             system,
             name,
@@ -165,7 +167,8 @@ impl AnyBackend for Backend {
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
         Box::pin(async move {
             if command.len() > MAX_BATCH_SIZE {
-                let (bytes, limit) = (command.len() as u64, MAX_BATCH_SIZE as u64);
+                let bytes = command.len() as u64;
+                let limit = MAX_BATCH_SIZE as u64;
                 return Err(ProposeError::TooLarge { bytes, limit });
             }
             self.request(&self.requests, |reply| Request::Propose(command, reply))

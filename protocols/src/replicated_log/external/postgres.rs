@@ -151,10 +151,11 @@ impl PostgresLogStore {
     }
 
     async fn read(&self, from: Position) -> Result<Page, StoreError> {
-        let (first, len) = (from.index.max(1).cast_signed(), Page::LEN.cast_signed());
+        let first = from.index.max(1).cast_signed();
+        let len = Page::LEN.cast_signed();
         let replicated = self.replicated_index.load(Ordering::Relaxed);
         let numbers = [&first, &len, &replicated];
-        let parameters = numbers.map(|it| (it as &(dyn ToSql + Sync), Type::INT8));
+        let parameters = numbers.map(|number| (number as &(dyn ToSql + Sync), Type::INT8));
         let row = self.query(READ_SQL, &parameters, TIMEOUT).await?;
         (self.replicated_index).fetch_max(column(&row, 1)?, Ordering::Relaxed);
         let index = |at| column(&row, at).map(i64::cast_unsigned);
@@ -204,7 +205,8 @@ impl LogStore for PostgresLogStore {
 
     fn write_snapshot(&self, index: u64, snapshot: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let (index, snapshot) = (index.cast_signed(), &snapshot[..]);
+            let index = index.cast_signed();
+            let snapshot = &snapshot[..];
             let parameters: [(&(dyn ToSql + Sync), _); 2] =
                 [(&index, Type::INT8), (&snapshot, Type::BYTEA)];
             self.query(WRITE_SNAPSHOT_SQL, &parameters, SNAPSHOT_TIMEOUT)

@@ -142,7 +142,8 @@ impl Replica {
         mut queue: mpsc::Receiver<Request>,
         halted: Arc<OnceLock<ProposeError>>,
     ) {
-        let (mut next, mut retry) = (None, Retry::fixed(RETRY_DELAY, &self.system));
+        let mut next = None;
+        let mut retry = Retry::fixed(RETRY_DELAY, &self.system);
         loop {
             let mut batch = Batch::collect(&mut next, &mut queue);
             match self.serve(&mut batch).await {
@@ -237,10 +238,13 @@ impl Replica {
                 batch.may_be_appended |= is_append && !matches!(error, StoreError::Unavailable(_));
             })?;
             if let Some(index) = page.appended_index {
-                (entry, target) = (None, Some(index));
-                (batch.index, batch.may_be_appended) = (Some(index), true);
+                entry = None;
+                target = Some(index);
+                batch.index = Some(index);
+                batch.may_be_appended = true;
             }
-            let (last_index, target) = (page.last_index, *target.get_or_insert(page.last_index));
+            let last_index = page.last_index;
+            let target = *target.get_or_insert(page.last_index);
             self.apply_page(page, batch).await?;
             may_append = self.applied.position.index >= last_index;
             if entry.is_none() && self.applied.position.index >= target {
@@ -257,12 +261,14 @@ impl Replica {
     }
 
     async fn apply_page(&mut self, page: Page, batch: &mut Batch) -> Result<(), Error> {
-        let (known, last) = (self.applied.position.index, page.last_index);
+        let known = self.applied.position.index;
+        let last = page.last_index;
         if last < known.max(batch.index.unwrap_or(0)) {
             return Err(self.lost(&format!("ends at entry {last}, but had at least {known}")));
         }
         if page.snapshot_index != self.snapshot_index {
-            (self.snapshot_index, self.bytes_since_snapshot) = (page.snapshot_index, 0);
+            self.snapshot_index = page.snapshot_index;
+            self.bytes_since_snapshot = 0;
         }
         let first = known.max(1);
         if first <= page.trimmed_index {
@@ -295,7 +301,8 @@ impl Replica {
                     let _ = reply.send(Ok(response));
                 }
             }
-            (self.applied.position, self.applied.id) = (Position { index, revision }, entry.id);
+            self.applied.position = Position { index, revision };
+            self.applied.id = entry.id;
             if index > self.snapshot_index {
                 self.bytes_since_snapshot += record.len() + ENTRY_OVERHEAD_BYTES;
             }
@@ -315,11 +322,13 @@ impl Replica {
         if index <= self.applied.position.index {
             return Err(self.lost(&format!("lacks the entries after its snapshot at {index}")));
         }
-        let (length, directory) = (state.len() as u64, std::env::temp_dir());
+        let length = state.len() as u64;
+        let directory = std::env::temp_dir();
         let mut source = &state[..];
         let mut reader = SnapshotReader::new(&mut source, length, &directory);
         self.state = (self.state_type.read)(&mut reader, index)?;
-        (self.applied, self.snapshot_size) = (applied, record.len());
+        self.applied = applied;
+        self.snapshot_size = record.len();
         tracing::info!(
             log = self.name,
             index,
@@ -346,10 +355,12 @@ impl Replica {
             Ok(())
         }));
         let snapshot = written.and_then(|()| {
-            let (applied, state) = (self.applied, state.into());
+            let applied = self.applied;
+            let state = state.into();
             encode(&Snapshot { applied, state })
         });
-        let (log, store) = (self.name.clone(), Arc::clone(&self.store));
+        let log = self.name.clone();
+        let store = Arc::clone(&self.store);
         let snapshot = match snapshot {
             Ok(snapshot) => snapshot,
             Err(error) => {

@@ -14,7 +14,8 @@ const HEADER: usize = 12;
 /// Returns a backup of `count` records of `size` bytes.
 fn sample(count: u64, size: usize) -> Vec<u8> {
     testkit::run(1, async |system| {
-        let (journals, mut bytes) = (open(&system, &MemoryDisk::default()).await, Vec::new());
+        let journals = open(&system, &MemoryDisk::default()).await;
+        let mut bytes = Vec::new();
         for index in 0..count {
             put(&journals.journal("shop"), index, vec![7; size]).await;
         }
@@ -35,7 +36,8 @@ fn forge(length: u32, body: &[u8]) -> Vec<u8> {
 #[test]
 fn format_is_stable() {
     assert_eq!(sample(0, 0), forge(2, &[2, 0]));
-    let (put, end) = ([0, 9, 1, 2, 1, 7], [2, 0]);
+    let put = [0, 9, 1, 2, 1, 7];
+    let end = [2, 0];
     let mut bytes = forge(6, &put);
     bytes.extend(&forge(2, &end)[HEADER..][..10]);
     bytes.extend(crc32c(&[&put[..], &end].concat()).to_le_bytes());
@@ -58,7 +60,8 @@ fn every_bit_flip_is_reported_with_its_frame() {
     let bytes = sample(3, 20);
     let frame_size = sample(1, 20).len() - sample(0, 20).len();
     for bit in 0..bytes.len() * 8 {
-        let (mut bytes, position) = (bytes.clone(), bit / 8);
+        let mut bytes = bytes.clone();
+        let position = bit / 8;
         bytes[position] ^= 1 << (bit % 8);
         match verify(&bytes[..]).unwrap_err() {
             BackupError::NotABackup => assert!(position < 8),
@@ -93,7 +96,8 @@ fn hostile_frames_with_valid_checksums_are_rejected() {
 
 #[test]
 fn no_node_starts_on_an_unfinished_restore() {
-    let (bytes, mut storage) = (sample(10, 1 << 20), MemoryStorage::default());
+    let bytes = sample(10, 1 << 20);
+    let mut storage = MemoryStorage::default();
     let error = Restore::new(1, name("ann")).run(&bytes[..bytes.len() - 1], &mut storage);
     assert!(matches!(error, Err(BackupError::Truncated { .. })));
     testkit::run(1, async |system| {
@@ -105,7 +109,8 @@ fn no_node_starts_on_an_unfinished_restore() {
 
 #[test]
 fn invalid_restores_are_refused_before_anything_is_written() {
-    let (bytes, mut storage) = (sample(1, 20), MemoryStorage::default());
+    let bytes = sample(1, 20);
+    let mut storage = MemoryStorage::default();
     let with_voters = |voters: &[&str]| {
         let add = |restore: Restore, node: &&str| restore.member(name(node), MemberKind::Voter);
         voters.iter().fold(Restore::new(1, name("ann")), add)

@@ -47,12 +47,15 @@ fn backup_under_load_is_the_state_at_one_instant() {
                 model.insert((journal, index), 0);
             }
             let (writer, mut reader) = duplex(32 << 10);
-            let (mut bytes, mut history) = (Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut history = Vec::new();
             let load = async {
                 while reader.read_buf(&mut bytes).await.unwrap() > 0 {
                     bytes.reserve(32 << 10);
-                    let (journal, index) = (system.random() % 3, system.random() % 60);
-                    let (step, mut batch) = (history.len() as u64 + 1, WriteBatch::default());
+                    let journal = system.random() % 3;
+                    let index = system.random() % 60;
+                    let step = history.len() as u64 + 1;
+                    let mut batch = WriteBatch::default();
                     if step.is_multiple_of(5) {
                         batch.delete_range(0, index..index + 3);
                         model.retain(|key, _| key.0 != journal || key.1.wrapping_sub(index) >= 3);
@@ -73,7 +76,8 @@ fn backup_under_load_is_the_state_at_one_instant() {
             let restore = Restore::new(1, name("ann"));
             let mut storage = MemoryStorage::with_disk(&disk);
             restore.run(&bytes[..], &mut storage).unwrap();
-            let (journals, mut restored) = (open(&system, &disk).await, Model::new());
+            let journals = open(&system, &disk).await;
+            let mut restored = Model::new();
             for journal in 0..3 {
                 for (index, record) in journals.journal(journal).read_all(0).await.unwrap() {
                     let step = u64::from_le_bytes(*record.first_chunk().unwrap());
@@ -89,7 +93,8 @@ fn backup_under_load_is_the_state_at_one_instant() {
 fn backup_finishes_although_a_journal_grows_quickly() {
     testkit::run(1, async |system| {
         let journals = open(&system, &MemoryDisk::default()).await;
-        let (journal, is_done) = (journals.journal("events"), Cell::new(false));
+        let journal = journals.journal("events");
+        let is_done = Cell::new(false);
         let append = async |index| put(&journal, index, vec![0; 64 << 10]).await;
         let append_megabyte = async |n: u64| {
             futures::future::join_all((16 * n..16 * (n + 1)).map(&append)).await;
@@ -130,7 +135,8 @@ fn backup_that_falls_too_far_behind_fails() {
 
 #[tokio::test]
 async fn failed_backup_keeps_the_previous_file() {
-    let (system, disk) = (System::new("test"), MemoryDisk::default());
+    let system = System::new("test");
+    let disk = MemoryDisk::default();
     let journals = open(&system, &disk).await;
     for index in 0..3 {
         put(&journals.journal("events"), index, vec![0; 1 << 20]).await;

@@ -73,7 +73,8 @@ async fn take_backup(replicas: &Replicas, node: &str) -> Vec<u8> {
 
 /// Returns the disk of `node` in a new cluster of `members`.
 fn restore(bytes: &[u8], node: &str, members: &[&str]) -> MemoryDisk {
-    let (disk, mut restore) = (MemoryDisk::default(), Restore::new(1, name(node)));
+    let disk = MemoryDisk::default();
+    let mut restore = Restore::new(1, name(node));
     for member in members {
         restore = restore.member(name(member), MemberKind::Voter);
     }
@@ -177,11 +178,13 @@ fn member_restored_from_another_backup_fails() {
 #[test]
 fn copy_of_a_disk_is_backed_up_without_a_quorum_and_restored() {
     run_cluster(9, async |cluster| {
-        let (replicas, copy) = (populate(cluster).await, MemoryDisk::default());
+        let replicas = populate(cluster).await;
+        let copy = MemoryDisk::default();
         copy.copy_from(&replicas.disk("ann"));
         NODES.into_iter().for_each(|node| cluster.kill(node));
 
-        let (system, mut bytes) = (System::new("tool"), Vec::new());
+        let system = System::new("tool");
+        let mut bytes = Vec::new();
         let journals = open(&system, &copy).await;
         let info = backup::write(&journals, &mut bytes).await.unwrap();
         assert!(info.current_logs.is_empty());

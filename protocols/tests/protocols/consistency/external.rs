@@ -102,7 +102,8 @@ fn node<const N: usize>(system: &System, cluster_id: u8, logs: [(&str, &Store); 
 #[test]
 fn local_reads_follow_the_store_and_survive_its_outage() {
     testkit::run(1, async |system| {
-        let (store, mut token) = (Store::new(), SessionToken::default());
+        let store = Store::new();
+        let mut token = SessionToken::default();
         let [[writer], [reader]] = [(); 2].map(|()| node(&system, 0, [("a", &store)]));
         sleep(Duration::from_millis(10)).await;
         writer.propose(&mut token, 1).await.unwrap();
@@ -154,7 +155,9 @@ fn more_local_reads_than_the_queue_holds_do_not_block_a_write() {
 #[test]
 fn new_session_can_read_and_then_write_after_a_restore_lost_a_dependency() {
     testkit::run(6, async |system| {
-        let (store_a, store_b, mut token) = (Store::new(), Store::new(), SessionToken::default());
+        let store_a = Store::new();
+        let store_b = Store::new();
+        let mut token = SessionToken::default();
         let [a, b] = node(&system, 0, [("a", &store_a), ("b", &store_b)]);
         a.propose(&mut token, 1).await.unwrap();
         let backup_a = store_a.backup();
@@ -175,10 +178,13 @@ fn new_session_can_read_and_then_write_after_a_restore_lost_a_dependency() {
 #[test]
 fn restore_rejects_exactly_the_tokens_that_saw_lost_writes() {
     testkit::run(2, async |system| {
-        let (store_a, store_b, mut token) = (Store::new(), Store::new(), SessionToken::default());
+        let store_a = Store::new();
+        let store_b = Store::new();
+        let mut token = SessionToken::default();
         let [a] = node(&system, 0, [("a", &store_a)]);
         a.propose(&mut token, 1).await.unwrap();
-        let (backup, mut survivor) = (store_a.backup(), token.clone());
+        let backup = store_a.backup();
+        let mut survivor = token.clone();
         a.propose(&mut token, 2).await.unwrap();
 
         let [a, b] = node(&system, 1, [("a", &backup), ("b", &store_b)]);
@@ -197,7 +203,8 @@ fn restore_rejects_exactly_the_tokens_that_saw_lost_writes() {
 #[test]
 fn inherited_positions_are_accepted_and_logs_are_limited() {
     testkit::run(3, async |system| {
-        let (shared, mut token) = (Store::new(), SessionToken::default());
+        let shared = Store::new();
+        let mut token = SessionToken::default();
         for index in 1..=16 {
             let name = format!("log-{index}");
             // Only this node has the log, so the next one must accept the inherited position.
@@ -248,7 +255,8 @@ impl StateMachine for LatestText {
 #[test]
 fn tokens_survive_an_upgrade_of_the_commands() {
     testkit::run(4, async |system| {
-        let (store, mut token) = (Store::new(), SessionToken::default());
+        let store = Store::new();
+        let mut token = SessionToken::default();
         let [old] = node(&system, 0, [("a", &store)]);
         old.propose(&mut token, 7).await.unwrap();
         let new = store.replica::<Tracked<LatestText>>(&system, 0);

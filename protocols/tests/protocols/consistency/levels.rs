@@ -53,7 +53,8 @@ fn partitioned_replica_serves_only_what_the_level_allows() {
 fn panic_and_shutdown_are_reported_at_every_level() {
     run_cluster(2, async |cluster| {
         let nodes = Nodes::start(cluster).await;
-        let (levels, mut token) = ([Sequential, Causal, Eventual], SessionToken::default());
+        let levels = [Sequential, Causal, Eventual];
+        let mut token = SessionToken::default();
         let voter = nodes.log(0, 0);
         for level in levels {
             let panicked = voter.read(level, &mut token, |it| it.0.unwrap()).await;

@@ -47,7 +47,8 @@ impl Run {
     }
 
     async fn write(&self, client: usize, token: &mut SessionToken, node: usize, log: usize) {
-        let (value, now) = (self.rng.borrow_mut().next_u64(), self.started_at.elapsed());
+        let value = self.rng.borrow_mut().next_u64();
+        let now = self.started_at.elapsed();
         let invoke =
             |it: &mut LogHistory| it.invoke_by(client, now, (log, RegisterOp::Write(value)));
         let ids = self.histories.borrow_mut().each_mut().map(invoke);
@@ -77,7 +78,8 @@ impl Run {
     /// Makes one read for each history.
     async fn read(&self, client: usize, token: &mut SessionToken, node: usize, log: usize) {
         let read_at = async |history: usize, level: Consistency, token: &mut SessionToken| {
-            let (now, op) = (self.started_at.elapsed(), (log, RegisterOp::Read));
+            let now = self.started_at.elapsed();
+            let op = (log, RegisterOp::Read);
             let id = self.histories.borrow_mut()[history].invoke_by(client, now, op);
             let log = self.nodes.log(node, log).with_timeout(TIMEOUT);
             let result = read(&log, level, token).await;
@@ -146,7 +148,8 @@ impl Run {
 /// Waits until the eventual reads of all replicas return the last write to `log`.
 async fn converge(nodes: &Nodes, log: usize) {
     for _ in 0..600 {
-        let (mut values, mut token) = (Vec::new(), SessionToken::default());
+        let mut values = Vec::new();
+        let mut token = SessionToken::default();
         for (node, level) in [
             (0, Eventual),
             (1, Eventual),
@@ -155,7 +158,10 @@ async fn converge(nodes: &Nodes, log: usize) {
         ] {
             values.push(read(&nodes.log(node, log), level, &mut token).await);
         }
-        if values.iter().all(|it| it.is_ok() && *it == values[0]) {
+        if values
+            .iter()
+            .all(|value| value.is_ok() && *value == values[0])
+        {
             return;
         }
         sleep(Duration::from_millis(100)).await;
@@ -185,7 +191,8 @@ async fn simulate(cluster: &TestCluster, seed: u64, level: Consistency) -> Run {
         let clients = tokens.iter_mut().enumerate();
         join_all(clients.map(|(client, token)| run.run_client(client, token, victim))).await;
         // The other clients soon know a write that `victim` lacks, so it rarely serves them.
-        let (newcomer, mut token) = (tokens.len() + round, SessionToken::default());
+        let newcomer = tokens.len() + round;
+        let mut token = SessionToken::default();
         run.read(newcomer, &mut token, victim, 0).await;
         cluster.heal_all();
         for log in 0..2 {
@@ -213,7 +220,7 @@ fn levels_keep_their_guarantees_under_random_faults() {
         coverage += counts;
         let [session, linearizable, eventual] = &histories;
         let mut count = |anomaly, checked: Result<(), Violation>| {
-            let is_found = checked.is_err_and(|it| !it.to_string().contains("gave up"));
+            let is_found = checked.is_err_and(|error| !error.to_string().contains("gave up"));
             coverage.add(anomaly, u64::from(is_found));
         };
         check::linearizable(linearizable).unwrap();

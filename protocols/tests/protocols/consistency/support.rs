@@ -54,13 +54,15 @@ impl Nodes {
     pub(super) async fn start(cluster: &TestCluster) -> Self {
         let nodes = Self::default();
         let start = |index: usize| {
-            let (nodes, disk) = (nodes.clone(), MemoryDisk::default());
+            let nodes = nodes.clone();
+            let disk = MemoryDisk::default();
             let setup = async move |system: System, node: NodeBuilder| {
                 let node = node.start(&system).await.expect("the node starts");
                 let storage = MemoryStorage::with_disk(&disk);
                 let store = JournalStore::open(&system, "journals", storage).await;
                 let store = store.expect("the store opens");
-                let (set, mut logs) = (LogSet::new(&system), Vec::new());
+                let set = LogSet::new(&system);
+                let mut logs = Vec::new();
                 for name in LOGS {
                     let mut log = ReplicatedLog::builder(&node, name).snapshot_every(5);
                     for member in NODES {

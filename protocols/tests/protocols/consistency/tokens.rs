@@ -55,7 +55,8 @@ fn forged_tokens_fail_promptly_and_do_not_affect_other_sessions() {
     run_cluster(4, async |cluster| {
         let nodes = Nodes::start(cluster).await;
         let genuine = write_first(&nodes).await;
-        let (posts, replies) = (nodes.log(1, 0), nodes.log(1, 1));
+        let posts = nodes.log(1, 0);
+        let replies = nodes.log(1, 1);
         let ahead = ConsistencyError::UnknownPosition("posts".to_owned());
         let started_at = Instant::now();
         for (text, error) in [

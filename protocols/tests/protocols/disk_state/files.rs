@@ -130,13 +130,15 @@ async fn latest_snapshot(path: &Path) -> Option<PathBuf> {
         }
     });
     dumped.expect("the journal is intact");
-    let (prefix, mut snapshots) = (prefix?, snapshots(path).into_iter());
-    snapshots.find(|it| it.to_string_lossy().contains(&prefix))
+    let prefix = prefix?;
+    let mut snapshots = snapshots(path).into_iter();
+    snapshots.find(|snapshot| snapshot.to_string_lossy().contains(&prefix))
 }
 
 #[tokio::test]
 async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
-    let (parent, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::default());
+    let parent = tempfile::tempdir().unwrap();
+    let network = MemoryNetwork::default();
     let [first, second, restored] = ["ann", "bea", "new"].map(|it| parent.path().join(it));
     let ann = Replica::start(&network, "ann", &first).await.unwrap();
     ann.write(1..=115).await;
@@ -156,9 +158,14 @@ async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
     backup::force_new_cluster(1, &mut open(&first).await).unwrap();
     dump_journal(&mut open(&first).await, "events", |_| ()).unwrap();
     let ann = Replica::alone(&first).await.unwrap();
-    let files = snapshots(&first).into_iter().flat_map(|it| children(&it));
+    let files = snapshots(&first)
+        .into_iter()
+        .flat_map(|snapshot| children(&snapshot));
     let files = files.filter_map(|file| file.metadata().ok());
-    let linked: u64 = files.filter(|it| it.nlink() > 1).map(|it| it.len()).sum();
+    let linked: u64 = files
+        .filter(|file| file.nlink() > 1)
+        .map(|file| file.len())
+        .sum();
     assert!(linked > 2 * TABLE_SIZE, "{linked} bytes are linked");
     assert_eq!(ann.count().await.unwrap(), 151);
 
@@ -173,7 +180,8 @@ async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
 #[tokio::test]
 async fn damaged_snapshot_is_reported_and_never_read_or_backed_up() {
     let directory = tempfile::tempdir().unwrap();
-    let (path, moved) = (directory.path().join("ann"), directory.path().join("moved"));
+    let path = directory.path().join("ann");
+    let moved = directory.path().join("moved");
     let replica = Replica::alone(&path).await.unwrap();
     replica.write(1..=70).await;
     replica.stop().await;

@@ -119,7 +119,8 @@ fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
             let mut write = put(number);
             // The later deletions hit records that are already in the file.
             if number % 25 == 0 {
-                let (keys, single) = (key(number / 2)..key(number / 2 + 3), key(number / 25));
+                let keys = key(number / 2)..key(number / 2 + 3);
+                let single = key(number / 25);
                 model.retain(|it, _| !keys.contains(it) && *it != single);
                 write.deleted_ranges.push(keys);
                 write.changes.insert(single, None);
@@ -149,10 +150,12 @@ fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
 #[test]
 fn file_error_halts_the_replica_and_loses_no_write() {
     let parent = tempfile::tempdir().unwrap();
-    let (directory, disk) = (parent.path().join("scratch"), MemoryDisk::default());
+    let directory = parent.path().join("scratch");
+    let disk = MemoryDisk::default();
     let latest = Rc::new(RefCell::new(None));
     testkit::run_cluster(1, async |cluster| {
-        let (scratch, started) = (directory.clone(), Rc::clone(&latest));
+        let scratch = directory.clone();
+        let started = Rc::clone(&latest);
         let start = async move |system: System, node: NodeBuilder| {
             let node = start_node(&system, node, &disk).await;
             let log = start_log(&system, &node, "events", &scratch).await;
@@ -182,10 +185,13 @@ fn file_error_halts_the_replica_and_loses_no_write() {
 #[test]
 fn sagas_are_deduplicated_and_keep_their_records_after_restart() {
     const SHIPMENTS: u8 = 16;
-    let (disk, attempts) = (MemoryDisk::default(), Arc::new(AtomicU64::new(0)));
-    let (directory, latest) = (tempfile::tempdir().unwrap(), Rc::new(RefCell::new(None)));
+    let disk = MemoryDisk::default();
+    let attempts = Arc::new(AtomicU64::new(0));
+    let directory = tempfile::tempdir().unwrap();
+    let latest = Rc::new(RefCell::new(None));
     testkit::run_cluster(1, async |cluster| {
-        let (started, counted) = (Rc::clone(&latest), Arc::clone(&attempts));
+        let started = Rc::clone(&latest);
+        let counted = Arc::clone(&attempts);
         let start = async move |system: System, node: NodeBuilder| {
             let node = start_node(&system, node, &disk).await;
             let shards = start_log(&system, &node, "shards", directory.path()).await;

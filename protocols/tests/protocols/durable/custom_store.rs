@@ -43,7 +43,7 @@ impl CustomStore {
     pub(crate) fn records(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let mut records = BTreeMap::new();
         for (name, entity_type) in &*self.types.lock() {
-            for (key, value) in entity_type.shards.values().flat_map(|it| &it.records) {
+            for (key, value) in entity_type.shards.values().flat_map(|shard| &shard.records) {
                 records.insert([name.as_bytes(), key].concat(), value.clone());
             }
         }
@@ -147,7 +147,10 @@ impl EntityStore for CustomStore {
             scans,
             |stored, scan| {
                 let shard = stored.shards.entry(scan.shard).or_default();
-                let records = shard.records.iter().filter(|it| scan.keys.contains(it.0));
+                let records = shard
+                    .records
+                    .iter()
+                    .filter(|record| scan.keys.contains(record.0));
                 let mut records = records.map(|(key, value)| (key.clone(), value.clone()));
                 Page {
                     sequence: shard.sequence,

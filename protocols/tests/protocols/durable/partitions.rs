@@ -35,7 +35,7 @@ impl Halves {
         shards: impl Iterator<Item = u32>,
         call: impl FnOnce() -> StoreFuture<'a, T>,
     ) -> StoreFuture<'a, T> {
-        let partitions: Vec<_> = shards.map(|it| self.partition_of(it)).collect();
+        let partitions: Vec<_> = shards.map(|shard| self.partition_of(shard)).collect();
         assert!(partitions.iter().all(|it| *it == partitions[0]));
         let Some(delay) = self.outage.lock().filter(|_| partitions[0] == 1) else {
             return call();
@@ -63,20 +63,20 @@ impl EntityStore for Halves {
         claims: &'a [(u32, Owner)],
     ) -> StoreFuture<'a, Result<u64, Rejection>> {
         let claim = || self.store.claim(name, shard_count, claims);
-        self.call(claims.iter().map(|it| it.0), claim)
+        self.call(claims.iter().map(|claim| claim.0), claim)
     }
 
     fn write<'a>(
         &'a self,
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
-        self.call(writes.iter().map(|it| it.shard), || {
+        self.call(writes.iter().map(|write| write.shard), || {
             self.store.write(writes)
         })
     }
 
     fn read<'a>(&'a self, name: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
-        self.call(scans.iter().map(|it| it.shard), || {
+        self.call(scans.iter().map(|scan| scan.shard), || {
             self.store.read(name, scans)
         })
     }
@@ -128,7 +128,8 @@ async fn check_outage(system: System, delay: Duration) {
         .max_concurrent_recipients(2)
         .max_attempts(5);
     let relays = runtime.start(config, |_| Relay).await.unwrap();
-    let ([sender, hub, ann, bob], down) = (keys(&store, 0), keys::<20>(&store, 1));
+    let [sender, hub, ann, bob] = keys(&store, 0);
+    let down = keys::<20>(&store, 1);
     let pass = async |from: &String, path: &[&String]| {
         let path = path.iter().copied().cloned().collect();
         relays

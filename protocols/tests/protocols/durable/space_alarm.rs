@@ -68,7 +68,8 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
             .sleep("wait", [], 10 * SECOND)
             .retriable_on("add", ["wait"], &tallies, key, |it, _| it.add(5));
         let sagas = Sagas::open(&runtime, "orders", saga.build().unwrap());
-        let (sagas, ann) = (sagas.await.unwrap(), tallies.get("ann"));
+        let sagas = sagas.await.unwrap();
+        let ann = tallies.get("ann");
         sagas.start("begun", ()).await.unwrap();
         ann.add_later().await.unwrap();
         tallies.get("bob").add(1).await.unwrap();

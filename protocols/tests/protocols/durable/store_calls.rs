@@ -73,7 +73,7 @@ impl EntityStore for RecordingStore {
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
         self.calls.lock().writes.push(writes.to_vec());
-        let mut events = writes.iter().flat_map(|it| &it.inserts);
+        let mut events = writes.iter().flat_map(|write| &write.inserts);
         let is_poison = events.any(|(_, it)| String::from_utf8_lossy(it).contains(POISON));
         Box::pin(async move {
             sleep(LATENCY).await;
@@ -89,7 +89,7 @@ impl EntityStore for RecordingStore {
             let pages = self.store.read(name, scans).await?;
             let mut calls = self.calls.lock();
             calls.reads.push(scans.to_vec());
-            calls.records_read += pages.iter().map(|it| it.records.len()).sum::<usize>();
+            calls.records_read += pages.iter().map(|page| page.records.len()).sum::<usize>();
             Ok(pages)
         })
     }
@@ -349,7 +349,10 @@ fn tick_passes_no_consumed_or_cancelled_timer_and_replaces_no_record() {
         sleep(50 * SECOND + SECOND / 2).await;
         let earlier = rig.take_calls();
         let changes = earlier.writes.iter().flatten().flat_map(|it| &it.changes);
-        let deleted: Vec<_> = changes.filter(|it| it.1.is_none()).map(|it| it.0).collect();
+        let deleted: Vec<_> = changes
+            .filter(|change| change.1.is_none())
+            .map(|change| change.0)
+            .collect();
         sleep(60 * SECOND).await;
         let later = rig.take_calls();
         assert!(deleted.len() >= 100 && later.reads.len() >= 49);

@@ -55,10 +55,8 @@ fn corrupt_record_is_reported_with_its_key() {
 #[test]
 fn misdirected_write_is_reported_with_its_original_key() {
     let error = read_after_fault(|disk| assert!(disk.misdirect(record_key(1), record_key(3))));
-    let (key, kind) = (
-        record_key(3),
-        CorruptionKind::MisdirectedWrite(record_key(1)),
-    );
+    let key = record_key(3);
+    let kind = CorruptionKind::MisdirectedWrite(record_key(1));
     let Err(JournalError::Corrupt(record)) = error else {
         panic!("expected a corrupt record: {error:?}");
     };

@@ -103,7 +103,8 @@ fn commit_syncs_once_and_rarely_extends_the_file() {
     let disk = FaultyDisk::new(1);
     let mut storage = FileStorage::with_directory(disk.clone(), 16 << 20).unwrap();
     storage.write(put(1, 0, 64)).unwrap();
-    let (syncs, size) = (disk.syncs(), disk.size());
+    let syncs = disk.syncs();
+    let size = disk.size();
     (0..100).for_each(|index| storage.write(put(1, index, 64)).unwrap());
     assert_eq!((disk.syncs(), disk.size()), (syncs + 100, size));
 }
@@ -143,7 +144,8 @@ fn compaction_keeps_up_with_commits_larger_than_a_segment() {
 
 #[tokio::test]
 async fn idle_store_reclaims_space() {
-    let (system, disk) = (System::new("shop"), FaultyDisk::new(1));
+    let system = System::new("shop");
+    let disk = FaultyDisk::new(1);
     let store = JournalStore::open(&system, "journals", disk.open().unwrap());
     let journal = store.await.unwrap().journal("orders");
     for index in 0..100 {

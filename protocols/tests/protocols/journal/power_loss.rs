@@ -27,7 +27,8 @@ fn random_batch(rng: &mut ChaCha8Rng) -> Vec<WriteOp> {
     let count = rng.next_u64() % 4;
     let mut below = |limit: u64| rng.next_u64() % limit;
     let op = |_| {
-        let (journal, index) = (below(20).div_ceil(10), below(8));
+        let journal = below(20).div_ceil(10);
+        let index = below(8);
         if below(5) == 0 {
             let last = key(journal + below(8) / 7, index + below(4));
             return WriteOp::DeleteRange(key(journal, index)..=last);
@@ -69,7 +70,8 @@ impl Run {
                 return false;
             }
         };
-        let (recovered, in_doubt) = (read_all(&mut storage), std::mem::take(&mut self.in_doubt));
+        let recovered = read_all(&mut storage);
+        let in_doubt = std::mem::take(&mut self.in_doubt);
         if recovered != read_all(&mut self.model) {
             self.model.write(in_doubt).expect("the model accepts it");
         }
@@ -241,7 +243,8 @@ fn malformed_sectors_cause_no_panic() {
         let (name, content) = files.iter_mut().nth(position).unwrap();
         let number = below(content.len() / SECTOR);
         let (body, checksum) = content[number * SECTOR..][..SECTOR].split_at_mut(SECTOR - 4);
-        let (start, length) = (below(70), 1 + below(8));
+        let start = below(70);
+        let length = 1 + below(8);
         body[start..][..length].fill([0, 1, 2, 255, below(256) as u8][below(5)]);
         let first = u32::from_str_radix(name.trim_end_matches(".segment"), 16).unwrap_or(0);
         checksum.copy_from_slice(&crc32c::crc32c_append(first + number as u32, body).to_le_bytes());

@@ -36,10 +36,8 @@ fn watcher_is_notified_when_a_node_goes_down() {
         run_cluster(seed, async |cluster| {
             let members = TestMembers::start(cluster).await;
             let ann = members.get("ann");
-            let (greeter, other) = (
-                ann.lookup_greeter("cal").await,
-                ann.lookup_greeter("dot").await,
-            );
+            let greeter = ann.lookup_greeter("cal").await;
+            let other = ann.lookup_greeter("dot").await;
             ann.take_events();
             cluster.kill("cal");
             let start_time = Instant::now();
@@ -125,7 +123,8 @@ fn partitioned_cluster_splits_and_merges_after_healing() {
     for_seeds(0..5, |seed| {
         run_cluster(seed, async |cluster| {
             let members = TestMembers::start(cluster).await;
-            let (minority, majority) = (["ann", "bea"], ["cal", "dot", "eve"]);
+            let minority = ["ann", "bea"];
+            let majority = ["cal", "dot", "eve"];
             let before = members.view("eve").await;
             let other_side = members.get("eve").lookup_greeter("ann").await;
             let same_side = members.get("eve").lookup_greeter("cal").await;

@@ -138,7 +138,8 @@ impl Secret {
 async fn ca_is_replaced_through_a_kubernetes_secret() {
     let lines = Warnings::with_level(Level::INFO);
     let _capture = lines.capture();
-    let (old, new) = (new_ca("old"), new_ca("new"));
+    let old = new_ca("old");
+    let new = new_ca("new");
     let first = issue(&old, "ann", 3000);
     let secret = Secret::new(&first);
     let reloading = secret.load().unwrap().reload_interval(SECOND / 50);

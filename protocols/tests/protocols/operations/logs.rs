@@ -25,7 +25,8 @@ fn snapshots_and_membership_changes_are_logged() {
     run_cluster(1, async |cluster| {
         let replicas = TestReplicas::<Registers>::start(cluster).await;
         let leader = replicas.wait_for_leader().await;
-        let (log, node) = (replicas.log(leader), format!("node={leader}"));
+        let log = replicas.log(leader);
+        let node = format!("node={leader}");
         for _ in 0..25 {
             log.propose(&Command::Add(0, 1)).await.unwrap();
         }

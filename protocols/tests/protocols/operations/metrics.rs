@@ -42,7 +42,8 @@ fn new_recorder() -> Arc<PrometheusRecorder> {
 /// Returns the value of the only series of `greenroom_{name}` that has all of `labels`.
 #[track_caller]
 fn value(recorder: &PrometheusRecorder, name: &str, labels: &[(&str, &str)]) -> f64 {
-    let (text, prefix) = (recorder.handle().render(), format!("greenroom_{name}{{"));
+    let text = recorder.handle().render();
+    let prefix = format!("greenroom_{name}{{");
     let has_labels = |line: &&str| {
         let has = |(key, value): &(&str, &str)| line.contains(&format!("{key}=\"{value}\""));
         line.starts_with(&prefix) && labels.iter().all(has)
@@ -134,7 +135,8 @@ async fn count_sagas(system: System) {
 /// Runs every kind of component on a node with TLS, a peer and a disk, and reports all metrics.
 async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std::error::Error>> {
     let _guard = set_default_local_recorder(recorder);
-    let (ca, system) = (TestCa::new()?, System::new("shop"));
+    let ca = TestCa::new()?;
+    let system = System::new("shop");
     let mut nodes = Vec::new();
     for name in ["ann", "bob"] {
         let node = Node::builder(name, "127.0.0.1:0").tls(ca.issue(name)?.identity());
@@ -153,7 +155,8 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
     let prices = prices.start(&system, store.journal("prices")).await?;
     let sharding = Sharding::builder(node, "shop").coordinator_log(&log);
     let (_, participant) = open_accounts(&system, &NORTH, store.journal("north")).await?;
-    let (journal, config) = (store.journal("teller"), TwoPhaseConfig::default());
+    let journal = store.journal("teller");
+    let config = TwoPhaseConfig::default();
     let coordinator = Coordinator::open(&system, "teller", journal, config).await?;
     let sharding = sharding.start(&system).await?;
     let runtime = EntityRuntime::new(&system, &sharding, Arc::new(CustomStore::default()));
@@ -232,7 +235,8 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
         .lines()
         .filter(|line| line.starts_with("| `greenroom_"));
     let table: String = rows.collect();
-    let (alerted, documented) = (metric_names(&rules), metric_names(&table));
+    let alerted = metric_names(&rules);
+    let documented = metric_names(&table);
     assert!(!alerted.is_empty());
     for name in alerted.union(&documented) {
         // This node does not run these components. Their own tests check their metrics.

@@ -91,7 +91,8 @@ async fn repeated_handshake_failures_are_logged_once_on_each_side() {
             .await
             .unwrap()
     };
-    let (client, server) = (start("client").await, start("server").await);
+    let client = start("client").await;
+    let server = start("server").await;
     for _ in 0..10 {
         client.connect(server.address()).await.unwrap_err();
     }

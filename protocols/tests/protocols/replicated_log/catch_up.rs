@@ -34,12 +34,13 @@ fn run(max_follower_lag: Option<usize>, latency: Option<Duration>) -> ([u64; 2],
         let leader = replicas.wait_for_leader().await;
         let follower = NODES
             .into_iter()
-            .find(|it| *it != leader)
+            .find(|node| *node != leader)
             .expect("three nodes");
         for name in NODES {
             replicas.disk(name).set_latency(LATENCY);
         }
-        let (log, count) = (replicas.log(leader), Cell::new(0));
+        let log = replicas.log(leader);
+        let count = Cell::new(0);
         let clients = join_all((0..32).map(async |_| {
             loop {
                 let command = KvCommand::Put(String::new(), vec![0; 900]);

@@ -128,7 +128,8 @@ async fn commands_apply_once_and_are_visible_on_all_replicas(group: &ReplicaGrou
 async fn isolated_leader_is_fenced_and_catches_up(group: &ReplicaGroup<'_, Registers>) {
     let (index, old_leadership) = wait_for_leader(group).await;
     let fence = |value| old_leadership.fence(value).expect("the lease is valid");
-    let (early, late) = (fence("early"), fence("late"));
+    let early = fence("early");
+    let late = fence("late");
     let mut guard = FenceGuard::new(*early.epoch().scope(), 0);
     assert_eq!(guard.admit(early), Ok("early"));
     group.isolate(index);
@@ -286,11 +287,13 @@ async fn check_singleton(group: &ReplicaGroup<'_, Registers>) {
 /// Checks that a write through one `KvActor` is applied once and is visible through another.
 async fn check_kv_actors(group: &ReplicaGroup<'_, Sessions<KeyValue>>) {
     let start = async |index| {
-        let (system, log) = (group.system(index), group.log(index));
+        let system = group.system(index);
+        let log = group.log(index);
         let store = system.spawn(format!("store-{index}"), move || KvActor::new(log.clone()));
         store.await.expect("the actor starts")
     };
-    let (first_store, second_store) = (start(0).await, start(1).await);
+    let first_store = start(0).await;
+    let second_store = start(1).await;
     let registered = first_store
         .propose(SessionRequest::Open)
         .await
@@ -377,7 +380,8 @@ async fn check_session_tokens(group: &ReplicaGroup<'_, Tracked<Latest>>) {
         assert_eq!(observed, Ok(Some(value)));
     }
 
-    let (follower, limit) = (open(leader + 1), Duration::from_millis(100));
+    let follower = open(leader + 1);
+    let limit = Duration::from_millis(100);
     assert_eq!(read(&follower, Causal, &mut token).await, Ok(Some(24)));
     group.isolate((leader + 1) % 3);
     assert_eq!(open(leader).propose(&mut token, 25).await, Ok(()));

@@ -62,7 +62,8 @@ fn briefly_paused_leader_resumes_its_leader_task() {
     run_cluster(2, async |cluster| {
         let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
         let leader = replicas.wait_for_leader().await;
-        let (log, iterations) = (replicas.log(leader), Cell::new(0));
+        let log = replicas.log(leader);
+        let iterations = Cell::new(0);
         let work = log.while_leading(async |_| {
             loop {
                 iterations.set(iterations.get() + 1);
@@ -310,7 +311,8 @@ fn duplicate_initial_member_is_rejected() {
 fn bootstrap_rejects_even_voter_count() {
     testkit::run(8, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let (store, network) = (store.expect("the store opens"), MemoryNetwork::default());
+        let store = store.expect("the store opens");
+        let network = MemoryNetwork::default();
         let names = ["ann", "bea"];
         let nodes = join_all(names.map(|name| start_node(&system, &network, name))).await;
         let start = |index: usize| {
@@ -361,7 +363,7 @@ fn restarted_follower_gets_the_first_entries_of_a_new_leader_without_a_retransmi
             let [next, restarted] = [0, 1].map(|it| {
                 NODES
                     .into_iter()
-                    .filter(|it| *it != leader)
+                    .filter(|node| *node != leader)
                     .nth(it)
                     .unwrap()
             });
@@ -414,7 +416,8 @@ fn replicas_with_different_timeouts_keep_one_leader_with_a_lease() {
             replicas.add_with_disk(cluster, name, kinds.clone(), MemoryDisk::default(), config)
         });
         join_all(start).await;
-        let (ann, cal) = (replicas.log("ann"), replicas.log("cal"));
+        let ann = replicas.log("ann");
+        let cal = replicas.log("cal");
         replicas.wait_for_leader().await;
         for name in ["cal", NODES[1]] {
             replicas.log(name).resign().await;

@@ -22,7 +22,8 @@ async fn spawn_kv_actor(
     replicas: &TestReplicas<Sessions<KeyValue>>,
     name: &str,
 ) -> Result<ActorRef<KvActorMsg>, SpawnError> {
-    let (log, system) = (replicas.log(name), replicas.system(name));
+    let log = replicas.log(name);
+    let system = replicas.system(name);
     system
         .spawn("store", move || KvActor::new(log.clone()))
         .await
@@ -36,7 +37,8 @@ async fn run_client(
     start_time: Instant,
     is_over: &Cell<bool>,
 ) {
-    let (mut kv, mut client) = (None, None);
+    let mut kv = None;
+    let mut client = None;
     for seq in 1_u64.. {
         // An operation with an unknown outcome can take effect at any later time. The rate is low
         // because many such operations make the linearizability check intractable.
@@ -108,7 +110,8 @@ fn kv_store_is_linearizable_under_random_faults() {
     for_seeds(0..3, |seed| {
         run_cluster(seed, async |cluster| {
             let replicas = TestReplicas::start(cluster).await;
-            let (history, start_time) = (RefCell::new(History::new()), Instant::now());
+            let history = RefCell::new(History::new());
+            let start_time = Instant::now();
             let is_over = Cell::new(false);
             let clients =
                 NODES.map(|name| run_client(&replicas, name, &history, start_time, &is_over));

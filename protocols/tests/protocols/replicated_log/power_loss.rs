@@ -27,7 +27,8 @@ fn acknowledged_writes_survive_power_loss() {
     for_seeds(0..2, |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers, FaultyDisk> = TestReplicas::start(cluster).await;
-            let (mut acknowledged, mut unknown) = (0, 0);
+            let mut acknowledged = 0;
+            let mut unknown = 0;
             for round in 0..12 {
                 let name = NODES[(seed + round) as usize % 3];
                 replicas.disk(name).schedule_power_loss();
@@ -95,7 +96,8 @@ fn replica_that_lost_an_acknowledged_entry_does_not_vote() {
         let replicas: TestReplicas<Registers, FaultyDisk> = TestReplicas::start(cluster).await;
         let leader = replicas.wait_for_leader().await;
         let followers: Vec<_> = NODES.into_iter().filter(|name| *name != leader).collect();
-        let (damaged, behind) = (followers[0], followers[1]);
+        let damaged = followers[0];
+        let behind = followers[1];
         cluster.kill(behind);
         let before = replicas.disk(damaged).files();
         let log = replicas.log(leader);

@@ -18,7 +18,8 @@ struct RunningCluster {
 impl RunningCluster {
     /// Starts the three nodes, each on the journal that `open_journal` returns for its index.
     async fn start(open_journal: impl AsyncFn(&System, usize) -> Journal) -> Self {
-        let (mut systems, mut nodes) = (Vec::new(), Vec::new());
+        let mut systems = Vec::new();
+        let mut nodes = Vec::new();
         for name in NODES {
             let system = System::new(name);
             let node = Node::builder(name, "127.0.0.1:0").start(&system).await;

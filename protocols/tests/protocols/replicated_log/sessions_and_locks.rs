@@ -23,7 +23,9 @@ fn session_applies_each_command_once_under_random_faults() {
     for_seeds(0..2, |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Sessions<Registers>> = TestReplicas::start(cluster).await;
-            let (is_over, acknowledged, unknown) = (Cell::new(false), Cell::new(0), Cell::new(0));
+            let is_over = Cell::new(false);
+            let acknowledged = Cell::new(0);
+            let unknown = Cell::new(0);
             let client = async |name: &str| {
                 while !is_over.get() {
                     sleep(Duration::from_millis(100)).await;
@@ -55,7 +57,8 @@ fn session_applies_each_command_once_under_random_faults() {
                 .read(|sessions| sessions.state_machine().value(1))
                 .await;
             let sum = sum.expect("the cluster has recovered");
-            let (done, unknown) = (acknowledged.get(), unknown.get());
+            let done = acknowledged.get();
+            let unknown = unknown.get();
             assert!(
                 (done..=done + unknown).contains(&sum),
                 "sum is {sum}, but {done} writes were acknowledged and {unknown} are unknown"
@@ -102,7 +105,8 @@ fn compare_and_swap_rejects_stale_version() {
 fn full_session_table_refuses_until_a_session_is_closed_or_idle() {
     run_cluster(1, async |cluster| {
         let replicas: TestReplicas<Sessions<Registers>> = TestReplicas::start(cluster).await;
-        let (ann, bea) = (replicas.log("ann"), replicas.log("bea"));
+        let ann = replicas.log("ann");
+        let bea = replicas.log("bea");
         ann.propose(&SessionRequest::SetLimit(2)).await.unwrap();
         let mut busy = ann.session().await.unwrap();
         let closed = ann.session().await.unwrap();
@@ -112,7 +116,8 @@ fn full_session_table_refuses_until_a_session_is_closed_or_idle() {
         sleep(secs(1)).await;
         let mut idle = bea.session().await.expect("a session was closed");
 
-        let (start_time, mut refused) = (Instant::now(), 1);
+        let start_time = Instant::now();
+        let mut refused = 1;
         let newcomer = loop {
             busy.propose(Command::Add(1, 1)).await.unwrap();
             match bea.session().await {
@@ -141,7 +146,9 @@ fn full_session_table_refuses_until_a_session_is_closed_or_idle() {
 fn cancelled_holder_releases_its_lock() {
     run_cluster(1, async |cluster| {
         let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
-        let (ann, bea, kept) = (replicas.log("ann"), replicas.log("bea"), RefCell::new(None));
+        let ann = replicas.log("ann");
+        let bea = replicas.log("bea");
+        let kept = RefCell::new(None);
         let held = lock::with_lock(&ann, "report", secs(60), async |lease| {
             kept.replace(Some(lease));
             sleep(secs(100)).await;
@@ -168,16 +175,18 @@ fn lock_ttl_out_of_range_is_refused() {
 fn impatient_callers_take_over_from_a_crashed_holder() {
     run_cluster(1, async |cluster| {
         let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
-        let (ann, bea) = (replicas.log("ann"), replicas.log("bea"));
+        let ann = replicas.log("ann");
+        let bea = replicas.log("bea");
         let crash = lock::with_lock(&ann, "report", secs(10), async |_| {
             cluster.kill("ann");
             sleep(secs(1) / 2).await;
         });
         crash.await.expect("the task has run");
-        let (start_time, attempt) = (Instant::now(), || {
+        let start_time = Instant::now();
+        let attempt = || {
             let run = lock::with_lock(&bea, "report", secs(10), async |_| ());
             timeout(secs(3), run)
-        });
+        };
         while attempt().await != Ok(Ok(())) {
             assert!(start_time.elapsed() < secs(20), "no takeover");
         }
@@ -189,7 +198,8 @@ fn impatient_callers_take_over_from_a_crashed_holder() {
 fn lock_is_released_after_an_outage_and_passed_on_promptly() {
     run_cluster(1, async |cluster| {
         let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
-        let (ann, bea) = (replicas.log("ann"), replicas.log("bea"));
+        let ann = replicas.log("ann");
+        let bea = replicas.log("bea");
         let cut_off = async |_| cluster.isolate(&["ann"]);
         let held = lock::with_lock(&ann, "report", secs(600), cut_off);
         held.await.expect("the task has run");
@@ -207,7 +217,8 @@ fn lock_is_renewed_while_its_holder_is_alive() {
     run_cluster(1, async |cluster| {
         let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
         let done = Cell::new(false);
-        let (ann, bea) = (replicas.log("ann"), replicas.log("bea"));
+        let ann = replicas.log("ann");
+        let bea = replicas.log("bea");
         let first = lock::with_lock(&ann, "report", secs(2), async |lease| {
             for _ in 0..200 {
                 sleep(Duration::from_millis(100)).await;
@@ -228,7 +239,8 @@ fn lock_is_exclusive_and_recovers_from_dead_holders() {
     for_seeds(0..1, |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
-            let (start_time, epoch_log) = (Instant::now(), RefCell::new(Vec::new()));
+            let start_time = Instant::now();
+            let epoch_log = RefCell::new(Vec::new());
             let client = async |name: &str| {
                 while start_time.elapsed() < secs(90) {
                     let log = replicas.log(name);

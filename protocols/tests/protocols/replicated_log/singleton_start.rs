@@ -37,7 +37,8 @@ fn elect(lease: &LeaderLease, term: u64) {
 
 fn assert_starts_again_after(interrupt: fn(&LeaderLease, &ActorRef<()>)) {
     testkit::run(1, async |system| {
-        let (lease, instances) = (LeaderLease::new(Instant::now()), Starting::default());
+        let lease = LeaderLease::new(Instant::now());
+        let instances = Starting::default();
         let election = LeaderElection::new(ManualElection(Arc::clone(&lease)));
         elect(&lease, 1);
         let actor = instances.clone();

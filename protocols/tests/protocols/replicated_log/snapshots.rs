@@ -196,10 +196,12 @@ async fn commands_that_wait_for_a_snapshot_are_limited() {
     let _gate = Closed(2);
     let (_, logs) = start_gated::<2>(&["ann"]).await;
     pause();
-    let (log, command) = (&logs[0], "x".repeat(1_000_000));
+    let log = &logs[0];
+    let command = "x".repeat(1_000_000);
     let first = status(log).await.commit_index;
     for accepted in 1..=68 {
-        let (client, command) = (log.clone(), command.clone());
+        let client = log.clone();
+        let command = command.clone();
         tokio::spawn(async move { client.propose(&command).await });
         while status(log).await.commit_index < first + accepted {
             tokio::task::yield_now().await;
@@ -230,10 +232,8 @@ async fn assert_has_keys(log: &ReplicatedLog<KeyValue>, count: u8) {
 /// After 40 MB, the first commands have been evicted from memory, but none has been compacted.
 #[tokio::test(start_paused = true)]
 async fn lagging_follower_gets_evicted_commands_from_the_journal() {
-    let (network, disks) = (
-        MemoryNetwork::default(),
-        NODES.map(|_| MemoryDisk::default()),
-    );
+    let network = MemoryNetwork::default();
+    let disks = NODES.map(|_| MemoryDisk::default());
     let start = |index: usize| {
         let storage = MemoryStorage::with_disk(&disks[index]);
         start::<KeyValue>((&network, &NODES, 10_000), NODES[index], storage)
@@ -364,7 +364,8 @@ async fn count(log: &ReplicatedLog<Count>, command: &str) -> u64 {
 
 #[tokio::test]
 async fn snapshot_from_the_leader_waits_for_the_followers_own() {
-    let (gate, network) = (Closed(3), MemoryNetwork::default());
+    let gate = Closed(3);
+    let network = MemoryNetwork::default();
     let ([(_ann, leader), _bea], (_cal, follower)) =
         start_with_follower::<Gated<3>>(&network, Threaded::new(MemoryStorage::default()), 1).await;
     GATES[3].0.acquire().await.unwrap().forget();
@@ -374,7 +375,8 @@ async fn snapshot_from_the_leader_waits_for_the_followers_own() {
     for _ in 0..72 {
         count(&leader, &large).await;
     }
-    let (ignored, mut total) = (status(&leader).await.last_index, 0);
+    let ignored = status(&leader).await.last_index;
+    let mut total = 0;
     // The leader keeps up to 32 MiB of entries for a follower that answers heartbeats.
     for _ in 0..48 {
         count(&leader, &large).await;
@@ -404,7 +406,9 @@ async fn read_count<const GATE: usize>(log: &ReplicatedLog<Gated<GATE>>) -> u64 
 
 #[tokio::test(start_paused = true)]
 async fn follower_takes_part_in_an_election_while_it_restores_a_snapshot() {
-    let (gate, network, disk) = (Closed(4), MemoryNetwork::default(), MemoryDisk::default());
+    let gate = Closed(4);
+    let network = MemoryNetwork::default();
+    let disk = MemoryDisk::default();
     let ([(ann, leader), (_bea, survivor)], (cal, _)) =
         start_with_follower::<Count>(&network, MemoryStorage::with_disk(&disk), 10_000).await;
     cal.shutdown().await.unwrap();
@@ -430,10 +434,11 @@ async fn follower_takes_part_in_an_election_while_it_restores_a_snapshot() {
 
 #[tokio::test]
 async fn shutdown_does_not_wait_for_a_snapshot_and_loses_no_command() {
-    let (_gate, network, disk) = (Closed(5), MemoryNetwork::default(), MemoryDisk::default());
-    let (group, storage) = ((&network, &["ann"][..], 2), || {
-        Threaded::new(MemoryStorage::with_disk(&disk))
-    });
+    let _gate = Closed(5);
+    let network = MemoryNetwork::default();
+    let disk = MemoryDisk::default();
+    let group = (&network, &["ann"][..], 2);
+    let storage = || Threaded::new(MemoryStorage::with_disk(&disk));
     let (system, log) = start::<Gated<5>>(group, "ann", storage()).await;
     assert_eq!(log.propose(&String::new()).await, Ok(1));
     GATES[5].0.acquire().await.unwrap().forget();

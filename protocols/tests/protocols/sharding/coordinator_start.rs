@@ -49,7 +49,8 @@ fn former_leader_is_not_the_coordinator_however_far_its_start_got() {
             let node = Node::builder("ann", "ann").with_network(&MemoryNetwork::default());
             let node = node.start(&system).await.unwrap();
             let lease = LeaderLease::new(Instant::now());
-            let (store, election) = (SlowStore(Store::new()), ManualElection(Arc::clone(&lease)));
+            let store = SlowStore(Store::new());
+            let election = ManualElection(Arc::clone(&lease));
             let log = ReplicatedLog::from_store(&system, "shards", store, election, 0);
             let sharding = Sharding::builder(&node, "shop").coordinator_log(&log);
             let sharding = sharding.start(&system).await.unwrap();

@@ -32,10 +32,8 @@ fn node_with_failed_disk_gives_up_shards_and_leadership() {
                     .with_network(&network)
                     .start(&system)
                     .await?;
-                let (disk, mut log) = (
-                    MemoryDisk::default(),
-                    ReplicatedLog::builder(&node, "shards"),
-                );
+                let disk = MemoryDisk::default();
+                let mut log = ReplicatedLog::builder(&node, "shards");
                 let store =
                     JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk))
                         .await?;

@@ -92,7 +92,8 @@ types! {
 /// Returns each value that the old release writes, with the value or error text that the new
 /// release must get when it reads it.
 pub(super) fn cases() -> Vec<(Old, Result<New, &'static str>)> {
-    let (amount, time) = (Decimal::new(1999, 2), Duration::new(7, 8));
+    let amount = Decimal::new(1999, 2);
+    let time = Duration::new(7, 8);
     let card = Internal::Card {
         from: [127, 0, 0, 1].into(),
         amount,

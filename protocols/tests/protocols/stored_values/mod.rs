@@ -40,7 +40,8 @@ impl Payload for String {
 fn every_type_and_schema_change_decodes_or_fails_clearly() {
     for (store, record) in STORES {
         for (old, expected) in cases() {
-            let (disk, case) = (MemoryDisk::default(), format!("{old:?} as {store:?}"));
+            let disk = MemoryDisk::default();
+            let case = format!("{old:?} as {store:?}");
             store.run(&disk, Some(old)).expect(&case);
             let read = store.run::<New>(&disk, None);
             match expected {
@@ -161,7 +162,8 @@ impl Shop {
 
 #[test]
 fn nothing_is_compacted_behind_an_unreadable_snapshot() {
-    let (log_disk, entity_disk) = (MemoryDisk::default(), MemoryDisk::default());
+    let log_disk = MemoryDisk::default();
+    let entity_disk = MemoryDisk::default();
     for writes in [250, 0] {
         let in_log = on_disk(&log_disk, async |system, journal_store| {
             let log = open_log::<Refunds>(system, &journal_store).await?;

@@ -66,7 +66,8 @@ impl NewBank {
 #[test]
 fn every_type_and_schema_change_arrives_intact_or_is_refused() {
     testkit::run(1, async |old| {
-        let (network, new) = (MemoryNetwork::default(), System::new("new"));
+        let network = MemoryNetwork::default();
+        let new = System::new("new");
         let server = Node::builder("new", "new")
             .with_network(&network)
             .start(&new)

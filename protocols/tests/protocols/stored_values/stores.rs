@@ -338,10 +338,8 @@ async fn table<T: Payload>(
     journal_store: &JournalStore,
     value: Option<T>,
 ) -> Outcome<T> {
-    let (key, table) = (
-        ParticipantKey::from_static("north"),
-        Arc::new(TransactionalTable::new(journal_store.journal("shop"))),
-    );
+    let key = ParticipantKey::from_static("north");
+    let table = Arc::new(TransactionalTable::new(journal_store.journal("shop")));
     key.open(system, Arc::clone(&table), TwoPhaseConfig::default())
         .await?;
     if value.is_some() {

@@ -70,7 +70,8 @@ impl Bank {
     pub(crate) async fn start(cluster: &TestCluster) -> Self {
         let bank = Self::default();
         for name in NODES {
-            let (bank, disk) = (bank.clone(), MemoryDisk::default());
+            let bank = bank.clone();
+            let disk = MemoryDisk::default();
             let start = async move |system: System, node: NodeBuilder| {
                 let node = node.start(&system).await.expect("the node starts");
                 let membership = Membership::builder(&node)

@@ -40,7 +40,8 @@ impl Nodes {
     async fn start(cluster: &TestCluster) -> Self {
         let nodes = Self::default();
         let start = NODES.map(|name| {
-            let (nodes, disk) = (nodes.clone(), MemoryDisk::default());
+            let nodes = nodes.clone();
+            let disk = MemoryDisk::default();
             let start = async move |system: System, node: NodeBuilder| {
                 nodes.start_node(name, &disk, system, node).await;
             };

@@ -42,10 +42,8 @@ fn tables_on_files_conserve_money_across_crashes() {
     let adjust = |account: &str, cents| Adjust(account.to_owned(), cents);
     run_transfers_with_crashes(&[NORTH, SOUTH], adjust, Duration::from_millis(150), &open);
 
-    let (runtime, system) = (
-        Runtime::new().expect("the runtime starts"),
-        System::new("bank"),
-    );
+    let runtime = Runtime::new().expect("the runtime starts");
+    let system = System::new("bank");
     runtime.block_on(async {
         let store = open_store(&system, &dir).await;
         let mut sums = Vec::new();

@@ -22,7 +22,8 @@ const RUN_DURATION: Duration = Duration::from_secs(60);
 
 #[test]
 fn money_is_conserved_under_random_faults() {
-    let (committed, failed) = (Cell::new(0), Cell::new(0));
+    let committed = Cell::new(0);
+    let failed = Cell::new(0);
     for_seeds(0..12, |seed| {
         run_cluster(seed, async |cluster| {
             let bank = Bank::start(cluster).await;
@@ -38,7 +39,8 @@ fn money_is_conserved_under_random_faults() {
                     if start_time.elapsed() > RUN_DURATION {
                         return;
                     }
-                    let (from, to) = (names[client_id], names[(client_id + round) % 5]);
+                    let from = names[client_id];
+                    let to = names[(client_id + round) % 5];
                     let cents = if round % 2 == 0 { 30 } else { -20 };
                     match bank.transfer(from, to, cents).await {
                         Ok(()) => committed.set(committed.get() + 1),
@@ -61,7 +63,8 @@ fn money_is_conserved_under_random_faults() {
             );
         });
     });
-    let (committed, failed) = (committed.get(), failed.get());
+    let committed = committed.get();
+    let failed = failed.get();
     assert!(
         committed > 1_500 && failed > 150,
         "too few outcomes: {committed} committed, {failed} failed or unknown"
@@ -113,7 +116,8 @@ async fn pay(
     let south = open_accounts(system, &SOUTH, store.journal(2)).await.ok()?;
     let config = TwoPhaseConfig::default();
     let coordinator = Coordinator::open(system, "bank", store.journal(3), config).await;
-    let (coordinator, operation) = (coordinator.ok()?, Adjust("ann".to_owned(), 7));
+    let coordinator = coordinator.ok()?;
+    let operation = Adjust("ann".to_owned(), 7);
     let transfer = coordinator
         .begin()
         .enlist(&NORTH, &operation)
@@ -135,7 +139,8 @@ async fn pay(
 fn transfer_is_atomic_when_the_process_crashes_at_any_write() {
     let mut crashes = 0;
     for (writes, is_durable) in (0..).flat_map(|writes| [(writes, false), (writes, true)]) {
-        let (disk, acknowledged) = (MemoryDisk::default(), Cell::new(0));
+        let disk = MemoryDisk::default();
+        let acknowledged = Cell::new(0);
         let run_process = |writes| {
             crate::fatal::run(writes, async |system| {
                 let storage = MemoryStorage::with_disk(&disk);

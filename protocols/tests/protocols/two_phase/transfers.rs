@@ -26,13 +26,12 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
     min_uptime: Duration,
     open: &impl AsyncFn(&System) -> BankProcess<P>,
 ) {
-    let (committed, [from, to]) = (AtomicU64::new(0), keys);
+    let committed = AtomicU64::new(0);
+    let [from, to] = keys;
     let account = |number| format!("account-{}", number % ACCOUNTS);
     for run in 0..100 {
-        let (runtime, system) = (
-            Runtime::new().expect("the runtime starts"),
-            System::new("bank"),
-        );
+        let runtime = Runtime::new().expect("the runtime starts");
+        let system = System::new("bank");
         let is_last = committed.load(Ordering::Relaxed) >= 1_000;
         let _guard = runtime.enter();
         runtime.block_on(async {

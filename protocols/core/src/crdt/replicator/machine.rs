@@ -281,7 +281,8 @@ impl<K: Clone + Ord, T: Value> Machine for Replicator<K, T> {
     type Output = Output<K>;
 
     fn handle(&mut self, now: Duration, input: Self::Input) {
-        (self.now, self.needs_flush) = (now, true);
+        self.now = now;
+        self.needs_flush = true;
         match input {
             Input::Update {
                 id,
@@ -308,7 +309,8 @@ impl<K: Clone + Ord, T: Value> Machine for Replicator<K, T> {
     }
 
     fn handle_timeout(&mut self, now: Duration) {
-        (self.now, self.needs_flush) = (now, true);
+        self.now = now;
+        self.needs_flush = true;
         self.expire_requests();
         if now >= self.next_tick {
             self.next_tick = now + self.config.retransmit_interval;

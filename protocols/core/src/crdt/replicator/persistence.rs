@@ -94,7 +94,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             }
             self.disk.bytes_since_checkpoint = 0;
         }
-        let (disk, is_checkpoint) = (&mut self.disk, checkpoint.is_some());
+        let disk = &mut self.disk;
+        let is_checkpoint = checkpoint.is_some();
         let deltas = std::mem::take(&mut disk.unwritten);
         disk.unwritten_updates = 0;
         let records = checkpoint.unwrap_or(deltas);

@@ -54,7 +54,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
 
     /// Enters this node's identity into the roster, and replicates the roster.
     pub(super) fn announce(&mut self) {
-        let (node, generation) = (self.replica.node().clone(), self.own_generation());
+        let node = self.replica.node().clone();
+        let generation = self.own_generation();
         self.roster.0.insert(node, generation);
         self.append(self.encode_roster(), None);
     }
@@ -129,7 +130,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         }
         let mut changes = Vec::new();
         for (key, entry) in &self.entries {
-            let (mut prune, mut keep) = (Vec::new(), Vec::new());
+            let mut prune = Vec::new();
+            let mut keep = Vec::new();
             for (replica, is_prunable) in entry.value.replicas() {
                 match is_prunable && round.has_ended(&replica) {
                     true => prune.push(replica),

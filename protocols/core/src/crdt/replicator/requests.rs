@@ -158,7 +158,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             .map_err(|CounterOverflow| ReplicatorError::Invalid(CounterOverflow.to_string()))?;
         let bytes = self.codec.encode_content(entry.content(key, delta));
         let bytes = bytes.map_err(ReplicatorError::Invalid)?;
-        let (size, limit) = (bytes.len(), self.config.max_update_bytes);
+        let size = bytes.len();
+        let limit = self.config.max_update_bytes;
         if size > limit {
             return Err(ReplicatorError::TooLarge { size, limit });
         }
@@ -197,7 +198,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             Awaits::Acks(position) => usize::from(self.is_stored(position)),
             Awaits::Sync(_) => 1,
         };
-        let (mut responded, mut required) = (local, 1);
+        let mut responded = local;
+        let mut required = 1;
         if consistency != CrdtConsistency::Local {
             let nodes = self.nodes();
             let peers = nodes.iter().filter_map(|node| self.peers.get(*node));
@@ -227,7 +229,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         }
         let has_responded = |voter: &&NodeName| {
             let peer = self.peers.get(*voter);
-            *voter == self.replica.node() || peer.is_some_and(|it| request.awaits.is_met_by(it))
+            *voter == self.replica.node() || peer.is_some_and(|peer| request.awaits.is_met_by(peer))
         };
         let responded = self.voters.iter().filter(has_responded).count();
         let required = self.voters.len() / 2 + 1;

@@ -157,7 +157,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             IncomingState::Merged => return Ok(Some(chunk.total)),
             IncomingState::Partial => {}
         }
-        let (total, limit) = (chunk.total, self.config.max_transfer_bytes);
+        let total = chunk.total;
+        let limit = self.config.max_transfer_bytes;
         if total > limit {
             incoming.state = IncomingState::Rejected;
             return Err(format!(
@@ -189,7 +190,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             return;
         };
         outgoing.sent_at = self.now;
-        let (offset, total) = (outgoing.offset, outgoing.bytes.len());
+        let offset = outgoing.offset;
+        let total = outgoing.bytes.len();
         let end = total.min(offset + self.config.chunk_bytes);
         let chunk = Chunk {
             transfer: outgoing.transfer,
@@ -218,7 +220,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
 
     /// Sends new sync requests, and starts a transfer to each idle peer that needs one.
     pub(super) fn flush_streams(&mut self) {
-        let (head, last_sync) = (self.log.head(), self.last_sync);
+        let head = self.log.head();
+        let last_sync = self.last_sync;
         let has_work = |peer: &Peer<K>| {
             let has_data = peer.acked < head || peer.sync_requested > 0;
             peer.sync_sent < last_sync || (has_data && peer.outgoing.is_none())
@@ -243,7 +246,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     }
 
     fn start_transfer(&mut self, peer: &mut Peer<K>) -> Result<(), String> {
-        let (mut batch, head) = (Batch::default(), self.log.head());
+        let mut batch = Batch::default();
+        let head = self.log.head();
         if peer.backlog.is_empty() {
             match peer.cursor.and_then(|at| self.log.since(at, peer.session)) {
                 Some(deltas) => batch.records = deltas,

@@ -81,7 +81,8 @@ impl Probe {
     /// satisfy `is_complete` are all present.
     fn check(&self, is_complete: impl Fn(NodeId) -> bool) {
         let is_required = |id: u64| is_complete(NodeId(id as u32 % 3));
-        let (mut least, mut most) = (0, 0);
+        let mut least = 0;
+        let mut most = 0;
         for op in self.history.iter() {
             match *op {
                 Op::Increment(id) => (least, most) = (least + u64::from(is_required(id)), most + 1),
@@ -242,7 +243,8 @@ impl Scenario {
             (0..3, _) => self.update(node, Op::Increment, consistency),
             (3, _) => {
                 self.last_id += 3;
-                let (id, consistency) = (self.last_id, Majority);
+                let id = self.last_id;
+                let consistency = Majority;
                 self.reads.insert(id, self.acknowledged_by_quorum.clone());
                 self.world.input(node, Input::Read { id, consistency });
             }

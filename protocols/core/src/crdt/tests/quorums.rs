@@ -46,7 +46,8 @@ impl<T: Crdt> Pair<T> {
     /// Starts an update of key 0, and returns its identifier.
     fn update(&mut self, node: usize, op: T::Op, consistency: CrdtConsistency) -> u64 {
         self.last_id += 1;
-        let (id, key) = (self.last_id, 0);
+        let id = self.last_id;
+        let key = 0;
         let update = Input::Update {
             id,
             key,

@@ -4,7 +4,8 @@ use super::*;
 
 #[test]
 fn add_concurrent_with_key_removal_does_not_restore_removed_items() {
-    let (mut first, add) = (OrMap::<u8, OrSet<u8>>::default(), SetOp::Add);
+    let mut first = OrMap::<u8, OrSet<u8>>::default();
+    let add = SetOp::Add;
     first
         .apply(MapOp::Update(0, add(1)), &writer(0, 0))
         .unwrap();
@@ -45,7 +46,9 @@ fn counter_overflow_is_refused() {
 fn pruned_set_does_not_grow_with_the_number_of_departed_nodes() {
     let replica =
         |node| CrdtReplicaId::new(node_name(node), NodeGeneration::new(node as u64, 0, 0));
-    let (survivor, mut pruned, mut sizes) = (replica(1), Pruned::default(), Vec::new());
+    let survivor = replica(1);
+    let mut pruned = Pruned::default();
+    let mut sizes = Vec::new();
     for node in 200..300 {
         pruned = pruned.with(&[replica(node)], &[], [survivor.node()].into_iter());
         sizes.push(postcard::to_allocvec(&pruned).unwrap().len());

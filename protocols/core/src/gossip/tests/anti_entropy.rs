@@ -13,7 +13,8 @@ struct Cost {
 
 /// Starts a sync from `first` to `second` and delivers messages until both are quiet.
 fn run_sync(first: &mut TestNode, second: &mut TestNode) -> Cost {
-    let (mut cost, to) = (Cost::default(), second.gossip.local_member().address);
+    let mut cost = Cost::default();
+    let to = second.gossip.local_member().address;
     first.take_sent();
     second.take_sent();
     first.gossip.start_sync(to);

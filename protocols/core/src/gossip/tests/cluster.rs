@@ -192,7 +192,8 @@ impl Cluster {
         &mut self,
         duration: Duration,
     ) -> Vec<(Duration, usize, MembershipEvent<NodeId>)> {
-        let (checkers, mut events) = (&mut self.checkers, Vec::new());
+        let checkers = &mut self.checkers;
+        let mut events = Vec::new();
         let mut observe = |world: &mut World<Peer>| {
             for (at, node, event) in world.take_events() {
                 checkers[node.index()].observe(world.node(node).boot_count, &event);

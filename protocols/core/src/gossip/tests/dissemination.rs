@@ -141,7 +141,8 @@ fn broadcast_queue_overflows_are_counted() {
 
 #[test]
 fn many_broadcasts_reach_almost_all_nodes_without_duplicates() {
-    let (mut expected_count, mut missed) = (0, 0);
+    let mut expected_count = 0;
+    let mut missed = 0;
     for_seeds(0..4, |seed| {
         let mut cluster = Cluster::new(seed, 12, 0.05);
         let mut expected = BTreeSet::new();

@@ -70,7 +70,8 @@ fn message_from_down_member_is_answered_with_declared_down() {
     node.receive(4, Body::Ping { seq: 1, generation }, Vec::new());
     let (to, message) = node.take_sent().remove(0);
     let digest = node.gossip.table.digest();
-    let (generation, member_count) = (member_id(4).generation, 9);
+    let generation = member_id(4).generation;
+    let member_count = 9;
     assert_eq!(to, 4);
     assert_eq!(
         message.body,
@@ -195,7 +196,8 @@ fn heal_partition(first: u64, first_side: &[u64], second: u64, second_side: &[u6
 
 #[test]
 fn only_the_smaller_partition_rejoins() {
-    let (minority, majority) = ([0, 5, 6], [1, 2, 3, 4]);
+    let minority = [0, 5, 6];
+    let majority = [1, 2, 3, 4];
     for (first, second) in minority
         .iter()
         .flat_map(|first| majority.map(|second| (*first, second)))
@@ -207,7 +209,8 @@ fn only_the_smaller_partition_rejoins() {
 
 #[test]
 fn exactly_one_of_two_equal_partitions_rejoins() {
-    let (odd, even) = ([1, 3, 5], [0, 2, 4]);
+    let odd = [1, 3, 5];
+    let even = [0, 2, 4];
     let mut rejoined = BTreeSet::new();
     for (first, second) in odd
         .iter()

@@ -56,10 +56,8 @@ fn ineligible_node_is_refused_with_the_reason() {
         cluster,
         ..message(3, Body::Gossip)
     };
-    (restarted.from, restarted.updates) = (
-        restarted_member(3).id.clone(),
-        vec![Update::Alive(0, restarted_member(3))],
-    );
+    restarted.from = restarted_member(3).id.clone();
+    restarted.updates = vec![Update::Alive(0, restarted_member(3))];
     node.take_events();
     node.input(Input::Received {
         from: 3,
@@ -126,7 +124,8 @@ fn invalid_config_is_rejected() {
 fn newer_protocol_version_is_refused_even_with_unknown_body() {
     let mut bytes = message(5, Body::Gossip).encode();
     let body = bytes.len() - 2;
-    (bytes[0], bytes[body]) = (PROTOCOL_VERSION + 1, 99);
+    bytes[0] = PROTOCOL_VERSION + 1;
+    bytes[body] = 99;
     let mut node = TestNode::with_peers(3);
     let reason = expect_refused(
         &mut node,

@@ -153,7 +153,8 @@ fn ping_req_is_answered_with_ack_or_nack() {
 fn only_the_addressed_generation_acks_a_ping() {
     let mut node = TestNode::with_peers(3);
     node.take_sent();
-    let (seq, local_generation) = (5, member_id(0).generation);
+    let seq = 5;
+    let local_generation = member_id(0).generation;
     node.receive(
         1,
         Body::Ping {
@@ -202,9 +203,7 @@ fn gossip_targets_are_uniform_despite_many_tombstones() {
         sent.into_iter()
             .for_each(|to| gossip_counts[to as usize] += 1);
     }
-    let (max, total) = (
-        gossip_counts.iter().max().unwrap(),
-        gossip_counts.iter().sum::<i32>(),
-    );
+    let max = gossip_counts.iter().max().unwrap();
+    let total = gossip_counts.iter().sum::<i32>();
     assert!(*max < total / 15, "{max} of {total}: {gossip_counts:?}");
 }

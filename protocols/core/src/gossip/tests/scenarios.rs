@@ -100,7 +100,8 @@ fn degraded_nodes_do_not_bring_healthy_ones_down() {
         for (degraded, other) in
             (0..3).flat_map(|degraded| (3..30).map(move |other| (degraded, other)))
         {
-            let (degraded, other) = (cluster.nodes[degraded], cluster.nodes[other]);
+            let degraded = cluster.nodes[degraded];
+            let other = cluster.nodes[other];
             cluster.world.set_link(degraded, other, link(0.5));
             cluster.world.set_link(other, degraded, link(0.8));
         }
@@ -172,10 +173,8 @@ fn rack_failure_is_reported_in_batched_down_events() {
             MembershipEvent::Down(members) => Some(members.len()),
             _ => None,
         });
-        let (batches, down_members) = (
-            batch_sizes.clone().count(),
-            batch_sizes.by_ref().sum::<usize>(),
-        );
+        let batches = batch_sizes.clone().count();
+        let down_members = batch_sizes.by_ref().sum::<usize>();
         assert_eq!(down_members, 32 * 8);
         assert!(batches < 32 * 3, "too many `Down` events: {batches}");
     });

@@ -123,7 +123,8 @@ fn request_from_a_suspect_is_answered_with_the_suspicion() {
     let mut node = TestNode::with_peers(9);
     node.receive_update(suspect(4, 0, &[1]));
     node.take_sent();
-    let (seq, generation) = (1, member_id(0).generation);
+    let seq = 1;
+    let generation = member_id(0).generation;
     let ping = || Body::Ping { seq, generation };
     node.receive(4, ping(), Vec::new());
     let (to, message) = node.take_sent().remove(0);

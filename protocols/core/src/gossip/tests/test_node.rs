@@ -153,7 +153,8 @@ impl TestNode {
     fn respond_to_probes(&mut self, start: usize) {
         for index in start..self.sent.len() {
             let (to, message) = &self.sent[index];
-            let (to, digest) = (*to, self.gossip.table.digest());
+            let to = *to;
+            let digest = self.gossip.table.digest();
             let response = match message.body {
                 Body::Ping { seq, .. } => Body::Ack { seq, digest },
                 Body::PingReq { seq, .. } => Body::Nack(seq),

@@ -11,7 +11,9 @@ fn hex(bytes: &[u8]) -> String {
 
 #[test]
 fn message_encodings_match_golden_bytes() {
-    let (seq, generation, digest) = (300, NodeGeneration::new(1_000, 0, 5), 7);
+    let seq = 300;
+    let generation = NodeGeneration::new(1_000, 0, 5);
+    let digest = 7;
     let range = |end, summary| SyncRange { end, summary };
     let bodies = [
         (Body::Gossip, "00"),

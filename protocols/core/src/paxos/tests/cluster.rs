@@ -38,7 +38,8 @@ impl Cluster {
 
     /// Runs the simulation for `duration`, checking agreement and validity after every step.
     pub(super) fn run(&mut self, duration: Duration) {
-        let (chosen, proposed) = (&mut self.chosen, self.proposed);
+        let chosen = &mut self.chosen;
+        let proposed = self.proposed;
         self.world.run_with_check(duration, |world, node| {
             let paxos = world.node(node).paxos.as_ref();
             if let Some(value) = paxos.and_then(Paxos::chosen) {

@@ -42,7 +42,8 @@ impl Peer {
             _ => VOTER_LISTS[boot.seed as usize % VOTER_LISTS.len()],
         };
         let voters = list.iter().copied().map(NodeId).collect();
-        let (node, journal_id) = (boot.node, state.journal_id());
+        let node = boot.node;
+        let journal_id = state.journal_id();
         let rng = ChaCha8Rng::seed_from_u64(boot.seed);
         Self {
             register: Register::open(boot.now, node, voters, state, rng),
@@ -158,7 +159,7 @@ impl Run {
         let quorum = self
             .acceptors
             .clone()
-            .and_then(|it| Quorum::majority(it).ok());
+            .and_then(|acceptor| Quorum::majority(acceptor).ok());
         let journals = self.world.nodes().map(|(_, peer)| &peer.id);
         quorum.is_some_and(|quorum| !quorum.is_reached(journals))
     }
@@ -214,7 +215,12 @@ fn voters_learn_the_value_of_a_proposer_that_is_cut_off() {
         // The proposer loses only its outgoing messages, so it can still see a majority accept.
         (0..3).for_each(|voter| run.world.inject(Fault::Clog(NodeId(3), NodeId(voter))));
         run.advance(ms(2_000));
-        let informed = |run: &Run| run.world.nodes().filter(|it| it.1.chosen.is_some()).count();
+        let informed = |run: &Run| {
+            run.world
+                .nodes()
+                .filter(|node| node.1.chosen.is_some())
+                .count()
+        };
         if run.chosen.is_some() {
             unannounced += u32::from(informed(&run) == 1);
             run.advance(ms(30_000));

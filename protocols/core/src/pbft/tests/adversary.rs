@@ -167,8 +167,10 @@ impl Adversary {
             Body::ViewChange(message) => {
                 let mut body = message.body.clone();
                 for certificate in &mut body.prepared {
-                    let (mut vote, view) = (certificate.vote, body.view - 1);
-                    (vote.view, vote.digest) = (view, digest);
+                    let mut vote = certificate.vote;
+                    let view = body.view - 1;
+                    vote.view = view;
+                    vote.digest = digest;
                     *certificate = self.forge_certificate(vote);
                 }
                 Body::ViewChange(Arc::new(self.auth.sign(body)))

@@ -23,9 +23,11 @@ struct Simulation {
 impl Simulation {
     fn new(seed: u64, group: &Group) -> Self {
         let link = Link::datagram(ms(1)..ms(10)).loss(0.04).duplicates(0.02);
-        let (mut world, checker) = (World::new(seed, link), Rc::default());
+        let mut world = World::new(seed, link);
+        let checker = Rc::default();
         for _ in 0..config(group.replicas).members {
-            let (group, checker) = (group.clone(), Rc::clone(&checker));
+            let group = group.clone();
+            let checker = Rc::clone(&checker);
             world.add(move |boot| Peer::open(boot, &group, &checker));
         }
         Self {

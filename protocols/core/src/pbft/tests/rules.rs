@@ -130,10 +130,8 @@ fn invalid_new_views_are_rejected() {
     };
     let mut tampered = view_change(2, 1, vec![certificate(Phase::Prepare, 0, 1, Digest::NULL)]);
     Arc::make_mut(&mut tampered).body.prepared.clear();
-    let (no_quorum, out_of_range) = (
-        "the signers are not a quorum",
-        "a prepared certificate is out of range",
-    );
+    let no_quorum = "the signers are not a quorum";
+    let out_of_range = "a prepared certificate is out of range";
     let usurper = new_view(2, 1, (0..3).map(empty).collect());
     let later = with(view_change(2, 5, Vec::new()));
     let commit = prepared(Phase::Commit, 0, 1);
@@ -155,7 +153,8 @@ fn invalid_new_views_are_rejected() {
 
 #[test]
 fn new_view_requires_the_latest_prepared_request_even_after_a_restart() {
-    let (old, new) = (request(CLIENT, 1, b"a"), request(CLIENT, 2, b"b"));
+    let old = request(CLIENT, 1, b"a");
+    let new = request(CLIENT, 2, b"b");
     let change = |signer, view, request| {
         let digest = key(0).request_digest(Some(request));
         let prepared = certificate(Phase::Prepare, view, 2, digest);
@@ -336,7 +335,8 @@ fn signed_bytes_have_the_released_format() {
 
 #[test]
 fn snapshot_has_the_released_format() {
-    let (mut backup, mut state) = (Backup::open(Vec::new()), 0);
+    let mut backup = Backup::open(Vec::new());
+    let mut state = 0;
     for seq in 1..=3 {
         backup.commit(seq, request(CLIENT, seq, b"a"));
         state = hash(state, b"a");

@@ -80,7 +80,8 @@ impl Cluster {
     /// Adds a node that bootstraps with `members`, or waits to join if that is `None`.
     pub(super) fn add_node(&mut self, members: Option<Configuration>, config: RaftConfig) {
         let durable_seq = Rc::new(Cell::new(0));
-        let (mut journal_id, uses_connections) = (1, self.uses_connections);
+        let mut journal_id = 1;
+        let uses_connections = self.uses_connections;
         let node = self.world.add(move |boot| {
             if boot.disk.is_empty() && durable_seq.get() > 0 {
                 // The disk was wiped, so the node restarts as a new replica.
@@ -101,7 +102,8 @@ impl Cluster {
 
     /// Runs the simulation for `duration`, checking the invariants after every step.
     pub(super) fn run(&mut self, duration: Duration) {
-        let (invariants, mut events) = (&mut self.invariants, Vec::new());
+        let invariants = &mut self.invariants;
+        let mut events = Vec::new();
         self.world.run_with_check(duration, |world, node| {
             invariants.check(world.node(node));
             for event in world.take_events() {

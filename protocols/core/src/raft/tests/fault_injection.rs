@@ -48,7 +48,8 @@ impl Cluster {
     /// Asserts that the cluster completes requests within 5 s and that all members then converge.
     pub(super) fn expect_progress(&mut self) {
         self.restart_halted();
-        let (start, before) = (self.world.now(), self.completed);
+        let start = self.world.now();
+        let before = self.completed;
         while self.completed < before + 3 {
             let elapsed = self.world.now() - start;
             assert!(elapsed < ms(5_000), "no progress after {elapsed:?}");

@@ -77,9 +77,11 @@ fn leader_hands_over_only_if_its_disk_is_slower_than_those_of_the_followers() {
     ] {
         let mut leader = idle_leader();
         leader.auto_persist = false;
-        let (mut to, end) = (None, leader.now + ms(4_000));
+        let mut to = None;
+        let end = leader.now + ms(4_000);
         while to.is_none() && leader.now < end {
-            let (seq, start) = (leader.raft.persisted_seq() + 1, leader.now);
+            let seq = leader.raft.persisted_seq() + 1;
+            let start = leader.now;
             leader.propose(seq, 'a');
             leader.input(Input::Read(0));
             for elapsed in (commit..=write.min(2_000)).step_by(5) {
@@ -115,7 +117,8 @@ fn leader_hands_over_only_to_a_voter_that_it_yields_to() {
 fn voter_that_did_not_take_over_is_not_chosen_again_at_once() {
     let mut leader = idle_leader();
     leader.input(Input::SetHealth(Impaired));
-    let (mut targets, end) = (Vec::new(), leader.now + ms(5_000));
+    let mut targets = Vec::new();
+    let end = leader.now + ms(5_000);
     while leader.now < end {
         respond(&mut leader, [Healthy; 2]);
         targets.extend(successor(&mut leader));

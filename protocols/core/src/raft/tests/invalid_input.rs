@@ -100,7 +100,8 @@ fn refused_proposal_reports_the_reason() {
     );
 
     let mut leader = TestNode::leader(3);
-    let (size, limit) = (2 << 20, 1 << 20);
+    let size = 2 << 20;
+    let limit = 1 << 20;
     let too_large = RequestError::TooLarge { size, limit };
     assert_eq!(leader.expect_refused(propose(size)), too_large);
     // No follower acknowledges, so every proposal stays uncommitted.
@@ -232,7 +233,8 @@ fn entries_out_of_order_are_dropped() {
     let mut node = TestNode::follower(3);
     let mut shuffled = entries(1, 1, "abc");
     shuffled.swap(0, 2);
-    let (prev, leader_commit) = (entry_id(0, 0), 3);
+    let prev = entry_id(0, 0);
+    let leader_commit = 3;
     node.receive_immediate(
         1,
         1,

@@ -66,8 +66,8 @@ impl Invariants {
             assert_eq!(*leader, raft.local_id, "term {term} must have one leader");
             if observed.leader_term == leader_term {
                 // Leader append-only: if the previous last entry is intact, so are earlier ones.
-                let (last_index, term) =
-                    (observed.terms.len() as u64, observed.terms.last().copied());
+                let last_index = observed.terms.len() as u64;
+                let term = observed.terms.last().copied();
                 let is_append_only =
                     last_index <= compacted_index || raft.log.term(last_index) == term;
                 assert!(is_append_only, "a leader must only append to its log");
@@ -91,8 +91,10 @@ impl Invariants {
             "the journal must match the log at the persisted index"
         );
         let previous_commit = std::mem::replace(&mut observed.commit_index, raft.commit_index);
-        (observed.boot_count, observed.leader_term) = (peer.boot_count, leader_term);
-        (observed.term, observed.persisted_index) = (raft.term(), persisted_index);
+        observed.boot_count = peer.boot_count;
+        observed.leader_term = leader_term;
+        observed.term = raft.term();
+        observed.persisted_index = persisted_index;
         self.observed.insert(raft.local_id.clone(), observed);
         self.check_committed_on_quorum(raft);
         for index in previous_commit.max(compacted_index.saturating_sub(1)) + 1..=raft.commit_index
@@ -131,7 +133,8 @@ impl Invariants {
     /// Checks log matching: entries with the same index and term are identical, as are all entries
     /// before them.
     fn check_log_matching(&mut self, raft: &Raft<Command>, observed: &mut ObservedState) {
-        let (compacted, last_index) = (raft.log.compacted(), raft.last_entry_id().index);
+        let compacted = raft.log.compacted();
+        let last_index = raft.last_entry_id().index;
         // The predecessors of a previously observed entry were checked along with it.
         let is_checked = |index: u64| {
             let term = observed.terms.get(index as usize - 1);

@@ -40,7 +40,8 @@ fn lease_is_measured_from_heartbeat_send_time() {
     let mut leader = TestNode::leader(3);
     let expiry = leader.now + RaftConfig::default().lease_duration();
     leader.now += ms(200);
-    let (round, received_index) = (1, 0);
+    let round = 1;
+    let received_index = 0;
     leader.receive_immediate(1, 1, heartbeat_response(round, received_index));
     let extended = Output::Event(Event::LeaseExtended(expiry));
     assert!(leader.take_outputs().contains(&extended));
@@ -52,7 +53,8 @@ fn lease_read_does_not_wait_for_heartbeat_round() {
         let mut leader = TestNode::leader(3);
         leader.raft.config.lease_reads = lease_reads;
         leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
-        let (round, received_index) = (1, 1);
+        let round = 1;
+        let received_index = 1;
         leader.receive_immediate(1, 1, heartbeat_response(round, received_index));
         leader.take_outputs();
         leader.input(Input::Read(9));

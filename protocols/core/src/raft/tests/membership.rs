@@ -97,7 +97,9 @@ fn removed_damaged_leader_refuses_reads_and_proposals() {
         leader.expect_refused(Input::Read(1)),
         RequestError::NotLeader(None)
     );
-    let (id, size, command) = (2, 1, 'a');
+    let id = 2;
+    let size = 1;
+    let command = 'a';
     let error = leader.expect_refused(Input::Propose { id, size, command });
     assert_eq!(error, RequestError::NotLeader(None));
 }

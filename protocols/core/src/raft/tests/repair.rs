@@ -112,10 +112,8 @@ fn log_stays_available_while_no_voter_can_be_repaired() {
             );
         }
         cluster.run(ms(5_000));
-        let (leader, completed) = (
-            cluster.leader().expect("there is a leader"),
-            cluster.completed,
-        );
+        let leader = cluster.leader().expect("there is a leader");
+        let completed = cluster.completed;
         cluster.generate_load(leader, 10);
         cluster.run(ms(2_000));
         assert_eq!(cluster.completed, completed + 10);

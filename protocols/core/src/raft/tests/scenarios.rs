@@ -87,13 +87,15 @@ fn follower_behind_compaction_point_gets_snapshot() {
 #[test]
 fn follower_at_compaction_point_gets_entries_not_snapshot() {
     let mut state = PersistentState::bootstrap(GROUP, replica(0, 1), voters(3));
-    (state.compacted, state.entries) = (entry_id(1, 3), entries(1, 4, "ab"));
+    state.compacted = entry_id(1, 3);
+    state.entries = entries(1, 4, "ab");
     let mut leader = TestNode::from_state(state);
     leader.run_until_pre_candidate();
     leader.receive_immediate(1, 0, ImmediateMessage::PreVoteGranted(1));
     leader.receive_persisted(1, 1, PersistedMessage::VoteGranted);
     leader.take_outputs();
-    let (prev, hint) = (entry_id(1, 5), entry_id(1, 3));
+    let prev = entry_id(1, 5);
+    let hint = entry_id(1, 3);
     leader.receive_immediate(2, 1, ImmediateMessage::AppendRejected { prev, hint });
     match &leader.take_sent()[..] {
         [(to, Body::Immediate(ImmediateMessage::AppendEntries { prev, .. }))] => {
@@ -200,7 +202,8 @@ fn paused_leader_does_not_confirm_reads_with_stale_heartbeats() {
 fn votes_and_acks_are_sent_only_after_persisting() {
     let mut node = TestNode::follower(3);
     node.auto_persist = false;
-    let (last_entry, transfer_seq) = (entry_id(0, 0), None);
+    let last_entry = entry_id(0, 0);
+    let transfer_seq = None;
     node.receive_persisted(
         1,
         1,
@@ -325,7 +328,8 @@ fn follower_with_live_leader_ignores_higher_term_vote_request() {
     let mut node = TestNode::follower(3);
     node.receive_append(1, 1, entry_id(0, 0), "a");
     node.take_sent();
-    let (last_entry, transfer_seq) = (entry_id(6, 9), None);
+    let last_entry = entry_id(6, 9);
+    let transfer_seq = None;
     node.receive_persisted(
         2,
         7,

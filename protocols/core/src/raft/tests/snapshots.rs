@@ -136,7 +136,8 @@ fn evicted_commands_are_loaded_for_a_follower_and_never_accepted_from_a_leader()
     leader.propose(1, 'a');
     leader.propose(2, 'b');
     leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(2));
-    let (index, min_size) = (3, 1);
+    let index = 3;
+    let min_size = 1;
     leader.input(Input::EvictCommands { index, min_size });
     leader.take_outputs();
     leader.receive_persisted(2, 1, PersistedMessage::AppendAccepted(1));
@@ -165,7 +166,9 @@ fn evicted_log_is_kept_longer_for_a_follower_that_is_catching_up() {
         let mut mebibytes = 0;
         while mebibytes == 0 || leader.raft.is_compaction_deferred() && mebibytes < 1_000 {
             mebibytes += 1;
-            let (index, size, command) = (mebibytes + 1, 1 << 20, 'a');
+            let index = mebibytes + 1;
+            let size = 1 << 20;
+            let command = 'a';
             leader.input(Input::Propose {
                 id: index,
                 size,
@@ -199,7 +202,8 @@ fn log_is_kept_for_a_stalled_follower_until_it_stops_answering_heartbeats() {
             leader.input(Input::SnapshotTaken { index, digest });
             for &from in responders {
                 // The leader caps the round at its latest one.
-                let (round, received_index) = (u64::MAX, 1);
+                let round = u64::MAX;
+                let received_index = 1;
                 let response = heartbeat_response(round, received_index);
                 leader.receive_immediate(from, 1, response);
             }
@@ -240,7 +244,9 @@ fn log_is_kept_for_an_absent_follower_if_the_snapshot_is_larger() {
     for (length, compacted) in [(64 << 20, 199), (65 << 20, 136)] {
         let mut leader = TestNode::leader(3);
         for index in 2..=200 {
-            let (id, size, command) = (index, 1 << 20, 'a');
+            let id = index;
+            let size = 1 << 20;
+            let command = 'a';
             leader.input(Input::Propose { id, size, command });
             for follower in [1, 2] {
                 leader.receive_persisted(follower, 1, PersistedMessage::AppendAccepted(index));

@@ -38,7 +38,8 @@ fn admitted_rate_is_within_5_percent_under_fixed_and_shifting_skew() {
                 let admitted = (0..phases as usize)
                     .map(|phase| cluster.total(skewed(load, 4 + phase), secs(shift_every)));
                 let admitted = admitted.sum::<f64>() / phases as f64;
-                let (rate, burst) = (config.permits, config.burst);
+                let rate = config.permits;
+                let burst = config.burst;
                 let case = format!("{rate}/s, burst {burst}, load {load}, shift {shift_every} s");
                 assert_within_5_percent(&case, admitted, 1.0);
                 assert!(cluster.max_excess <= excess_bound(&config), "{case}");

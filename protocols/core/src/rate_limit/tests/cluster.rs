@@ -138,7 +138,8 @@ impl Cluster {
         let mut world = World::new(seed, Link::datagram(ms(1)..ms(10)));
         let calls_per_second = Rc::new(Cell::new([0.0; NODES]));
         for index in 0..NODES {
-            let (config, load) = (config.clone(), Rc::clone(&calls_per_second));
+            let config = config.clone();
+            let load = Rc::clone(&calls_per_second);
             world.add(move |boot| {
                 let members = (0..NODES).map(name).collect();
                 let machine = RateLimitNode::new(name(index), config.clone(), members, boot.now);

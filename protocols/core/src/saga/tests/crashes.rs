@@ -11,7 +11,8 @@ fn run_with_crash(
     crash_point: usize,
 ) -> (SagaOutcome, usize) {
     let mut receivers = Receivers::new(graph, scripts);
-    let (mut journal, mut points) = (Vec::new(), 0);
+    let mut journal = Vec::new();
+    let mut points = 0;
     let config = SagaConfig {
         steps: StepConfig {
             max_attempts: 3,

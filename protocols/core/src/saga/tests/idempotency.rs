@@ -49,7 +49,8 @@ fn finished_sagas_are_pruned_and_rejected_as_stale() {
 #[test]
 fn executor_with_stale_epoch_is_rejected() {
     let mut table = IdempotencyTable::<u8>::default();
-    let (old, new) = (key(1, 1, 2, &[1]), key(1, 2, 2, &[1]));
+    let old = key(1, 1, 2, &[1]);
+    let new = key(1, 2, 2, &[1]);
     assert_eq!(block_on(table.execute_once(&new, ready(Ok(7)))), Ok(7));
     let release = |room| {
         ready(if room == Some(7) {
@@ -75,7 +76,8 @@ fn executor_with_stale_epoch_is_rejected() {
 #[test]
 fn semantic_lock_excludes_other_sagas() {
     let mut locks = SemanticLocks::default();
-    let (first, second) = (key(1, 1, 2, &[1]), key(2, 1, 3, &[1, 2]));
+    let first = key(1, 1, 2, &[1]);
+    let second = key(2, 1, 3, &[1, 2]);
     assert_eq!(locks.try_lock("room 7", &first), Ok(()));
     assert_eq!(locks.try_lock("room 7", &first), Ok(()));
     let error = locks.try_lock("room 7", &second).expect_err("lock is held");

@@ -140,7 +140,8 @@ fn exhausted_compensation_is_stuck_until_resumed() {
 
 #[test]
 fn retry_has_jitter_and_is_never_earlier_than_the_receiver_asks() {
-    let (ms, year) = (Duration::from_millis, Duration::from_secs(365 * 86_400));
+    let ms = Duration::from_millis;
+    let year = Duration::from_secs(365 * 86_400);
     for (retry_after, random, expected) in [
         (ms(0), 0, ms(50)),
         (ms(0), 3 << 30, ms(125)),
@@ -148,7 +149,8 @@ fn retry_has_jitter_and_is_never_earlier_than_the_receiver_asks() {
         (ms(1_000), 3 << 30, ms(1_500)),
         (Duration::MAX, 0, year + ms(50)),
     ] {
-        let (mut saga, step) = (trip(&SagaConfig::default()), 0);
+        let mut saga = trip(&SagaConfig::default());
+        let step = 0;
         let delay = Input::DelayRetry {
             step,
             retry_after,

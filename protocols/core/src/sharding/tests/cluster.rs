@@ -162,7 +162,8 @@ impl Cluster {
     /// Checks that a coordinator that started now would wait for every node that trusts its copy of
     /// the shard owners.
     fn check_leases_are_recorded(&self) {
-        let (now, recorded) = (self.world.now(), self.shard_map.longest_lease());
+        let now = self.world.now();
+        let recorded = self.shard_map.longest_lease();
         for (node, (_, expiry)) in &self.claims {
             let knows_owners = self.world.node(*node).region.actor_types().next().is_some();
             assert!(

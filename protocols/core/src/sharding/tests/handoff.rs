@@ -40,7 +40,8 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
 /// Like [`run_with_faults`], but nodes keep restarting with a short or a long lease.
 fn run_with_mixed_leases(seed: u64, faults: &Schedule) -> Coverage {
     let durations = [ms(1_000), ms(9_000)];
-    let (mut cluster, mut rng) = (Cluster::new(seed, 5, 0.05), SeededRng::new(seed));
+    let mut cluster = Cluster::new(seed, 5, 0.05);
+    let mut rng = SeededRng::new(seed);
     let mut coverage = Coverage::default();
     cluster.world.apply_schedule(faults);
     for _ in 0..20 {

@@ -256,7 +256,8 @@ fn release_of_another_epoch_is_ignored() {
     let mut region = ShardRegion::new(ms(0), 1, 1, test_config());
     region.handle(ms(0), RegionInput::Granted(1, grant(2)));
     for epoch in [1, 3] {
-        let (actor_type, shard) = (CART.to_owned(), 0);
+        let actor_type = CART.to_owned();
+        let shard = 0;
         region.handle(
             ms(0),
             RegionInput::Released {

@@ -66,7 +66,8 @@ impl Cluster {
     /// Briefly crashes the node that executes simulation step `step`. Returns `false` if the run
     /// has fewer steps.
     pub(super) fn crash_after(&mut self, step: u64) -> bool {
-        let (mut steps, mut crash) = (0, None);
+        let mut steps = 0;
+        let mut crash = None;
         self.world.run_with_check(ms(500), |world, node| {
             steps += 1;
             if steps == step {

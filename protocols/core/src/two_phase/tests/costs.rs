@@ -53,7 +53,9 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
             )
         })
         .collect();
-    let (mut messages, mut forced, mut decided) = (0, 0, None);
+    let mut messages = 0;
+    let mut forced = 0;
+    let mut decided = None;
     coordinator.handle(
         ms(0),
         CoordinatorInput::Begin {

@@ -164,7 +164,8 @@ impl Peer {
                         let ParticipantRecord::Finished(id, outcome) = &record else {
                             unreachable!("`Finish` always carries a `Finished` record")
                         };
-                        let (id, outcome) = (id.clone(), *outcome);
+                        let id = id.clone();
+                        let outcome = *outcome;
                         self.persist(StoredRecord::Participant(record));
                         let on_persisted =
                             is_forced.then(|| ParticipantInput::Finished(id.clone()));
@@ -190,10 +191,8 @@ impl Peer {
         participant_record: ParticipantRecord<NodeId>,
         vote: Vote,
     ) {
-        let (id, is_one_phase) = (
-            participant_record.id().clone(),
-            matches!(participant_record, ParticipantRecord::Finished(..)),
-        );
+        let id = participant_record.id().clone();
+        let is_one_phase = matches!(participant_record, ParticipantRecord::Finished(..));
         if vote == Vote::Yes {
             self.persist(StoredRecord::Participant(participant_record));
             if !is_one_phase {

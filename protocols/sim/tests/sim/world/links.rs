@@ -38,7 +38,8 @@ fn stream_delivers_in_order_despite_stalls() {
 #[test]
 fn reset_drops_in_flight_messages_and_notifies_both_ends() {
     let mut pair = Pair::connected(3, Link::stream(ms(10)..ms(10)));
-    let (a, b) = (pair.a, pair.b);
+    let a = pair.a;
+    let b = pair.b;
     pair.send([1]);
     pair.world.run(ms(5));
     pair.world.inject(Fault::ConnectionReset(a, b));
@@ -86,8 +87,10 @@ fn clogged_link_drops_datagrams_and_delays_streams() {
 #[test]
 fn stream_opens_once_both_directions_are_unblocked() {
     let mut pair = Pair::new(5, Link::stream(ms(1)..ms(2)));
-    let (a, b) = (pair.a, pair.b);
-    let (forward, back) = (Fault::Clog(a, b), Fault::Clog(b, a));
+    let a = pair.a;
+    let b = pair.b;
+    let forward = Fault::Clog(a, b);
+    let back = Fault::Clog(b, a);
     pair.world.inject(forward.clone());
     pair.world.inject(back.clone());
     pair.world.input(a, ScriptedInput::Perform(Effect::Open(b)));
@@ -102,7 +105,8 @@ fn stream_opens_once_both_directions_are_unblocked() {
 #[test]
 fn blocked_messages_are_dropped_when_the_stream_is_reset() {
     let mut pair = Pair::connected(8, Link::stream(ms(1)..ms(2)));
-    let (a, b) = (pair.a, pair.b);
+    let a = pair.a;
+    let b = pair.b;
     let clog = Fault::Clog(a, b);
     pair.world.inject(clog.clone());
     pair.send([1]);

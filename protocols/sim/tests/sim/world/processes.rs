@@ -28,7 +28,8 @@ fn crash_loses_timers_and_messages_until_restart() {
 #[test]
 fn crash_closes_streams_and_notifies_peers() {
     let mut pair = Pair::connected(2, Link::stream(ms(1)..ms(2)));
-    let (a, b) = (pair.a, pair.b);
+    let a = pair.a;
+    let b = pair.b;
     let crash = Fault::Crash(b);
     pair.world.inject(crash.clone());
     pair.world.run(ms(10));
@@ -117,8 +118,10 @@ fn node_resumes_after_last_pause_and_fires_overdue_timers() {
 #[test]
 fn restarted_node_receives_nothing_meant_for_previous_boot() {
     let mut pair = Pair::connected(7, Link::stream(ms(1)..ms(2)));
-    let (a, b) = (pair.a, pair.b);
-    let (clog, crash) = (Fault::Clog(a, b), Fault::Crash(a));
+    let a = pair.a;
+    let b = pair.b;
+    let clog = Fault::Clog(a, b);
+    let crash = Fault::Crash(a);
     pair.world.inject(Fault::ConnectionReset(a, b));
     pair.world.inject(clog.clone());
     pair.world.input(a, ScriptedInput::Perform(Effect::Open(b)));

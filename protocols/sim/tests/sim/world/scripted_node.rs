@@ -92,7 +92,8 @@ pub(crate) struct Pair {
 impl Pair {
     pub(crate) fn new(seed: u64, link: Link) -> Self {
         let mut world = World::new(seed, link);
-        let (a, b) = (world.add(ScriptedNode::new), world.add(ScriptedNode::new));
+        let a = world.add(ScriptedNode::new);
+        let b = world.add(ScriptedNode::new);
         Self { world, a, b }
     }
 
@@ -109,7 +110,8 @@ impl Pair {
     }
 
     pub(crate) fn connect(&mut self) {
-        let (a, b) = (self.a, self.b);
+        let a = self.a;
+        let b = self.b;
         self.world.input(a, ScriptedInput::Perform(Effect::Open(b)));
         self.world.run(ms(100));
         assert_eq!(
