@@ -116,7 +116,8 @@ impl Cluster {
     ) -> impl Future<Output = Result<ReplicatedLog<A>, ClusterError>> + Clone + Send + Sync + use<A>
     {
         self.registry().start_in_background("log", name);
-        let (cluster, name) = (self.clone(), name.to_owned());
+        let cluster = self.clone();
+        let name = name.to_owned();
         let start = async move {
             let log = cluster.log(&name).await;
             if let Err(error) = &log
@@ -378,7 +379,8 @@ impl Cluster {
             let factory = monitor::singleton(self.0.config.monitor.clone(), name, factory);
             self.registry()
                 .inspect(|inspector| inspector.singleton(name, &election));
-            let (system, actor_name) = (self.system().clone(), format!("singleton-{name}"));
+            let system = self.system().clone();
+            let actor_name = format!("singleton-{name}");
             self.tasks().spawn("singleton", async move {
                 match election.singleton(&system, &actor_name, factory).await {
                     Ok(()) | Err(SpawnError::ShuttingDown) => {}
@@ -775,9 +777,11 @@ impl Cluster {
 /// After a restart, the known owners may all be processes that have exited. So a node that
 /// `takes_shards` also waits for its first one, but no longer than their leases can last.
 fn first_shard_check(sharding: Sharding, actor_type: &str, takes_shards: bool) -> Check {
-    let (actor_type, served_at) = (actor_type.to_owned(), Mutex::new(None));
+    let actor_type = actor_type.to_owned();
+    let served_at = Mutex::new(None);
     Arc::new(move || {
-        let (mut served_at, now) = (served_at.lock(), Instant::now());
+        let mut served_at = served_at.lock();
+        let now = Instant::now();
         if !takes_shards || sharding.local_shard_count(&actor_type) > 0 {
             *served_at = Some(now);
         }

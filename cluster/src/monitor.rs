@@ -191,7 +191,8 @@ impl NodeMonitor {
     /// If a committed entry is lost, a later leader reuses its index. Its term is higher, unless
     /// the record of the terms is lost too.
     pub(crate) fn log(&self, name: &str) -> impl Fn(u64, u64, &[u8]) + Send + Sync + use<> {
-        let (this, name) = (self.clone(), name.to_owned());
+        let this = self.clone();
+        let name = name.to_owned();
         move |index, term, command| {
             let mut state = this.monitor.state.lock();
             let entries = state.entries.entry(name.clone()).or_default();
@@ -218,7 +219,8 @@ impl NodeMonitor {
             && !Arc::ptr_eq(&previous.process, &process)
             && previous.is_active()
         {
-            let (first, second) = (&previous.process.node, &process.node);
+            let first = &previous.process.node;
+            let second = &process.node;
             let violation =
                 format!("{actor} was activated on {second} while {first} has its lease");
             self.monitor.report(violation);
@@ -323,9 +325,12 @@ impl EntityStore for MonitoredEntityStore {
             self.1.reach_store().await?;
             let results = self.0.claim(entity_type, shard_count, claims).await?;
             for ((shard, _), result) in claims.iter().zip(&results) {
-                if let (Ok(stored), Some(last)) =
-                    (result, acknowledged.as_ref().and_then(|it| it.get(shard)))
-                {
+                if let (Ok(stored), Some(last)) = (
+                    result,
+                    acknowledged
+                        .as_ref()
+                        .and_then(|acknowledged| acknowledged.get(shard)),
+                ) {
                     self.1
                         .monitor
                         .check_shard(entity_type, *shard, *last, *stored);

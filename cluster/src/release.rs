@@ -71,7 +71,10 @@ impl CheckedNode for ThisNode<'_> {
     fn members(&self) -> BoxFuture<'_, Result<BTreeSet<String>, Failure>> {
         Box::pin(async {
             let members = self.cluster.membership().members().await?;
-            Ok(members.iter().map(|it| it.id.name.to_string()).collect())
+            Ok(members
+                .iter()
+                .map(|member| member.id.name.to_string())
+                .collect())
         })
     }
 

@@ -106,7 +106,8 @@ pub(super) async fn guard(
     if !access.token.is_in(request.headers()) {
         return access.reject(client);
     }
-    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let method = request.method().clone();
+    let uri = request.uri().clone();
     let is_privileged = method != Method::GET;
     if is_privileged && !access.allow_writes {
         tracing::warn!(%client, %method, %uri, "admin write refused");

@@ -31,7 +31,8 @@ pub fn record_to_json(bytes: &[u8]) -> Value {
 }
 
 fn other_record(bytes: &[u8], levels: usize) -> Value {
-    let (mut values, mut rest) = (Vec::new(), bytes);
+    let mut values = Vec::new();
+    let mut rest = bytes;
     for _ in 0..MAX_ATTEMPTS {
         let Some(start) = rest.windows(HEADER.len()).position(|it| it == HEADER) else {
             break;
@@ -94,7 +95,8 @@ fn item(decoder: &mut Decoder<'_>, levels: usize) -> Option<Value> {
             }
         }
         Type::Array | Type::ArrayIndef => {
-            let (mut length, mut items) = (decoder.array().ok()?, Vec::new());
+            let mut length = decoder.array().ok()?;
+            let mut items = Vec::new();
             while has_next(decoder, &mut length)? {
                 items.push(item(decoder, levels)?);
             }
@@ -112,7 +114,8 @@ fn item(decoder: &mut Decoder<'_>, levels: usize) -> Option<Value> {
 
 /// Converts a map to an object, or to an array of pairs if it has a key that is not a string.
 fn map(decoder: &mut Decoder<'_>, levels: usize) -> Option<Value> {
-    let (mut length, mut pairs) = (decoder.map().ok()?, Vec::new());
+    let mut length = decoder.map().ok()?;
+    let mut pairs = Vec::new();
     while has_next(decoder, &mut length)? {
         pairs.push([item(decoder, levels)?, item(decoder, levels)?]);
     }

@@ -17,7 +17,7 @@ pub(super) async fn start(State(cluster): State<Cluster>) -> ApiResult<NodeStatu
             let node = &own.node;
             Err(ApiError::refused(format!("cannot drain {node}: {what}")))
         };
-        let mut others = survey.nodes.values().filter(|it| it.node != own.node);
+        let mut others = survey.nodes.values().filter(|node| node.node != own.node);
         if own.shards > 0 && !others.any(|other| other.accepts_shards) {
             return refuse("no other running node accepts shards; start or undrain one".to_owned());
         }

@@ -49,7 +49,8 @@ pub(super) async fn list(
     let runtime = runtime(&cluster).await?;
     // The extra one shows whether the listing is complete.
     let items = runtime.parked_after(options.after.as_deref(), limit + 1);
-    let (mut items, mut warnings) = (items.await.map_err(api_error)?, Vec::new());
+    let mut items = items.await.map_err(api_error)?;
+    let mut warnings = Vec::new();
     if items.len() > limit {
         items.truncate(limit);
         warnings.push(format!(

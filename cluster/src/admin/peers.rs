@@ -80,7 +80,8 @@ impl<'a> Peers<'a> {
             false => CHANGE_TIMEOUT,
         };
         let exchange = async {
-            let (local, own_agent) = (self.cluster.node(), &self.cluster.registry().admin.agent);
+            let local = self.cluster.node();
+            let own_agent = &self.cluster.registry().admin.agent;
             let agent = match own_agent.get().filter(|_| node == local.name()) {
                 Some(agent) => agent.clone(),
                 None => {
@@ -130,7 +131,8 @@ impl<'a> Peers<'a> {
         let mut results = stream::iter(nodes)
             .map(query)
             .buffer_unordered(MAX_CONCURRENT_QUERIES);
-        let (mut responses, mut errors) = (BTreeMap::new(), Vec::new());
+        let mut responses = BTreeMap::new();
+        let mut errors = Vec::new();
         while let Some((node, result)) = results.next().await {
             match result {
                 Ok(response) => drop(responses.insert(node, response)),

@@ -285,7 +285,8 @@ fn next_step(
     goal: Goal,
 ) -> Result<Option<Step>, ApiError> {
     let refuse = |problem| Err(ApiError::refused(format!("{node} {problem}")));
-    let (log, from) = (name.to_owned(), status.members.clone());
+    let log = name.to_owned();
+    let from = status.members.clone();
     let mut to = from.clone();
     match (goal, from.get(node)) {
         (Goal::Leader, _) if status.leader.as_deref() == Some(node) => return Ok(None),

@@ -179,7 +179,9 @@ pub struct EntityEvent {
 
 pub(super) fn unix_millis(time: SystemTime) -> u64 {
     let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH);
-    since_epoch.map_or(0, |it| it.as_millis().try_into().unwrap_or(u64::MAX))
+    since_epoch.map_or(0, |since_epoch| {
+        since_epoch.as_millis().try_into().unwrap_or(u64::MAX)
+    })
 }
 
 /// A transaction for which a participant has voted yes and awaits the decision.

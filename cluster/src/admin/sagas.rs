@@ -92,7 +92,8 @@ pub(super) async fn list_local(
 ) -> ApiResult<Listing<UnfinishedSaga>> {
     let sagas = local(&cluster, &name)?;
     let all = sagas.in_flight().await;
-    let (mut all, mut warnings) = (all.map_err(ApiError::unavailable)?, Vec::new());
+    let mut all = all.map_err(ApiError::unavailable)?;
+    let mut warnings = Vec::new();
     // Those that need an operator come first, so that the limit does not hide them.
     all.sort_by_key(|it| {
         (
@@ -200,10 +201,8 @@ pub(super) async fn timeline(
     Query(Selection { id }): Query<Selection>,
 ) -> ApiResult<SagaTimeline> {
     let peers = Peers::of(&cluster).await;
-    let (node, uri) = (
-        host_of(&peers, &name).await?,
-        format!("/peer/sagas/{name}/timeline"),
-    );
+    let node = host_of(&peers, &name).await?;
+    let uri = format!("/peer/sagas/{name}/timeline");
     peers.call(&node, Method::GET, &uri, &id).await.map(Json)
 }
 

@@ -63,7 +63,8 @@ pub(crate) async fn start(
     let agent = peers::publish(cluster, routes::for_peers(cluster)).await;
     agent.map_err(|error| ClusterError::start("the admin agent", error))?;
     if let Some(server) = server {
-        let (address, tls) = (server.address, server.tls.is_some());
+        let address = server.address;
+        let tls = server.tls.is_some();
         cluster.registry().admin.address.get_or_init(|| address);
         tracing::info!(%address, tls, "admin API listening");
         let serve = server.run(routes::for_clients(cluster));
@@ -120,10 +121,8 @@ impl Server {
             .layer(DefaultBodyLimit::max(MAX_REQUEST_SIZE))
             .layer(from_fn_with_state(Arc::clone(&self.access), guard));
         let mut connections = Connections::default();
-        let (mut retry, mut warnings) = (
-            Retry::polling(ACCEPT_RETRY_DELAY),
-            WarningLimiter::default(),
-        );
+        let mut retry = Retry::polling(ACCEPT_RETRY_DELAY);
+        let mut warnings = WarningLimiter::default();
         loop {
             let (stream, client) = match self.listener.accept().await {
                 Ok(connection) => connection,
@@ -144,7 +143,8 @@ impl Server {
                 access: Arc::clone(&self.access),
                 has_token: AtomicBool::new(false),
             });
-            let (routes, served) = (routes.clone(), Arc::clone(&caller));
+            let routes = routes.clone();
+            let served = Arc::clone(&caller);
             let Some(tls) = &mut self.tls else {
                 connections.spawn(caller, serve(stream, served, routes));
                 continue;

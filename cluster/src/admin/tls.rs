@@ -61,7 +61,8 @@ impl ServerTls {
     pub(super) async fn acceptor(&mut self) -> TlsAcceptor {
         if self.loaded_at.elapsed() >= RELOAD_INTERVAL {
             self.loaded_at = Instant::now();
-            let (files, identity) = (self.files.clone(), self.identity.clone());
+            let files = self.files.clone();
+            let identity = self.identity.clone();
             // The node reloads the same files, and warns if they are unusable.
             if let Ok(Ok(acceptor)) = spawn_blocking(move || load(&files, &identity)).await {
                 self.acceptor = acceptor;
@@ -74,7 +75,8 @@ impl ServerTls {
 /// Fails unless the node accepts `files` too, so that a bad renewal does not lock out the operator.
 fn load(files: &[PathBuf; 3], identity: &TlsIdentity) -> Result<TlsAcceptor, Failure> {
     let [chain, key, ca] = files.each_ref().map(|path| read_file(path, MAX_FILE_SIZE));
-    let (chain, key) = (chain?, key?);
+    let chain = chain?;
+    let key = key?;
     if identity.rotate(&TlsIdentity::from_pem(&chain, &key, ca?)?)? {
         // The node's next reload finds no change, and does not log this.
         tracing::info!(path = %files[0].display(), "TLS credentials reloaded");

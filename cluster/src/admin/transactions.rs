@@ -81,7 +81,9 @@ pub(super) async fn list(State(cluster): State<Cluster>) -> ApiResult<Listing<In
 pub(super) async fn list_local(
     State(cluster): State<Cluster>,
 ) -> Json<Listing<InDoubtTransaction>> {
-    let (node, mut items, mut warnings) = (cluster.node().name(), Vec::new(), Vec::new());
+    let node = cluster.node().name();
+    let mut items = Vec::new();
+    let mut warnings = Vec::new();
     let participants = cluster.registry().admin.participants.lock().clone();
     for (name, participant) in participants {
         let all = participant.list().await.unwrap_or_else(|error| {
@@ -97,7 +99,7 @@ pub(super) async fn list_local(
                 other_participants: it
                     .other_participants
                     .iter()
-                    .map(|it| (**it).to_owned())
+                    .map(|participant| (**participant).to_owned())
                     .collect(),
                 locks: it.locks,
                 recorded: None,
@@ -116,7 +118,8 @@ pub(super) async fn resolve(
     State(cluster): State<Cluster>,
     Query(request): Query<Resolution>,
 ) -> ApiResult<Listing<String>> {
-    let (id, decision) = (parse_id(&request.id)?, request.decision);
+    let id = parse_id(&request.id)?;
+    let decision = request.decision;
     let unverified = match recorded_decisions(&cluster, vec![id.clone()])
         .await
         .as_deref()
@@ -143,7 +146,8 @@ pub(super) async fn resolve(
     }
     let peers = Peers::of(&cluster).await;
     let nodes: Vec<_> = peers.addresses.keys().cloned().collect();
-    let (peers, request) = (&peers, &request);
+    let peers = &peers;
+    let request = &request;
     let calls = nodes.into_iter().map(|node| async move {
         let call = peers.call::<Listing<String>>(&node, Method::POST, PEER_ROUTE, request);
         call.await.map_err(|error| error.1)
@@ -160,7 +164,9 @@ pub(super) async fn resolve_local(
     State(cluster): State<Cluster>,
     Json(request): Json<Resolution>,
 ) -> ApiResult<Listing<String>> {
-    let (id, mut items, mut warnings) = (parse_id(&request.id)?, Vec::new(), Vec::new());
+    let id = parse_id(&request.id)?;
+    let mut items = Vec::new();
+    let mut warnings = Vec::new();
     let participants = cluster.registry().admin.participants.lock().clone();
     for (name, participant) in participants {
         let result = match participant.list().await {

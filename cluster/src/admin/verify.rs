@@ -35,7 +35,7 @@ pub(super) async fn results(State(cluster): State<Cluster>) -> Json<Vec<LogVerif
         node: cluster.node().name().to_owned(),
         log,
         bytes: result.clone().and_then(Result::ok),
-        error: result.and_then(|it| Some(it.err()?.to_string())),
+        error: result.and_then(|result| Some(result.err()?.to_string())),
     });
     Json(logs.collect())
 }

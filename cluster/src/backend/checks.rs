@@ -19,10 +19,8 @@ use crate::node::Check;
 
 impl Backend {
     pub(super) fn add_local_checks(&self) {
-        let (health, stores) = (
-            &self.providers.local.registry.health,
-            &self.providers.stores,
-        );
+        let health = &self.providers.local.registry.health;
+        let stores = &self.providers.stores;
         for (name, store) in [("replicated", &stores.replicated), ("local", &stores.local)] {
             health.add_check(disk_check(name, store, health.config.max_disk_latency));
         }
@@ -39,7 +37,8 @@ impl Backend {
         }
         let needs_check = AtomicBool::new(false);
         let store = Arc::new(CheckedStore { store, needs_check });
-        let (health, checked) = (&self.providers.local.registry.health, Arc::clone(&store));
+        let health = &self.providers.local.registry.health;
+        let checked = Arc::clone(&store);
         let limit = health.config.timeout;
         health.add_check(Arc::new(move || Arc::clone(&checked).check(limit).boxed()));
         store

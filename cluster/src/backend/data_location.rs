@@ -200,7 +200,8 @@ impl Backend {
     }
 
     async fn retry_data_location(&self, should_record: bool) -> Result<(), ClusterError> {
-        let (providers, local) = (&self.providers, &self.providers.local);
+        let providers = &self.providers;
+        let local = &self.providers.local;
         let check = async {
             // The event log is enough, and the other services may take longer to start.
             let store = match select(pin!(self.services()), pin!(providers.events.wait())).await {

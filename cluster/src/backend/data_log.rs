@@ -64,7 +64,8 @@ impl<A: StateMachine> DataLog<A> {
         id: LogId<'static>,
         shards: &ShardLog,
     ) -> Result<LogProxy<A>, Failure> {
-        let (local, name) = (&providers.local, id.name());
+        let local = &providers.local;
+        let name = id.name();
         let proxy = LogProxy::new(&local.node, name, raft(shards).group());
         let mut this = Self {
             providers: Arc::clone(providers),
@@ -79,7 +80,8 @@ impl<A: StateMachine> DataLog<A> {
             this.start_replica(&voters(&status(shards).await)).await?;
         }
         this.follow_role().await?;
-        let (shards, checked) = (shards.clone(), proxy.clone());
+        let shards = shards.clone();
+        let checked = proxy.clone();
         let health = &local.registry.health;
         let limit = health.config.timeout;
         let check = move || check(name, shards.clone(), checked.clone(), limit).boxed();
@@ -102,7 +104,8 @@ impl<A: StateMachine> DataLog<A> {
                 Err(failure) => break failure,
             }
         };
-        let (local, component) = (&self.providers.local, format!("log {:?}", self.id.name()));
+        let local = &self.providers.local;
+        let component = format!("log {:?}", self.id.name());
         if !local.is_shutting_down() {
             local.system.fail(ClusterError::start(&component, failure));
         }
@@ -115,7 +118,10 @@ impl<A: StateMachine> DataLog<A> {
             return Ok(STABLE_INTERVAL);
         };
         let voters = voters(&shards);
-        let has_former_voter = own.members.members().any(|it| !voters.contains(&it.0.node));
+        let has_former_voter = own
+            .members
+            .members()
+            .any(|member| !voters.contains(&member.0.node));
         if own.leader.as_ref() == Some(&own.id) {
             if has_former_voter {
                 let _ = timeout(STEP_TIMEOUT, self.remove_former_voters(&replica)).await;
@@ -186,12 +192,17 @@ impl<A: StateMachine> DataLog<A> {
 
     async fn remove_former_voters(&self, replica: &ReplicatedLog<A>) -> Option<()> {
         let shards = self.confirmed_shards().await?;
-        let (own, voters) = (status(replica).await, voters(&shards));
+        let own = status(replica).await;
+        let voters = voters(&shards);
         let members = own.members.members();
-        let (kept, former): (Vec<_>, Vec<_>) = members.partition(|it| voters.contains(&it.0.node));
+        let (kept, former): (Vec<_>, Vec<_>) =
+            members.partition(|member| voters.contains(&member.0.node));
         let kept = kept.into_iter().map(|(id, kind)| (id.node.clone(), kind));
         let kept: BTreeMap<_, _> = kept.collect();
-        let mut voting = shards.members.members().filter(|it| it.1.is_voting());
+        let mut voting = shards
+            .members
+            .members()
+            .filter(|member| member.1.is_voting());
         let have_all_caught_up = voting.all(|(id, kind)| kept.get(&id.node) == Some(&kind));
         if former.is_empty() || !have_all_caught_up || !own.are_members_committed {
             return None;
@@ -214,7 +225,8 @@ impl<A: StateMachine> DataLog<A> {
     }
 
     async fn discard(&mut self, replica: &ReplicatedLog<A>) -> Result<(), Failure> {
-        let (log, registry) = (self.id.name(), &self.providers.local.registry);
+        let log = self.id.name();
+        let registry = &self.providers.local.registry;
         self.replica = None;
         self.set_serving(false);
         #[cfg(feature = "axum")]

@@ -68,13 +68,15 @@ impl DiskSpace {
     }
 
     async fn keep_reserve(self, providers: Arc<Providers>) {
-        let (store, node) = (providers.events.wait().await, providers.local.node.name());
+        let store = providers.events.wait().await;
+        let node = providers.local.node.name();
         let mut warnings = WarningLimiter::default();
         loop {
             let mut interval = MAX_INTERVAL;
             match self.measure().await {
                 Ok(space) if space.available < space.reserve => {
-                    let (available, reserve) = (ByteSize(space.available), ByteSize(space.reserve));
+                    let available = ByteSize(space.available);
+                    let reserve = ByteSize(space.reserve);
                     let reason = format!(
                         "the disk of node {node} has {available} free, which is less than \
                          `disk.reserve` ({reserve})"

@@ -93,7 +93,8 @@ pub(super) fn start(
     let Some(name) = config.lease.clone() else {
         return Ok(None);
     };
-    let (client, clock_origin) = (config.client()?, Instant::now());
+    let client = config.client()?;
+    let clock_origin = Instant::now();
     let path = format!("{}/{name}", client.default_namespace());
     let status = Status {
         lease: LeaderLease::new(clock_origin),
@@ -113,7 +114,8 @@ pub(super) fn start(
         token: None,
         highest_token: 0,
     };
-    let (resigned, lease) = (Arc::new(Notify::new()), Arc::clone(&status.lease));
+    let resigned = Arc::new(Notify::new());
+    let lease = Arc::clone(&status.lease);
     let campaign = candidate.run(local.system.clone(), Arc::clone(&resigned));
     let resign = async move || {
         lease.stop_singletons().await;
@@ -143,7 +145,8 @@ impl Candidate {
             let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
             self.report(result.err().as_ref(), &mut warnings);
             let delay = pin!(sleep(self.duration / 8));
-            let (terminated, resigned) = (pin!(system.terminated()), pin!(resigned.notified()));
+            let terminated = pin!(system.terminated());
+            let resigned = pin!(resigned.notified());
             if let Either::Left(_) = select(select(terminated, resigned), delay).await {
                 break;
             }
@@ -275,7 +278,8 @@ impl Candidate {
         let spec = lease.spec.get_or_insert_default();
         spec.lease_duration_seconds = Some(self.seconds());
         spec.renew_time = Some(MicroTime(Timestamp::now()));
-        let (health, annotations) = (self.health(), lease.annotations_mut());
+        let health = self.health();
+        let annotations = lease.annotations_mut();
         annotations.remove(SUCCESSOR);
         match UNWELL.iter().find(|it| it.0 == health) {
             Some((_, value)) => annotations.insert(HOLDER_HEALTH.to_owned(), (*value).to_owned()),
@@ -375,7 +379,8 @@ fn holder_health(lease: &Lease) -> Option<Health> {
 
 fn released(mut lease: Lease) -> Lease {
     let spec = lease.spec.get_or_insert_default();
-    (spec.holder_identity, spec.lease_duration_seconds) = (None, Some(RELEASED_SECONDS));
+    spec.holder_identity = None;
+    spec.lease_duration_seconds = Some(RELEASED_SECONDS);
     lease
 }
 

@@ -66,8 +66,10 @@ impl Database {
         if !config.uses_postgres() {
             return Ok(None);
         }
-        let (key, shard_count) = (config.postgres.key(), config.sharding.values().shard_count);
-        let (list, schema) = (list(config)?, schema(config));
+        let key = config.postgres.key();
+        let shard_count = config.sharding.values().shard_count;
+        let list = list(config)?;
+        let schema = schema(config);
         let open = async {
             let databases = Databases::open(&list, shard_count, expected_id).await?;
             let storage = PostgresStorage::open(&databases.unsharded()).await?;
@@ -117,7 +119,9 @@ impl Database {
         registry.add_check(Arc::new(move || {
             let checks = join_all(probes.iter().cloned().map(Probe::problem));
             let all = |problems: Vec<_>| problems.into_iter().collect::<Option<Vec<String>>>();
-            checks.map(move |it| Some(all(it)?.join("; "))).boxed()
+            checks
+                .map(move |check| Some(all(check)?.join("; ")))
+                .boxed()
         }));
     }
 }

@@ -167,7 +167,8 @@ async fn open_logs(
     config: &Config,
     custom: Option<OpenStores>,
 ) -> Result<(Logs, Stores), ClusterError> {
-    let (system, has_data_dir) = (&local.system, custom.is_none());
+    let system = &local.system;
+    let has_data_dir = custom.is_none();
     if has_data_dir {
         shared_settings::check_etcd_cluster(config)?;
     }

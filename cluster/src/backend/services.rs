@@ -46,8 +46,10 @@ impl Services {
         config: &Config,
         membership: &Membership,
     ) -> SharedResult<Self> {
-        let (tasks, providers) = (&providers.local.tasks, Arc::clone(providers));
-        let (sharding, two_phase) = (config.sharding.clone(), config.two_phase.clone());
+        let tasks = &providers.local.tasks;
+        let providers = Arc::clone(providers);
+        let sharding = config.sharding.clone();
+        let two_phase = config.two_phase.clone();
         let sharding = sharding.partition_starts(config.postgres.partition_starts());
         let membership = membership.clone();
         tasks.spawn_shared("start of the built-in logs", async move {
@@ -153,7 +155,8 @@ impl Providers {
             self.start_built_in(LogId::Decisions),
         )
         .await?;
-        let (local, registry) = (&self.local, &self.local.registry);
+        let local = &self.local;
+        let registry = &self.local.registry;
         split_detector::start(local, membership, &shards).await?;
         let check = check_shard_count(local.clone(), shards.clone(), sharding.values().shard_count);
         local.tasks.spawn("shard count check", check);
@@ -164,7 +167,8 @@ impl Providers {
         let region = async { Ok(region.coordinator_log(&shards).start(&local.system).await?) };
         let sharding = registry.start("sharding", region).await?;
         registry.inspect(|inspector| inspector.sharding("region", &sharding));
-        let (system, log) = (local.system.clone(), decisions.clone());
+        let system = local.system.clone();
+        let log = decisions.clone();
         let failover = async move { run_coordinator_failover(&system, &log, two_phase).await };
         local.tasks.spawn("coordinator failover", failover);
         Ok(Services {

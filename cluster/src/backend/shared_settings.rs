@@ -24,10 +24,8 @@ const ETCD_FILE: &str = "etcd-cluster";
 pub(super) fn describe(config: &Config) -> String {
     let has_tls = config.tls.identity.is_some() || config.tls.certificate.is_some();
     let lease = config.kubernetes.lease.as_deref();
-    let (tls, lease) = (
-        if has_tls { "on" } else { "off" },
-        lease.unwrap_or("not set"),
-    );
+    let tls = if has_tls { "on" } else { "off" };
+    let lease = lease.unwrap_or("not set");
     format!("tls: {tls}\nkubernetes.lease: {lease}\n")
 }
 
@@ -56,7 +54,8 @@ pub(super) fn check_data_dir(config: &Config) -> Result<(), ClusterError> {
     if config.voters.len() < 2 && config.expected_voters.is_none() {
         return Ok(());
     }
-    let (path, own) = (config.data_dir.join(FILE), describe(config));
+    let path = config.data_dir.join(FILE);
+    let own = describe(config);
     let recorded = read(&path)?;
     let remedy = format!("stop all nodes, and delete {} on each", path.display());
     compare(&own, &recorded, "at the last start", &remedy)?;
@@ -80,10 +79,8 @@ pub(super) fn check_etcd_cluster(config: &Config) -> Result<(), ClusterError> {
 /// Records the cluster that the node has joined on etcd, if `node.data_dir` is set.
 #[cfg(feature = "etcd")]
 pub(super) fn record_etcd_cluster(config: &Config) {
-    let (path, own) = (
-        config.data_dir.join(ETCD_FILE),
-        describe_etcd_cluster(config),
-    );
+    let path = config.data_dir.join(ETCD_FILE);
+    let own = describe_etcd_cluster(config);
     if config.data_dir == Config::default().data_dir || read(&path).is_ok_and(|it| it == own) {
         return;
     }
@@ -96,10 +93,8 @@ pub(super) fn record_etcd_cluster(config: &Config) {
 }
 
 fn describe_etcd_cluster(config: &Config) -> String {
-    let (name, prefix) = (
-        &config.cluster_name,
-        config.etcd.prefix.trim_end_matches('/'),
-    );
+    let name = &config.cluster_name;
+    let prefix = config.etcd.prefix.trim_end_matches('/');
     let endpoints = match config.etcd.is_enabled() {
         true => "set",
         false => "not set",

@@ -144,7 +144,8 @@ impl Storage for NoStorage {
 
 async fn open_storage(path: &Path, is_replicated: bool) -> Result<FileStorage, ClusterError> {
     let mut retry = Retry::polling(FILE_LOCK_TIMEOUT / 20).limit(FILE_LOCK_TIMEOUT);
-    let (directory, mut warnings) = (path.display(), WarningLimiter::default());
+    let directory = path.display();
+    let mut warnings = WarningLimiter::default();
     let reason = loop {
         let owned = path.to_owned();
         // The integrity check reads all segments.

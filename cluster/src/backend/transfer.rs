@@ -124,7 +124,8 @@ fn open_voter(
     directory: &Path,
     export: &mut Export,
 ) -> Result<FileStorage, Failure> {
-    let open = |path: &Path| FileStorage::open_read_only(path).map_err(|it| explain(path, &it));
+    let open =
+        |path: &Path| FileStorage::open_read_only(path).map_err(|error| explain(path, &error));
     let mut storage = open(&directory.join(REPLICATED_DIR))?;
     for journal in list_journals(&mut storage)? {
         if journal.name == CLUSTER_ID {

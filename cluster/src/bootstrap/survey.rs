@@ -65,7 +65,8 @@ impl Survey {
     /// Follows `contacts` transitively. Ends early if a node reports a working cluster.
     pub(super) async fn run(node: &Node, local: Answer, mut contacts: Vec<String>) -> Self {
         let mut survey = Self::default();
-        let (mut visited, mut visits) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut visited = BTreeSet::new();
+        let mut visits = FuturesUnordered::new();
         let mut answers = vec![local];
         loop {
             for (name, (actor, status)) in std::mem::take(&mut answers) {
@@ -163,7 +164,9 @@ async fn visit(node: &Node, address: String) -> (String, Result<Vec<Answer>, Str
 /// lead to a node, because a dual-stack host may listen on only one.
 async fn ask_all_at(node: &Node, address: &str) -> Result<Vec<Answer>, Failure> {
     let mut peers = node.connect_all(address).await?;
-    let (mut answers, mut is_local, mut failure) = (Vec::new(), false, None);
+    let mut answers = Vec::new();
+    let mut is_local = false;
+    let mut failure = None;
     while let Some(peer) = peers.next().await {
         match peer {
             Ok(peer) => answers.push(timeout(REQUEST_TIMEOUT, ask(peer)).await??),

@@ -97,7 +97,8 @@ impl Actor for Responder {
     type Msg = Request;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        let (tracker, myself) = (Arc::clone(&self.0), ctx.myself());
+        let tracker = Arc::clone(&self.0);
+        let myself = ctx.myself();
         tracker.node.publish(PUBLISHED_NAME, &myself);
         self.1.spawn_in(ctx, "voter tracker", async move {
             if let Err(failure) = tracker.run(&myself).await {
@@ -106,7 +107,9 @@ impl Actor for Responder {
             }
         })?;
         if self.0.is_recovered {
-            let (tracker, myself, system) = (Arc::clone(&self.0), ctx.myself(), ctx.system());
+            let tracker = Arc::clone(&self.0);
+            let myself = ctx.myself();
+            let system = ctx.system();
             self.1.spawn_in(ctx, "recovery check", async move {
                 if let Some(error) = tracker.find_second_recovery(&myself).await {
                     system.fail(error);
@@ -186,7 +189,8 @@ impl VoterTracker {
             let reason = voters.lock().clone().err();
             ready(reason.map(|reason| format!("bootstrap is waiting: {reason}"))).boxed()
         }));
-        let (shared, tasks) = (Arc::clone(&tracker), local.tasks.clone());
+        let shared = Arc::clone(&tracker);
+        let tasks = local.tasks.clone();
         let responder = move || Responder(Arc::clone(&shared), tasks.clone());
         local.system.spawn("cluster-bootstrap", responder).await?;
         Ok(tracker)
@@ -391,7 +395,8 @@ impl VoterTracker {
     }
 
     async fn find_cluster(&self, myself: &ActorRef<Request>) -> (Stage, Voters) {
-        let (started_at, mut warnings) = (Instant::now(), WarningLimiter::default());
+        let started_at = Instant::now();
+        let mut warnings = WarningLimiter::default();
         let mut retry = Retry::polling(POLL_INTERVAL);
         let mut group = (BTreeSet::new(), Instant::now());
         loop {

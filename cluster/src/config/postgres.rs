@@ -82,7 +82,7 @@ impl PostgresConfig {
         }
         #[cfg(feature = "postgres")]
         if let Some(databases) = &self.databases {
-            ShardRange::check_list(databases.iter().map(|it| it.1), shard_count)
+            ShardRange::check_list(databases.iter().map(|database| database.1), shard_count)
                 .map_err(|error| ClusterError::config(self.key(), error.reason()))?;
         }
         #[cfg(not(feature = "postgres"))]
@@ -107,7 +107,7 @@ pub(super) fn url(_: &str) -> Result<Postgres, String> {
 #[cfg(feature = "postgres")]
 fn shards(text: &str) -> Result<ShardRange, String> {
     text.parse::<ShardRange>()
-        .map_err(|it| it.reason().to_owned())
+        .map_err(|error| error.reason().to_owned())
 }
 
 #[cfg(not(feature = "postgres"))]
@@ -122,7 +122,11 @@ impl DatabaseList {
     pub(super) fn check(self) -> Result<Vec<(Postgres, ShardRange)>, String> {
         let parse = |entry: &toml::Value| {
             let entry = entry.as_table().filter(|it| it.len() == 2);
-            let field = |name| entry.and_then(|it| it.get(name)?.as_str()).ok_or(EXPECTED);
+            let field = |name| {
+                entry
+                    .and_then(|entry| entry.get(name)?.as_str())
+                    .ok_or(EXPECTED)
+            };
             Ok::<_, String>((url(field("url")?)?, shards(field("shards")?)?))
         };
         let entries = (1..).zip(&self.0);

@@ -35,7 +35,8 @@ impl Origins {
         let ClusterError::Config(refused) = &error else {
             return error;
         };
-        let (key, reason) = (refused.key(), refused.reason());
+        let key = refused.key();
+        let reason = refused.reason();
         // The timeouts of Raft limit each other, so any of them can be the one to correct.
         let scope = if is_within(key, "raft") { "raft" } else { key };
         let origins = self.0.iter().filter(|(known, _)| is_within(known, scope));
@@ -91,7 +92,8 @@ impl Config {
         }
         let document: Document = serde_path_to_error::deserialize(Deserializer::from(root.clone()))
             .map_err(|error| {
-                let (key, reason) = (error.path().to_string(), error.inner().message());
+                let key = error.path().to_string();
+                let reason = error.inner().message();
                 let example = match key.as_str() {
                     "cluster.voters" => r#" of NAME = "HOST:PORT""#,
                     _ => "",

@@ -46,7 +46,8 @@ impl Actor for Poller {
     type Msg = ();
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        let (discovery, membership) = (Arc::clone(&self.0), self.1.clone());
+        let discovery = Arc::clone(&self.0);
+        let membership = self.1.clone();
         let poll = async move { discovery.poll(&membership).await };
         self.2.spawn_in(ctx, "discovery", poll)
     }
@@ -86,7 +87,8 @@ impl Discovery {
         local: &LocalNode,
         membership: &Membership,
     ) -> Result<(), ClusterError> {
-        let (membership, tasks) = (membership.clone(), local.tasks.clone());
+        let membership = membership.clone();
+        let tasks = local.tasks.clone();
         let poller = move || Poller(Arc::clone(&self), membership.clone(), tasks.clone());
         let poller = local.system.spawn("cluster-discovery", poller).await;
         poller.map_err(|error| ClusterError::start("discovery", error))?;
@@ -120,7 +122,8 @@ impl Discovery {
 
     async fn poll(&self, membership: &Membership) {
         let started_at = Instant::now();
-        let (mut warnings, mut has_warned) = (WarningLimiter::default(), false);
+        let mut warnings = WarningLimiter::default();
+        let mut has_warned = false;
         loop {
             match self.lookup().await {
                 Ok(addresses) => {

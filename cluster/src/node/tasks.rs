@@ -79,7 +79,8 @@ impl Tasks {
     ) {
         let task = self.supervise(name, task.boxed());
         let task = self.system.spawn_task(task.map(drop));
-        let (system, wait) = (&self.system, async move || drop(task.await));
+        let system = &self.system;
+        let wait = async move || drop(task.await);
         system.on_shutdown(ShutdownPhase::Close, name, timeout, wait);
     }
 
@@ -110,7 +111,8 @@ impl Tasks {
         name: &str,
         mut task: BoxFuture<'static, T>,
     ) -> impl Future<Output = Result<T, ClusterError>> + Send + use<T> {
-        let (system, name) = (self.system.clone(), name.to_owned());
+        let system = self.system.clone();
+        let name = name.to_owned();
         poll_fn(move |cx| match catch_panic(|| task.poll_unpin(cx)) {
             Ok(poll) => poll.map(Ok),
             Err(failure) => {

@@ -192,7 +192,8 @@ fn check_reachable(
 ) -> Result<(), ClusterError> {
     let refuse = |key, reason: String| Err(ClusterError::config(key, reason));
     let public = advertise.unwrap_or(listen);
-    let (listen_text, public_text) = (&listen.text, &public.text);
+    let listen_text = &listen.text;
+    let public_text = &public.text;
     if public.is_unspecified() {
         let reason =
             format!("not set, and peers cannot dial {listen_text}; give this node's HOST:PORT");

@@ -24,8 +24,10 @@ async fn run_checks(cluster: Cluster) {
     let health = &cluster.registry().health;
     let config = health.config;
     let mut tracker = HealthTracker::new(config.failure_duration, config.recovery_duration);
-    let (mut links, mut checked_at) = (Links::default(), Instant::now());
-    let (mut next, mut slow_until) = (checked_at + config.interval, checked_at);
+    let mut links = Links::default();
+    let mut checked_at = Instant::now();
+    let mut next = checked_at + config.interval;
+    let mut slow_until = checked_at;
     loop {
         sleep_until(next).await;
         next = Instant::now() + config.interval;
@@ -35,7 +37,8 @@ async fn run_checks(cluster: Cluster) {
             return;
         }
         let mut problems: Vec<_> = checks.into_iter().flatten().collect();
-        let (mut is_isolated, mut lacks_only_lease) = (false, false);
+        let mut is_isolated = false;
+        let mut lacks_only_lease = false;
         let mut broken_links = None;
         if let Some(sharding) = cluster.backend().sharding() {
             let isolation = links.check_isolation(sharding, cluster.backend().registered_peers());
@@ -77,8 +80,10 @@ async fn run_checks(cluster: Cluster) {
                 (true, false) => tracing::info!(node, "the node passes its health checks again"),
                 _ => {}
             }
-            (status.checked, status.problems) = (checked, problems);
-            (status.lacks_only_lease, status.broken_links) = (lacks_only_lease, broken_links);
+            status.checked = checked;
+            status.problems = problems;
+            status.lacks_only_lease = lacks_only_lease;
+            status.broken_links = broken_links;
         });
     }
 }
@@ -88,7 +93,8 @@ async fn update_sharding(cluster: Cluster) {
     let Ok(services) = cluster.services().await else {
         return;
     };
-    let (health, sharding) = (&cluster.registry().health, services.sharding);
+    let health = &cluster.registry().health;
+    let sharding = services.sharding;
     let mut current = (0, Health::Healthy);
     while !cluster.is_shutting_down() {
         let status = health.status();

@@ -42,7 +42,11 @@ impl Links {
                     > lease * 2 / 3
             };
             let members = peers.len() + 1;
-            let silent: Vec<_> = peers.into_iter().filter(is_silent).map(|it| it.0).collect();
+            let silent: Vec<_> = peers
+                .into_iter()
+                .filter(is_silent)
+                .map(|peer| peer.0)
+                .collect();
             self.isolated_from = (silent.len() * 2 > members).then_some(silent);
             self.coordinated_at = Some(Instant::now());
         } else if sharding.has_lease() && self.coordinated_at.is_some_and(|it| it.elapsed() > lease)
@@ -67,7 +71,7 @@ impl Links {
         }
         // An owner that is down loses its shards sooner.
         let links = self.unreachable.iter();
-        let broken: Vec<_> = links.filter(|it| it.1.elapsed() > lease * 2).collect();
+        let broken: Vec<_> = links.filter(|link| link.1.elapsed() > lease * 2).collect();
         // Of two that cannot reach each other, the one with the lower name waits longer, and is
         // fine once the other has no shards.
         let (name, since) = *broken.first()?;

@@ -30,7 +30,8 @@ impl Cluster {
     ///
     /// Dropping the future stops the reporting.
     pub fn report_metrics(&self, period: Duration) -> impl Future<Output = ()> + Send + use<> {
-        let (cluster, period) = (self.clone(), period.max(Duration::from_millis(1)));
+        let cluster = self.clone();
+        let period = period.max(Duration::from_millis(1));
         Box::pin(async move {
             let system = cluster.system();
             let inspector = || cluster.inspector();

@@ -83,15 +83,18 @@ impl Cluster {
 
     /// Returns what the health and the shards of the node say against its readiness.
     fn problems(&self) -> Vec<String> {
-        let (status, sharding) = (self.registry().health.status(), self.backend().sharding());
-        let best = match sharding.is_some_and(|it| it.has_healthy_node()) {
+        let status = self.registry().health.status();
+        let sharding = self.backend().sharding();
+        let best = match sharding.is_some_and(|sharding| sharding.has_healthy_node()) {
             true => Health::Healthy,
             false => Health::Impaired,
         };
         let mut problems = status.problems;
         problems.retain(|_| status.checked.yields_to(best));
         problems.extend(status.broken_links);
-        if sharding.is_some_and(|it| !it.has_lease() && !it.actor_types().is_empty()) {
+        if sharding
+            .is_some_and(|sharding| !sharding.has_lease() && !sharding.actor_types().is_empty())
+        {
             problems.push(NO_LEASE.to_owned());
         }
         let runtime = self.started_entity_runtime();

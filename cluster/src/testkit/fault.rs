@@ -89,7 +89,8 @@ impl ClusterFault {
         let nodes = u32::try_from(deployment.node_count).unwrap_or(u32::MAX);
         let between = move |fault: fn(usize, usize) -> Self| {
             move |sampler: &mut FaultSampler| {
-                let (first, step) = (node(sampler), sampler.integer(1..nodes.cast_signed()));
+                let first = node(sampler);
+                let step = sampler.integer(1..nodes.cast_signed());
                 fault(first, (first + step as usize) % nodes as usize)
             }
         };
@@ -117,13 +118,13 @@ impl ClusterFault {
         if deployment.next_release.is_some() {
             mix = mix.with(2, |sampler| Self::Upgrade((0..=node(sampler)).collect()));
         }
-        for name in deployment.services.iter().map(|it| it.name()) {
+        for name in deployment.services.iter().map(|service| service.name()) {
             mix = mix
                 .with(1, move |it| Self::ServiceSlow(name, up_to(5_000, it)))
                 .with(1, move |_| Self::ServiceDown(name))
                 .with(2, move |_| Self::ServiceLosesReplies(name));
         }
-        for name in deployment.services.iter().map(|it| it.name()) {
+        for name in deployment.services.iter().map(|service| service.name()) {
             mix = mix.with(2, move |it| Self::ServiceLateRequests(name, lateness(it)));
         }
         // Many of these are too short to meet an attempt.
@@ -188,8 +189,9 @@ impl ClusterFault {
 
 impl fmt::Display for ClusterFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names =
-            |nodes: &[usize]| Vec::from_iter(nodes.iter().map(|it| format!("n{it}"))).join(", ");
+        let names = |nodes: &[usize]| {
+            Vec::from_iter(nodes.iter().map(|node| format!("n{node}"))).join(", ")
+        };
         match self {
             Self::Crash(node) => write!(f, "n{node} crashes"),
             Self::Stop(node) => write!(f, "n{node} stops gracefully"),

@@ -50,8 +50,10 @@ impl LateRequests {
         if std::mem::take(&mut state.lets_next_pass) || state.held.len() >= MAX_HELD {
             return None;
         }
-        let (number, (release, released)) = (state.next_number, oneshot::channel());
-        (state.next_number, state.lets_next_pass) = (number + 1, true);
+        let number = state.next_number;
+        let (release, released) = oneshot::channel();
+        state.next_number = number + 1;
+        state.lets_next_pass = true;
         state.held.insert(number, (Instant::now(), Some(release)));
         Some(Held {
             requests: self.clone(),

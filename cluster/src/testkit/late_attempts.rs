@@ -38,8 +38,11 @@ impl Nodes {
         &self,
         node: usize,
     ) -> impl Fn(InterceptedAttempt) -> bool + Send + Sync + use<> {
-        let (host, sender) = (self.host(node), self.late_attempts.sender.clone());
-        let (name, late, trace) = (host.name.clone(), host.late.clone(), self.trace.clone());
+        let host = self.host(node);
+        let sender = self.late_attempts.sender.clone();
+        let name = host.name.clone();
+        let late = host.late.clone();
+        let trace = self.trace.clone();
         move |attempt| {
             let Some(held) = late.hold() else {
                 return false;
@@ -73,16 +76,16 @@ impl Nodes {
     fn relay(&self) -> Option<Option<(&Host, EntityRuntime)>> {
         let faults = self.active_faults();
         let fault_count = |node| {
-            let faults = faults.iter().filter(|it| it.nodes().contains(&node));
-            let faults = faults.filter(|it| !matches!(it, ClusterFault::LateAttempts(..)));
+            let faults = faults.iter().filter(|fault| fault.nodes().contains(&node));
+            let faults = faults.filter(|fault| !matches!(fault, ClusterFault::LateAttempts(..)));
             faults.count()
         };
         let relays = self.hosts().iter().enumerate().filter_map(|(node, host)| {
             let runtime = host.application()?.0.started_entity_runtime()?;
             Some((fault_count(node), (host, runtime)))
         });
-        let relay = relays.min_by_key(|it| it.0).map(|it| it.1);
-        let all_run = || self.hosts().iter().all(|it| it.application().is_some());
+        let relay = relays.min_by_key(|relay| relay.0).map(|relay| relay.1);
+        let all_run = || self.hosts().iter().all(|host| host.application().is_some());
         (relay.is_some() || all_run()).then_some(relay)
     }
 }

@@ -146,7 +146,10 @@ impl Nodes {
         }
         let traffic = trace.clone();
         world.on_send(move |from, to, bytes| traffic.record_send(from, to, bytes));
-        deployment.services.iter().for_each(|it| it.reset(&trace));
+        deployment
+            .services
+            .iter()
+            .for_each(|service| service.reset(&trace));
         Self {
             deployment,
             world,
@@ -197,7 +200,12 @@ impl Nodes {
     async fn supervise_node(&self, node: usize) {
         let host = &self.hosts[node];
         loop {
-            let is_down = || self.faults.borrow().iter().any(|it| it.keeps_down(node));
+            let is_down = || {
+                self.faults
+                    .borrow()
+                    .iter()
+                    .any(|fault| fault.keeps_down(node))
+            };
             self.wait_for(|| (!is_down()).then_some(())).await;
             self.world.restart_at(&host.name, &host.address()).await;
             let system = host.booted.take().expect("a restart boots a process");
@@ -239,7 +247,8 @@ impl Nodes {
     fn builder(&self, node: usize, monitor: NodeMonitor) -> ClusterBuilder {
         let voters = self.hosts.iter();
         let voters = voters.map(|host| (&host.name, host.address()));
-        let (host, network) = (&self.hosts[node], self.world.network().clone());
+        let host = &self.hosts[node];
+        let network = self.world.network().clone();
         let [replicated, local] = host.disks.each_ref().map(MemoryStorage::with_disk);
         let mut builder = Cluster::builder()
             .voters(voters)
@@ -257,10 +266,8 @@ impl Nodes {
         let factor = self.faults.borrow().iter().filter_map(factor).max();
         let longer = |timeout: Duration| timeout.saturating_mul(factor.unwrap_or(1));
         let config = &mut builder.config;
-        let (raft, lease) = (
-            config.raft.values(),
-            config.sharding.values().lease_duration,
-        );
+        let raft = config.raft.values();
+        let lease = config.sharding.values().lease_duration;
         config.raft = config
             .raft
             .clone()
@@ -288,7 +295,10 @@ impl Nodes {
         system: &System,
     ) -> Result<(), String> {
         let serve = async {
-            let cluster = builder.start(system).await.map_err(|it| it.to_string())?;
+            let cluster = builder
+                .start(system)
+                .await
+                .map_err(|error| error.to_string())?;
             let handles = setup(cluster.clone()).await?;
             host.update(|process| process.application = Some((cluster, handles)));
             self.changed.notify_waiters();
@@ -321,7 +331,8 @@ impl Nodes {
             ClusterFault::Crash(node) => self.kill(&self.hosts[node]),
             ClusterFault::Stop(node) => self.hosts[node].stop(),
             ClusterFault::ConnectionReset(a, b) => {
-                let (a, b) = (&self.hosts[a].name, &self.hosts[b].name);
+                let a = &self.hosts[a].name;
+                let b = &self.hosts[b].name;
                 self.world.reset_connections(a, b);
             }
             _ => self.restart_for(&fault),
@@ -375,13 +386,16 @@ impl Nodes {
             (0..a).for_each(|b| self.apply_link_faults(a, b, &faults));
         }
         let services = &self.deployment.services;
-        services.iter().for_each(|it| it.set_faults(&faults));
+        services
+            .iter()
+            .for_each(|service| service.set_faults(&faults));
         self.changed.notify_waiters();
     }
 
     fn apply_node_faults(&self, node: usize, faults: &[ClusterFault]) {
         let host = &self.hosts[node];
-        let (mut latency, mut clock_offset) = (DISK_LATENCY, 0_i64);
+        let mut latency = DISK_LATENCY;
+        let mut clock_offset = 0_i64;
         let mut lateness = None;
         let millis = |by: Duration| i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
         for fault in faults.iter().filter(|fault| fault.nodes() == [node]) {

@@ -61,20 +61,27 @@ impl Nodes {
 
     /// Describes and returns the held requests of each node and service that has any.
     fn late_requests(&self) -> Vec<(String, LateRequests)> {
-        let (hosts, services) = (self.hosts().iter(), self.deployment.services.iter());
-        let hosts = hosts.map(|it| {
+        let hosts = self.hosts().iter();
+        let services = self.deployment.services.iter();
+        let hosts = hosts.map(|host| {
             (
-                format!("an attempt of {} is late", it.name),
-                it.late.clone(),
+                format!("an attempt of {} is late", host.name),
+                host.late.clone(),
             )
         });
-        let services = services.map(|it| (format!("a call to {} is late", it.name()), it.late()));
+        let services = services.map(|service| {
+            (
+                format!("a call to {} is late", service.name()),
+                service.late(),
+            )
+        });
         let all = hosts.chain(services);
         all.filter(|(_, requests)| !requests.is_empty()).collect()
     }
 
     async fn unfinished(&self, due_by: &mut Option<SystemTime>) -> Result<Vec<String>, Failure> {
-        let (mut unfinished, mut clusters) = (Vec::new(), Vec::new());
+        let mut unfinished = Vec::new();
+        let mut clusters = Vec::new();
         for host in self.hosts() {
             let Some((cluster, _)) = host.application() else {
                 unfinished.push(format!("{} has not finished its setup", host.name));
@@ -101,7 +108,8 @@ impl Nodes {
         unfinished.extend(self.monitor.missing_singletons());
         let services = self.deployment.services.iter();
         let services = services.filter(|service| service.has_delayed_request());
-        unfinished.extend(services.map(|it| format!("a request to {} is delayed", it.name())));
+        unfinished
+            .extend(services.map(|service| format!("a request to {} is delayed", service.name())));
         let store = first.services().await?.events;
         self.monitor.check_store(&store).await?;
         Ok(unfinished)
@@ -111,12 +119,16 @@ impl Nodes {
 /// Describes the actor types that have a shard between two owners. No node knows of its timers,
 /// messages and tasks then, although all nodes can be ready.
 fn unowned_shards(clusters: &[Cluster]) -> BTreeSet<String> {
-    let nodes = || clusters.iter().filter_map(|it| it.backend().sharding());
+    let nodes = || {
+        clusters
+            .iter()
+            .filter_map(|cluster| cluster.backend().sharding())
+    };
     let mut unowned = BTreeSet::new();
     for node in nodes() {
         for name in node.actor_types() {
             let assigned = node.owners(&name).iter().flatten().count();
-            let owned: usize = nodes().map(|it| it.local_shard_count(&name)).sum();
+            let owned: usize = nodes().map(|node| node.local_shard_count(&name)).sum();
             if owned < assigned && !node.is_unhosted(&name) {
                 unowned.insert(format!("a shard of {name} has no owner"));
             }

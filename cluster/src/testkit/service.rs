@@ -206,7 +206,8 @@ impl<S: Default + Debug> AnyService for Service<S> {
     }
 
     fn set_faults(&self, active: &[ClusterFault]) {
-        let (mut faults, mut lateness) = (Faults::default(), None);
+        let mut faults = Faults::default();
+        let mut lateness = None;
         for fault in active.iter().filter(|it| it.service() == Some(self.name)) {
             match fault {
                 ClusterFault::ServiceSlow(_, by) => faults.delay = faults.delay.saturating_add(*by),

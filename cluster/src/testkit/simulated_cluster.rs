@@ -130,7 +130,8 @@ impl<T: 'static> SimulatedCluster<T> {
     ///
     /// As cancel safe as `request`.
     pub async fn call<R>(&self, node: usize, request: impl AsyncFnOnce(&T) -> R) -> Option<R> {
-        let (world, host) = (&self.run.nodes.world, self.run.nodes.host(node));
+        let world = &self.run.nodes.world;
+        let host = self.run.nodes.host(node);
         let handles = downcast(host.application()?.1);
         world.run_on(&host.name, request(&handles)).await
     }
@@ -145,7 +146,8 @@ impl<T: 'static> SimulatedCluster<T> {
     ///
     /// As cancel safe as `request`.
     pub async fn retry<R, E: Display>(&self, request: impl AsyncFn(&T) -> Result<R, E>) -> R {
-        let (nodes, limit) = (&self.run.nodes, self.run.attempt_timeout);
+        let nodes = &self.run.nodes;
+        let limit = self.run.attempt_timeout;
         // Concurrent requests must not make one of them skip a node forever.
         let mut node = self.run.next_node.replace(self.run.next_node.get() + 1);
         loop {

@@ -271,14 +271,16 @@ impl Runner {
         let failure = outcome.failure.unwrap_or_default();
         let mut report = format!("seed {seed} fails: {failure}\n");
         if !all.is_empty() {
-            let (needed, all) = (needed.len(), all.len());
+            let needed = needed.len();
+            let all = all.len();
             let _ = writeln!(report, "it needs {needed} of the {all} random faults");
         }
         for scheduled in needed
             .iter()
             .filter_map(|it| outcome.random_faults.get(*it))
         {
-            let (at, duration) = (scheduled.at.as_secs_f64(), scheduled.duration);
+            let at = scheduled.at.as_secs_f64();
+            let duration = scheduled.duration;
             let _ = writeln!(report, "  {at:8.3}s for {duration:?}: {}", scheduled.fault);
         }
         report + &last_events(&outcome.events)
@@ -286,7 +288,8 @@ impl Runner {
 
     /// Runs `test`, with `only` these of its random faults.
     fn run_once(&self, seed: u64, only: Option<&[usize]>, test: &Test<'_>) -> Outcome {
-        let (random_faults, events) = (Rc::new(RandomFaults::only(only)), OnceCell::new());
+        let random_faults = Rc::new(RandomFaults::only(only));
+        let events = OnceCell::new();
         let monitor = Arc::<Monitor>::default();
         let run = async |world: &TestCluster| {
             world.set_time_limit(self.time_limit);
@@ -306,14 +309,16 @@ impl Runner {
                 test(Rc::clone(&run)).await;
                 run.settle().await;
             };
-            let (violation, nodes) = (&monitor.violation, run.nodes.supervise());
+            let violation = &monitor.violation;
+            let nodes = run.nodes.supervise();
             select(pin!(violation.wait()), select(pin!(nodes), pin!(test))).await;
             if let Some(violation) = violation.get() {
                 panic!("{violation}");
             }
         };
         let last_location = Rc::new(RefCell::new(String::new()));
-        let (location, reporter) = (Rc::clone(&last_location), Arc::clone(&monitor));
+        let location = Rc::clone(&last_location);
+        let reporter = Arc::clone(&monitor);
         let allows_panics = self.allows_panics;
         let on_panic = move |panic: &PanicHookInfo<'_>| {
             let at = panic

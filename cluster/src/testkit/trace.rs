@@ -77,7 +77,8 @@ impl Trace {
     }
 
     pub(super) fn record_send(&self, from: &str, to: &str, bytes: &[u8]) {
-        let (to, bytes) = (to.to_owned(), bytes.to_vec());
+        let to = to.to_owned();
+        let bytes = bytes.to_vec();
         self.push(from, Kind::Send { to, bytes });
     }
 
@@ -85,13 +86,14 @@ impl Trace {
         let events = self.events.lock();
         let sends = events.iter().flatten();
         sends
-            .filter(|it| matches!(it.kind, Kind::Send { .. }))
+            .filter(|send| matches!(send.kind, Kind::Send { .. }))
             .count() as u64
     }
 
     fn push(&self, source: &str, kind: Kind) {
         if let Some(events) = &mut *self.events.lock() {
-            let (at, source) = (self.elapsed(), source.to_owned());
+            let at = self.elapsed();
+            let source = source.to_owned();
             events.push(Event { at, source, kind });
         }
     }
@@ -102,7 +104,8 @@ impl Trace {
         let writer = (move || writer.clone()).with_max_level(Level::INFO);
         let log = tracing_subscriber::fmt::layer().without_time();
         let log = log.with_target(false).with_ansi(false).with_writer(writer);
-        let (trace, node) = (self.clone(), node.to_owned());
+        let trace = self.clone();
+        let node = node.to_owned();
         let handlers = HandlerEvents(move |line| trace.push(&node, Kind::Handler(line)));
         let filter = Targets::new().with_default(Level::INFO);
         let filter = filter.with_target(handler_events::TARGET, Level::TRACE);
@@ -170,7 +173,8 @@ pub(super) fn first_difference(first: &[Event], second: &[Event]) -> Option<Stri
     let is_compared = |it: &(usize, &Event)| !matches!(it.1.kind, Kind::Log(_) | Kind::Handler(_));
     let [mut a, mut b] = [first, second].map(|run| run.iter().enumerate().filter(is_compared));
     loop {
-        let (a, b) = (a.next(), b.next());
+        let a = a.next();
+        let b = b.next();
         let position = a.map_or(first.len(), |(position, _)| position);
         match [a, b].map(|next| next.map(|(_, event)| event)) {
             [None, None] => return None,
@@ -193,7 +197,8 @@ fn excerpt(text: &str, other: &str) -> String {
     let part = |start, len| text.chars().skip(start).take(len).collect::<String>();
     match common.checked_sub(CONTEXT_SHOWN) {
         Some(start) if start > CONTEXT_SHOWN => {
-            let (head, difference) = (part(0, CONTEXT_SHOWN), part(start, 2 * CONTEXT_SHOWN));
+            let head = part(0, CONTEXT_SHOWN);
+            let difference = part(start, 2 * CONTEXT_SHOWN);
             format!("{head} ... {difference}")
         }
         _ => part(0, common + CONTEXT_SHOWN),

@@ -137,7 +137,8 @@ fn transfer(seed: u64, number: u32) -> Transfer {
 
 /// Makes or repeats the transfer `number`, and returns whether the bank says that it took effect.
 async fn submit(sim: &Sim, number: u32) -> bool {
-    let (transfer, id) = (transfer(sim.seed(), number), number.to_string());
+    let transfer = transfer(sim.seed(), number);
+    let id = number.to_string();
     if number.is_multiple_of(3) {
         let pay = async |bank: &Bank| {
             let paid = (bank.pay)(transfer).request_id(&id).await;

@@ -93,13 +93,16 @@ type StepResult = Result<(), Box<dyn Error + Send + Sync>>;
 
 impl Clients {
     async fn charge(self, step: StepContext<u32>) -> StepResult {
-        let (key, order) = (step.idempotency_key().to_string(), *step.input());
+        let key = step.idempotency_key().to_string();
+        let order = *step.input();
         let charge = move |bank: &mut Bank| _ = bank.charges.insert(key, order);
         Ok(self.bank.call(charge).await?)
     }
 
     async fn book(self, step: StepContext<u32>) -> StepResult {
-        let (lock, bank, order) = (self.cluster.lock("ledger").await?, self.bank, *step.input());
+        let lock = self.cluster.lock("ledger").await?;
+        let bank = self.bank;
+        let order = *step.input();
         let book = async move |lease: greenroom::lock::LockLease| -> StepResult {
             let fence = lease.fence(()).ok_or("the lock was lost")?;
             let read_fence = fence.clone();
@@ -120,7 +123,10 @@ impl Clients {
         let clients = self.clone();
         move |context| {
             let step = step(clients.clone(), context);
-            Box::pin(async { step.await.map_err(|it| StepError::Unknown(it.to_string())) })
+            Box::pin(async {
+                step.await
+                    .map_err(|error| StepError::Unknown(error.to_string()))
+            })
         }
     }
 }
@@ -217,7 +223,8 @@ fn orders_take_effect_once_under_all_faults() {
 
 #[test]
 fn timer_fires_after_a_day() {
-    let (bank, day) = (ExternalService::new("bank"), Duration::from_hours(24));
+    let bank = ExternalService::new("bank");
+    let day = Duration::from_hours(24);
     simulation(&bank, day)
         .repeat_every(0)
         .run(0..1, async |sim| {

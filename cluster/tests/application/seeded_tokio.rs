@@ -15,7 +15,8 @@ fn watch_channel_follows_the_seed() {
     simulation.service(&order).run(0..1, async |_| {
         let (sender, receiver) = tokio::sync::watch::channel(());
         for number in 0..32 {
-            let (order, mut receiver) = (order.clone(), receiver.clone());
+            let order = order.clone();
+            let mut receiver = receiver.clone();
             tokio::spawn(async move {
                 receiver.changed().await.expect("the sender is alive");
                 order.call(move |order| order.push(number)).await

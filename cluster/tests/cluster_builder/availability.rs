@@ -79,7 +79,8 @@ struct Load {
 impl Load {
     /// Sends 25 requests per second during `scenario`, and checks that none had its effect twice.
     async fn during(&self, sim: &Nodes, scenario: impl Future<Output = ()>) {
-        let (is_done, before) = (Cell::new(false), total(sim).await);
+        let is_done = Cell::new(false);
+        let before = total(sim).await;
         let numbers = futures::stream::iter(0..).then(async |number| {
             sleep(ms(40)).await;
             number
@@ -92,7 +93,8 @@ impl Load {
         })
         .await;
         sim.settle().await;
-        let (added, results) = (total(sim).await - before, self.results.borrow());
+        let added = total(sim).await - before;
+        let results = self.results.borrow();
         let acknowledged = results.iter().filter(|(_, result)| result.is_ok()).count();
         assert!((acknowledged..=results.len()).contains(&(added as usize)));
     }
@@ -100,7 +102,8 @@ impl Load {
     async fn request(&self, sim: &Nodes, number: u64) {
         let mut nodes = (number as usize..).map(|node| node % 3);
         let node = nodes.find(|node| self.excluded.get() != Some(*node));
-        let (key, start) = ((number % KEYS).to_string(), Instant::now());
+        let key = (number % KEYS).to_string();
+        let start = Instant::now();
         let request = async |member: &Member| {
             if self.uses_log {
                 let put = KvCommand::Put(key.clone(), Vec::new());
@@ -109,7 +112,9 @@ impl Load {
                     .expect("no conflict");
             }
             let added = member.counters.get(&key).add(1).await;
-            added.map(|_| start.elapsed()).map_err(|it| it.to_string())
+            added
+                .map(|_| start.elapsed())
+                .map_err(|error| error.to_string())
         };
         let result = sim.call(node.expect("a node is left"), request).await;
         let result = result.unwrap_or_else(|| Err("the node is down".to_owned()));
@@ -151,7 +156,7 @@ async fn shards(sim: &Nodes, node: usize) -> usize {
 async fn wait_until_balanced(sim: &Nodes) {
     let counts = async || join_all((0..3).map(|node| shards(sim, node))).await;
     eventually("all have shards", async || {
-        counts().await.iter().all(|it| *it >= 3)
+        counts().await.iter().all(|count| *count >= 3)
     })
     .await;
 }
@@ -177,7 +182,8 @@ fn graceful_stops_and_rolling_changes_fail_no_request_and_cause_no_pause() {
                 wait_until_ready(sim, node).await;
             }
             for step in 0..6 {
-                let (node, change) = (step % 3, LongerTimeouts(step % 3, 6));
+                let node = step % 3;
+                let change = LongerTimeouts(step % 3, 6);
                 load.exclude(node).await;
                 match step < 3 {
                     true => sim.inject(change),
@@ -256,7 +262,7 @@ fn crash_of_any_node_fails_no_request_with_the_default_timeout() {
 
 async fn metric(cluster: &Cluster, name: &str) -> u64 {
     let samples = &cluster.inspect().await.statistics["health"]["node"];
-    let sample = samples.iter().find(|it| it.name == name);
+    let sample = samples.iter().find(|sample| sample.name == name);
     sample.expect("the metric is reported").value
 }
 
@@ -269,7 +275,8 @@ async fn check_gray_failure(
     why: &str,
 ) {
     wait_until_balanced(sim).await;
-    let (node, load) = ((leader(sim, log).await + offset) % 3, Load::default());
+    let node = (leader(sim, log).await + offset) % 3;
+    let load = Load::default();
     let start = Cell::new(Instant::now());
     let scenario = async {
         load.exclude(node).await;
@@ -306,7 +313,8 @@ async fn check_gray_failure(
 fn node_with_a_slow_disk_hands_its_work_over_and_takes_it_back() {
     three_nodes().run(0..1, async |sim| {
         for (offset, latency) in [(0, 300), (0, 1_000), (1, 300)] {
-            let (target, fault) = (("greenroom.events", offset), |it| SlowDisk(it, ms(latency)));
+            let target = ("greenroom.events", offset);
+            let fault = |it| SlowDisk(it, ms(latency));
             check_gray_failure(sim, target, fault, "`health.max_disk_latency`").await;
         }
     });
@@ -337,7 +345,8 @@ fn one_end_of_a_broken_link_gives_way() {
         };
         wait_until_balanced(sim).await;
         let ends = [1, 2 + sim.seed() as usize % 2].map(|offset| (events + offset) % 3);
-        let (load, is_one_idle) = (Load::default(), sim.seed() == 2);
+        let load = Load::default();
+        let is_one_idle = sim.seed() == 2;
         // Then only the node that waits longer notices the cut.
         load.excluded.set(is_one_idle.then(|| ends[0].max(ends[1])));
         let scenario = async {
@@ -345,7 +354,8 @@ fn one_end_of_a_broken_link_gives_way() {
             let is_ready = async |node| sim.cluster(node).await.readiness().await.is_ok();
             // Before the first call times out, and only until the other end has given its shards
             // away. A leader takes them sooner.
-            let (waiting, mut says_so) = (sim.cluster(ends[0].min(ends[1])).await, false);
+            let waiting = sim.cluster(ends[0].min(ends[1])).await;
+            let mut says_so = false;
             for _ in 0..40 {
                 sleep(ms(100)).await;
                 let readiness = format!("{:?}", waiting.readiness().await);
@@ -478,7 +488,8 @@ fn node_whose_disk_keeps_relapsing_gets_its_shards_back_ever_later() {
 fn clock_that_jumps_ahead_is_reported_and_fires_no_timer() {
     three_nodes().run(0..1, async |sim| {
         wait_until_balanced(sim).await;
-        let (member, day) = (sim.node(0).await, Duration::from_hours(24));
+        let member = sim.node(0).await;
+        let day = Duration::from_hours(24);
         for key in 0..KEYS {
             let counter = member.counters.get(&key.to_string());
             counter.add_after(Duration::from_hours(1), 1).await.unwrap();
@@ -553,7 +564,8 @@ impl Actor for Singleton {
 
 #[test]
 fn singleton_stops_within_its_grace_period_and_starts_elsewhere_before_its_node_exits() {
-    let (stopped, started) = (("stopped", true), ("started", true));
+    let stopped = ("stopped", true);
+    let started = ("started", true);
     for (stop_time, handed_over_after, expected) in [
         (ms(4_000), ms(4_000), vec![stopped, started]),
         (ms(60_000), ms(5_000), vec![started]),

@@ -36,16 +36,15 @@ async fn restore(bytes: &[u8], dir: &Path, id: u8) -> Result<Recovery, String> {
 #[tokio::test]
 async fn both_stores_are_restored_for_another_node_and_mistakes_are_refused() {
     let dir = TempDir::new().unwrap();
-    let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+    let old = dir.path().join("old");
+    let new = dir.path().join("new");
     let node = start(Cluster::builder().data_dir(&old)).await;
     add(&counters(&node).await, "a", 5).await;
     let mut batch = WriteBatch::default();
     batch.put(0, 0, vec![7]);
     node.journal("notes").write(batch).await.unwrap();
-    let (logs, local) = (
-        take(&node, Store::Replicated).await,
-        take(&node, Store::Local).await,
-    );
+    let logs = take(&node, Store::Replicated).await;
+    let local = take(&node, Store::Local).await;
     let running = backup::force_new_cluster(&old, 1).await.unwrap_err();
     assert_contains(&running.to_string(), &["stop its node first"]);
     stop(&node).await;

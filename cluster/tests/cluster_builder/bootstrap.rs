@@ -126,7 +126,8 @@ impl<'a> Hosts<'a> {
     async fn wait_for_one_cluster(&self, ids: &[usize]) {
         let deadline = Instant::now() + Duration::from_secs(150);
         loop {
-            let (mut problems, mut leaders) = (Vec::new(), BTreeSet::new());
+            let mut problems = Vec::new();
+            let mut leaders = BTreeSet::new();
             for node in ids.iter().map(|id| self.get(*id)) {
                 let failure = node.system().failed().now_or_never();
                 assert!(failure.is_none(), "{node:?} has failed: {failure:?}");
@@ -172,7 +173,9 @@ impl<'a> Hosts<'a> {
 async fn voters(log: &ReplicatedLog<KeyValue>) -> Vec<String> {
     let status = log.raft_handle().expect("embedded Raft").status().await;
     let members = status.expect("the replica runs").members;
-    let voters = members.members().filter(|it| it.1 == MemberKind::Voter);
+    let voters = members
+        .members()
+        .filter(|member| member.1 == MemberKind::Voter);
     voters.map(|(id, _)| id.node.to_string()).collect()
 }
 
@@ -233,7 +236,8 @@ fn neither_side_of_a_partition_starts_and_the_lowest_names_vote() {
 #[test]
 fn named_voters_keep_groups_that_never_meet_from_both_starting() {
     run_cluster(2, async |network| {
-        let (hosts, names) = (Hosts::new(network), "['n3', 'n4', 'n5']");
+        let hosts = Hosts::new(network);
+        let names = "['n3', 'n4', 'n5']";
         for ids in [[0, 1, 2], [3, 4, 5]] {
             hosts.start_all(&ids, &expecting(names, &ids)).await;
         }
@@ -271,7 +275,8 @@ fn readiness_reports_missing_nodes_and_differing_settings() {
 #[test]
 fn nodes_without_data_join_the_cluster_and_never_replace_it() {
     run_cluster(4, async |network| {
-        let (hosts, all) = (Hosts::new(network), [0, 1, 2, 3, 4, 5]);
+        let hosts = Hosts::new(network);
+        let all = [0, 1, 2, 3, 4, 5];
         hosts.start_all(&[3, 4, 5], &expecting("3", &[3])).await;
         add(&counters(&hosts.get(3)).await, "tea", 7).await;
 
@@ -302,7 +307,8 @@ fn nodes_without_data_join_the_cluster_and_never_replace_it() {
         hosts.kill(&[3, 4, 5]);
         for id in [3, 4, 5] {
             let erase = |host: &mut Host| {
-                (host.disk, host.toml) = (MemoryDisk::default(), expecting("3", &all));
+                host.disk = MemoryDisk::default();
+                host.toml = expecting("3", &all);
             };
             hosts.restart(id, erase).await;
         }
@@ -314,7 +320,8 @@ fn nodes_without_data_join_the_cluster_and_never_replace_it() {
 #[test]
 fn the_smaller_of_two_clusters_stops_when_they_meet() {
     run_cluster(8, async |network| {
-        let (hosts, three) = (Hosts::new(network), [1, 2, 3]);
+        let hosts = Hosts::new(network);
+        let three = [1, 2, 3];
         hosts.start(0, String::new()).await;
         hosts.start_all(&three, &expecting("3", &three)).await;
         hosts.wait_for_one_cluster(&[0]).await;
@@ -335,7 +342,8 @@ fn the_smaller_of_two_clusters_stops_when_they_meet() {
 #[test]
 fn a_cluster_that_formed_while_another_was_stopped_does_not_run_beside_it() {
     run_cluster(9, async |network| {
-        let (hosts, all) = (Hosts::new(network), [0, 1, 2, 3, 4, 5]);
+        let hosts = Hosts::new(network);
+        let all = [0, 1, 2, 3, 4, 5];
         for ids in [[0, 1, 2], [3, 4, 5]] {
             hosts.start_all(&ids, &expecting("3", &ids)).await;
             hosts.wait_for_one_cluster(&ids).await;
@@ -356,13 +364,15 @@ fn a_cluster_that_formed_while_another_was_stopped_does_not_run_beside_it() {
 #[test]
 fn voters_are_found_after_all_addresses_change() {
     run_cluster(5, async |network| {
-        let (hosts, all) = (Hosts::new(network), [0, 1, 2]);
+        let hosts = Hosts::new(network);
+        let all = [0, 1, 2];
         hosts.start_all(&all, &expecting("3", &all)).await;
         add(&counters(&hosts.get(0)).await, "tea", 7).await;
         hosts.kill(&all);
         for (id, moved) in [(0, 10), (1, 11), (2, 12)] {
             let change = |host: &mut Host| {
-                (host.address, host.toml) = (address(moved), expecting("3", &[10, 11, 12]));
+                host.address = address(moved);
+                host.toml = expecting("3", &[10, 11, 12]);
             };
             hosts.restart(id, change).await;
         }
@@ -385,7 +395,8 @@ fn voters_are_found_after_all_addresses_change() {
 #[test]
 fn voters_come_from_the_logs_and_not_from_the_settings() {
     run_cluster(6, async |network| {
-        let (hosts, all) = (Hosts::new(network), [0, 1, 2]);
+        let hosts = Hosts::new(network);
+        let all = [0, 1, 2];
         hosts
             .start_all(&all, "cluster.voters.n2 = 'ip2:7000'")
             .await;
@@ -420,7 +431,8 @@ fn a_learner_joins_although_it_does_not_know_the_leader() {
 
 #[tokio::test]
 async fn voter_changes_through_the_admin_api_survive_the_loss_of_a_disk() {
-    let (network, all) = (MemoryNetwork::default(), [0, 1, 2, 3]);
+    let network = MemoryNetwork::default();
+    let all = [0, 1, 2, 3];
     let start_empty = |id: usize| {
         let network = network.clone();
         let builder = Cluster::builder().toml(&expecting("1", &all));

@@ -107,7 +107,8 @@ async fn hosts(sim: &SimulatedCluster<Products>) -> ([usize; 3], [Products; 3]) 
         wait_for_hosts(cache, 3).await;
     }
     let owners = caches[0].owners(&tea());
-    let (primary, second) = (number(&owners[0]), number(&owners[1]));
+    let primary = number(&owners[0]);
+    let second = number(&owners[1]);
     let nodes = [primary, second, 3 - primary - second];
     (nodes, nodes.map(|node| Products::clone(&caches[node])))
 }
@@ -181,7 +182,8 @@ fn staleness_is_bounded_under_random_faults() {
     const DURATION: Duration = Duration::from_secs(60);
     simulate(0, async |sim, database| {
         let ([primary, ..], [_, writer, reader]) = hosts(sim).await;
-        let (started_at, written_at) = (Instant::now(), Mutex::new(Vec::new()));
+        let started_at = Instant::now();
+        let written_at = Mutex::new(Vec::new());
         let write = async {
             while started_at.elapsed() < DURATION {
                 database.write();
@@ -323,7 +325,8 @@ fn batched_gets_fail_over_in_time_and_deadlines_still_apply() {
         assert_eq!(version(&other).await, 0);
         sleep(QUERY_TIME).await;
         sim.inject(Partition(vec![primary]));
-        let (key, started_at) = (tea(), Instant::now());
+        let key = tea();
+        let started_at = Instant::now();
         let hurried = async {
             let result = Deadline::after(QUERY_TIME).scope(other.get(&key)).await;
             assert!(matches!(result, Err(CacheError::Unavailable(_))));

@@ -107,7 +107,8 @@ async fn lose_room(sim: &SimulatedCluster<Client>, fault: Fault, limit: Duration
     // The shards must have stopped moving.
     sleep(3 * SECOND).await;
     let owner = number(&sim.retry(async |it| it.room.locate().await).await);
-    let (client, ends) = (sim.node((owner + 1) % 3).await, Cell::new(0));
+    let client = sim.node((owner + 1) % 3).await;
+    let ends = Cell::new(0);
     let chat = async {
         client.say_until_heard("hello").await;
         assert_eq!(ends.get(), 0, "the subscription ended early");

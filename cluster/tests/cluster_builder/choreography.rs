@@ -35,7 +35,9 @@ fn trip(agency: &ExternalService<Agency>) -> SagaDefinition<usize> {
     let handler = |step: usize, change: i32| {
         let agency = agency.clone();
         move |ctx: StepContext<usize>| {
-            let (agency, trip, key) = (agency.clone(), *ctx.input(), ctx.idempotency_key().clone());
+            let agency = agency.clone();
+            let trip = *ctx.input();
+            let key = ctx.idempotency_key().clone();
             let request = move |Agency { table, booked }: &mut Agency| {
                 let apply = async {
                     if trip % 5 == step {
@@ -112,7 +114,8 @@ async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
     // Each step appends the name of its node to the result of the one before.
     let serve = async |cluster: &Cluster, own| {
         let step = |previous| {
-            let (node, sender) = (cluster.node().name().to_owned(), sender.clone());
+            let node = cluster.node().name().to_owned();
+            let sender = sender.clone();
             move |ctx: StepContext<String>| {
                 let path = ctx.output_of(previous).unwrap();
                 let path = format!("{} {node}", path.as_ref().unwrap_or_else(|| ctx.input()));

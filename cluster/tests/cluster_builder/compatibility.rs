@@ -81,7 +81,8 @@ const REVERSIBLE: usize = 7;
 
 /// Returns the same values in both releases.
 fn table() -> Vec<(Old, New)> {
-    let (cents, amount) = (5, 5);
+    let cents = 5;
+    let amount = 5;
     vec![
         (
             Old::OptionField { cents },

@@ -50,7 +50,8 @@ async fn unlisted_nodes_join_as_learners_and_host_entities() {
     let counters = join_all(nodes.iter().map(counters)).await;
     wait_until_ready(&nodes).await;
 
-    let (learner, voter) = (MemberKind::Learner, MemberKind::Voter);
+    let learner = MemberKind::Learner;
+    let voter = MemberKind::Voter;
     assert_eq!(
         kinds(&logs[4]).await,
         [learner, voter, voter, voter, learner]
@@ -106,7 +107,8 @@ async fn only_nodes_with_entities_and_weight_get_shards() {
     let mut deployment = Deployment::default();
     let mut nodes = deployment.start_all(&["n1", "n2"]).await;
     nodes.push(start(deployment.builder("n3").toml("sharding.weight = 0")).await);
-    let (_host, client) = (counters(&nodes[0]).await, counters(&nodes[2]).await);
+    let _host = counters(&nodes[0]).await;
+    let client = counters(&nodes[2]).await;
     assert_eq!(add(&client, "tea", 1).await, 1);
     sleep(Duration::from_secs(5)).await;
     assert_eq!(shard_count(&nodes[1], "n1").await, 256);

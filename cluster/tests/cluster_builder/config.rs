@@ -350,7 +350,8 @@ async fn insecure_allows_a_public_listener() {
 
 #[tokio::test]
 async fn nodes_connect_over_tcp_with_certificates_from_files() {
-    let (dir, ca) = (TempDir::new().unwrap(), TestCa::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let ca = TestCa::new().unwrap();
     let issued = ca.issue("n1").unwrap();
     let pems = [
         ("CERTIFICATE", issued.certificate),

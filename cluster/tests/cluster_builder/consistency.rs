@@ -18,7 +18,8 @@ async fn open(node: &Cluster, name: &str) -> ConsistentLog<KeyValue> {
 }
 
 async fn put(log: &ConsistentLog<KeyValue>, token: &mut SessionToken, key: &str) {
-    let (log, mut sent) = (log.clone(), token.clone());
+    let log = log.clone();
+    let mut sent = token.clone();
     let put = KvCommand::Put(key.to_owned(), Vec::new());
     // Handlers of web frameworks need futures that are `Send`.
     let task = tokio::spawn(async move { log.propose(&mut sent, put).await.map(|_| sent) });
@@ -29,12 +30,15 @@ async fn put(log: &ConsistentLog<KeyValue>, token: &mut SessionToken, key: &str)
 #[tokio::test]
 async fn restore_from_a_backup_rejects_tokens_with_lost_writes() {
     let dir = TempDir::new().unwrap();
-    let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+    let old = dir.path().join("old");
+    let new = dir.path().join("new");
     let node = start(Cluster::builder().data_dir(&old)).await;
-    let (posts, replies) = (open(&node, "posts").await, open(&node, "replies").await);
+    let posts = open(&node, "posts").await;
+    let replies = open(&node, "replies").await;
     assert!(node.log::<KeyValue>("posts").await.is_err());
     wait_until_ready(std::slice::from_ref(&node)).await;
-    let (mut token, mut bytes) = (SessionToken::default(), Vec::new());
+    let mut token = SessionToken::default();
+    let mut bytes = Vec::new();
     put(&posts, &mut token, "kept").await;
     put(&replies, &mut token, "kept").await;
     let mut survivor = token.clone();
@@ -47,7 +51,8 @@ async fn restore_from_a_backup_rejects_tokens_with_lost_writes() {
     restored.unwrap();
     let builder = Cluster::builder().data_dir(&new).node_name("new");
     let node = start(builder.cluster_id(1)).await;
-    let (posts, replies) = (open(&node, "posts").await, open(&node, "replies").await);
+    let posts = open(&node, "posts").await;
+    let replies = open(&node, "replies").await;
     for log in [&posts, &posts, &replies] {
         put(log, &mut survivor, "new").await;
     }
@@ -65,7 +70,9 @@ async fn log_above_the_limit_is_refused_before_it_starts() {
     let node = start(builder.voters([("n1", "n1:7000")])).await;
     let names: Vec<_> = (1..=17).map(|number| format!("log-{number}")).collect();
     // Logs that are still starting count toward the limit too.
-    let starts = names.iter().map(|it| node.consistent_log::<KeyValue>(it));
+    let starts = names
+        .iter()
+        .map(|name| node.consistent_log::<KeyValue>(name));
     let mut results = join_all(starts).await;
     let concurrent = results.pop().unwrap();
     assert!(results.iter().all(Result::is_ok), "{results:?}");

@@ -278,7 +278,8 @@ fn command_that_is_rejected_or_fails_stores_nothing() {
     ];
     one_host().run(0..1, async |sim| {
         let node = sim.node(0).await;
-        let (journal, rejected) = (node.journals.get("a"), Ok(Err("rejected".to_owned())));
+        let journal = node.journals.get("a");
+        let rejected = Ok(Err("rejected".to_owned()));
         // Changes that were left behind would become part of the next commit.
         let mut len = 0;
         let mut commit_next = async || {
@@ -307,7 +308,8 @@ fn command_that_is_rejected_or_fails_stores_nothing() {
         assert_eq!(counter.add(1).await, Ok(2));
 
         let node = restart(sim).await;
-        let (journal, witness) = (node.journals.get("a"), node.counters.get("witness"));
+        let journal = node.journals.get("a");
+        let witness = node.counters.get("witness");
         sleep(ms(500)).await;
         assert_eq!(journal.contents().await, Ok((up_to(len), false)));
         assert_eq!(witness.value().await, Ok(0));
@@ -569,7 +571,8 @@ fn subscriber_sees_each_event_once_across_passivation_and_a_kill() {
         let owner = located.expect("an answer").0;
         let journal = sim.node((owner + 1) % 3).await.journals.get("a");
         // One subscriber waits for each event, and the other reads them from the store.
-        let (mut waiting, mut late) = (journal.subscribe(), journal.subscribe());
+        let mut waiting = journal.subscribe();
+        let mut late = journal.subscribe();
         assert_eq!(waiting.next().await, Ok(Update::State(Vec::new())));
         assert_eq!(late.next().await, Ok(Update::State(Vec::new())));
         let write = async {
@@ -613,7 +616,8 @@ fn subscriber_whose_next_event_is_deleted_gets_the_state() {
         .event_retention(ms(100));
     hosts(1, config).run(0..1, async |sim| {
         let journal = sim.node(0).await.journals.get("a");
-        let (mut far, mut near) = (journal.subscribe(), journal.subscribe());
+        let mut far = journal.subscribe();
+        let mut near = journal.subscribe();
         record_all(&journal, 1..=7).await;
         assert_eq!(far.next().await, Ok(Update::State(up_to(7))));
         record_all(&journal, 8..=12).await;
@@ -650,7 +654,8 @@ fn entity_without_events_sends_its_latest_state() {
 
 #[test]
 fn handler_can_be_tested_by_a_direct_call() {
-    let (journal, now) = (Journal(Site::FIRST), UNIX_EPOCH + ms(5_000));
+    let journal = Journal(Site::FIRST);
+    let now = UNIX_EPOCH + ms(5_000);
     let mut ctx = EntityContext::<Journal>::for_test("a").given([1, 2]);
     ctx.set_time(now);
     journal.stage(Some(3), &mut ctx);

@@ -29,8 +29,10 @@ fn all_events_stay_and_are_read_by_page_on_a_node_that_hosts_nothing() {
     };
     let simulation = simulation(3, setup).configure(shards(2));
     simulation.run(0..1, async |sim| {
-        let (client, cluster) = (sim.node(1).await, sim.cluster(1).await);
-        let (ledger, started_at) = (client.get(&1), cluster.system().wall_time());
+        let client = sim.node(1).await;
+        let cluster = sim.cluster(1).await;
+        let ledger = client.get(&1);
+        let started_at = cluster.system().wall_time();
         let mut subscriber = ledger.subscribe();
         assert_eq!(subscriber.next().await, Ok(Update::State(0)));
         for first in (1..=250).step_by(10) {
@@ -95,10 +97,12 @@ fn keys_of_the_entities_that_have_a_state_are_listed_by_page() {
         let simulation = simulation(1, setup).configure(shards(count));
         simulation.run(0..1, async |sim| {
             let node = sim.node(0).await;
-            let (ledgers, notes) = (&node.0, &node.1);
+            let ledgers = &node.0;
+            let notes = &node.1;
             assert!(list(ledgers, 7).await.is_empty());
             for key in 0..40_u32 {
-                let (ledger, note) = (ledgers.get(&key), notes.get(&key));
+                let ledger = ledgers.get(&key);
+                let note = notes.get(&key);
                 // The keys from 36 on are only read or deleted.
                 if key < 36 {
                     ledger.append(vec![1]).await.unwrap();
@@ -132,7 +136,8 @@ fn deletion_leaves_nothing_but_the_number_of_the_last_event() {
         node.book(1, 1..=4).await;
         node.control("audit", Pause).await;
         let ledger = node.ledgers.get(&1);
-        let (mut waiting, mut late) = (ledger.subscribe(), ledger.subscribe());
+        let mut waiting = ledger.subscribe();
+        let mut late = ledger.subscribe();
         assert_eq!(late.next().await, Ok(Update::State(10)));
         node.book(1, [5]).await;
         assert_eq!(waiting.next().await, Ok(Update::State(15)));
@@ -223,7 +228,8 @@ fn retention_deletes_the_events_in_a_snapshot_after_its_time() {
     // The second number is more than one write deletes.
     for count in [20, 12_000] {
         ledgers(1, retention(), &[]).run(0..1, async |sim| {
-            let (node, last) = (begin(sim).await, count + 5);
+            let node = begin(sim).await;
+            let last = count + 5;
             node.book(1, 1..=count).await;
             node.book(1, count + 1..=last).await;
             skip(sim, 9 * MINUTE).await;

@@ -232,7 +232,8 @@ fn transfer_completes_or_is_refused_by_either_account() {
         let app = sim.node(0).await;
         app.add("ann", 15).await;
         let refused = |step: &str, reason: &str| {
-            let (step, reason) = (step.to_owned(), reason.to_owned());
+            let step = step.to_owned();
+            let reason = reason.to_owned();
             Err(Aborted::Refused { step, reason })
         };
         assert_eq!(app.sagas.run("1", 10).await.unwrap(), Ok(Ok(10)));
@@ -257,7 +258,8 @@ fn step_without_a_command_is_decided_by_its_entity() {
                 cents => Ok(account.add(sign * cents)),
             }
         };
-        let (ann, bob) = (|_: &Step| "ann".to_owned(), |_: &Step| "bob".to_owned());
+        let ann = |_: &Step| "ann".to_owned();
+        let bob = |_: &Step| "bob".to_owned();
         let undo = |account: &EntityRef<Account>, step: &Step| match step.output_of("debit")? {
             Some(Reply::Ok(_)) => Ok(account.add(*step.input())),
             _ => Err(StepError::unknown("the debit has no result")),
@@ -270,7 +272,8 @@ fn step_without_a_command_is_decided_by_its_entity() {
         let app = sim.node(0).await;
         app.add("ann", 100).await;
         for (cents, step) in [(30, "debit"), (20, "credit")] {
-            let (step, reason) = (step.to_owned(), "over the limit".to_owned());
+            let step = step.to_owned();
+            let reason = "over the limit".to_owned();
             let result = app.sagas.run(cents.to_string(), cents).await.unwrap();
             assert_eq!(result, Err(Aborted::Refused { step, reason }));
         }
@@ -284,7 +287,8 @@ fn step_without_a_command_is_decided_by_its_entity() {
 #[test]
 fn compensation_that_calls_another_entity_fails() {
     fn refund_elsewhere(accounts: &Accounts) -> Builder {
-        let (ann, bob) = (|_: &Step| "ann".to_owned(), accounts.get("bob"));
+        let ann = |_: &Step| "ann".to_owned();
+        let bob = accounts.get("bob");
         let refund = move |_: &EntityRef<Account>, step: &Step| bob.add(*step.input());
         SagaDefinition::builder("transfer")
             .compensatable_on("debit", [], accounts, ann, credit, refund)
@@ -439,7 +443,7 @@ fn choreography_refuses_a_step_on_an_entity() {
             .choreography("dance", definition, &["debit"])
             .await;
         assert_error(
-            started.map_err(|it| format!("{:#}", Failure::from(it))),
+            started.map_err(|error| format!("{:#}", Failure::from(error))),
             "is on an entity",
         );
     });
@@ -513,7 +517,8 @@ fn late_message_has_no_effect_after_its_record_is_removed() {
 fn late_attempt_of_a_discarded_message_has_no_effect() {
     projection(1).run(0..1, async |sim| {
         let (accounts, _, cluster) = &*sim.node(0).await;
-        let (ann, bob) = (accounts.get("ann"), accounts.get("bob"));
+        let ann = accounts.get("ann");
+        let bob = accounts.get("bob");
         bob.toggle_freeze().await.unwrap();
         let fault = ClusterFault::LateAttempts(0, 30 * SECOND);
         sim.inject(fault.clone());
@@ -532,8 +537,10 @@ fn late_attempt_of_a_discarded_message_has_no_effect() {
 #[test]
 fn handler_of_a_call_is_cancelled_at_its_timeout() {
     simulation(1, transfer).run(0..1, async |sim| {
-        let (app, limit) = (sim.node(0).await, Duration::from_secs(30));
-        let (ann, start) = (app.accounts.get("ann"), Instant::now());
+        let app = sim.node(0).await;
+        let limit = Duration::from_secs(30);
+        let ann = app.accounts.get("ann");
+        let start = Instant::now();
         ann.add_later(5).await.unwrap();
         let reason = "the handler of `Hang` has exceeded `call_timeout` (30s)";
         assert_error(ann.hang().timeout(HOUR).await, reason);
@@ -612,7 +619,8 @@ fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
         };
         let add = async |numbers: std::ops::Range<i64>| {
             for number in numbers {
-                let (key, id) = ((number % 5).to_string(), number.to_string());
+                let key = (number % 5).to_string();
+                let id = number.to_string();
                 sim.retry(async |it| it.0.get(&key).add(number).request_id(&id).await)
                     .await
                     .unwrap();
@@ -645,7 +653,8 @@ fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
 fn wait_and_pause_of_a_projection_include_its_messages() {
     projection(1).run(0..1, async |sim| {
         let (accounts, totals, cluster) = &*sim.node(0).await;
-        let (projection, all) = (accounts.projection("total"), totals.get("all"));
+        let projection = accounts.projection("total");
+        let all = totals.get("all");
         accounts.get("ann").add(1).await.unwrap().unwrap();
         projection.wait_for("ann", SECOND).await.unwrap();
         assert_eq!(all.total().await, Ok(1));

@@ -100,11 +100,13 @@ async fn start(sim: &SimulatedCluster<Member>) -> Vec<Rc<Member>> {
 fn check_failover(victim: usize, limit: Duration) {
     simulation(5, Member::start).run(2..3, async |sim| {
         let members = start(sim).await;
-        let (client, victim) = (&members[1], members[victim].cluster.node().name());
+        let client = &members[1];
+        let victim = members[victim].cluster.node().name();
         let before = client.activations().await;
         assert!(before.iter().any(|actor| actor.node == victim));
         let term = async || client.cluster.inspect().await.replicas["greenroom.shards"].term;
-        let (first_term, killed_at) = (term().await, Instant::now());
+        let first_term = term().await;
+        let killed_at = Instant::now();
         sim.inject(Crash(number(victim)));
         // What is sent before the connection is seen to be closed is lost with the node.
         sleep(ms(10)).await;

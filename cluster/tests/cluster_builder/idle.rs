@@ -73,7 +73,8 @@ fn idle_leader_keeps_its_lease_and_loses_it_before_the_next_one_is_elected() {
             let lost = tokio::time::timeout(2 * SECOND, leadership.lost()).await;
             assert!(lost.is_err(), "an idle leader lost its lease");
 
-            let (faults, epoch): (Vec<_>, _) = (faults(leader), leadership.epoch());
+            let faults: Vec<_> = faults(leader);
+            let epoch = leadership.epoch();
             faults.iter().for_each(|fault| sim.inject(fault.clone()));
             let start = Instant::now();
             while leases().all(|current| Some(current) == epoch) {

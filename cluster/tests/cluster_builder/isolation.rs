@@ -18,7 +18,8 @@ async fn single_node() -> Cluster {
 #[tokio::test(start_paused = true)]
 async fn holder_keeps_its_lock_while_others_are_used() {
     let node = single_node().await;
-    let (ttl, report) = (60 * SECOND, node.lock("report").await.unwrap());
+    let ttl = 60 * SECOND;
+    let report = node.lock("report").await.unwrap();
     let job = report.run(ttl, async |_| sleep(ttl).await);
     let user = async |user: u32| {
         let lock = node.lock(&format!("user-{user}")).await.unwrap();

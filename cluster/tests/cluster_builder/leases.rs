@@ -55,7 +55,8 @@ impl Account {
 impl Account {
     fn store(&mut self, balance: u64) -> Option<u64> {
         let fenced = self.lease.fence(balance)?;
-        let (mut bank, shard) = (self.bank.lock(), *fenced.epoch().scope());
+        let mut bank = self.bank.lock();
+        let shard = *fenced.epoch().scope();
         let stored = bank.entry(self.id).or_insert_with(|| StoredAccount {
             guard: FenceGuard::new(shard, 0),
             balance: 0,
@@ -85,9 +86,11 @@ fn acknowledged_deposits_survive_random_faults() {
     let nodes = Simulation::new(3, setup).repeat_every(0);
     nodes.run(0..1, async |sim| {
         bank.lock().clear();
-        let (started_at, duration) = (Instant::now(), 20 * SECOND);
+        let started_at = Instant::now();
+        let duration = 20 * SECOND;
         let clients = join_all((0..6_u32).map(async |id| {
-            let (mut acknowledged, attempts) = (0, Cell::new(0_u64));
+            let mut acknowledged = 0;
+            let attempts = Cell::new(0_u64);
             while started_at.elapsed() < duration {
                 let deposit = async |accounts: &Accounts| {
                     attempts.set(attempts.get() + 1);

@@ -178,10 +178,8 @@ impl Member {
 
     /// Returns a projection that records its items in the world.
     pub(crate) fn recorder(&self, projection: &'static str) -> Projection<Ledger> {
-        let (node, shared) = (
-            self.cluster.node().name().to_owned(),
-            Arc::clone(&self.world),
-        );
+        let node = self.cluster.node().name().to_owned();
+        let shared = Arc::clone(&self.world);
         let handler = move |item: FeedItem<Ledger>| {
             // Not in the future, which a paused node could poll after it has lost its lease.
             let mut world = shared.lock();
@@ -317,7 +315,9 @@ pub(crate) async fn projected(sim: &Sim, projection: &str, key: u32) -> Vec<Item
 /// Returns events whose amounts are their numbers.
 pub(crate) fn events(numbers: impl IntoIterator<Item = u64>) -> Vec<Item> {
     let numbers = numbers.into_iter();
-    numbers.map(|it| (it, Change::Event(it))).collect()
+    numbers
+        .map(|number| (number, Change::Event(number)))
+        .collect()
 }
 
 #[track_caller]

@@ -56,9 +56,11 @@ impl Services {
         action: &'static str,
     ) -> impl Fn(StepContext<u64>) -> BoxFuture<'static, Result<(), StepError>> + Clone + use<>
     {
-        let (services, node) = (self.clone(), node.to_owned());
+        let services = self.clone();
+        let node = node.to_owned();
         move |step| {
-            let (order, services) = (*step.input(), services.clone());
+            let order = *step.input();
+            let services = services.clone();
             services.attempts.lock().push(Attempt {
                 node: node.clone(),
                 order,
@@ -123,8 +125,10 @@ impl Services {
     /// Checks that each order has been one saga with keys of its own, and that no former owner has
     /// started a step. Returns the number of orders that have run on several nodes.
     pub(crate) fn check(&self) -> usize {
-        let (mut sagas, mut orders) = (BTreeMap::new(), BTreeMap::new());
-        let (mut owners, mut nodes) = (BTreeMap::new(), BTreeMap::<_, BTreeSet<_>>::new());
+        let mut sagas = BTreeMap::new();
+        let mut orders = BTreeMap::new();
+        let mut owners = BTreeMap::new();
+        let mut nodes = BTreeMap::<_, BTreeSet<_>>::new();
         let attempts = self.attempts.lock();
         for attempt in attempts.iter() {
             let Attempt { order, key, .. } = attempt;

@@ -84,7 +84,8 @@ async fn offer<F: Future<Output: Send> + Send + 'static>(
     seconds: u32,
     call: impl Fn(u64) -> F,
 ) -> Vec<(F::Output, Duration)> {
-    let (start, mut calls) = (Instant::now(), JoinSet::new());
+    let start = Instant::now();
+    let mut calls = JoinSet::new();
     for index in 0..rate * seconds {
         let scheduled = start + SECOND * index / rate;
         tokio::time::sleep_until(scheduled).await;
@@ -103,8 +104,10 @@ fn fixed_limit(limit: usize) -> AdmissionConfig {
 #[tokio::test(start_paused = true)]
 async fn clients_share_the_delay_of_a_hot_key() {
     let (_node, orders) = sagas_with_hot_key().await;
-    let (next, latencies) = (RefCell::new(0..1_500), RefCell::new(Vec::new()));
-    let (start, next_order) = (Instant::now(), || next.borrow_mut().next());
+    let next = RefCell::new(0..1_500);
+    let latencies = RefCell::new(Vec::new());
+    let start = Instant::now();
+    let next_order = || next.borrow_mut().next();
     let client = async |_| {
         while let Some(order) = next_order() {
             let start = Instant::now();
@@ -120,7 +123,9 @@ async fn clients_share_the_delay_of_a_hot_key() {
     join_all((0..100).map(client)).await;
     let mut latencies = latencies.into_inner();
     latencies.sort_unstable();
-    let (p50, p99, elapsed) = (latencies[750], latencies[1_485], start.elapsed());
+    let p50 = latencies[750];
+    let p99 = latencies[1_485];
+    let elapsed = start.elapsed();
     assert!(p99 <= p50 * 10, "p50 {p50:?}, p99 {p99:?}");
     assert!(elapsed < 1_500 * SECOND / 180, "took {elapsed:?}");
 }
@@ -320,12 +325,14 @@ fn isolated_entity_acknowledges_no_event_that_is_lost() {
 async fn contend_for_lock(patience: Duration) -> Vec<Duration> {
     let nodes = Deployment::default().start_all(&VOTERS).await;
     wait_until_ready(&nodes).await;
-    let (start, is_held) = (Instant::now(), Cell::new(false));
+    let start = Instant::now();
+    let is_held = Cell::new(false);
     let client = async |index: usize| {
         let lock = nodes[index % 3].lock("report").await.expect("a lock");
         let mut latencies = Vec::new();
         while start.elapsed() < 10 * SECOND {
-            let (called_at, has_started) = (Instant::now(), Cell::new(false));
+            let called_at = Instant::now();
+            let has_started = Cell::new(false);
             let task = async |_| {
                 has_started.set(true);
                 assert!(!is_held.replace(true), "the lock has two holders");
@@ -349,7 +356,8 @@ async fn contend_for_lock(patience: Duration) -> Vec<Duration> {
 #[tokio::test(start_paused = true)]
 async fn no_waiter_for_a_lock_starves() {
     let latencies = contend_for_lock(60 * SECOND).await;
-    let (count, max) = (latencies.len(), latencies.into_iter().max().unwrap());
+    let count = latencies.len();
+    let max = latencies.into_iter().max().unwrap();
     assert!(
         count > 150 && max < 3 * SECOND,
         "{count} calls, up to {max:?}"

@@ -293,7 +293,8 @@ async fn value_outlives_all_of_its_acceptors() {
 async fn proposal_without_waiting_is_chosen() {
     let mut deployment = Deployment::default();
     let nodes = join_all(VOTERS.map(|name| start_with_register(deployment.builder(name)))).await;
-    let (first, register) = (plan("first"), &nodes[0].1);
+    let first = plan("first");
+    let register = &nodes[0].1;
     register.propose(&first, Duration::ZERO).await.unwrap_err();
     let result = register.propose(&plan("second"), LONG).await;
     assert_eq!(result, Ok(first.clone()));
@@ -304,7 +305,8 @@ async fn proposal_without_waiting_is_chosen() {
 #[tokio::test]
 async fn value_is_restored_from_a_backup_under_another_node_name() {
     let dir = TempDir::new().unwrap();
-    let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+    let old = dir.path().join("old");
+    let new = dir.path().join("new");
     let (node, register) = start_with_register(Cluster::builder().data_dir(old)).await;
     let first = plan("first");
     assert_eq!(register.propose(&first, LONG).await, Ok(first.clone()));

@@ -336,7 +336,8 @@ async fn nondeterministic_state_is_reported() {
 async fn invalid_or_changed_configuration_is_refused() {
     let mut deployment = Deployment::default();
     let node = deployment.start("n1").await;
-    let (valid, spare) = (|| config("n1"), key("n9").public_key());
+    let valid = || config("n1");
+    let spare = key("n9").public_key();
     for (config, expected) in [
         (valid().replica("n9", spare), "4, 7, 10 or 13"),
         (valid().client("n2", spare), "listed twice"),

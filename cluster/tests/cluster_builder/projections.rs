@@ -97,7 +97,8 @@ fn pause_stops_the_handlers_across_a_restart_and_a_rebuild_starts_again() {
         join_all((0..4).map(|key| node.book(key, [11]))).await;
         sleep(ms(500)).await;
         assert_eq!(node.world.lock().seen.len(), handled);
-        let (status, handled) = (node.status("audit").await.unwrap(), handled as u64);
+        let status = node.status("audit").await.unwrap();
+        let handled = handled as u64;
         assert_eq!((status.handled, status.remaining), (handled, 44 - handled));
         assert_eq!(status.paused_shards, SHARDS);
         assert_eq!(metric(&node, "paused_shards").await, u64::from(SHARDS));
@@ -329,7 +330,7 @@ fn events_that_exceed_a_page_are_all_projected_and_in_the_history() {
                 let history = history.iter().map(|it| (it.number, it.event.len()));
                 assert_eq!(Vec::from_iter(history), expected);
                 let texts = texts.lock();
-                let items = texts.iter().filter(|it| it.0 == key);
+                let items = texts.iter().filter(|text| text.0 == key);
                 assert_eq!(Vec::from_iter(items.map(|it| (it.1, it.2.len()))), expected);
             }
         };
@@ -342,7 +343,8 @@ fn each_node_projects_its_own_entities_and_any_node_can_pause_them() {
     audited(3).run(0..1, async |sim| {
         // The shards must have stopped moving.
         sleep(ms(2_000)).await;
-        let (node, mut owners) = (begin(sim).await, BTreeSet::new());
+        let node = begin(sim).await;
+        let mut owners = BTreeSet::new();
         for key in 0..24 {
             node.book(key, [1]).await;
             assert_eq!(projected(sim, "audit", key).await, events([1]));
@@ -405,7 +407,8 @@ fn projection_misses_and_reorders_nothing_under_random_faults() {
         sim.settle().await;
 
         for key in 0..KEYS {
-            let (items, mut previous) = (projected(sim, "audit", key).await, 0);
+            let items = projected(sim, "audit", key).await;
+            let mut previous = 0;
             // After a move, the projection can go back, but it never jumps ahead.
             for item in &items {
                 assert!(item.0 <= previous + 1, "entity {key} has a gap: {items:?}");

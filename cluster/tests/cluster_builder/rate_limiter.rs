@@ -67,7 +67,8 @@ async fn wait_for(cluster: &Cluster, suffix: &str, value: u64) {
 
 /// Uses up the permits of `pipeline` every 20 ms for `duration`. Returns the admitted calls.
 async fn saturate(pipeline: &Pipeline, duration: Duration) -> u32 {
-    let (end, mut admitted) = (Instant::now() + duration, 0);
+    let end = Instant::now() + duration;
+    let mut admitted = 0;
     while Instant::now() < end {
         while call(pipeline, 1).await.is_ok() {
             admitted += 1;
@@ -109,7 +110,8 @@ fn one_node_uses_the_whole_limit_through_a_crash_a_restart_and_a_shutdown() {
 fn partition_stays_within_the_limit_until_shares_are_reclaimed() {
     let config = Config::per_second(LIMIT).reclaim_after(ms(20_000));
     simulate(2, config, async |sim, nodes| {
-        let (minority, majority) = (&nodes[0].1, &nodes[2].1);
+        let minority = &nodes[0].1;
+        let majority = &nodes[2].1;
         sim.inject(Partition(vec![0]));
         join_all([
             assert_rate(minority, LIMIT / 3),
@@ -176,7 +178,8 @@ fn node_that_leaves_but_keeps_running_admits_only_its_own_share() {
     simulate(5, Config::per_second(LIMIT), async |sim, nodes| {
         nodes[0].0.membership().leave().await.unwrap();
         wait_for(&nodes[2].0, "nodes", 2).await;
-        let (left, member) = (&nodes[0].1, &nodes[2].1);
+        let left = &nodes[0].1;
+        let member = &nodes[2].1;
         join_all([assert_rate(left, LIMIT / 3), assert_rate(member, LIMIT)]).await;
         // Only a new process can join again.
         sim.inject(Crash(0));
@@ -188,7 +191,8 @@ async fn calls_pay_their_cost_and_are_rejected_after_shutdown() {
     let cluster = Deployment::default().start("n1").await;
     let config = Config::per(10, ms(3_600_000)).max_cost(3);
     let limiter = cluster.rate_limiter("api", config).await.unwrap();
-    let (first, second) = (pipeline(&limiter), pipeline(&limiter));
+    let first = pipeline(&limiter);
+    let second = pipeline(&limiter);
     assert_eq!(first.snapshot().rate_limit_permits_available, Some(8));
     let too_large = RejectReason::InsufficientCapacity { cost: 4, limit: 3 };
     assert_eq!(call(&first, 4).await.unwrap_err().reason, too_large);
@@ -223,7 +227,8 @@ async fn limiter_composes_with_other_policies() {
 
     // The bulkhead rejects the inner call, whose permit is then refunded.
     let guarded = builder().bulkhead(BulkheadConfig::max_concurrent_calls(1));
-    let (guarded, before) = (guarded.build().unwrap(), limiter.local().available());
+    let guarded = guarded.build().unwrap();
+    let before = limiter.local().available();
     let inner = guarded.call(|| async { Ok::<_, io::Error>(call(&guarded, 1).await) });
     assert!(inner.await.unwrap().is_err());
     assert_eq!(limiter.local().available(), before - 1);

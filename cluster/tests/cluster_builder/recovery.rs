@@ -133,7 +133,8 @@ async fn restored_cluster_issues_tokens_above_all_earlier_ones() {
     for id in [1, u8::MAX] {
         let new = Member::restore(&backup, id).await;
         assert_eq!(add(&new.counters, "savings", 1).await, 11);
-        let (tokens, floor) = (new.tokens().await, token_floor(id));
+        let tokens = new.tokens().await;
+        let floor = token_floor(id);
         for ((kind, before), (_, after)) in earlier.into_iter().zip(tokens) {
             assert!(before < floor, "the earlier {kind} is {before}");
             assert!(after >= floor, "the {kind} is {after}, below {floor}");

@@ -112,7 +112,8 @@ impl Serialize for Element {
 fn add_to_a_large_set_sends_writes_and_reads_a_tiny_part_of_it() {
     let config = ReplicatorConfig::durable().max_update_bytes(2 << 20);
     simulate::<OrSet<Element>>(1, config, async |sim| {
-        let (set, add) = (sim.node(0).await, |value| SetOp::Add(Element(value)));
+        let set = sim.node(0).await;
+        let add = |value| SetOp::Add(Element(value));
         let fill = SetOp::AddAll((0..100_000).map(Element).collect());
         set.update(KEY, fill, All).await.unwrap();
         // The next disk write is a checkpoint, so trigger it before the measurement.
@@ -196,8 +197,10 @@ async fn start_with_learners(
     );
     for (name, address) in NODES.into_iter().zip(addresses) {
         simulation.set_dns(&address, &[name]);
-        let (replicas, is_wiped) = (Rc::clone(&replicas.0), Rc::clone(is_wiped));
-        let (config, disk) = (config.clone(), MemoryDisk::default());
+        let replicas = Rc::clone(&replicas.0);
+        let is_wiped = Rc::clone(is_wiped);
+        let config = config.clone();
+        let disk = MemoryDisk::default();
         let setup = async move |system: System, node: NodeBuilder| {
             let storage = match is_wiped.get() {
                 true => MemoryStorage::default(),
@@ -327,7 +330,8 @@ fn value_larger_than_a_message_reaches_a_restarted_node() {
 
 #[tokio::test(start_paused = true)]
 async fn durable_values_survive_a_restart_and_refuse_another_type() {
-    let (mut deployment, config) = (Deployment::default(), ReplicatorConfig::durable);
+    let mut deployment = Deployment::default();
+    let config = ReplicatorConfig::durable;
     // One of three voters, so there is no Raft quorum.
     let node = deployment.start("n1").await;
     let frequent_checkpoints = config().chunk_bytes(100);
@@ -365,7 +369,8 @@ async fn nodes_with_other_types_or_limits_reject_the_data() {
     let writer = nodes[0].replicator::<u8, GSet<String>>("a", config()).await;
     let other_kind = nodes[1].replicator::<u8, GCounter>("a", config()).await;
     let other_element = nodes[2].replicator::<u8, GSet<u64>>("a", config()).await;
-    let (other_kind, other_element) = (other_kind.unwrap(), other_element.unwrap());
+    let other_kind = other_kind.unwrap();
+    let other_element = other_element.unwrap();
     let small = config()
         .max_update_bytes(100)
         .max_log_bytes(100)
@@ -401,10 +406,12 @@ async fn start_members() -> Vec<Cluster> {
 
 #[tokio::test(start_paused = true)]
 async fn members_count_before_they_start_the_replicator() {
-    let (nodes, config) = (start_members().await, ReplicatorConfig::default());
+    let nodes = start_members().await;
+    let config = ReplicatorConfig::default();
     let alone = Replicator::<u8, GCounter>::start(nodes[0].membership(), "data", config, None);
     let result = alone.await.unwrap().update(KEY, 1, All).await;
-    let (responded, required) = (1, 3);
+    let responded = 1;
+    let required = 3;
     assert_eq!(
         result,
         Err(ReplicatorError::Timeout {
@@ -466,10 +473,12 @@ impl RemoteMessage for Packet {
 
 #[tokio::test(start_paused = true)]
 async fn malformed_packets_are_counted_and_change_nothing() {
-    let (nodes, config) = (start_members().await, ReplicatorConfig::default);
+    let nodes = start_members().await;
+    let config = ReplicatorConfig::default;
     let target = nodes[0].replicator::<u8, GCounter>("data", config()).await;
     let peer = nodes[1].replicator::<u8, GCounter>("data", config()).await;
-    let (target, peer) = (target.unwrap(), peer.unwrap());
+    let target = target.unwrap();
+    let peer = peer.unwrap();
     let members = nodes[2].membership().members().await.unwrap();
     let member = members
         .iter()

@@ -156,7 +156,8 @@ struct Stored {
 
 impl Stored {
     async fn start(&self, world: &World, seed: u64) -> Service {
-        let (time, started) = (self.time, Instant::now());
+        let time = self.time;
+        let started = Instant::now();
         let system = System::builder("node").seed([seed as u8 ^ self.cluster_id; 32]);
         let system = system.wall_clock(move || time + started.elapsed()).build();
         self.disk.set_latency(Duration::from_millis(10));
@@ -209,7 +210,8 @@ impl Stored {
 
     /// Exports the disk as it is at this moment, and replaces it by the import.
     fn reshard(&mut self, shard_count: u32) {
-        let (entity_log, mut file) = ("greenroom.events", Vec::new());
+        let entity_log = "greenroom.events";
+        let mut file = Vec::new();
         let export = Export {
             cluster_id: self.cluster_id,
             entity_log,
@@ -226,7 +228,8 @@ impl Stored {
         export
             .run(&mut [source], &mut file, &|_| {})
             .expect("the export succeeds");
-        (self.cluster_id, self.shard_count) = (self.cluster_id + 1, shard_count);
+        self.cluster_id = self.cluster_id + 1;
+        self.shard_count = shard_count;
         let import = Import {
             cluster_id: self.cluster_id,
             shard_count,
@@ -235,10 +238,8 @@ impl Stored {
             scratch: std::env::temp_dir(),
             ..Import::default()
         };
-        let (node, mut storage) = (
-            "local".parse().expect("a valid name"),
-            MemoryStorage::with_disk(&self.disk),
-        );
+        let node = "local".parse().expect("a valid name");
+        let mut storage = MemoryStorage::with_disk(&self.disk);
         import
             .run(&mut &file[..], &node, &mut storage, &|_| {})
             .expect("the import succeeds");
@@ -294,8 +295,9 @@ impl Service {
 
 /// Checks that `items` have each step of each job once, in the order of each entity and sender.
 fn check(items: &[(u64, u64, Option<Event>)], jobs: u64) {
-    let (mut numbers, mut events) = (BTreeMap::new(), Vec::new());
-    for &(key, number, event) in items.iter().filter(|it| it.0 < KEYS) {
+    let mut numbers = BTreeMap::new();
+    let mut events = Vec::new();
+    for &(key, number, event) in items.iter().filter(|item| item.0 < KEYS) {
         let previous = numbers.insert(key, number).unwrap_or(0);
         assert_eq!(
             number,
@@ -314,8 +316,8 @@ fn check(items: &[(u64, u64, Option<Event>)], jobs: u64) {
         let jobs = |step| {
             events
                 .iter()
-                .filter(move |it| it.0 % KEYS == key && it.1 == step)
-                .map(|it| it.0)
+                .filter(move |event| event.0 % KEYS == key && event.1 == step)
+                .map(|event| event.0)
         };
         assert!(
             jobs(Step::Sent).eq(jobs(Step::Received)),
@@ -371,7 +373,10 @@ async fn finish(service: Service, has_all_events: bool) {
     for name in PROJECTIONS.into_iter().rev() {
         let items = service.items(name, len).await;
         check(&items, jobs);
-        let erased = items.iter().filter(|it| it.0 == KEYS).map(|it| it.1);
+        let erased = items
+            .iter()
+            .filter(|item| item.0 == KEYS)
+            .map(|item| item.1);
         assert!(
             erased.eq(1..=2 * (jobs + u64::from(MOVES))),
             "each deletion must arrive once"

@@ -37,7 +37,8 @@ impl Service {
         sleep(Duration::from_millis(10)).await;
         let (tokens, at) = &mut *self.0.lock().expect("no caller panics");
         let refill = at.elapsed().as_secs_f64() * CALLS_PER_SECOND;
-        (*tokens, *at) = (CALLS_PER_SECOND.min(*tokens + refill), Instant::now());
+        *tokens = CALLS_PER_SECOND.min(*tokens + refill);
+        *at = Instant::now();
         if *tokens < 1.0 {
             return Err("429 Too Many Requests".to_owned());
         }
@@ -120,7 +121,8 @@ fn pages_of_parked_timers_have_each_one_once() {
         let _customers = sign_up_all(&cluster, config).await;
         sleep(10 * SECOND).await;
         let runtime = cluster.entity_runtime().await.unwrap();
-        let (all, mut paged) = (runtime.parked(BURST).await.unwrap(), Vec::new());
+        let all = runtime.parked(BURST).await.unwrap();
+        let mut paged = Vec::new();
         assert!(all.len() > BURST / 2, "{} are parked", all.len());
         let mut page = runtime.parked(7).await.unwrap();
         while let Some(last) = page.last().map(|it| it.id.clone()) {
@@ -149,9 +151,10 @@ fn burst_of_sagas_compensates_at_most_a_tenth() {
             .unwrap()
     };
     one_node(setup).run(0..1, async |sim| {
-        let (orders, cluster) = (sim.node(0).await, sim.cluster(0).await);
+        let orders = sim.node(0).await;
+        let cluster = sim.cluster(0).await;
         let results = run_all(&cluster, &orders, BURST).await;
-        let compensated = results.iter().filter(|it| it.is_err()).count();
+        let compensated = results.iter().filter(|result| result.is_err()).count();
         assert!(compensated <= BURST / 10, "{compensated} are compensated");
     });
 }
@@ -189,8 +192,8 @@ fn steps_and_compensations_wait_for_retry_after_and_return_spread_out() {
         run_all(&sim.cluster(0).await, orders, 50).await;
         for calls in calls {
             let calls = calls.lock().unwrap();
-            let pauses = calls.values().map(|it| (it[1] - it[0]).as_secs());
-            let pauses: BTreeSet<_> = pauses.filter(|it| *it != 15).collect();
+            let pauses = calls.values().map(|call| (call[1] - call[0]).as_secs());
+            let pauses: BTreeSet<_> = pauses.filter(|pause| *pause != 15).collect();
             assert_eq!(pauses, (10..15).collect());
         }
     });

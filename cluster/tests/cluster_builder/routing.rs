@@ -114,7 +114,8 @@ fn setup(
     ledger: Arc<Mutex<Ledger>>,
 ) -> impl AsyncFn(Cluster) -> Member {
     async move |cluster| {
-        let (node, shared) = (cluster.node().name().to_owned(), Arc::clone(&ledger));
+        let node = cluster.node().name().to_owned();
+        let shared = Arc::clone(&ledger);
         let name = node.clone();
         let factory = move |key: &u32, _| Worker {
             key: *key,
@@ -157,7 +158,8 @@ async fn settled(sim: &SimulatedCluster<Member>) -> std::rc::Rc<Member> {
 
 /// Shuts a node down, and returns how long that took.
 async fn shut_down(sim: &SimulatedCluster<Member>, node: usize) -> Duration {
-    let (system, started_at) = (sim.cluster(node).await.system().clone(), Instant::now());
+    let system = sim.cluster(node).await.system().clone();
+    let started_at = Instant::now();
     sim.inject(Stop(node));
     system.terminated().await;
     started_at.elapsed()
@@ -336,7 +338,7 @@ fn options_apply_and_references_outlive_their_actor() {
         let actors = client.cluster.system().inspect().actors;
         let workers = actors
             .iter()
-            .filter(|it| it.path.as_str().contains("/workers/"));
+            .filter(|actor| actor.path.as_str().contains("/workers/"));
         assert!(workers.count() < 30);
         assert_eq!(client.worker(7), client.worker(7));
         assert_ne!(client.worker(7), client.worker(8));
@@ -349,7 +351,8 @@ fn flooded_actor_applies_backpressure_and_leaves_room_for_the_others() {
     let simulation = simulation.configure(|_, builder| builder.toml("sharding.buffer_size = 20"));
     simulation.run(0..1, async |sim| {
         let client = settled(sim).await;
-        let (worker, mut accepted) = (client.worker(0), 0);
+        let worker = client.worker(0);
+        let mut accepted = 0;
         while worker
             .try_tell(WorkerMsg::Step(0, accepted, ms(100)))
             .is_ok()

@@ -293,9 +293,11 @@ fn saga_sleeps_continues_without_an_optional_signal_and_has_settings_per_step() 
 
 #[test]
 fn saga_that_wakes_without_its_definition_is_suspended_until_that_returns() {
-    let (calls, timeout) = (Calls::default(), 20 * SECOND);
+    let calls = Calls::default();
+    let timeout = 20 * SECOND;
     let is_rolled_back = Arc::new(Mutex::new(false));
-    let (noted, is_old) = (Arc::clone(&calls), Arc::clone(&is_rolled_back));
+    let noted = Arc::clone(&calls);
+    let is_old = Arc::clone(&is_rolled_back);
     let setup = async move |cluster: Cluster| {
         // Each partition has room for one saga.
         let config = SagaConfig::default().max_running(1);
@@ -335,8 +337,10 @@ fn saga_that_wakes_without_its_definition_is_suspended_until_that_returns() {
 
 #[test]
 fn saga_keeps_the_deadline_with_which_it_started() {
-    let (calls, deadline) = (Calls::default(), Arc::new(Mutex::new(None)));
-    let (noted, current) = (Arc::clone(&calls), Arc::clone(&deadline));
+    let calls = Calls::default();
+    let deadline = Arc::new(Mutex::new(None));
+    let noted = Arc::clone(&calls);
+    let current = Arc::clone(&deadline);
     let setup = async move |cluster: Cluster| {
         let config = SagaConfig::default().deadline(*current.lock());
         cluster

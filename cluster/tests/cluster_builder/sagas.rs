@@ -211,7 +211,8 @@ async fn attempt_does_not_start_after_the_lease_has_expired() {
             }
         }
     };
-    let (booked, released) = (Arc::default(), Arc::default());
+    let booked = Arc::default();
+    let released = Arc::default();
     let refuse = async |_| Err::<(), _>(StepError::Refused("no funds".to_owned()));
     let trip = SagaDefinition::builder("trip")
         .compensatable("car", [], stalling(&booked), stalling(&released))
@@ -253,10 +254,8 @@ fn confirmed_requests_survive_the_loss_of_all_processes() {
 
 #[tokio::test(start_paused = true)]
 async fn any_node_inspects_cancels_and_resumes_a_saga() {
-    let (nodes, services) = (
-        Deployment::default().start_all(&VOTERS).await,
-        Services::default(),
-    );
+    let nodes = Deployment::default().start_all(&VOTERS).await;
+    let services = Services::default();
     let orders = join_all(nodes.iter().map(|node| services.orders(node, 1))).await;
     let admins: Vec<_> = nodes
         .iter()
@@ -299,7 +298,8 @@ async fn any_node_inspects_cancels_and_resumes_a_saga() {
 
 #[tokio::test(start_paused = true)]
 async fn older_release_suspends_the_sagas_that_it_cannot_resume() {
-    let (mut deployment, services) = (Deployment::default(), Services::default());
+    let mut deployment = Deployment::default();
+    let services = Services::default();
     services.set_failing(&["pay"]);
     let node = start_alone(&mut deployment).await;
     start_all(&services.orders(&node, 2).await, [0]).await;
@@ -324,7 +324,8 @@ async fn older_release_suspends_the_sagas_that_it_cannot_resume() {
     sleep(SECOND).await;
     assert_eq!(orders.in_flight().await.unwrap().len(), 1);
     let attempts = services.attempts.lock().clone();
-    let (first, mut later) = (&attempts[0].key, attempts.iter().rev().map(|it| &it.key));
+    let first = &attempts[0].key;
+    let mut later = attempts.iter().rev().map(|attempt| &attempt.key);
     let later = later.find(|key| key.executor == first.executor).unwrap();
     let mut open = later.open_below_watermark.iter();
     assert!(later.saga > first.saga && open.any(|it| (it.0..it.1).contains(&first.run)));
@@ -339,10 +340,8 @@ async fn older_release_suspends_the_sagas_that_it_cannot_resume() {
 
 #[tokio::test(start_paused = true)]
 async fn writes_are_batched_and_other_sagas_do_not_evict_an_id() {
-    let (node, services) = (
-        start_alone(&mut Deployment::default()).await,
-        Services::default(),
-    );
+    let node = start_alone(&mut Deployment::default()).await;
+    let services = Services::default();
     let orders = services.orders(&node, 1).await;
     // These IDs hash to the first partition.
     let is_first = |order: &u64| RecordKey::new(&order.to_string(), 0, 0).journal >> 60 == 0;
@@ -374,7 +373,8 @@ fn finished_sagas_are_retained_and_expire_after_a_takeover() {
         sleep(30 * SECOND).await;
         let orders = sim.node(1).await;
         for order in 0..64 {
-            let (id, outcome) = (order.to_string(), expected_outcome(order));
+            let id = order.to_string();
+            let outcome = expected_outcome(order);
             assert_eq!(run_order(&orders, order).await.unwrap(), outcome);
             assert_eq!(orders.outcome(&id).await.unwrap(), Some(outcome));
             let state = orders.status(&id).await.unwrap();
@@ -434,7 +434,8 @@ async fn large_results_take_several_commits_and_larger_values_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn recovered_cluster_has_higher_epochs_and_new_keys() {
-    let (mut deployment, services) = (Deployment::default(), Services::default());
+    let mut deployment = Deployment::default();
+    let services = Services::default();
     let backup = MemoryDisk::default();
     services.set_failing(&["ship"]);
     for numbers in [0..20, 20..40, 40..60] {

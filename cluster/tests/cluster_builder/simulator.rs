@@ -72,7 +72,8 @@ fn disk_faults_delay_lose_and_refuse_writes() {
 #[test]
 fn overlapping_faults_last_until_each_is_healed() {
     bare(3).run(0..1, async |sim| {
-        let (n0, n1) = (sim.node(0).await, sim.node(1).await);
+        let n0 = sim.node(0).await;
+        let n1 = sim.node(1).await;
         let skew = || {
             n0.system()
                 .wall_time()
@@ -225,7 +226,8 @@ fn late_attempt_arrives_after_its_delay() {
 #[test]
 fn random_faults_include_late_attempts_and_requests() {
     let service = ExternalService::<Vec<u32>>::new("service");
-    let (has_late_attempt, has_late_request) = (Cell::new(false), Cell::new(false));
+    let has_late_attempt = Cell::new(false);
+    let has_late_request = Cell::new(false);
     let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
     let simulation = Simulation::new(1, setup).service(&service).repeat_every(0);
     simulation.run(0..5, async |sim| {
@@ -454,7 +456,8 @@ fn shrinking_does_not_switch_to_another_assertion() {
 
 #[test]
 fn nondeterministic_data_is_reported_without_traffic() {
-    let (service, runs) = (ExternalService::<u64>::new("keys"), Cell::new(0));
+    let service = ExternalService::<u64>::new("keys");
+    let runs = Cell::new(0);
     for (is_event, expected) in [(false, "keys ends with 1"), (true, "of counters ends with")] {
         let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
         let report = report(Simulation::new(1, setup).service(&service), async |sim| {
@@ -549,10 +552,8 @@ fn settle_waits_for_the_timers_of_shards_between_two_owners() {
 fn lost_write_is_reported() {
     let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
     let report = report(Simulation::new(1, setup), async |sim| {
-        let (backup, [disk, _]) = (
-            greenroom::unstable::journal::MemoryDisk::default(),
-            sim.disks(0),
-        );
+        let backup = greenroom::unstable::journal::MemoryDisk::default();
+        let [disk, _] = sim.disks(0);
         backup.copy_from(&disk);
         add(&*sim.node(0).await, "a", 1).await;
         sim.inject(Crash(0));

@@ -12,11 +12,13 @@ use crate::shop::{assert_contains, refusal, start, stop, wait_until_ready};
 
 #[tokio::test]
 async fn nodes_with_only_a_spiffe_id_form_a_cluster() {
-    let (dir, mut params) = (TempDir::new().unwrap(), CertificateParams::default());
+    let dir = TempDir::new().unwrap();
+    let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let builder = |name: &str| {
-        let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::default();
         let id = format!("spiffe://example.org/shop/{name}");
         params.subject_alt_names = vec![SanType::URI(id.try_into().unwrap())];
         let pems = [

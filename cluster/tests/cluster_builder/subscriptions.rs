@@ -102,7 +102,8 @@ async fn run_all(futures: impl Iterator<Item = impl Future<Output = ()>>) {
 }
 
 async fn stop_promptly<T: 'static>(sim: &SimulatedCluster<T>, node: usize) {
-    let (cluster, began) = (sim.cluster(node).await, Instant::now());
+    let cluster = sim.cluster(node).await;
+    let began = Instant::now();
     sim.inject(Stop(node));
     cluster.system().terminated().await;
     let elapsed = began.elapsed();
@@ -202,7 +203,8 @@ fn subscribers_at_different_positions_leave_room_in_the_mailbox() {
     let setup = async move |cluster: Cluster| host(&cluster, config.clone()).await;
     let small = simulation(3, setup).configure(|_, it| it.toml("sharding.buffer_size = 8"));
     small.run(0..1, async |sim| {
-        let ((home, vase), mut subscribers) = (vase(sim).await, Vec::new());
+        let (home, vase) = vase(sim).await;
+        let mut subscribers = Vec::new();
         for price in 1..=100 {
             subscribers.push((subscribe(&vase, price - 1).await, price));
             vase.bid(price).await.unwrap();
@@ -228,7 +230,8 @@ fn subscribers_of_many_entities_displace_no_command_during_a_stop() {
     let small = auctions().configure(move |_, it| it.toml(toml));
     small.run(0..1, async |sim| {
         let (home, vase) = vase(sim).await;
-        let (node, started) = (sim.node((home + 1) % 3).await, Cell::new(0));
+        let node = sim.node((home + 1) % 3).await;
+        let started = Cell::new(0);
         let lots: Vec<_> = (0..600).map(|it| node.get(&it.to_string())).collect();
         let follow = lots.iter().map(async |lot| {
             let mut updates = subscribe(lot, 0).await;
@@ -255,7 +258,8 @@ fn subscribers_of_many_entities_displace_no_command_during_a_stop() {
 fn subscriber_depends_neither_on_the_deadline_nor_on_the_progress_of_another() {
     auctions().run(0..1, async |sim| {
         let (_, vase) = vase(sim).await;
-        let (mut hasty, mut idle) = (subscribe(&vase, 0).await, subscribe(&vase, 0).await);
+        let mut hasty = subscribe(&vase, 0).await;
+        let mut idle = subscribe(&vase, 0).await;
         let mut patient = subscribe(&vase, 0).await;
         let hurry = async {
             let late = Deadline::after(ms(100)).scope(hasty.next()).await;
@@ -285,7 +289,8 @@ fn subscriber_depends_neither_on_the_deadline_nor_on_the_progress_of_another() {
 fn first_state_includes_the_commands_that_have_replied() {
     auctions().run(0..1, async |sim| {
         let (home, vase) = vase(sim).await;
-        let (local, price) = (sim.node(home).await.get("vase"), Cell::new(0));
+        let local = sim.node(home).await.get("vase");
+        let price = Cell::new(0);
         // Commands reply while a state is on its way to the subscribers.
         sim.inject(Delay((home + 1) % 3, ms(80)));
         let bid = async {
@@ -297,7 +302,8 @@ fn first_state_includes_the_commands_that_have_replied() {
         };
         let subscribers = (0..100).map(async |index| {
             sleep(ms(5 * index)).await;
-            let (replied, first) = (price.get(), vase.subscribe().next().await);
+            let replied = price.get();
+            let first = vase.subscribe().next().await;
             let is_fresh = matches!(first, Ok(Update::State(it)) if it >= replied);
             assert!(is_fresh, "expected at least {replied}, got {first:?}");
         });

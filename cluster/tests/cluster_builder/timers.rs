@@ -115,10 +115,15 @@ fn timers_fire_although_no_voter_uses_entities() {
 #[test]
 fn failing_tick_is_retried_with_backoff_and_shows_in_the_metrics() {
     one_node().run(0..1, async |sim| {
-        let (alarms, cluster) = (sim.node(0).await, sim.cluster(0).await);
+        let alarms = sim.node(0).await;
+        let cluster = sim.cluster(0).await;
         let statistic = async |name: &str| {
             let samples = &cluster.inspect().await.statistics["entities"]["alarms"];
-            samples.iter().find(|it| it.name == name).unwrap().value
+            samples
+                .iter()
+                .find(|sample| sample.name == name)
+                .unwrap()
+                .value
         };
         let action = Action::FailFor(8 * SECOND);
         alarms.get(&1).once(Duration::ZERO, action).await.unwrap();

@@ -77,7 +77,8 @@ fn idle_voters(node: usize, builder: ClusterBuilder) -> ClusterBuilder {
 #[test]
 fn other_nodes_run_entities_sagas_and_projections_without_storing_them() {
     let setup = async |cluster: Cluster| {
-        let (counters, projected) = (counters(&cluster).await, Arc::new(AtomicU64::new(0)));
+        let counters = counters(&cluster).await;
+        let projected = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&projected);
         let projection = Projection::at_least_once("count", move |_: FeedItem<Counter>| {
             count.fetch_add(1, Ordering::Relaxed);
@@ -105,7 +106,8 @@ fn other_nodes_run_entities_sagas_and_projections_without_storing_them() {
 
         sim.settle().await;
         for node in 0..4 {
-            let (cluster, is_voter) = (sim.cluster(node).await, node < 3);
+            let cluster = sim.cluster(node).await;
+            let is_voter = node < 3;
             assert_eq!(has_data_logs(&cluster).await, is_voter);
             assert_eq!(stores_data_logs(&sim.disks(node)[0]), is_voter);
             match cluster.backup(Store::Replicated, Vec::new()).await {
@@ -120,7 +122,8 @@ fn other_nodes_run_entities_sagas_and_projections_without_storing_them() {
 fn other_nodes_keep_writing_while_the_leader_is_lost() {
     let nodes = simulation(5, async |cluster| counters(&cluster).await);
     nodes.configure(idle_voters).run(0..1, async |sim| {
-        let (counters, mut count) = (sim.node(3).await, 0);
+        let counters = sim.node(3).await;
+        let mut count = 0;
         // The shards must have spread, because a handoff would delay the calls too.
         sleep(6 * SECOND).await;
         for fault in [Crash, Pause, |node| Partition(vec![node])] {
@@ -150,7 +153,8 @@ async fn saga_records_larger_than_a_message_are_read_through_a_voter() {
     const SIZE: usize = 400_000;
     let mut deployment = Deployment::default();
     let mut builder = |name| deployment.builder(name).voters([("n1", "n1:7000")]);
-    let (voter, other) = (start(builder("n1")).await, start(builder("n2")).await);
+    let voter = start(builder("n1")).await;
+    let other = start(builder("n2")).await;
     let report =
         SagaDefinition::builder("report").retriable("write", [], |step: StepContext<u8>| {
             step.persist_with_step(16, (*step.input()).into(), vec![7; SIZE]);
@@ -168,7 +172,9 @@ async fn saga_records_larger_than_a_message_are_read_through_a_voter() {
             Ok(())
         );
     }
-    let expected = numbers.iter().map(|it| (u64::from(*it), vec![7; SIZE]));
+    let expected = numbers
+        .iter()
+        .map(|number| (u64::from(*number), vec![7; SIZE]));
     assert!(reports.records(16).await.unwrap().into_iter().eq(expected));
 
     stop(&voter).await;
@@ -199,9 +205,11 @@ async fn voters_that_lose_their_disks_in_turn_copy_the_entities_before_they_are_
 
 #[tokio::test]
 async fn data_logs_follow_promotion_demotion_and_a_second_promotion() {
-    let (network, dir) = (MemoryNetwork::default(), TempDir::new().unwrap());
+    let network = MemoryNetwork::default();
+    let dir = TempDir::new().unwrap();
     let start_node = |name: &str| {
-        let (builder, network) = (with_admin(Cluster::builder()), network.clone());
+        let builder = with_admin(Cluster::builder());
+        let network = network.clone();
         let builder = builder.voters([("n1", "n1:7000")]).node_name(name);
         let builder = builder.listen(format!("{name}:7000"));
         let builder = builder.data_dir(dir.path().join(name));

@@ -37,7 +37,8 @@ struct View {
 
 impl Candidate {
     pub(super) fn new(log: &str, node: &str, client: &Arc<Client>, wake: &Arc<Notify>) -> Self {
-        let (key, clock_origin) = (client.key(log), Instant::now());
+        let key = client.key(log);
+        let clock_origin = Instant::now();
         Self {
             log: log.into(),
             node: node.into(),
@@ -54,7 +55,8 @@ impl Candidate {
     pub(super) fn observe(&self, leader: LeaderInfo, is_own: bool, valid_until: Instant) {
         let mut view = self.view.lock();
         if view.leader.as_ref().is_none_or(|(it, _)| *it != leader) {
-            let (log, term) = (&*self.log, leader.term);
+            let log = &*self.log;
+            let term = leader.term;
             tracing::info!(log, leader = leader.node, term, "etcd has elected a leader");
         }
         let own_term = is_own.then_some(leader.term);

@@ -33,7 +33,8 @@ impl Candidate {
         if !health.yields_to(Health::Healthy) {
             return Ok(false);
         }
-        let (prefix, options) = (self.prefix(), GetOptions::new().with_prefix().with_limit(2));
+        let prefix = self.prefix();
+        let options = GetOptions::new().with_prefix().with_limit(2);
         let best = options.with_sort(SortTarget::Value, SortOrder::Descend);
         let txn = Txn::new().and_then([TxnOp::get(&*prefix, Some(best))]);
         let limit = self.client.lease_ttl() / 2;
@@ -41,7 +42,7 @@ impl Candidate {
         let own = prefix + &self.node;
         let mut others = best.iter().filter(|it| it.key() != own.as_bytes());
         Ok(others.any(|other| {
-            let mut better = VALUES.iter().filter(|it| health.yields_to(it.0));
+            let mut better = VALUES.iter().filter(|value| health.yields_to(value.0));
             better.any(|(_, value)| other.value() == value.as_bytes())
         }))
     }
@@ -64,9 +65,12 @@ impl Session {
     /// Stores the health of the candidates for which it has changed.
     pub(super) async fn advertise(&mut self, lease: i64) -> Result<(), StoreError> {
         let candidates = self.shared.candidates.lock().clone();
-        let changes = candidates
-            .iter()
-            .map(|it| (it.prefix() + &it.node, it.lease().health()));
+        let changes = candidates.iter().map(|candidate| {
+            (
+                candidate.prefix() + &candidate.node,
+                candidate.lease().health(),
+            )
+        });
         let is_new =
             |(key, health): &(String, Health)| self.advertised.get(key) != Some(&(lease, *health));
         let changes: Vec<_> = changes.filter(is_new).take(MAX_CLAIMS).collect();

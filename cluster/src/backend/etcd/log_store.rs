@@ -111,7 +111,8 @@ impl EtcdLogStore {
     }
 
     fn append(&self, from: Position, entry: Bytes) -> Txn {
-        let (head, known) = (self.key("head"), from.index.cast_signed());
+        let head = self.key("head");
+        let known = from.index.cast_signed();
         let key = self.indexed("entries", from.index);
         let key = format!("{key}{:016x}", self.system.random());
         let conditions = [
@@ -178,7 +179,8 @@ impl LogStore for EtcdLogStore {
 
     fn read_snapshot(&self) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         Box::pin(async move {
-            let (manifest, mut snapshot) = (self.read_manifest().await?, Vec::new());
+            let manifest = self.read_manifest().await?;
+            let mut snapshot = Vec::new();
             for number in 0..manifest.chunks {
                 let keys = [self.key("snapshot"), self.chunk(manifest.index, number)];
                 let txn = Txn::new().and_then(keys.map(|key| TxnOp::get(key, None)));

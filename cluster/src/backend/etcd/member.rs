@@ -61,7 +61,8 @@ impl Etcd {
         local: &LocalNode,
         config: &Config,
     ) -> Result<Arc<Self>, ClusterError> {
-        let (node, advertise) = (&local.node, local.topology.advertise.as_deref());
+        let node = &local.node;
+        let advertise = local.topology.advertise.as_deref();
         let client = Arc::new(Client::new(&config.etcd, &config.cluster_name)?);
         let settings = Settings {
             shard_count: config.sharding.values().shard_count,
@@ -106,7 +107,8 @@ impl Etcd {
     }
 
     async fn register(&self, session: &mut Session) -> Result<(), ClusterError> {
-        let (mut outage, mut retry) = (None, Retry::fixed(RETRY_DELAY, &self.local.system));
+        let mut outage = None;
+        let mut retry = Retry::fixed(RETRY_DELAY, &self.local.system);
         loop {
             match session.round().await {
                 Ok(Round::Member(_)) => break,
@@ -128,7 +130,8 @@ impl Etcd {
     async fn run(self: Arc<Self>, mut session: Session) {
         {
             let system = &self.local.system;
-            let (failed, terminated) = (pin!(system.failed()), pin!(system.terminated()));
+            let failed = pin!(system.failed());
+            let terminated = pin!(system.terminated());
             select(
                 select(failed, terminated),
                 pin!(self.keep_alive(&mut session)),
@@ -151,7 +154,8 @@ impl Etcd {
     }
 
     async fn keep_alive(&self, session: &mut Session) -> Infallible {
-        let (mut seeds, mut retry) = (Vec::new(), Retry::fixed(RETRY_DELAY, &self.local.system));
+        let mut seeds = Vec::new();
+        let mut retry = Retry::fixed(RETRY_DELAY, &self.local.system);
         loop {
             let mut delay = session.ttl / ROUNDS_PER_TTL;
             match session.round().await {

@@ -93,7 +93,8 @@ impl Session {
         ]);
         let mut response = client.txn(self.ttl / 2, txn).await?;
         shared.joined.check(client, response.next_key())?;
-        let (own, members) = (response.next_key(), response.next_range());
+        let own = response.next_key();
+        let members = response.next_range();
         let leaders = response.next_range();
         let [held, vacant] = self.observe_leaders(&leaders, lease, valid_until);
         match own {
@@ -142,7 +143,8 @@ impl Session {
         ]);
         let others = client.txn(self.ttl / 2, txn).await?.next_key();
         let others = others.as_ref().map(text).unwrap_or_default();
-        let (place, remedy) = ("on a running node", "stop all nodes first");
+        let place = "on a running node";
+        let remedy = "stop all nodes first";
         Ok(shared_settings::compare(
             &self.settings,
             &others,
@@ -158,16 +160,19 @@ impl Session {
         lease: i64,
         valid_until: Instant,
     ) -> [Vec<(Candidate, LeaderKey)>; 2] {
-        let (shared, mut held, mut vacant) = (&self.shared, Vec::new(), Vec::new());
+        let shared = &self.shared;
+        let mut held = Vec::new();
+        let mut vacant = Vec::new();
         for candidate in shared.candidates.lock().iter() {
             let key = shared.client.key(format_args!("leaders/{}", candidate.log));
-            let stored = leaders.iter().find(|it| it.key() == key.as_bytes());
+            let stored = leaders.iter().find(|leader| leader.key() == key.as_bytes());
             let key = (key, stored.map_or(0, KeyValue::mod_revision));
             match stored {
                 _ if self.resigned.contains(&key) => {}
                 Some(leader) if leader.lease() != 0 => {
                     let term = shared.joined.token_floor() + leader.mod_revision().cast_unsigned();
-                    let (node, is_own) = (text(leader), leader.lease() == lease);
+                    let node = text(leader);
+                    let is_own = leader.lease() == lease;
                     candidate.observe(LeaderInfo::new(node, term), is_own, valid_until);
                     held.extend(is_own.then(|| (candidate.clone(), key)));
                 }
@@ -198,7 +203,8 @@ impl Session {
 
     /// Renews the lease, or replaces it if it is gone. Returns it and until when it is valid.
     async fn renew(&mut self) -> Result<(i64, Instant), StoreError> {
-        let (client, ttl) = (&self.shared.client, self.ttl);
+        let client = &self.shared.client;
+        let ttl = self.ttl;
         let valid_until = Instant::now() + ttl.mul_f64(LEASE_SAFETY_FACTOR);
         if let Some(lease) = self.lease {
             let keep_alive = |mut client: etcd_client::Client| async move {
@@ -242,7 +248,8 @@ impl Session {
             return Ok(());
         }
         let client = &self.shared.client;
-        let (mut conditions, mut puts) = (vec![self.shared.joined.is_current(client)], Vec::new());
+        let mut conditions = vec![self.shared.joined.is_current(client)];
+        let mut puts = Vec::new();
         for (key, revision) in keys.into_iter().take(MAX_CLAIMS) {
             conditions.push(Compare::mod_revision(&*key, CompareOp::Equal, revision));
             puts.push(TxnOp::put(

@@ -158,7 +158,7 @@ impl Joined {
         };
         loop {
             let (stored, revision) = read(client).await?;
-            let is_recovered = stored.is_some_and(|it| it.cluster_id > lost.cluster_id);
+            let is_recovered = stored.is_some_and(|stored| stored.cluster_id > lost.cluster_id);
             // A value of another format already keeps this release from starting.
             let is_foreign = stored.is_none() && revision != 0;
             if is_recovered || is_foreign || lost.replace(client, revision).await?.is_some() {
@@ -172,7 +172,7 @@ impl Joined {
 async fn read(client: &Client) -> Result<(Option<Settings>, i64), StoreError> {
     let txn = Txn::new().and_then([Joined::get(client)]);
     let stored = client.unchecked_txn(TIMEOUT, txn).await?.next_key();
-    Ok(stored.map_or((None, 0), |it| {
-        (Settings::parse(it.value()), it.mod_revision())
+    Ok(stored.map_or((None, 0), |stored| {
+        (Settings::parse(stored.value()), stored.mod_revision())
     }))
 }

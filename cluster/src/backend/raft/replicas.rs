@@ -84,7 +84,8 @@ impl Raft {
         config: &Config,
         membership: &Membership,
     ) -> Result<(), ClusterError> {
-        let (local, store) = (&self.local, &self.store);
+        let local = &self.local;
+        let store = &self.store;
         let Some(discovery) = Discovery::new(local, config)? else {
             return Ok(());
         };
@@ -117,7 +118,8 @@ impl Raft {
         id: LogId<'_>,
         mut voters: BTreeSet<NodeName>,
     ) -> Result<ReplicatedLog<A>, Failure> {
-        let (topology, mut builder) = (&self.local.topology, self.builder(id));
+        let topology = &self.local.topology;
+        let mut builder = self.builder(id);
         voters.insert(topology.name.clone());
         for voter in voters {
             let address = topology.voters.get(&voter).cloned().unwrap_or_default();
@@ -193,7 +195,10 @@ impl Raft {
             let voters = if let Some(tracker) = &self.voter_tracker {
                 let journal = self.store.journal(id.name());
                 let voters = tracker.initial_voters(id, &journal).await?;
-                voters.into_iter().map(|it| (it, String::new())).collect()
+                voters
+                    .into_iter()
+                    .map(|voter| (voter, String::new()))
+                    .collect()
             } else {
                 // A log may be new, but can be created only once the existing data is found.
                 if (self.is_recovered || self.must_exist) && id != LogId::Shards {
@@ -243,7 +248,10 @@ impl Raft {
             return Ok(());
         };
         let topology = &self.local.topology;
-        let voters = status.members.members().filter(|it| it.1.is_voting());
+        let voters = status
+            .members
+            .members()
+            .filter(|member| member.1.is_voting());
         let voters: BTreeSet<_> = voters.map(|(replica, _)| replica.node.as_str()).collect();
         if topology.is_lone && voters.iter().any(|voter| *voter != topology.name.as_str()) {
             let reason = format!(

@@ -83,7 +83,8 @@ pub(crate) async fn start(
 
 impl SplitDetector {
     async fn run(&self) {
-        let (mut failed_checks, mut reported) = (0, BTreeSet::new());
+        let mut failed_checks = 0;
+        let mut reported = BTreeSet::new();
         loop {
             sleep(CHECK_INTERVAL).await;
             let Some(mut groups) = self.members_by_group().await else {

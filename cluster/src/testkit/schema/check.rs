@@ -161,7 +161,8 @@ impl SchemaExt for Schema {
 }
 
 fn check_file(path: &Path, mode: &str, release: &mut Release) -> Result<String, String> {
-    let (recorded, name) = (read(path, mode)?, path.display());
+    let recorded = read(path, mode)?;
+    let name = path.display();
     let findings = without_panic_output(|| compare(&recorded, release));
     let report = Vec::from_iter(findings.iter().map(ToString::to_string)).join("\n");
     let text = file::print(&release.description);

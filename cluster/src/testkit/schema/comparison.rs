@@ -40,7 +40,7 @@ pub(super) fn compare(recorded: &Description, release: &mut Release) -> Vec<Find
     }
     for (name, new) in components
         .iter()
-        .filter(|it| !recorded.components.contains_key(it.0))
+        .filter(|component| !recorded.components.contains_key(component.0))
     {
         comparison.added(name, new);
     }
@@ -50,10 +50,8 @@ pub(super) fn compare(recorded: &Description, release: &mut Release) -> Vec<Find
         ..
     } = comparison;
     for it in migrated {
-        let (Description { components, types }, role) = (
-            &mut release.description,
-            format!("v{} {}", it.version, it.role),
-        );
+        let Description { components, types } = &mut release.description;
+        let role = format!("v{} {}", it.version, it.role);
         let name = types.add(
             &format!("of {} {role}", it.component),
             Definition::Sampled(it.samples),
@@ -61,7 +59,7 @@ pub(super) fn compare(recorded: &Description, release: &mut Release) -> Vec<Find
         let records = &mut components.entry(it.component).or_default().records;
         records.insert(role, Record::new(Format::TypeName(name), it.version));
     }
-    findings.sort_by_key(|it| it.direction);
+    findings.sort_by_key(|finding| finding.direction);
     findings
 }
 
@@ -103,7 +101,7 @@ impl Comparison<'_> {
             }
         } else if let Some(current) = components
             .get(parent)
-            .and_then(|it| it.facts.get("current"))
+            .and_then(|component| component.facts.get("current"))
         {
             let change = format!(
                 "this definition is gone; it had the steps [{}], and {current} has [{}]",
@@ -146,7 +144,8 @@ impl Comparison<'_> {
     }
 
     fn records(&mut self, component: &str, old: &Component, new: &Component) {
-        let (release, start) = (self.release, self.findings.len());
+        let release = self.release;
+        let start = self.findings.len();
         for (key, record) in &old.records {
             let earlier = key.strip_prefix(&format!("v{} ", record.version));
             let role = earlier.unwrap_or(key);
@@ -191,7 +190,7 @@ impl Comparison<'_> {
     /// Reports snapshots that would escape a rebuild, because an earlier release migrates them.
     fn outdated_migration(&mut self, name: &str, old: &Component, new: &Component) {
         let states = (self.migrated.iter()).filter(|it| it.component == name && it.role == "state");
-        if let Some(migrated) = states.map(|it| it.version).max()
+        if let Some(migrated) = states.map(|state| state.version).max()
             && Some(migrated) < state_version(old)
             && state_version(old) < state_version(new)
         {
@@ -250,7 +249,7 @@ impl Comparison<'_> {
 
     fn facts(&mut self, name: &str, old: &Component, new: &Component) {
         for (fact, before) in &old.facts {
-            let Some(now) = new.facts.get(fact).filter(|it| *it != before) else {
+            let Some(now) = new.facts.get(fact).filter(|fact| *fact != before) else {
                 continue;
             };
             let components = &self.release.description.components;
@@ -277,7 +276,8 @@ impl Comparison<'_> {
     }
 
     fn key(&mut self, name: &str, before: &str, now: &str) {
-        let (old, new) = (flags(before, ""), flags(now, ""));
+        let old = flags(before, "");
+        let new = flags(now, "");
         let direction = if old == new && !old.is_empty() {
             return;
         } else if new.contains("any text") || !old.is_empty() && old.is_subset(&new) {
@@ -301,13 +301,13 @@ impl Comparison<'_> {
 }
 
 fn state_version(entity: &Component) -> Option<u32> {
-    entity.records.get("state").map(|it| it.version)
+    entity.records.get("state").map(|record| record.version)
 }
 
 fn steps(definition: &Component) -> String {
     let steps = definition
         .facts
         .iter()
-        .filter(|it| it.0.starts_with("step"));
-    Vec::from_iter(steps.map(|it| it.1.as_str())).join(", ")
+        .filter(|fact| fact.0.starts_with("step"));
+    Vec::from_iter(steps.map(|step| step.1.as_str())).join(", ")
 }

@@ -126,7 +126,8 @@ impl Types {
             Some(other) => !is_shared || *other != definition,
             None => scalar(name).is_some(),
         };
-        let (mut name, mut number) = (label.to_owned(), 1);
+        let mut name = label.to_owned();
+        let mut number = 1;
         while is_taken(&name) {
             number += 1;
             name = format!("{label}#{number}");
@@ -137,7 +138,10 @@ impl Types {
 }
 
 pub(super) fn scalar(name: &str) -> Option<Format> {
-    SCALARS.into_iter().find(|it| it.0 == name).map(|it| it.1)
+    SCALARS
+        .into_iter()
+        .find(|scalar| scalar.0 == name)
+        .map(|scalar| scalar.1)
 }
 
 /// Returns the name of a Rust type without its paths, so that it can move to another module.

@@ -94,7 +94,9 @@ fn print_record(record: &Record) -> String {
         print_format(&record.format),
         format!("version {}", record.version),
     ];
-    let next = NEXT_VERSIONS.iter().find(|it| it.1 == record.next_version);
+    let next = NEXT_VERSIONS
+        .iter()
+        .find(|next_version| next_version.1 == record.next_version);
     parts.extend(next.map(|it| it.0.to_owned()));
     parts.extend(record.rejected.iter().map(|it| format!("rejects {it}")));
     parts.join(SEPARATOR)
@@ -110,7 +112,7 @@ fn print_definition(definition: &Definition) -> (&'static str, Lines) {
                 let mut parts = vec![print_format(&field.format)];
                 parts.extend(field.is_optional.then(|| "optional".to_owned()));
                 parts.extend(field.is_omitted.then(|| "omitted".to_owned()));
-                parts.extend(field.aliases.iter().map(|it| format!("alias {it}")));
+                parts.extend(field.aliases.iter().map(|aliase| format!("alias {aliase}")));
                 (name.clone(), parts.join(SEPARATOR))
             });
             let kind = if *denies_unknown {
@@ -168,14 +170,14 @@ pub(super) fn print_format(format: &Format) -> String {
         }
         _ => SCALARS
             .iter()
-            .filter(|it| it.1 == *format)
-            .map(|it| it.0)
+            .filter(|scalar| scalar.1 == *format)
+            .map(|scalar| scalar.0)
             .collect(),
     }
 }
 
 pub(super) fn parse(text: &str) -> Result<Description, String> {
-    let File { format, tables } = toml::from_str(text).map_err(|it| it.to_string())?;
+    let File { format, tables } = toml::from_str(text).map_err(|error| error.to_string())?;
     if format != FORMAT {
         return Err(format!(
             "it has format {format}, but this release of Greenroom reads format {FORMAT}"
@@ -218,7 +220,7 @@ impl Parser<'_> {
             _ => {
                 let lines = lines.clone().into_iter();
                 let (facts, records) =
-                    lines.partition(|(key, _)| FACTS.iter().any(|it| key.starts_with(it)));
+                    lines.partition(|(key, _)| FACTS.iter().any(|fact| key.starts_with(fact)));
                 let records = parse_lines(&records, |line| self.record(line))?;
                 self.description
                     .components
@@ -233,11 +235,11 @@ impl Parser<'_> {
     fn record(&self, line: &str) -> Option<Record> {
         let next = NEXT_VERSIONS
             .iter()
-            .find(|it| !flags(line, it.0).is_empty());
+            .find(|next_version| !flags(line, next_version.0).is_empty());
         Some(Record {
             format: self.format(line)?,
             version: flags(line, "version ").first()?.parse().ok()?,
-            next_version: next.map_or(NextVersion::Unsupported, |it| it.1),
+            next_version: next.map_or(NextVersion::Unsupported, |next| next.1),
             rejected: flags(line, "rejects "),
         })
     }
@@ -273,7 +275,7 @@ impl Parser<'_> {
         let (kind, list) = text.strip_suffix('>')?.split_once('<')?;
         let list = split_outside_brackets(list, ',')
             .into_iter()
-            .filter(|it| !it.is_empty());
+            .filter(|bracket| !bracket.is_empty());
         let mut list = list.map(|it| self.format(it));
         Some(match kind {
             "option" => Format::Option(list.next()??.into()),
@@ -305,7 +307,7 @@ fn parse_sample(line: &str) -> Option<Vec<u8>> {
 pub(super) fn flags(line: &str, prefix: &str) -> BTreeSet<String> {
     let parts = line.split(SEPARATOR).skip(1);
     parts
-        .filter_map(|it| Some(it.strip_prefix(prefix)?.to_owned()))
+        .filter_map(|part| Some(part.strip_prefix(prefix)?.to_owned()))
         .collect()
 }
 

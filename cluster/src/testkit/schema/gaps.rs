@@ -61,12 +61,10 @@ impl Search<'_> {
     fn compare(&mut self, member: &str, written: &Format, read: &Format) {
         use Definition::{Enum, Newtype, Sampled, Struct};
 
-        let (owner, definitions) = (
-            print_format(written),
-            (
-                self.writer.definition(written),
-                self.reader.definition(read),
-            ),
+        let owner = print_format(written);
+        let definitions = (
+            self.writer.definition(written),
+            self.reader.definition(read),
         );
         if definitions != (None, None) && !self.visited.insert((owner.clone(), print_format(read)))
         {
@@ -166,7 +164,7 @@ impl Search<'_> {
                 }
                 self.compare(&member, &field.format, &target.format);
             } else {
-                let is_renamed = field.aliases.iter().any(|it| read.contains_key(it));
+                let is_renamed = field.aliases.iter().any(|aliase| read.contains_key(aliase));
                 let is_option = matches!(field.format, Format::Option(_));
                 self.add(
                     &member,
@@ -192,7 +190,8 @@ impl Search<'_> {
         has_fallback: bool,
     ) {
         for (name, variant) in written {
-            let (member, content) = (format!("`{owner}::{name}`"), variant.content.as_ref());
+            let member = format!("`{owner}::{name}`");
+            let content = variant.content.as_ref();
             let Some(target) = read.get(name) else {
                 let is_tolerated = variant.is_read_only || has_fallback && content.is_none();
                 self.add(

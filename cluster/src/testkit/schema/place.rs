@@ -48,8 +48,9 @@ pub(super) struct Probed {
 
 impl Prober {
     pub(super) fn probe(&self, root: &StoredType, input: &[u8]) -> Probed {
-        let (mut expectation, mut output, mut result) =
-            (Expectation::default(), Vec::new(), Ok(()));
+        let mut expectation = Expectation::default();
+        let mut output = Vec::new();
+        let mut result = Ok(());
         let embedded = self.peer.receive(input.len(), &mut || {
             result = run_user_code(|| (root.probe)(input, &mut expectation, &mut output));
         });
@@ -62,7 +63,8 @@ impl Prober {
 
     /// Reads `value` as the application does, as a record of the schema version `version`.
     pub(super) fn read(&self, root: &StoredType, version: u32, value: &[u8]) -> Result<(), String> {
-        let (record, mut result) = (reflection::record(version, value), Ok(()));
+        let record = reflection::record(version, value);
+        let mut result = Ok(());
         self.peer.receive(record.len(), &mut || {
             result = run_user_code(|| (root.read)(&record))
         });
@@ -74,8 +76,8 @@ pub(super) fn run_user_code<T>(
     code: impl FnOnce() -> Result<T, greenroom::codec::CodecError>,
 ) -> Result<T, String> {
     catch_panic(code)
-        .map_err(|it| it.to_string())?
-        .map_err(|it| it.to_string())
+        .map_err(|error| error.to_string())?
+        .map_err(|error| error.to_string())
 }
 
 /// Returns whether `error` is that of `Stored::unsupported`.
@@ -254,7 +256,7 @@ impl<'a> Place<'a> {
     /// Returns a small value that is accepted here, and contains none of the `enclosing` types.
     pub(super) fn value(&self, enclosing: &[&'static str]) -> Result<Vec<u8>, Undescribed> {
         let container = self.expectation.container;
-        if container.is_some_and(|it| enclosing.contains(&it)) {
+        if container.is_some_and(|container| enclosing.contains(&container)) {
             return Err(self.undescribed());
         }
         let enclosing = &[enclosing, container.as_slice()].concat();
@@ -271,8 +273,8 @@ impl<'a> Place<'a> {
             }
             (_, Some(Wanted::Struct(names))) => {
                 let fields = self.field_values(names, enclosing)?;
-                let fields = fields.iter().filter(|it| it.alias_of.is_none());
-                cbor::fields(fields.map(|it| (it.name, &*it.value)))
+                let fields = fields.iter().filter(|field| field.alias_of.is_none());
+                cbor::fields(fields.map(|field| (field.name, &*field.value)))
             }
             (_, Some(Wanted::Enum(names))) => self.variant_value(names, enclosing)?,
             _ => vec![NULL],
@@ -348,6 +350,6 @@ fn argument_of(prefix: &str, type_name: &'static str) -> Option<&'static str> {
 fn without_pointer(type_name: &'static str) -> &'static str {
     let mut pointers = ["alloc::boxed::Box<", "alloc::sync::Arc<"].into_iter();
     pointers
-        .find_map(|it| argument_of(it, type_name))
+        .find_map(|pointer| argument_of(pointer, type_name))
         .unwrap_or(type_name)
 }

@@ -54,12 +54,13 @@ impl RecordCheck<'_> {
 
     fn is_retired(&self, value: &[u8]) -> bool {
         let handler = cbor::variant_of(value).filter(|_| self.role == "commands");
-        handler.is_some_and(|it| self.code.retired_handlers.contains(&without_case(it)))
+        handler.is_some_and(|handler| self.code.retired_handlers.contains(&without_case(handler)))
     }
 
     /// Lets the new release read the samples of the old one. Adds those that it has `migrated`.
     pub(super) fn upgrade(&self, migrated: &mut BTreeSet<Vec<u8>>) -> Option<Finding> {
-        let (version, reader) = (self.old.version, &self.code.readers[self.role]);
+        let version = self.old.version;
+        let reader = &self.code.readers[self.role];
         if self.new.version < version {
             let change = format!(
                 "the version was lowered from {version} to {}",
@@ -71,7 +72,8 @@ impl RecordCheck<'_> {
                 "use a version that is higher than all earlier ones",
             ));
         }
-        let (is_raised, mut errors) = (self.new.version > version, Vec::new());
+        let is_raised = self.new.version > version;
+        let mut errors = Vec::new();
         for sample in samples::of_record(self.old_types, self.old) {
             if is_raised && sample.is_extreme || self.is_retired(&sample.value) {
                 continue;
@@ -108,11 +110,12 @@ impl RecordCheck<'_> {
     }
 
     fn upgrade_remedy(&self, errors: &str) -> String {
-        let (migration, root) = (self.advice().remedy, print_format(&self.old.format));
+        let migration = self.advice().remedy;
+        let root = print_format(&self.old.format);
         let lacks_handler = || {
             self.gaps(Direction::Upgrade)
                 .iter()
-                .any(|it| is_variant_of(it, &root))
+                .any(|gap| is_variant_of(gap, &root))
         };
         let simplest = if self.new.version != self.old.version {
             return format!(
@@ -163,7 +166,8 @@ impl RecordCheck<'_> {
 
     /// Checks that the old release can read what the new one writes.
     pub(super) fn rollback(&self) -> Option<Finding> {
-        let (old, new) = (self.old.version, self.new.version);
+        let old = self.old.version;
+        let new = self.new.version;
         match self.old.next_version {
             _ if old == new => {}
             NextVersion::ReadAsIs => {}
@@ -179,12 +183,10 @@ impl RecordCheck<'_> {
             }
         }
         // A new handler is harmless until it is called, and the call then fails visibly.
-        let (has_handlers, root) = (
-            matches!(self.role, "commands" | "message"),
-            print_format(&self.new.format),
-        );
+        let has_handlers = matches!(self.role, "commands" | "message");
+        let root = print_format(&self.new.format);
         let mut gaps = self.gaps(Direction::Rollback);
-        gaps.retain(|it| !(it.is_tolerated || has_handlers && is_variant_of(it, &root)));
+        gaps.retain(|gap| !(gap.is_tolerated || has_handlers && is_variant_of(gap, &root)));
         let remedy = self.rollback_remedy(&gaps.first()?.kind);
         let changes = gaps.iter().map(|Gap { kind, member, .. }| match kind {
             GapKind::UnknownVariant { .. } | GapKind::UnknownField => format!("{member} is new"),

@@ -66,7 +66,9 @@ impl Release {
         for (name, component) in components {
             release.add(&name, component);
         }
-        messages.iter().for_each(|it| release.add_message(it));
+        messages
+            .iter()
+            .for_each(|message| release.add_message(message));
         release.description.types = take(&mut release.tracer.types);
         if release.undescribed.is_empty() {
             release.run_samples();
@@ -179,25 +181,27 @@ impl Release {
         if entity.has_events {
             self.add_record(name, "events", entity.events);
             let code = self.code(name);
-            (code.replay, code.can_rebuild) = (Some(entity.replay), true);
+            code.replay = Some(entity.replay);
+            code.can_rebuild = true;
             if !entity.keeps_events {
                 self.forbid_rebuild(name);
             }
         }
-        let (command_version, version, migrate) = (
-            entity.commands.version,
-            entity.reply_version,
-            entity.migrate_reply,
-        );
+        let command_version = entity.commands.version;
+        let version = entity.reply_version;
+        let migrate = entity.migrate_reply;
         self.add_record(name, "commands", entity.commands);
         let commands = self.description.components[name].records.get("commands");
-        let commands = commands.map(|it| samples::of_record(&self.tracer.types, it));
+        let commands = commands.map(|command| samples::of_record(&self.tracer.types, command));
         for (variant, reply) in entity.replies.by_variant {
             let command = commands
                 .iter()
                 .flatten()
                 .find(|it| cbor::variant_of(&it.value) == Some(variant));
-            let command = reflection::record(command_version, command.map_or(&[], |it| &it.value));
+            let command = reflection::record(
+                command_version,
+                command.map_or(&[], |command| &command.value),
+            );
             let decode = reply.read;
             let read = Arc::new(move |record: &[u8]| match Stored::parse(record)? {
                 stored if stored.version() == version => decode(record),
@@ -206,7 +210,7 @@ impl Release {
             let is_task = entity
                 .tasks
                 .iter()
-                .any(|it| without_case(it.name) == without_case(variant));
+                .any(|task| without_case(task.name) == without_case(variant));
             let role = format!("{} {variant}", if is_task { "task" } else { "reply" });
             self.add_record(
                 name,

@@ -48,7 +48,7 @@ pub(super) fn of_record(types: &Types, record: &Record) -> Vec<Sample> {
     let typical = sampler.typical(&record.format, 0);
     let mut samples = Vec::from_iter(typical.map(|it| Sample::new("", it)));
     samples.extend(sampler.variations(&record.format, 0));
-    samples.retain(|it| !record.rejected.contains(&it.path));
+    samples.retain(|sample| !record.rejected.contains(&sample.path));
     samples
 }
 
@@ -224,7 +224,8 @@ impl<'a> Sampler<'a> {
         let items = self.typical_items(formats, salt).unwrap_or_default();
         let mut samples = Vec::new();
         for (salt, index) in (salt..).zip(0..items.len()) {
-            let (before, after) = (items[..index].concat(), items[index + 1..].concat());
+            let before = items[..index].concat();
+            let after = items[index + 1..].concat();
             let enclose = |item: &[u8]| [header, &before, item, &after].concat();
             let variations = self.variations(formats[index], salt);
             samples.extend(within(&format!("[{index}]"), variations, &enclose));

@@ -88,9 +88,16 @@ impl Tracer {
             self.embedded.push((place.path.clone(), embedded));
         } else if place.user_samples().is_some() {
             let mut variants = variant_names(place, &values).unwrap_or_default();
-            variants.retain(|name| values.iter().all(|it| cbor::occurrences(it, name) == 0));
-            self.unsampled
-                .extend(variants.iter().map(|it| format!("`{label}::{it}`")));
+            variants.retain(|name| {
+                values
+                    .iter()
+                    .all(|value| cbor::occurrences(value, name) == 0)
+            });
+            self.unsampled.extend(
+                variants
+                    .iter()
+                    .map(|variant| format!("`{label}::{variant}`")),
+            );
         }
         if let Some(Embedded::Reply(_)) = place.embedded {
             label = "Reply".to_owned();
@@ -129,20 +136,21 @@ impl Tracer {
         let values = place.field_values(names, &[])?;
         let entries = values
             .iter()
-            .filter(|it| it.alias_of.is_none())
-            .map(|it| (it.name, &*it.value));
+            .filter(|value| value.alias_of.is_none())
+            .map(|value| (value.name, &*value.value));
         if !place.accepts(&cbor::fields(entries.clone())) {
             return Err(place.undescribed());
         }
         let mut fields = BTreeMap::new();
         for (name, _) in entries.clone() {
-            let aliases = values.iter().filter(|it| it.alias_of == Some(name));
+            let aliases = values.iter().filter(|value| value.alias_of == Some(name));
             let field = Field {
                 format: self.format(&place.field(name), "")?,
-                is_optional: place
-                    .accepts(&cbor::fields(entries.clone().filter(|it| it.0 != name))),
+                is_optional: place.accepts(&cbor::fields(
+                    entries.clone().filter(|entry| entry.0 != name),
+                )),
                 is_omitted: false,
-                aliases: aliases.map(|it| it.name.to_owned()).collect(),
+                aliases: aliases.map(|aliase| aliase.name.to_owned()).collect(),
             };
             fields.insert(name.to_owned(), field);
         }

@@ -233,7 +233,8 @@ impl Member {
         config: DurableConfig,
         world: Arc<Mutex<World>>,
     ) -> Result<Self, ClusterError> {
-        let (node, shared) = (cluster.node().name().to_owned(), Arc::clone(&world));
+        let node = cluster.node().name().to_owned();
+        let shared = Arc::clone(&world);
         let factory = move |_: &u32| Peer {
             node: node.clone(),
             world: Arc::clone(&shared),
@@ -742,10 +743,13 @@ fn durable_entities_lose_repeat_and_reorder_nothing_under_random_faults() {
 
         let books = delivered(sim).await;
         assert_eq!(books[0].received_from(POISONER), 4);
-        let mut commands: Vec<u32> = books.iter().flat_map(|it| it.commands.clone()).collect();
+        let mut commands: Vec<u32> = books
+            .iter()
+            .flat_map(|book| book.commands.clone())
+            .collect();
         commands.sort_unstable();
         assert_eq!(commands, Vec::from_iter(0..124_u32));
-        let sent: u64 = books.iter().flat_map(|it| it.sent.values()).sum();
+        let sent: u64 = books.iter().flat_map(|book| book.sent.values()).sum();
         assert_eq!(sent, 2 * (112 + 12 * 6));
 
         // The next tick may have been set by a clock that was up to 10 s ahead.

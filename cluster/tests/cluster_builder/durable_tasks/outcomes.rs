@@ -64,16 +64,16 @@ fn cancellation_replacement_and_deletion_say_whether_an_attempt_has_begun() {
         run(1, 1, async |rig| {
             // The third waits for a permit.
             let names = ["a", "b", "c"];
-            rig.act(0, names.map(|it| (it, RunLimited("ann".into()))))
+            rig.act(0, names.map(|name| (name, RunLimited("ann".into()))))
                 .await;
             sleep(SECOND / 20).await;
-            rig.act(0, names.map(|it| (it, action.clone()))).await;
+            rig.act(0, names.map(|name| (name, action.clone()))).await;
             rig.sim.settle().await;
             let (results, errors): (Vec<_>, Vec<_>) = rig
                 .outcomes(0)
                 .await
                 .into_iter()
-                .map(|it| it.1)
+                .map(|outcome| outcome.1)
                 .partition(Result::is_ok);
             assert_eq!(
                 errors,

@@ -133,11 +133,16 @@ impl Hosts {
             return;
         };
         self.with_host(host, |it| {
-            (it.system, it.service) = (Some(system.clone()), None);
+            it.system = Some(system.clone());
+            it.service = None;
         });
         let host_of = |voter: &'static str| if voter == node { host } else { voter };
-        let voters = self.voters.iter().map(|&it| (it, address(host_of(it))));
-        let (network, previous) = (self.world.network().clone(), state.previous_generation);
+        let voters = self
+            .voters
+            .iter()
+            .map(|&voter| (voter, address(host_of(voter))));
+        let network = self.world.network().clone();
+        let previous = state.previous_generation;
         let replicas = MemoryStorage::with_disk(&state.disk);
         let builder = Cluster::builder()
             .voters(voters)
@@ -199,7 +204,7 @@ impl Hosts {
             return false;
         };
         let members = cluster.membership().members().await.unwrap_or_default();
-        let is_member = |host: &&str| members.iter().any(|it| it.address == address(host));
+        let is_member = |host: &&str| members.iter().any(|member| member.address == address(host));
         hosts.iter().all(is_member) && cluster.readiness().await.is_ok()
     }
 

@@ -179,7 +179,8 @@ fn leaving_member_is_logged_by_each_other_member() {
 async fn restart_does_not_warn_of_messages_that_are_resent() {
     let lines = Lines::default();
     let _guard = lines.capture();
-    let (mut deployment, mut dead_letters) = (Deployment::default(), 0);
+    let mut deployment = Deployment::default();
+    let mut dead_letters = 0;
     for run in 1..=2 {
         let nodes = deployment.start_all(&VOTERS).await;
         let counters = join_all(nodes.iter().map(counters)).await;

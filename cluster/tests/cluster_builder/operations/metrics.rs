@@ -43,7 +43,8 @@ fn metrics_follow_a_leader_failure() {
         let local = NODES.map(|host| read(host, "shards_local"));
         assert_eq!(local.iter().sum::<f64>(), read(a, "shards"));
         assert!(local.iter().all(|count| *count > 0.0), "{local:?}");
-        let (term, elections) = (read(a, "raft_term"), read(a, "raft_elections_total"));
+        let term = read(a, "raft_term");
+        let elections = read(a, "raft_elections_total");
 
         hosts.world.kill(old);
         sleep(6 * SECOND).await;

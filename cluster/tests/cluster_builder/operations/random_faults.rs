@@ -34,7 +34,8 @@ fn draw_time(rng: &mut SeededRng) -> Duration {
 
 /// Kills `victim`, and replaces its disk with an earlier copy.
 async fn roll_back(hosts: &Hosts, victim: &'static str) {
-    let (disk, backup) = (hosts.disk(victim), MemoryDisk::default());
+    let disk = hosts.disk(victim);
+    let backup = MemoryDisk::default();
     backup.copy_from(&disk);
     sleep(SECOND).await;
     hosts.world.kill(victim);
@@ -46,7 +47,8 @@ async fn roll_back(hosts: &Hosts, victim: &'static str) {
 
 /// Injects each fault on a different host, and returns the hosts that are expected to recover.
 async fn inject(hosts: &Hosts, seed: u64) -> Vec<&'static str> {
-    let (world, mut rng) = (&hosts.world, SeededRng::new(seed));
+    let world = &hosts.world;
+    let mut rng = SeededRng::new(seed);
     let [reused, restored, duplicated, full, neighbor] = shuffled(&mut rng);
     let victims = [
         (Fault::AddressReuse, reused),
@@ -128,7 +130,8 @@ fn cluster_survives_all_operator_events_at_once() {
     for_seeds(0..2, |seed| {
         Hosts::run(seed, &NODES, async |hosts| {
             hosts.start_all().await;
-            let (acknowledged, attempts) = (Cell::new(0), Cell::new(0));
+            let acknowledged = Cell::new(0);
+            let attempts = Cell::new(0);
             let client = async {
                 for host in NODES.into_iter().cycle() {
                     attempts.set(attempts.get() + 1);

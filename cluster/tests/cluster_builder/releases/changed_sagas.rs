@@ -30,7 +30,8 @@ fn order(steps: &'static str, undone: &Undone) -> SagaDefinition<(), u32> {
     let mut steps = steps
         .split(' ')
         .map(|it| it.split_once('=').unwrap_or((it, it)));
-    let ((first, stored), undone) = (steps.next().expect("it has steps"), Arc::clone(undone));
+    let (first, stored) = steps.next().expect("it has steps");
+    let undone = Arc::clone(undone);
     let undo = move |it: StepContext<()>| {
         assert_eq!(it.output_of(first), Ok(Some(100)));
         undone
@@ -61,9 +62,10 @@ fn release(
     versions: &[&'static str],
     undone: &Undone,
 ) -> impl AsyncFn(Cluster) -> ActorResult + use<> {
-    let (versions, undone) = (versions.to_vec(), Arc::clone(undone));
+    let versions = versions.to_vec();
+    let undone = Arc::clone(undone);
     async move |cluster| {
-        let versions = versions.iter().map(|it| order(it, &undone));
+        let versions = versions.iter().map(|version| order(version, &undone));
         let order = versions.reduce(SagaDefinition::with_previous_version);
         cluster
             .sagas("orders", order.expect("there is a version"))

@@ -363,7 +363,7 @@ fn an_operators_deletion_has_the_effects_of_a_handlers() {
             assert_eq!(text.size().await, Ok(1), "{key}");
             let info = runtime.inspect_entity("texts", key, |_| ()).await.unwrap();
             assert_eq!((info.revision, info.timers.len()), (107, 0), "{key}");
-            let tasks = Vec::from_iter(info.tasks.iter().map(|it| it.state));
+            let tasks = Vec::from_iter(info.tasks.iter().map(|task| task.state));
             assert_eq!(tasks, [TaskState::Cancelled; 3], "{key}");
             audit.wait_for(key, HOUR).await.unwrap();
             assert_eq!(DELETIONS.take(), [106], "{key}");

@@ -338,7 +338,8 @@ fn handlers_and_types_keep_their_stored_names_or_are_retired() {
 
 /// Returns a chain of `steps`, in which `new=old` is a renamed one.
 fn order(steps: &str) -> SagaDefinition<u32> {
-    let (mut builder, mut last) = (SagaDefinition::builder("order"), None);
+    let mut builder = SagaDefinition::builder("order");
+    let mut last = None;
     for step in steps.split(' ') {
         let (name, stored) = step.split_once('=').unwrap_or((step, step));
         builder = builder
@@ -356,7 +357,7 @@ fn sagas(cluster: Cluster, name: &'static str, definition: SagaDefinition<u32>) 
 fn orders(cluster: Cluster, versions: &[&str]) -> Started {
     let definition = versions
         .iter()
-        .map(|it| order(it))
+        .map(|version| order(version))
         .reduce(SagaDefinition::with_previous_version);
     sagas(cluster, "orders", definition.expect("a definition"))
 }
