@@ -54,10 +54,8 @@ impl Actors {
         let [depth, children] =
             [self.max_depth.unwrap_or(u32::MAX), self.max_children].map(|it| it.to_string());
         let query = [("max_depth", &*depth), ("max_children", &*children)];
-        let (client, path) = (
-            connection.client()?,
-            on_node(self.node.as_deref(), "actors"),
-        );
+        let client = connection.client()?;
+        let path = on_node(self.node.as_deref(), "actors");
         let earlier: ActorList = client.call(Method::GET, &path, &query).await?;
         let started = Instant::now();
         sleep(RATE_WINDOW).await;
@@ -73,7 +71,7 @@ fn add_rates(list: &mut Value, earlier: &ActorList, elapsed: Duration) {
     let earlier: BTreeMap<_, _> = earlier
         .actors
         .iter()
-        .map(|it| (it.id, it.handled))
+        .map(|actor| (actor.id, actor.handled))
         .collect();
     for actor in list["actors"].as_array_mut().into_iter().flatten() {
         let handled = || {

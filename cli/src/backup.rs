@@ -168,14 +168,16 @@ fn print_backup(info: &BackupInfo, title: &str, output: &Output) -> Result<()> {
         [name.clone(), owner.clone(), state.to_owned()]
     });
     output.print(info, || {
-        let (size, checksum) = (HumanBytes(info.bytes), info.checksum);
+        let size = HumanBytes(info.bytes);
+        let checksum = info.checksum;
         let journals = table(["JOURNAL", "OWNER", "CURRENT"], rows);
         format!("{title}: {size}, checksum {checksum:08x}\n\n{journals}")
     })
 }
 
 fn print_recovery(recovery: &Recovery, output: &Output) -> Result<()> {
-    let (file, id) = (recovery.file.display(), recovery.cluster_id);
+    let file = recovery.file.display();
+    let id = recovery.cluster_id;
     output.print(recovery, || {
         if recovery.logs.is_empty() {
             return format!("restored the node-local journals to {file}");

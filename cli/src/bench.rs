@@ -217,7 +217,7 @@ impl<const WORDS: usize> Actor for Sink<WORDS> {
             let latency = (self.origin + Duration::from_nanos(sent_at)).elapsed();
             self.samples
                 .record(latency)
-                .map_err(|it| Failure::message(it.to_string()))?;
+                .map_err(|error| Failure::message(error.to_string()))?;
         }
         Ok(())
     }
@@ -269,7 +269,8 @@ impl Case {
         system: &System,
         duration: Duration,
     ) -> Result<Samples> {
-        let ((result, stopped), origin) = (tokio::sync::oneshot::channel(), Instant::now());
+        let (result, stopped) = tokio::sync::oneshot::channel();
+        let origin = Instant::now();
         let sink = Sink::<WORDS> {
             origin,
             handled: 0,
@@ -318,7 +319,8 @@ impl Case {
             .await?;
         let origin = Instant::now();
         let ask = |echo: ActorRef<_>| async move {
-            let (mut samples, mut sent_at) = (Samples::default(), Instant::now());
+            let mut samples = Samples::default();
+            let mut sent_at = Instant::now();
             for number in 0.. {
                 let reply: u64 = echo.ask(|reply| ([number; WORDS], reply)).await?;
                 ensure!(reply == number, "ask {number} got the reply to ask {reply}");
@@ -331,7 +333,8 @@ impl Case {
             Ok(samples)
         };
         let askers = JoinSet::from_iter((0..self.senders).map(|_| ask(echo.clone())));
-        let (results, mut all) = (askers.join_all().await, Samples::default());
+        let results = askers.join_all().await;
+        let mut all = Samples::default();
         let elapsed = origin.elapsed();
         results
             .into_iter()
@@ -356,14 +359,14 @@ fn rate(count: u64, elapsed: Duration) -> u64 {
 
 impl Report {
     fn table(&self) -> String {
-        let rows = self.cases.iter().flat_map(|it| {
-            [("tell", &it.tell), ("ask", &it.ask)].map(|(call, summary)| {
+        let rows = self.cases.iter().flat_map(|case| {
+            [("tell", &case.tell), ("ask", &case.ask)].map(|(call, summary)| {
                 let time = |nanos| format!("{:.1?}", Duration::from_nanos(nanos));
                 [
                     call.to_owned(),
-                    it.case.senders.to_string(),
-                    it.case.size.to_string(),
-                    it.case.capacity.to_string(),
+                    case.case.senders.to_string(),
+                    case.case.size.to_string(),
+                    case.case.capacity.to_string(),
                     millions(summary.per_second),
                     time(summary.p50_ns),
                     time(summary.p99_ns),
@@ -393,11 +396,11 @@ impl Report {
     fn chart(&self) -> String {
         let panel = |title: &str, rate: fn(&CaseReport) -> u64| {
             let highest = self.cases.iter().map(rate).max().unwrap_or(1) as f64;
-            let rows = self.cases.iter().map(|it| {
-                let width = (BAR_WIDTH * rate(it) as f64 / highest).ceil() as usize;
+            let rows = self.cases.iter().map(|case| {
+                let width = (BAR_WIDTH * rate(case) as f64 / highest).ceil() as usize;
                 [
-                    it.case.label(),
-                    format!("{} {}", "█".repeat(width), millions(rate(it))),
+                    case.case.label(),
+                    format!("{} {}", "█".repeat(width), millions(rate(case))),
                 ]
             });
             table([title, ""], rows)

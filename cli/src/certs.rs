@@ -69,7 +69,10 @@ impl Certs {
         for (file, text) in &files {
             write_new(file, text).with_context(|| format!("cannot write {}", file.display()))?;
         }
-        let files: Vec<_> = files.iter().map(|it| it.0.display().to_string()).collect();
+        let files: Vec<_> = files
+            .iter()
+            .map(|file| file.0.display().to_string())
+            .collect();
         output.print(&json!({ "files": files }), || files.join("\n"))
     }
 }

@@ -21,13 +21,18 @@ pub(crate) struct Drain {
 /// Returns the numbers of shards and of leaderships that have yet to arrive at another node.
 fn remaining(status: &NodeStatus) -> (usize, usize) {
     let embedded = status.logs.values().filter(|log| log.is_embedded);
-    let led = embedded.filter(|log| log.leader.as_ref().is_none_or(|it| *it == status.node));
+    let led = embedded.filter(|log| {
+        log.leader
+            .as_ref()
+            .is_none_or(|leader| *leader == status.node)
+    });
     (status.shards, led.count())
 }
 
 impl Drain {
     pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
-        let (client, node) = (connection.client()?, self.node.as_str());
+        let client = connection.client()?;
+        let node = self.node.as_str();
         let path = ["nodes", node, "drain"];
         if self.undo {
             let status: NodeStatus = client.call(Method::DELETE, &path, &[]).await?;

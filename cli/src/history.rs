@@ -36,11 +36,11 @@ impl History {
             if history.last == 0 {
                 return format!("the entity has no stored events{tasks}");
             }
-            let rows = history.events.iter().map(|it| {
+            let rows = history.events.iter().map(|event| {
                 [
-                    it.number.to_string(),
-                    timestamp(it.time_ms),
-                    it.event["value"].to_string(),
+                    event.number.to_string(),
+                    timestamp(event.time_ms),
+                    event.event["value"].to_string(),
                 ]
             });
             let events = table(["NUMBER", "TIME", "EVENT"], rows);

@@ -45,7 +45,7 @@ fn storages(path: &Path) -> Result<Vec<PathBuf>> {
     let mut storages = vec![path.to_owned()];
     storages.extend(STORAGES.map(|name| path.join(name)));
     // A storage that has lost one of these files must be reported, not skipped.
-    storages.retain(|it| it.join("manifest").exists() || it.join("lock").exists());
+    storages.retain(|storage| storage.join("manifest").exists() || storage.join("lock").exists());
     ensure!(
         !storages.is_empty(),
         "{} has no journals that this release can read; give the `node.data_dir` of a stopped node",

@@ -106,7 +106,8 @@ enum Command {
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let (connection, output) = (&arguments.connection, Output::new(arguments.json));
+    let connection = &arguments.connection;
+    let output = Output::new(arguments.json);
     let result = match arguments.command {
         Command::New(command) => command.run(&output),
         Command::Status(command) => command.run(connection, &output).await,

@@ -125,7 +125,8 @@ async fn change_members(
 
 impl TransferLeader {
     pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
-        let (client, node) = (connection.client()?, self.node.as_str());
+        let client = connection.client()?;
+        let node = self.node.as_str();
         let query: Vec<_> = self.log.iter().map(|log| ("log", log.as_str())).collect();
         let spinner = output.progress(format!("transferring leadership to {node}"), None);
         let changed: Changed = client.call(Method::PUT, &["leader", node], &query).await?;

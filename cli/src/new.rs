@@ -64,7 +64,8 @@ pub(crate) struct New {
 
 impl New {
     pub(crate) fn run(self, output: &Output) -> Result<()> {
-        let (name, dependency) = (self.name()?, self.dependency()?);
+        let name = self.name()?;
+        let dependency = self.dependency()?;
         let directory = self.directory.display();
         fs::create_dir(&self.directory).with_context(|| {
             format!("cannot create {directory}; give a new directory in an existing one")

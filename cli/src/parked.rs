@@ -83,20 +83,23 @@ impl Filter {
         from.as_ref().is_none_or(|it| message.from.starts_with(it))
             && to.as_ref().is_none_or(|it| message.to.starts_with(it))
             && (timer.is_none() || *timer == message.timer)
-            && error.as_ref().is_none_or(|it| message.error.contains(it))
+            && error
+                .as_ref()
+                .is_none_or(|error| message.error.contains(error))
     }
 
     /// Returns up to `limit` matching messages, with a warning if there are more.
     async fn find(&self, client: &Client, limit: usize) -> Result<Listing<ParkedMessage>> {
-        let (mut found, mut after) = (Vec::new(), None::<String>);
+        let mut found = Vec::new();
+        let mut after = None::<String>;
         let page_len = PAGE_LEN.to_string();
         loop {
             let mut query = vec![("limit", page_len.as_str())];
             query.extend(after.as_deref().map(|id| ("after", id)));
             let mut page: Listing<ParkedMessage> =
                 client.call(Method::GET, &["parked"], &query).await?;
-            after = page.items.get(PAGE_LEN - 1).map(|it| it.id.clone());
-            found.extend(page.items.drain(..).filter(|it| self.matches(it)));
+            after = page.items.get(PAGE_LEN - 1).map(|item| item.id.clone());
+            found.extend(page.items.drain(..).filter(|item| self.matches(item)));
             let is_truncated = found.len() > limit;
             if is_truncated || after.is_none() {
                 let warning = format!(
@@ -120,7 +123,7 @@ impl Messages {
             return Ok(self.ids);
         }
         let found = self.filter.find(client, usize::MAX).await?;
-        Ok(found.items.into_iter().map(|it| it.id).collect())
+        Ok(found.items.into_iter().map(|item| item.id).collect())
     }
 }
 
@@ -139,14 +142,16 @@ impl Parked {
             (id, response.map(drop))
         });
         // A failure does not stop the others, so that an interrupted command can be repeated.
-        let (mut results, mut changed) = (requests.buffered(CONCURRENCY), Vec::new());
+        let mut results = requests.buffered(CONCURRENCY);
+        let mut changed = Vec::new();
         while let Some((id, result)) = results.next().await {
             match result {
                 Ok(()) => changed.push(id),
                 Err(error) => output.error(&error.context(format!("cannot {action} {id:?}"))),
             }
         }
-        let (count, total) = (changed.len(), ids.len());
+        let count = changed.len();
+        let total = ids.len();
         let summary = format!("{done} {count} of {total} messages");
         if count > 0 || total == 0 {
             let mut lines: Vec<_> = changed.iter().map(|id| format!("{done} {id:?}")).collect();

@@ -78,7 +78,7 @@ fn show(
 ) -> String {
     let rows = events
         .iter()
-        .map(|it| [timestamp(it.time_ms), it.text.clone()]);
+        .map(|event| [timestamp(event.time_ms), event.text.clone()]);
     let events = match events.is_empty() {
         true => "its history is not available".to_owned(),
         false => table(["TIME", "EVENT"], rows),

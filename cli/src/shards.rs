@@ -40,9 +40,11 @@ impl Shards {
         let schema = format!("greenroom_{cluster_name}");
         let source = Postgres::new(&source).context("invalid --source")?;
         let target = Postgres::new(&target).context("invalid --target")?;
-        let (source, target) = (source.schema(&schema), target.schema(&schema));
+        let source = source.schema(&schema);
+        let target = target.schema(&schema);
         let spinner = output.progress("preparing the target".to_owned(), None);
-        let (mut copied, mut deleted) = (0, 0);
+        let mut copied = 0;
+        let mut deleted = 0;
         let progress = |step| {
             match step {
                 MoveStep::Copied(rows) => copied += rows,

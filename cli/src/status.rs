@@ -19,10 +19,8 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
-        let (client, path) = (
-            connection.client()?,
-            on_node(self.node.as_deref(), "status"),
-        );
+        let client = connection.client()?;
+        let path = on_node(self.node.as_deref(), "status");
         let deadline = Instant::now() + connection.timeout;
         let spinner = output.progress(String::new(), None);
         let status = loop {
@@ -54,7 +52,9 @@ pub(crate) fn state(status: &NodeStatus) -> &'static str {
 }
 
 fn describe(status: &NodeStatus) -> String {
-    let (node, cluster, state) = (&status.node, &status.cluster, state(status));
+    let node = &status.node;
+    let cluster = &status.cluster;
+    let state = state(status);
     let mut lines = vec![format!("{node} of cluster {cluster:?} is {state}")];
     lines.extend(status.not_ready.iter().map(|reason| format!("- {reason}")));
     lines.push(format!(

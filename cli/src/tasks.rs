@@ -19,19 +19,19 @@ pub(crate) async fn run(connection: &Connection, output: &Output) -> Result<()> 
 }
 
 pub(crate) fn task_table(tasks: &[TaskInfo]) -> String {
-    let rows = tasks.iter().map(|it| {
+    let rows = tasks.iter().map(|task| {
         [
-            it.entity.clone(),
-            it.name.clone(),
-            it.kind.clone(),
-            match it.state {
+            task.entity.clone(),
+            task.name.clone(),
+            task.kind.clone(),
+            match task.state {
                 // The start of an attempt is not stored.
                 TaskState::Pending => "waiting or running".to_owned(),
                 state => format!("{state:?}").to_lowercase(),
             },
-            or_dash(it.due_at_ms.or(it.ended_at_ms).map(timestamp)),
-            it.attempts.to_string(),
-            or_dash(it.error.as_ref()),
+            or_dash(task.due_at_ms.or(task.ended_at_ms).map(timestamp)),
+            task.attempts.to_string(),
+            or_dash(task.error.as_ref()),
         ]
     });
     table(

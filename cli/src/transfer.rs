@@ -91,10 +91,8 @@ fn show_progress(activity: &'static str, output: &Output) -> impl Fn(TransferPro
         } else {
             activity
         };
-        let (name, records) = (
-            printable(progress.entity_type),
-            HumanCount(progress.records),
-        );
+        let name = printable(progress.entity_type);
+        let records = HumanCount(progress.records);
         spinner.set_message(format!("{activity} {name}: {records} records"));
     }
 }
@@ -113,8 +111,12 @@ fn print(summary: &Transfer, title: &str, next: &str, output: &Output) -> Result
             ]
         });
         let types = table(["TYPE", "SHARDS", "RECORDS", "EVENTS"], rows);
-        let logs = table(["LOG"], summary.journals.iter().map(|it| [it.clone()]));
-        let (size, checksum) = (HumanBytes(summary.bytes), summary.checksum);
+        let logs = table(
+            ["LOG"],
+            summary.journals.iter().map(|journal| [journal.clone()]),
+        );
+        let size = HumanBytes(summary.bytes);
+        let checksum = summary.checksum;
         format!("{title}: {size}, checksum {checksum:08x}, verified\n\n{types}\n\n{logs}\n\n{next}")
     })
 }

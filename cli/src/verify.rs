@@ -41,7 +41,8 @@ impl Verify {
                 }
             }
         }
-        let (mut logs, bar) = (Vec::new(), output.progress(String::new(), None));
+        let mut logs = Vec::new();
+        let bar = output.progress(String::new(), None);
         for node in nodes {
             bar.set_message(format!("verifying {node}"));
             logs.extend(verify(&client, &node).await?);

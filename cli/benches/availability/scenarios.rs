@@ -119,7 +119,7 @@ pub(crate) async fn run() {
     if let Some(seconds) = args.soak {
         for (name, backend) in BACKENDS
             .into_iter()
-            .filter(|it| args.selects(&format!("| {} |", it.0)))
+            .filter(|backend| args.selects(&format!("| {} |", backend.0)))
         {
             soak(&args, name, backend, Duration::from_secs(seconds)).await;
         }
@@ -129,7 +129,8 @@ pub(crate) async fn run() {
         "| Fault | Backend | Failed | Slowest | Recovered after | p50 before | p50 from 5 s |"
     );
     println!("| --- | --- | --- | --- | --- | --- | --- |");
-    for ((name, fault), (store, backend)) in FAULTS.iter().flat_map(|it| BACKENDS.map(|b| (it, b)))
+    for ((name, fault), (store, backend)) in
+        FAULTS.iter().flat_map(|fault| BACKENDS.map(|b| (fault, b)))
     {
         let has_disks = backend != Backend::EtcdAndPostgres;
         let needs_disks = matches!(fault, Fault::Gray(GrayFailure::SlowDisk(_), _));
@@ -151,7 +152,8 @@ async fn measure(args: &Args, fault: Fault, backend: Backend) -> String {
     let leader = testbed.concentrate_leaders().await;
     testbed.start_traffic(args.rate);
     sleep(WARM_UP).await;
-    let (start, mut faulty) = (Instant::now(), None);
+    let start = Instant::now();
+    let mut faulty = None;
     match fault {
         Fault::None => {}
         Fault::Signal(signal, node) => {
@@ -177,13 +179,17 @@ async fn measure(args: &Args, fault: Fault, backend: Backend) -> String {
     testbed.heal();
     testbed.set_round_trip_time(Duration::ZERO);
     let mut requests = testbed.finish_traffic().await;
-    requests.retain(|it| Some(it.node) != faulty && it.start < end);
+    requests.retain(|request| Some(request.node) != faulty && request.start < end);
     report(&requests, start, end)
 }
 
 /// Returns the columns for a fault from `start` to `end`.
 fn report(requests: &[Request], start: Instant, end: Instant) -> String {
-    let during = || requests.iter().filter(|it| it.start + it.latency >= start);
+    let during = || {
+        requests
+            .iter()
+            .filter(|request| request.start + request.latency >= start)
+    };
     let failed = during().filter(|it| it.result.is_err()).count();
     let slowest = during().map(|it| it.latency).max().unwrap_or_default();
     let affected = during().filter(|it| it.result.is_err() || it.latency > MAX_PAUSE);
@@ -193,7 +199,7 @@ fn report(requests: &[Request], start: Instant, end: Instant) -> String {
         Some((at, _)) => format!("{:.1} s", (at - start).as_secs_f64()),
     };
     let median = |is_selected: &dyn Fn(&Request) -> bool| {
-        let selected = requests.iter().filter(|it| is_selected(it));
+        let selected = requests.iter().filter(|request| is_selected(request));
         let mut latencies: Vec<_> = selected.map(|it| it.latency).collect();
         latencies.sort_unstable();
         let median = latencies.get(latencies.len() / 2).copied();
@@ -217,14 +223,14 @@ async fn soak(args: &Args, name: &str, backend: Backend, duration: Duration) {
     };
     let mut testbed = Testbed::start(backend, configure).await;
     testbed.start_traffic(args.rate);
-    let (start, mut faults, mut reports) = (Instant::now(), 0_u64, 0);
+    let start = Instant::now();
+    let mut faults = 0_u64;
+    let mut reports = 0;
     while start.elapsed() < duration {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let random = |what: &str, below: u64| hasher.hash_one((args.seed, faults, what)) % below;
-        let (node, time) = (
-            random("node", 3) as usize,
-            Duration::from_millis(random("time", 8_000)),
-        );
+        let node = random("node", 3) as usize;
+        let time = Duration::from_millis(random("time", 8_000));
         let gray = [
             GrayFailure::SlowDisk(random("delay", 1_000) as usize),
             GrayFailure::LostStore,
@@ -250,7 +256,8 @@ async fn soak(args: &Args, name: &str, backend: Backend, duration: Duration) {
         faults += 1;
         if start.elapsed() >= duration / 10 * (reports + 1) {
             reports += 1;
-            let (seconds, usage) = (start.elapsed().as_secs(), usage(&testbed.rig));
+            let seconds = start.elapsed().as_secs();
+            let usage = usage(&testbed.rig);
             println!("{name}: {seconds} s, {faults} faults, {usage}");
         }
     }
@@ -261,7 +268,10 @@ async fn soak(args: &Args, name: &str, backend: Backend, duration: Duration) {
             "{node} panicked"
         );
     }
-    let failed = requests.iter().filter(|it| it.result.is_err()).count();
+    let failed = requests
+        .iter()
+        .filter(|request| request.result.is_err())
+        .count();
     let count = requests.len();
     println!("{name}: {count} requests, {failed} failed at first, and each had its effect once");
 }

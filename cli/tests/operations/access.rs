@@ -43,7 +43,8 @@ async fn unsafe_admin_settings_are_refused_without_printing_the_token() {
         ),
     ];
     for (settings, parts) in cases {
-        let (system, dir) = (System::new("shop"), tempfile::tempdir().unwrap());
+        let system = System::new("shop");
+        let dir = tempfile::tempdir().unwrap();
         let builder = Cluster::builder().data_dir(dir.path());
         let builder = builder.toml(&format!("[admin]\n{settings}"));
         let debug = format!("{builder:?}");
@@ -100,7 +101,8 @@ async fn a_starting_node_answers_reads_that_have_the_token() {
         rig.get("n1", "/healthz").await.0 == 200
     })
     .await;
-    let (node, stopped) = (&rig.nodes["n1"], &rig.nodes["n2"]);
+    let node = &rig.nodes["n1"];
+    let stopped = &rig.nodes["n2"];
     for (endpoint, part) in [
         (format!("http://{}", node.http), "`admin.listen`"),
         (format!("http://{}", stopped.admin), "node is running"),
@@ -153,11 +155,10 @@ async fn raw_requests_cannot_bypass_the_checks() {
 #[tokio::test]
 async fn development_certificates_secure_the_nodes_and_the_api() {
     let mut rig = Rig::new(2, 1);
-    let (root, ip) = (
-        rig.dir.path().display().to_string(),
-        rig.nodes["n1"].admin.ip(),
-    );
-    let (offline, certs) = (Cli::default(), format!("certs --dir {root}/certs"));
+    let root = rig.dir.path().display().to_string();
+    let ip = rig.nodes["n1"].admin.ip();
+    let offline = Cli::default();
+    let certs = format!("certs --dir {root}/certs");
     offline.ok(&format!("{certs} --host {ip} n1")).await;
     let key = fs::read(format!("{root}/certs/n1.key")).unwrap();
     offline

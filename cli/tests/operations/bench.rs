@@ -14,7 +14,7 @@ async fn bench_reports_each_combination_as_json_a_table_or_a_chart() {
     assert_eq!(cases.len(), 8);
     let last = ["senders", "size", "capacity"].map(|key| cases[7][key].as_u64().unwrap());
     assert_eq!(last, [3, 1_024, 64]);
-    for summary in cases.iter().flat_map(|it| [&it["tell"], &it["ask"]]) {
+    for summary in cases.iter().flat_map(|case| [&case["tell"], &case["ask"]]) {
         let [rate, p50, p99, p999] =
             ["per_second", "p50_ns", "p99_ns", "p999_ns"].map(|key| summary[key].as_u64().unwrap());
         assert!(

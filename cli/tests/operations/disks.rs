@@ -15,7 +15,8 @@ async fn break_and_repair(fault: &str, error: &str) {
     let mut rig = rig(3, 3);
     rig.install_faulty_hosts();
     rig.start(&NODES).await;
-    let (mut load, cli) = (Load::start(&rig), rig.cli("n1"));
+    let mut load = Load::start(&rig);
+    let cli = rig.cli("n1");
     let has_shards = async || cli.json("status").await["shards"] != 0;
     eventually("n1 has shards", has_shards).await;
     cli.ok("transfer-leader n1").await;

@@ -88,10 +88,12 @@ async fn run_sagas(dir: &Path, url: &str, id: u8, saga: &str) -> [IdempotencyKey
 #[ignore = "requires PostgreSQL"]
 async fn new_sagas_do_not_reuse_the_keys_of_those_that_a_restore_has_lost() {
     let server = Server::start_with_options("-c fsync=off").unwrap();
-    let (dir, url) = (TempDir::new().unwrap(), server.connection_string());
+    let dir = TempDir::new().unwrap();
+    let url = server.connection_string();
     run_sagas(dir.path(), &url, 0, "dumped").await;
     // A node with a wrong ID must not use that ID up.
-    let (stray_dir, system) = (TempDir::new().unwrap(), System::new("stray"));
+    let stray_dir = TempDir::new().unwrap();
+    let system = System::new("stray");
     let stray = Cluster::builder().data_dir(stray_dir.path()).postgres(&url);
     drop(stray.cluster_id(9).start(&system).await);
     drop(system.shutdown().await);

@@ -100,8 +100,8 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
         let info = rig.get("n1", "/cluster").await.1;
         let info: serde_json::Value = serde_json::from_str(&info).unwrap();
         let components = info["statistics"][kind].as_object().unwrap().values();
-        let mut samples = components.flat_map(|it| it.as_array().unwrap());
-        samples.find(|it| it["name"] == name).unwrap()["value"].as_u64()
+        let mut samples = components.flat_map(|component| component.as_array().unwrap());
+        samples.find(|sample| sample["name"] == name).unwrap()["value"].as_u64()
     };
     assert_eq!(
         statistic("databases", "greenroom_postgres_up").await,
@@ -138,21 +138,26 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
 async fn random_faults_of_a_replicated_and_pooled_database_lose_and_repeat_nothing() {
     let number = |name, default| env::var(name).map_or(default, |it| it.parse().unwrap());
     let end = Instant::now() + Duration::from_secs(number("GREENROOM_SOAK_SECONDS", 60));
-    let (seed, mut hasher) = (number("GREENROOM_SEED", 0), DefaultHasher::new());
+    let seed = number("GREENROOM_SEED", 0);
+    let mut hasher = DefaultHasher::new();
     let mut below = |limit: u64| {
         hasher.write_u64(seed);
         hasher.finish() % limit
     };
     let (mut primary, mut standby) = primary_and_standby();
-    let (mut pooler, mut standby_pooler) = (primary.pgbouncer(), standby.pgbouncer());
-    let (nodes, mut rig) = (["n1", "n2", "n3"], rig(3, 3));
+    let mut pooler = primary.pgbouncer();
+    let mut standby_pooler = standby.pgbouncer();
+    let nodes = ["n1", "n2", "n3"];
+    let mut rig = rig(3, 3);
     let url = Server::primary_of(&[&primary, &standby]) + " port=6432";
     rig.settings.insert("postgres.url", url);
     rig.start(&nodes).await;
-    let (mut load, mut faults) = (Load::start(&rig), [0; 8]);
+    let mut load = Load::start(&rig);
+    let mut faults = [0; 8];
     while Instant::now() < end {
         load.make_progress().await;
-        let (fault, node) = (below(8), below(3));
+        let fault = below(8);
+        let node = below(3);
         faults[fault as usize] += 1;
         if fault < 2 {
             standby.kill();

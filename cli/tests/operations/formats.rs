@@ -136,7 +136,8 @@ async fn data_directory_backup_and_export_are_read_unless_they_are_newer() {
     let directory = path(&rig, "n1");
     let restore = format!("backup restore --node n1 --cluster-id 1 --data-dir {directory}");
     for (file, command) in [("backup", restore.as_str()), ("export", "import")] {
-        let (file, newer) = (path(&rig, file), path(&rig, "newer"));
+        let file = path(&rig, file);
+        let newer = path(&rig, "newer");
         let mut bytes = fs::read(&file).unwrap();
         // The version follows the eight magic bytes.
         bytes[8] = u8::MAX;

@@ -38,7 +38,8 @@ async fn check_handover(testbed: &Testbed, node: usize, failure: GrayFailure, wh
         };
         eventually("the others take over", has_taken_over).await;
         for counter in 0..16 {
-            let (name, key) = (NODES[other], format!("{failure:?}{other}"));
+            let name = NODES[other];
+            let key = format!("{failure:?}{other}");
             testbed
                 .rig
                 .increment(name, &format!("x{counter}"), &key)
@@ -65,7 +66,8 @@ async fn start(backend: Backend) -> Testbed {
 #[tokio::test]
 async fn raft_node_with_a_slow_disk_or_without_its_leader_hands_its_work_over() {
     let mut testbed = start(Backend::Raft).await;
-    let (leader, why) = (testbed.concentrate_leaders().await, "max_disk_latency");
+    let leader = testbed.concentrate_leaders().await;
+    let why = "max_disk_latency";
     check_handover(&testbed, leader, GrayFailure::SlowDisk(300), why).await;
     let follower = (testbed.concentrate_leaders().await + 1) % 3;
     check_handover(&testbed, follower, GrayFailure::LostStore, "no leader").await;
@@ -121,7 +123,7 @@ async fn etcd_leader_without_its_peers_or_its_database_hands_its_work_over() {
 /// coordinate while it stopped.
 fn check_graceful_stops(testbed: &Testbed, expected_error: Option<&str>) {
     let log = NODES.map(|name| testbed.rig.log(name)).concat();
-    let mut errors = log.lines().filter(|it| it.contains("ERROR")).peekable();
+    let mut errors = log.lines().filter(|line| line.contains("ERROR")).peekable();
     assert_eq!(errors.peek().is_some(), expected_error.is_some(), "{log}");
     assert!(
         errors.all(|line| expected_error.is_some_and(|it| line.contains(it))),
@@ -133,7 +135,8 @@ fn check_graceful_stops(testbed: &Testbed, expected_error: Option<&str>) {
 #[tokio::test]
 async fn release_with_new_components_and_timeouts_is_rolled_out_and_back_one_node_at_a_time() {
     let mut testbed = start(Backend::Raft).await;
-    let (first_release, first_settings) = (program("test_node"), testbed.rig.settings.clone());
+    let first_release = program("test_node");
+    let first_settings = testbed.rig.settings.clone();
     let mut visits = 0;
     // The second rollout finds the journal of the new log, which the other nodes do not run.
     for upgraded in [3, 1] {
@@ -155,12 +158,12 @@ async fn release_with_new_components_and_timeouts_is_rolled_out_and_back_one_nod
             let runs = async || {
                 NODES
                     .iter()
-                    .any(|it| rig.log(it).contains("the janitor runs"))
+                    .any(|node| rig.log(node).contains("the janitor runs"))
             };
             eventually("the new singleton runs", runs).await;
         }
-        (testbed.rig.program, testbed.rig.settings) =
-            (first_release.clone(), first_settings.clone());
+        testbed.rig.program = first_release.clone();
+        testbed.rig.settings = first_settings.clone();
         // The first release lacks the type that has stored the visits.
         (testbed.rig.settings).insert("health.allow_stranded", "true".to_owned());
         for node in 0..upgraded {
@@ -195,7 +198,8 @@ async fn nodes_on_postgres_survive_rolling_changes_kills_and_a_long_round_trip()
 #[tokio::test]
 async fn nodes_survive_a_wrong_clock_and_a_lack_of_file_descriptors() {
     let testbed = Testbed::start(Backend::Raft, |_| {}).await;
-    let (rig, http) = (&testbed.rig, testbed.rig.nodes["n1"].http);
+    let rig = &testbed.rig;
+    let http = testbed.rig.nodes["n1"].http;
     for counter in 0..12 {
         let url = format!("http://{http}/counters/t{counter}/timer?seconds=3600");
         eventually("the timer is set", async || {
@@ -209,7 +213,8 @@ async fn nodes_survive_a_wrong_clock_and_a_lack_of_file_descriptors() {
 
     let mut idle = Vec::new();
     for name in NODES {
-        let (current, maximum) = (Some(128), Some(128));
+        let current = Some(128);
+        let maximum = Some(128);
         prlimit(
             Some(rig.pid(name)),
             Resource::Nofile,
@@ -223,7 +228,7 @@ async fn nodes_survive_a_wrong_clock_and_a_lack_of_file_descriptors() {
     let is_reported = async || {
         NODES
             .iter()
-            .all(|it| rig.log(it).contains("no free file descriptor"))
+            .all(|node| rig.log(node).contains("no free file descriptor"))
     };
     eventually("the lack of descriptors is reported", is_reported).await;
     // This fills a segment of the journal, through a connection that is open already.
@@ -247,7 +252,8 @@ async fn idle_connections_do_not_hold_up_the_admin_api() {
     let used = std::fs::read_dir(format!("/proc/{}/fd", rig.pid("n1").as_raw_nonzero()));
     let used = used.unwrap().count() as u64;
     for limit in [used + 500, used + 20] {
-        let (current, maximum) = (Some(limit), Some(limit));
+        let current = Some(limit);
+        let maximum = Some(limit);
         let limit = Rlimit { current, maximum };
         prlimit(Some(rig.pid("n1")), Resource::Nofile, limit).unwrap();
         let mut idle = Vec::new();
@@ -265,7 +271,8 @@ async fn idle_connections_do_not_hold_up_the_admin_api() {
 
 /// Restarts n3 with TLS, expects its refusal with `remedy`, and starts it again as it was.
 async fn check_tls_is_refused(testbed: &mut Testbed, remedy: &str) {
-    let (before, rig) = (testbed.rig.settings.clone(), &mut testbed.rig);
+    let before = testbed.rig.settings.clone();
+    let rig = &mut testbed.rig;
     let directory = rig.dir.path().join("certs").display().to_string();
     Cli::default()
         .ok(&format!("certs n3 --dir {directory}"))

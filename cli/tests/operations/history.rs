@@ -32,10 +32,8 @@ impl Log {
 #[tokio::test]
 async fn history_and_cycles_are_shown_by_a_node_that_does_not_know_the_type() {
     let [first, second] = in_process::start_two(|builder| builder).await;
-    let (cli, logs) = (
-        in_process::cli(&first),
-        second.durable(|_| Log).await.unwrap(),
-    );
+    let cli = in_process::cli(&first);
+    let logs = second.durable(|_| Log).await.unwrap();
     for count in [1, 50, 51, 1_000] {
         logs.get(&format!("a/{count}&"))
             .append(count)

@@ -29,7 +29,7 @@ pub(crate) async fn start_two(
             node.membership()
                 .members()
                 .await
-                .is_ok_and(|it| it.len() == 2)
+                .is_ok_and(|member| member.len() == 2)
         };
         eventually("the nodes know each other", members).await;
         cli(node).ok("status --wait").await;

@@ -28,7 +28,8 @@ async fn the_events_of_a_stopped_node_are_dumped_as_json() {
     let mut rig = Rig::new(1, 1);
     rig.start(&["n1"]).await;
     rig.increment("n1", "visits", "first-visit").await;
-    let (cli, dir) = (Cli::default(), rig.data_dir("n1").display().to_string());
+    let cli = Cli::default();
+    let dir = rig.data_dir("n1").display().to_string();
     cli.fails(&format!("journal list {dir}"), &["is its node stopped?"])
         .await;
     assert!(rig.stop("n1", Signal::TERM).await);
@@ -68,7 +69,8 @@ struct Order {
 
 #[tokio::test]
 async fn snapshots_and_records_of_any_format_are_dumped() {
-    let (system, dir) = (System::new("shop"), tempfile::tempdir().unwrap());
+    let system = System::new("shop");
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("journals");
     let store = JournalStore::open(&system, "journals", FileStorage::open(&file).unwrap());
     let store = store.await.unwrap();
@@ -96,7 +98,8 @@ async fn snapshots_and_records_of_any_format_are_dumped() {
     }
     system.shutdown().await.unwrap();
 
-    let (cli, list) = (Cli::default(), format!("journal list {}", file.display()));
+    let cli = Cli::default();
+    let list = format!("journal list {}", file.display());
     eventually("the file is closed", async || cli.run(&list).await.is_ok()).await;
     let records = dump(&format!("{} orders", file.display())).await;
     let expected = json!({ "version": 3, "value": {

@@ -62,7 +62,8 @@ pub(crate) async fn counts(rig: &Rig, node: &str) -> Counts {
 impl Load {
     /// Starts to send requests to all nodes of `rig`, running or not. All counters must be 0.
     pub(crate) fn start(rig: &Rig) -> Self {
-        let (shared, mut clients) = (Arc::<Shared>::default(), JoinSet::new());
+        let shared = Arc::<Shared>::default();
+        let mut clients = JoinSet::new();
         let nodes: Vec<_> = rig.nodes.values().map(|node| node.http).collect();
         for client in 0..CLIENTS {
             clients.spawn(run_client(client, nodes.clone(), Arc::clone(&shared)));

@@ -60,7 +60,7 @@ async fn wait_until_removed_nodes_are_not_dialed(rig: &Rig) {
         sleep(Duration::from_secs(3)).await;
         let attempts = listeners
             .iter()
-            .flat_map(|it| it.incoming().map_while(Result::ok));
+            .flat_map(|listener| listener.incoming().map_while(Result::ok));
         attempts.count() == 0
     };
     eventually("no node dials a removed one", is_quiet).await;
@@ -78,7 +78,8 @@ async fn rolling_restart_and_scaling_lose_nothing_on_embedded_raft() {
 #[tokio::test]
 #[ignore = "requires etcd and PostgreSQL, and examples that are built with the etcd feature"]
 async fn rolling_restart_and_scaling_lose_nothing_on_etcd_and_postgres() {
-    let (etcd, database) = (etcd::Server::start(), postgres::Server::start().unwrap());
+    let etcd = etcd::Server::start();
+    let database = postgres::Server::start().unwrap();
     let mut rig = Rig::new(7, 0);
     rig.settings.insert("etcd.endpoints", etcd.url().to_owned());
     rig.settings
@@ -109,7 +110,8 @@ async fn crashed_node_lost_disk_and_lost_voter_are_replaced() {
 
     // The remaining quorum needs the vote of the node whose disk was lost.
     rig.kill("n3").await;
-    let (cli, voters) = (rig.cli("n1"), ["n1", "n2", "n4"]);
+    let cli = rig.cli("n1");
+    let voters = ["n1", "n2", "n4"];
     let is_removed = async || cli.run("members remove n3").await.is_ok();
     eventually("the lost voter is down and removed", is_removed).await;
     rig.set_voters(&voters);
@@ -180,7 +182,8 @@ async fn certificates_and_their_ca_are_replaced() {
         rig.start(&["n3"]).await;
         load.make_progress().await;
     }
-    let (dir, admin) = (rig.dir.path().display(), rig.nodes["n1"].admin);
+    let dir = rig.dir.path().display();
+    let admin = rig.nodes["n1"].admin;
     let cli = Cli::at(&format!("https://{admin}"));
     let status = format!("status --no-verify-hostname --ca {dir}/new/ca.pem");
     let has_reloaded = async || cli.run(&status).await.is_ok();

@@ -152,7 +152,8 @@ async fn the_leader_can_become_a_learner_unless_it_is_the_last_voter() {
 
 #[tokio::test]
 async fn a_node_that_has_only_a_lease_refuses_raft_commands() {
-    let (system, dir) = (greenroom::System::new("shop"), tempfile::tempdir().unwrap());
+    let system = greenroom::System::new("shop");
+    let dir = tempfile::tempdir().unwrap();
     let kubeconfig = json!({
         "current-context": "test",
         "contexts": [{ "name": "test", "context": { "cluster": "test" } }],

@@ -25,7 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[tokio::test]
 async fn new_refuses_bad_names_and_overwrites_nothing() {
-    let (cli, dir) = (Cli::default(), tempfile::tempdir().unwrap());
+    let cli = Cli::default();
+    let dir = tempfile::tempdir().unwrap();
     let new = |name: &str| format!("new {}/{name}", dir.path().display());
     for (name, error) in [
         ("Shop", "invalid name"),
@@ -210,7 +211,8 @@ async fn grow_to_three_nodes(project: &Path) {
     lone.stop().await;
 
     let voters = [0, 1, 2].map(|number| format!("n{number}={}", ports::reserve()));
-    let (config, voters) = ("--config three-nodes.toml", voters.join(","));
+    let config = "--config three-nodes.toml";
+    let voters = voters.join(",");
     let voters = ("CLUSTER__VOTERS", &*voters);
     let start_empty = |name| {
         let settings = [("NODE__NAME", name), ("NODE__DATA_DIR", name), voters];
@@ -262,7 +264,8 @@ async fn backup_of_a_running_service_restores_its_unfinished_work() {
     let project = generate(dir.path(), "shop").await;
     let mut node = Node::start(&project, "", &[]);
     leave_work(&node).await;
-    let (cli, path) = (node.cli(&project), project.display());
+    let cli = node.cli(&project);
+    let path = project.display();
     cli.ok(&format!("backup save {path}/shop.backup")).await;
     node.check_out_tea("lost").await;
     node.process.kill().await.unwrap();
@@ -278,7 +281,8 @@ async fn backup_of_a_running_service_restores_its_unfinished_work() {
 
 #[tokio::test]
 async fn order_keeps_its_key_through_a_warehouse_outage_and_ends_on_a_refusal() {
-    let (dir, address) = (tempfile::tempdir().unwrap(), ports::reserve());
+    let dir = tempfile::tempdir().unwrap();
+    let address = ports::reserve();
     let project = generate(dir.path(), "shop").await;
     let node = Node::start(&project, &format!("--warehouse http://{address}/v1"), &[]);
     node.check_out_tea("ann").await;

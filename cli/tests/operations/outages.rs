@@ -51,7 +51,8 @@ async fn cluster_resumes_when_a_majority_returns() {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn nodes_resume_when_postgres_returns() {
-    let (database, mut rig) = (postgres::Server::start().unwrap(), rig(2, 1));
+    let database = postgres::Server::start().unwrap();
+    let mut rig = rig(2, 1);
     rig.settings
         .insert("postgres.url", database.connection_string());
     rig.start(&["n1", "n2"]).await;

@@ -70,7 +70,8 @@ async fn check_listings(cli: &Cli) {
         let line = format!("parked list --json --limit {limit}");
         let output = cli.command(&line).output().await.expect("run greenroom");
         let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| str::from_utf8(it));
-        let (stdout, stderr) = (stdout.expect("UTF-8"), stderr.expect("UTF-8"));
+        let stdout = stdout.expect("UTF-8");
+        let stderr = stderr.expect("UTF-8");
         assert_eq!(stdout.matches("\"id\"").count(), limit);
         let warns = [stdout, stderr].map(|text| text.contains("listing only"));
         assert_eq!(warns, [is_truncated; 2]);
@@ -80,7 +81,8 @@ async fn check_listings(cli: &Cli) {
 #[tokio::test]
 async fn parked_messages_are_controlled_through_a_node_without_entities() {
     let [first, second] = in_process::start_two(|builder| builder).await;
-    let (cli, is_open) = (in_process::cli(&first), Arc::<AtomicBool>::default());
+    let cli = in_process::cli(&first);
+    let is_open = Arc::<AtomicBool>::default();
     assert!(list(&cli).await.is_empty());
     let config = DurableConfig::default()
         .max_attempts(2)
@@ -123,7 +125,8 @@ async fn parked_messages_are_controlled_through_a_node_without_entities() {
 #[tokio::test]
 async fn filters_and_all_select_messages_on_every_page() {
     let [first, second] = in_process::start_two(|builder| builder).await;
-    let (cli, is_open) = (in_process::cli(&first), Arc::<AtomicBool>::default());
+    let cli = in_process::cli(&first);
+    let is_open = Arc::<AtomicBool>::default();
     let config = DurableConfig::default().max_attempts(1);
     let shared = Arc::clone(&is_open);
     let accounts = second.durable_with(config, move |_| Account {
@@ -133,7 +136,7 @@ async fn filters_and_all_select_messages_on_every_page() {
     // A page has 1,000 messages.
     for group in 0..21 {
         let payers = (0..50).map(|it| accounts.get(&format!("{group}-{it}")));
-        let payments = payers.map(|it| it.pay(1).timeout(DEADLINE));
+        let payments = payers.map(|payer| payer.pay(1).timeout(DEADLINE));
         try_join_all(payments).await.unwrap();
     }
     let runtime = second.entity_runtime().await.unwrap();

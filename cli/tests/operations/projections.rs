@@ -64,7 +64,8 @@ async fn wait_for_row(cli: &Cli, expected: [&str; 3]) {
 async fn a_projection_is_controlled_through_a_node_without_entities() {
     let nodes = in_process::start_two(|builder| builder.toml("[sharding]\nshard_count = 4"));
     let [first, second] = nodes.await;
-    let (cli, model) = (in_process::cli(&first), Arc::<ReadModel>::default());
+    let cli = in_process::cli(&first);
+    let model = Arc::<ReadModel>::default();
     let panels = second.durable(|_| Panel).await.unwrap();
     panels.get("a").light(1).timeout(DEADLINE).await.unwrap();
     assert!(list(&cli).await.is_empty());

@@ -13,7 +13,8 @@ const NEW: [&str; 3] = ["n4", "n5", "n6"];
 /// Waits until `voters` are the only members of every log, and all of them vote.
 pub(crate) async fn wait_for_voters(rig: &Rig, voters: &[&str]) {
     let expected = voters.iter().map(|name| (*name, "voter"));
-    let (expected, cli) = (Value::from_iter(expected), rig.cli(voters[0]));
+    let expected = Value::from_iter(expected);
+    let cli = rig.cli(voters[0]);
     let is_complete = async || {
         let status = cli.json("status").await;
         let mut logs = status["logs"].as_object().expect("the logs").values();
@@ -29,10 +30,8 @@ pub(crate) async fn tokens(rig: &Rig, node: &str) -> Vec<u64> {
         .tls_certs_only([])
         .build();
     let client = client.expect("an HTTP client");
-    let (url, mut tokens) = (
-        format!("http://{}/locks/a", rig.nodes[node].http),
-        Vec::new(),
-    );
+    let url = format!("http://{}/locks/a", rig.nodes[node].http);
+    let mut tokens = Vec::new();
     let is_locked = async || {
         tokens.extend(send(client.post(&url)).await.1.parse::<u64>());
         !tokens.is_empty()
@@ -72,7 +71,8 @@ fn backup_file(rig: &Rig) -> String {
 
 /// Restores the backup for `node`, and configures the new cluster ID.
 async fn restore(rig: &mut Rig, node: &str, id: u8) {
-    let (file, dir) = (backup_file(rig), rig.data_dir(node));
+    let file = backup_file(rig);
+    let dir = rig.data_dir(node);
     let target = format!("--data-dir {} --cluster-id {id}", dir.display());
     let line = format!("backup restore {file} --node {node} {target}");
     let output = Cli::default().ok(&line).await;
@@ -92,10 +92,8 @@ pub(crate) fn force_new_cluster(rig: &Rig, node: &str, id: u8) -> String {
 }
 
 async fn check_damaged_copies_are_refused(rig: &Rig) {
-    let (cli, intact) = (
-        Cli::default(),
-        fs::read(backup_file(rig)).expect("read the backup"),
-    );
+    let cli = Cli::default();
+    let intact = fs::read(backup_file(rig)).expect("read the backup");
     let mut flipped = intact.clone();
     flipped[intact.len() / 2] ^= 1;
     let copies = [
@@ -103,10 +101,12 @@ async fn check_damaged_copies_are_refused(rig: &Rig) {
         (&intact[..intact.len() - 1], "is truncated"),
         (b"PGDMP and the rest of a dump", "pg_restore"),
     ];
-    let (path, dir) = (rig.dir.path().join("damaged"), rig.data_dir("unused"));
+    let path = rig.dir.path().join("damaged");
+    let dir = rig.data_dir("unused");
     for (bytes, problem) in copies {
         fs::write(&path, bytes).expect("write the copy");
-        let (file, target) = (path.display(), dir.display());
+        let file = path.display();
+        let target = dir.display();
         cli.fails(&format!("backup verify {file}"), &[problem])
             .await;
         let line = format!("backup restore {file} --node n4 --data-dir {target} --cluster-id 1");
@@ -119,7 +119,8 @@ async fn check_damaged_copies_are_refused(rig: &Rig) {
 async fn backup_under_load_is_restored_twice_with_other_names_and_sizes() {
     let mut rig = rig(6, 3);
     rig.start(&OLD).await;
-    let (mut load, file) = (Load::start(&rig), backup_file(&rig));
+    let mut load = Load::start(&rig);
+    let file = backup_file(&rig);
     load.make_progress().await;
     let before = load.acknowledged();
     let saved = rig.cli("n2").json(&format!("backup save {file}")).await;
@@ -192,7 +193,8 @@ async fn survivor_grows_back_to_three_and_refuses_the_old_nodes() {
         .fails(&line, &["cannot back up the log"])
         .await;
 
-    let (cli, force) = (Cli::default(), force_new_cluster(&rig, "n3", 1));
+    let cli = Cli::default();
+    let force = force_new_cluster(&rig, "n3", 1);
     cli.fails(&force, &["stop its node first"]).await;
     rig.kill("n3").await;
     assert_eq!(cli.json(&force).await["cluster_id"], 1);

@@ -47,7 +47,8 @@ impl Cli {
     pub(crate) async fn run(&self, line: &str) -> Result<String, String> {
         let output = self.command(line).output().await.expect("run greenroom");
         let [stdout, stderr] = [output.stdout, output.stderr].map(String::from_utf8);
-        let (stdout, stderr) = (stdout.expect("UTF-8"), stderr.expect("UTF-8"));
+        let stdout = stdout.expect("UTF-8");
+        let stderr = stderr.expect("UTF-8");
         assert!(
             !stdout.contains(TOKEN) && !stderr.contains(TOKEN),
             "the token was printed"
@@ -133,7 +134,8 @@ fn private_ip() -> Ipv4Addr {
 impl Rig {
     /// Prepares `count` nodes with writable admin APIs, of which the first `voters` are voters.
     pub(crate) fn new(count: usize, voters: usize) -> Self {
-        let (ip, mut listeners) = (private_ip(), Vec::new());
+        let ip = private_ip();
+        let mut listeners = Vec::new();
         let mut address = || {
             let listener = TcpListener::bind((ip, 0)).expect("bind a free port");
             let address = listener.local_addr().expect("a bound address");

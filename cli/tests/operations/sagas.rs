@@ -39,7 +39,8 @@ fn trip(is_repaired: Arc<AtomicBool>) -> SagaDefinition<u32> {
 #[tokio::test]
 async fn sagas_are_controlled_through_a_node_that_does_not_run_them() {
     let [first, second] = in_process::start_two(|builder| builder).await;
-    let (cli, is_repaired) = (in_process::cli(&first), Arc::<AtomicBool>::default());
+    let cli = in_process::cli(&first);
+    let is_repaired = Arc::<AtomicBool>::default();
     let trips = second
         .sagas("trips", trip(Arc::clone(&is_repaired)))
         .await

@@ -11,8 +11,8 @@ const NODES: [&str; 2] = ["n1", "n2"];
 #[ignore = "requires PostgreSQL"]
 async fn cluster_grows_to_a_second_database() {
     let servers = [(); 2].map(|()| Server::start_with_options("-c fsync=off").unwrap());
-    let ([source, target], mut rig) =
-        (servers.each_ref().map(Server::connection_string), rig(2, 1));
+    let [source, target] = servers.each_ref().map(Server::connection_string);
+    let mut rig = rig(2, 1);
     rig.settings.insert("postgres.url", source.clone());
     rig.start(&NODES).await;
     let mut load = Load::start(&rig);

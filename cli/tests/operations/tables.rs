@@ -68,10 +68,14 @@ async fn linked_table(rig: &Rig, node: &str) -> PathBuf {
         let is_linked = fs::metadata(path).is_ok_and(|it| it.nlink() > 1 && it.len() > 4 << 20);
         is_linked && path.parent().is_some_and(|it| it.join("manifest").exists())
     };
-    let (state, mut table) = (rig.data_dir(node).join("replicated/state"), None);
+    let state = rig.data_dir(node).join("replicated/state");
+    let mut table = None;
     let has_table = async || {
         let files = files_in(&state);
-        let snapshots = files.iter().filter(|it| it.ends_with("manifest")).count();
+        let snapshots = files
+            .iter()
+            .filter(|file| file.ends_with("manifest"))
+            .count();
         // A snapshot that is being written, or is due, would replace this one.
         sleep(Duration::from_secs(1)).await;
         let is_stable = snapshots == 1 && files == files_in(&state);
@@ -83,14 +87,12 @@ async fn linked_table(rig: &Rig, node: &str) -> PathBuf {
 }
 
 fn flip_bit(path: &Path, offset: u64) {
-    let (file, mut byte) = (
-        File::options()
-            .read(true)
-            .write(true)
-            .open(path)
-            .expect("open the table"),
-        [0],
-    );
+    let file = File::options()
+        .read(true)
+        .write(true)
+        .open(path)
+        .expect("open the table");
+    let mut byte = [0];
     file.read_exact_at(&mut byte, offset).expect("read a byte");
     file.write_all_at(&[byte[0] ^ 4], offset)
         .expect("write a byte");
@@ -143,7 +145,7 @@ async fn damaged_voter_repairs_itself_however_the_damage_is_found() {
     // At a start, which reads the end of each table.
     let table = files_in(&rig.data_dir("n3").join("replicated/state")).into_iter();
     let tables = table.filter(|it| it.with_file_name("manifest").exists());
-    tables.for_each(|it| flip_bit(&it, fs::metadata(&it).unwrap().len() - 20));
+    tables.for_each(|table| flip_bit(&table, fs::metadata(&table).unwrap().len() - 20));
     rig.settings.insert("disk.verify_interval", "1s".to_owned());
     rig.settings.insert("disk.verify_rate", "64MiB".to_owned());
     rig.start(&["n3"]).await;
@@ -208,7 +210,7 @@ async fn only_voter_names_the_damaged_file_and_serves_the_other_entities() {
     let has_metric = async || {
         let metrics = rig.get("n1", "/metrics").await.1;
         let mut lines = metrics.lines();
-        lines.any(|it| it.starts_with("greenroom_raft_damaged") && it.ends_with(" 1"))
+        lines.any(|line| line.starts_with("greenroom_raft_damaged") && line.ends_with(" 1"))
     };
     eventually("the metric shows the damage", has_metric).await;
 
@@ -216,7 +218,7 @@ async fn only_voter_names_the_damaged_file_and_serves_the_other_entities() {
     let state = rig.data_dir("n1").join("replicated/state");
     let manifests = files_in(&state).into_iter();
     let manifests: Vec<_> = manifests.filter(|it| it.ends_with("manifest")).collect();
-    manifests.iter().for_each(|it| flip_bit(it, 0));
+    manifests.iter().for_each(|manifest| flip_bit(manifest, 0));
     rig.spawn("n1");
     let parts = ["manifest is corrupt", advice[1]];
     assert_contains(&rig.failure("n1").await, &parts);
@@ -276,7 +278,8 @@ async fn mount_disk(rig: &Rig, node: &str, size: &str) -> Child {
 #[ignore = "requires user namespaces"]
 async fn full_disks_serve_reads_restarts_and_backups_until_deletions_make_room() {
     for size in ["16m", "256m"] {
-        let (mut rig, mut disks) = (rig_with_blobs(3), Vec::new());
+        let mut rig = rig_with_blobs(3);
+        let mut disks = Vec::new();
         for node in NODES {
             disks.push(mount_disk(&rig, node, size).await);
         }
@@ -328,10 +331,8 @@ async fn repair_waits_until_the_disk_has_room_for_it() {
     rig.start(&NODES).await;
     fill(&rig).await;
     let table = linked_table(&rig, "n3").await;
-    let (other, space) = (
-        rig.data_dir("n3").join("other"),
-        rustix::fs::statvfs(&table).unwrap(),
-    );
+    let other = rig.data_dir("n3").join("other");
+    let space = rustix::fs::statvfs(&table).unwrap();
     // Enough for the reserve, but not for a copy of the state next to it.
     let length = space.f_bavail * space.f_frsize - (56 << 20);
     fs::write(&other, vec![1; length as usize]).unwrap();

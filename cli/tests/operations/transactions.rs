@@ -58,10 +58,8 @@ async fn in_doubt() -> (Cli, Arc<Resource>, [TransactionId; 2]) {
         .prepare_timeout(Duration::from_hours(2));
     let [first, second] = in_process::start_two(|node| node.two_phase(config.clone())).await;
     let [north, south, west] = ["north", "south", "west"].map(ParticipantKey::<()>::from_static);
-    let (coordinator, resource) = (
-        first.coordinator().await.expect("it starts"),
-        Arc::default(),
-    );
+    let coordinator = first.coordinator().await.expect("it starts");
+    let resource = Arc::default();
     first
         .participant::<Resource>(&north, Arc::clone(&resource))
         .await
@@ -82,7 +80,7 @@ async fn in_doubt() -> (Cli, Arc<Resource>, [TransactionId; 2]) {
     let records = resource.records();
     let finished = records
         .iter()
-        .find(|it| matches!(it, ParticipantRecord::Finished(..)));
+        .find(|record| matches!(record, ParticipantRecord::Finished(..)));
     let id = finished.expect("a commit").id().clone();
     let ParticipantRecord::Prepared(_, info) = &records[0] else {
         panic!("the first record is a vote");

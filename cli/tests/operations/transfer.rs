@@ -24,20 +24,16 @@ fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 /// Writes a copy of `file` that ends within its last frame, so that an import does nearly all of
 /// its work. Returns its path.
 fn truncated(file: &str) -> String {
-    let (bytes, copy) = (
-        fs::read(file).expect("the export exists"),
-        format!("{file}.cut"),
-    );
+    let bytes = fs::read(file).expect("the export exists");
+    let copy = format!("{file}.cut");
     fs::write(&copy, &bytes[..bytes.len() - 1]).expect("write the copy");
     copy
 }
 
 /// Writes the configuration of the cluster with `id`, and returns the option that selects it.
 fn configure(directory: &Path, id: usize, shards: u32, store: &str) -> String {
-    let (path, data) = (
-        directory.join(format!("{id}.toml")),
-        directory.join(id.to_string()),
-    );
+    let path = directory.join(format!("{id}.toml"));
+    let data = directory.join(id.to_string());
     let text = format!(
         "cluster = {{ name = 'shop{id}', id = {id} }}\nnode.data_dir = {data:?}\n\
          sharding.shard_count = {shards}\n{store}"
@@ -61,7 +57,8 @@ async fn finish_order(node: &Node, cart: &str) {
 #[ignore = "requires PostgreSQL"]
 async fn waiting_orders_move_between_stores_and_shard_counts() {
     let server = Server::start().unwrap();
-    let (directory, cli) = (tempfile::tempdir().unwrap(), Cli::default());
+    let directory = tempfile::tempdir().unwrap();
+    let cli = Cli::default();
     let project = generate(directory.path(), "shop").await;
     server.psql("CREATE DATABASE second");
     let url = server.connection_string();
@@ -133,10 +130,8 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
 }
 
 async fn request(rig: &Rig, method: &str, path: &str) -> String {
-    let (url, mut body) = (
-        format!("http://{}{path}", rig.nodes["n2"].http),
-        String::new(),
-    );
+    let url = format!("http://{}{path}", rig.nodes["n2"].http);
+    let mut body = String::new();
     let is_done = async || {
         let request = rig.client.request(method.parse().expect("a method"), &url);
         let status;
@@ -150,7 +145,8 @@ async fn request(rig: &Rig, method: &str, path: &str) -> String {
 #[tokio::test]
 #[ignore = "slow"]
 async fn three_voters_move_with_the_writes_that_one_has_missed() {
-    let (mut rig, all) = (Rig::new(3, 3), ["n1", "n2", "n3"]);
+    let mut rig = Rig::new(3, 3);
+    let all = ["n1", "n2", "n3"];
     rig.start(&all).await;
     rig.kill("n1").await;
     rig.increment("n2", "visits", "first").await;
@@ -167,10 +163,8 @@ async fn three_voters_move_with_the_writes_that_one_has_missed() {
         )
         .env("GREENROOM__NODE__NAME", "n1")
         .env("GREENROOM__NODE__DATA_DIR", &format!("{dir}/n1"));
-    let (export, import) = (
-        format!("export {dir}/file --voter {dir}/n2"),
-        format!("import {dir}/file"),
-    );
+    let export = format!("export {dir}/file --voter {dir}/n2");
+    let import = format!("import {dir}/file");
     cli.fails(&export, &["n3 is running"]).await;
     rig.kill("n3").await;
     cli.fails(&format!("export {dir}/file"), &["n2, n3", "--voter"])
@@ -237,7 +231,8 @@ async fn import_on_two_voters_does_not_run_as_two_clusters() {
     };
     let file = format!("{}/file", old.dir.path().display());
     cli(&old, "n1").ok(&format!("export {file}")).await;
-    let (mut new, names) = (Rig::new(3, 3), ["n1", "n2"]);
+    let mut new = Rig::new(3, 3);
+    let names = ["n1", "n2"];
     new.settings.insert("cluster.id", "1".to_owned());
     for name in names {
         let cli = cli(&new, name).env("GREENROOM__CLUSTER__ID", "1");
@@ -265,8 +260,10 @@ impl Meter {
 #[ignore = "requires PostgreSQL"]
 async fn read_model_that_is_ahead_of_its_cursors_gets_each_event_once() {
     let server = Server::start().unwrap();
-    let (directory, cli) = (tempfile::tempdir().unwrap(), Cli::default());
-    let (url, dir) = (server.connection_string(), directory.path());
+    let directory = tempfile::tempdir().unwrap();
+    let cli = Cli::default();
+    let url = server.connection_string();
+    let dir = directory.path();
     server.psql("CREATE TABLE ticks (meter bigint, number bigint)");
     let count = || server.query("SELECT count(*) || ' ' || count(DISTINCT ticks) FROM ticks");
     // The second cluster does not run the projection, so its progress spans two imports.

@@ -103,7 +103,8 @@ async fn restored_cluster_fires_the_timer_and_resumes_the_saga() {
     let mut batch = WriteBatch::default();
     batch.put(0, 0, vec![7]);
     old.cluster.journal("notes").write(batch).await.unwrap();
-    let (cli, dir) = (in_process::cli(&old.cluster), temporary.path().display());
+    let cli = in_process::cli(&old.cluster);
+    let dir = temporary.path().display();
     cli.ok(&format!("backup save {dir}/logs")).await;
     cli.ok(&format!("backup save --local {dir}/local")).await;
     assert!(alarm.cancel().timeout(DEADLINE).await.unwrap());

@@ -64,7 +64,9 @@ pub(crate) struct Testbed {
 impl Testbed {
     /// Starts the nodes with the default timeouts, unless `configure` changes them.
     pub(crate) async fn start(backend: Backend, configure: impl FnOnce(&mut Rig)) -> Self {
-        let (mut rig, mut network, mut proxies) = (Rig::new(3, 0), Network::default(), Vec::new());
+        let mut rig = Rig::new(3, 0);
+        let mut network = Network::default();
+        let mut proxies = Vec::new();
         rig.install_faulty_hosts();
         for (number, node) in rig.nodes.values().enumerate() {
             let proxy = network.proxy(number, Upstream::Tcp(node.address)).await;
@@ -124,7 +126,8 @@ impl Testbed {
     }
 
     async fn wait_until_ready(&self, node: usize) {
-        let (rig, name) = (&self.rig, NODES[node]);
+        let rig = &self.rig;
+        let name = NODES[node];
         let is_ready = async || {
             assert!(!rig.log(name).contains("Error: "), "{name} has exited");
             rig.get(name, "/counters/probe").await.0 == 200
@@ -149,7 +152,7 @@ impl Testbed {
             let status = self.status(0).await;
             leader = NODES
                 .iter()
-                .position(|it| status["logs"][log]["leader"] == *it);
+                .position(|node| status["logs"][log]["leader"] == *node);
             leader.is_some()
         };
         eventually("there is a leader", is_known).await;

@@ -48,7 +48,8 @@ impl Network {
             _ => SocketAddr::from(([127, 0, 0, 1], 0)),
         };
         let listener = TcpListener::bind(address).await.expect("a free port");
-        let (address, links) = (listener.local_addr(), self.links.subscribe());
+        let address = listener.local_addr();
+        let links = self.links.subscribe();
         self.proxies.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, source)) = listener.accept().await {
@@ -74,7 +75,8 @@ struct Link {
 
 impl Link {
     async fn wait_while_cut(&self) {
-        let ([a, b], mut links) = (self.ends, self.links.clone());
+        let [a, b] = self.ends;
+        let mut links = self.links.clone();
         let is_up = |links: &Links| !links.cut.contains(&[a, b]) && !links.cut.contains(&[b, a]);
         _ = links.wait_for(is_up).await;
     }
@@ -93,7 +95,8 @@ impl Link {
     }
 
     async fn join(&self, client: TcpStream, server: impl AsyncRead + AsyncWrite) -> io::Result<()> {
-        let (client, server) = (io::split(client), io::split(server));
+        let client = io::split(client);
+        let server = io::split(server);
         let up = self.forward(client.0, server.1);
         tokio::try_join!(up, self.forward(server.0, client.1)).map(drop)
     }

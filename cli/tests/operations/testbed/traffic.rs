@@ -49,7 +49,8 @@ impl Traffic {
         });
         let shared = Arc::clone(&balancer);
         let task = tokio::spawn(async move {
-            let (mut running, mut finished) = (JoinSet::new(), Vec::new());
+            let mut running = JoinSet::new();
+            let mut finished = Vec::new();
             let mut start = Instant::now();
             for number in (0..).take_while(|_| !shared.is_stopped.load(SeqCst)) {
                 sleep_until(start).await;
@@ -75,7 +76,8 @@ impl Traffic {
         let mut values = vec![BTreeSet::new(); COUNTERS as usize];
         let mut repeated = Vec::new();
         for Request { number, result, .. } in &requests {
-            let (counter, key) = (number % COUNTERS, number.to_string());
+            let counter = number % COUNTERS;
+            let key = number.to_string();
             let value = match result {
                 Ok(value) => *value,
                 Err(error) => {
