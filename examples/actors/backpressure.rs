@@ -146,7 +146,8 @@ async fn overflow_policies() -> Result<(), Box<dyn Error>> {
         let system = System::new("policies");
         let gate = Arc::new(Semaphore::new(0));
         let numbers = Arc::new(Mutex::new(Vec::new()));
-        let (actor_gate, actor_numbers) = (Arc::clone(&gate), Arc::clone(&numbers));
+        let actor_gate = Arc::clone(&gate);
+        let actor_numbers = Arc::clone(&numbers);
         let gated = system
             .spawn("gated", move || GatedConsumer {
                 gate: Arc::clone(&actor_gate),
@@ -177,7 +178,8 @@ async fn overflow_policies() -> Result<(), Box<dyn Error>> {
         let counts = system.dead_letter_counts();
         let lost = counts.overflow + counts.displaced;
 
-        let (first, last) = (handled.first().unwrap_or(&0), handled.last().unwrap_or(&0));
+        let first = handled.first().unwrap_or(&0);
+        let last = handled.last().unwrap_or(&0);
         let name = format!("{policy:?}");
         println!(
             "  {name:<10}  {ok:>6}  {full:>7}  {lost:>7}  {} ({first} to {last})",

@@ -66,10 +66,8 @@ impl FaultSchedule {
             Self::Scripted(faults) => faults.pop(),
             Self::Random(rng) => {
                 let mut sample = |bound: usize| rng.next_u32() as usize % bound;
-                let (kind, node) = (
-                    WEIGHTED_KINDS[sample(WEIGHTED_KINDS.len())],
-                    sample(node_count),
-                );
+                let kind = WEIGHTED_KINDS[sample(WEIGHTED_KINDS.len())];
+                let node = sample(node_count);
                 if !kind.is_supported() {
                     return self.next(node_count);
                 }

@@ -42,14 +42,19 @@ font-family="sans-serif" font-size="12">
 
 fn panel(title: &str, series: [Series; 2], measurements: &[Measurement]) -> String {
     let values = |(_, value): Series| measurements.iter().map(value);
-    let x_ticks = ticks(measurements.iter().map(|it| f64::from(it.rate)));
+    let x_ticks = ticks(
+        measurements
+            .iter()
+            .map(|measurement| f64::from(measurement.rate)),
+    );
     let y_ticks = ticks(series.into_iter().flat_map(values));
     let x = |rate: f64| rate / x_ticks[x_ticks.len() - 1] * WIDTH;
     let y = |value: f64| HEIGHT - value / y_ticks[y_ticks.len() - 1] * HEIGHT;
     let text = |x: f64, y: f64, attributes: &str, text: &str| {
         format!("<text x=\"{x:.1}\" y=\"{y:.1}\" {attributes}>{text}</text>\n")
     };
-    let (middle, end) = (r#"text-anchor="middle""#, r#"text-anchor="end""#);
+    let middle = r#"text-anchor="middle""#;
+    let end = r#"text-anchor="end""#;
     let mut svg = text(0.0, -36.0, r#"font-size="14" font-weight="bold""#, title);
     svg += &text(WIDTH / 2.0, HEIGHT + 38.0, middle, "offered orders/s");
     for &tick in &x_ticks {
@@ -64,7 +69,8 @@ fn panel(title: &str, series: [Series; 2], measurements: &[Measurement]) -> Stri
         svg += &text(legend_x, -16.0, &fill, &format!("● {name}"));
         let mut points = String::new();
         for measurement in measurements {
-            let (x, y) = (x(measurement.rate.into()), y(value(measurement)));
+            let x = x(measurement.rate.into());
+            let y = y(value(measurement));
             points += &format!("{x:.1},{y:.1} ");
             svg += &format!("<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" {fill}/>\n");
         }

@@ -72,8 +72,8 @@ impl Experiment {
         if let Ok(bytes) = fs::read(&totals_file) {
             // The saved totals become stale with the first new order.
             fs::remove_file(totals_file)?;
-            let (saved, current): (Totals, _) =
-                (serde_json::from_slice(&bytes)?, experiment.initial_totals);
+            let saved: Totals = serde_json::from_slice(&bytes)?;
+            let current = experiment.initial_totals;
             if (saved.reserved, saved.shipments) != (current.reserved, current.shipments) {
                 return Err(format!(
                     "totals changed across restart: saved {saved:?}, got {current:?}"
@@ -220,7 +220,8 @@ impl Experiment {
         self.state.nodes = nodes.collect();
         self.state.faults.clone_from(&self.deployment.active_faults);
         let mut stats = self.load.stats();
-        (self.state.completed, self.state.compensated) = (stats.completed, stats.compensated);
+        self.state.completed = stats.completed;
+        self.state.compensated = stats.compensated;
         [self.state.p50_ms, self.state.p99_ms] = stats.take_recent_percentiles();
         self.state.history.push(Sample {
             uptime_secs: self.started_at.elapsed().as_secs_f64(),
@@ -237,7 +238,8 @@ impl Experiment {
         let ScheduledFault { fault, duration } = scheduled;
         // Drain the status reports that predate the fault.
         while self.poll_status(Duration::ZERO).await? {}
-        let (start, leader) = (Instant::now(), self.leader());
+        let start = Instant::now();
+        let leader = self.leader();
         let targets_leader = fault.node.is_some() && fault.node == leader;
         let is_node_loss = fault.kind.is_node_loss();
         let required = [is_node_loss, is_node_loss && targets_leader, is_node_loss];

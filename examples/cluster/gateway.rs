@@ -84,10 +84,8 @@ impl Gateway {
         reply: Reply<bool>,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
-        let (coordinator, source) = (
-            self.coordinator.clone(),
-            wallet::participant_key(&self.name),
-        );
+        let coordinator = self.coordinator.clone();
+        let source = wallet::participant_key(&self.name);
         ctx.spawn_task(async move {
             let transfer = coordinator.begin().enlist(&source, &AdjustBalance(-cents));
             let result = transfer

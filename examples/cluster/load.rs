@@ -127,7 +127,8 @@ impl LoadGenerator {
 
     /// Repeatedly transfers a few cents from the wallet of node `n` to that of node `n + 2`.
     async fn run_transfers(&self) {
-        let (gateways, mut enabled) = (&self.gateways, self.enabled.subscribe());
+        let gateways = &self.gateways;
+        let mut enabled = self.enabled.subscribe();
         for index in 0.. {
             if enabled.wait_for(|is_enabled| *is_enabled).await.is_err() {
                 return;

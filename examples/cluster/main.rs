@@ -157,7 +157,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if args.generate {
         return Ok(order::generate(stdout().lock())?);
     }
-    let (nodes, config) = (args.nodes.into(), args.backend.config()?);
+    let nodes = args.nodes.into();
+    let config = args.backend.config()?;
     let orders = load_orders(args.orders)?;
     let mut schedule = match (args.script, args.chaos) {
         (Some(file), _) => Some(FaultSchedule::from_script(

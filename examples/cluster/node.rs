@@ -68,7 +68,8 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
 }
 
 fn configure(spec: &NodeSpec) -> io::Result<ClusterBuilder> {
-    let (name, listen) = (spec.name(), spec.listen_address());
+    let name = spec.name();
+    let listen = spec.listen_address();
     let config = format!(
         r#"
         [node]

@@ -81,7 +81,8 @@ pub async fn sweep(
         return Err("--rate needs --seconds of at least 1".into());
     }
     println!("offered/s  goodput/s  refused/s   unsent/s     p50 ms     p99 ms  refusal p99 ms");
-    let (mut measurements, nodes) = (Vec::new(), experiment.node_count());
+    let mut measurements = Vec::new();
+    let nodes = experiment.node_count();
     for &rate in rates {
         let load = Arc::clone(&experiment.load);
         let limit = duration.saturating_add(WAIT_TIMEOUT);
@@ -129,7 +130,9 @@ async fn offer(
         latency: histogram(),
         refusal_latency: histogram(),
     };
-    let (start, mut next, mut outstanding) = (Instant::now(), 0, JoinSet::new());
+    let start = Instant::now();
+    let mut next = 0;
+    let mut outstanding = JoinSet::new();
     loop {
         while let Some(reply) = outstanding.try_join_next() {
             result.record(reply?);
@@ -138,7 +141,8 @@ async fn offer(
         let due = (elapsed.as_secs_f64() * f64::from(rate)) as u64;
         while next < due && outstanding.len() < MAX_OUTSTANDING {
             let scheduled = Duration::from_secs_f64(next as f64 / f64::from(rate));
-            let (load, node) = (Arc::clone(load), next as usize % nodes);
+            let load = Arc::clone(load);
+            let node = next as usize % nodes;
             // With fewer orders in the file than nodes, some nodes have none of their own.
             let order = load.next_order(node).or_else(|| load.next_order(0));
             let order = order.ok_or("there are no orders")?;

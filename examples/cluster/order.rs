@@ -32,7 +32,8 @@ const HEADER: &str = "id,customer,article,quantity,cents";
 /// Reads orders in CSV format. Returns the valid orders and an error message for each invalid or
 /// duplicate row.
 pub fn read(file: impl BufRead) -> io::Result<(Vec<Order>, Vec<String>)> {
-    let (mut orders, mut errors) = (Vec::new(), Vec::new());
+    let mut orders = Vec::new();
+    let mut errors = Vec::new();
     let mut seen_ids = BTreeSet::new();
     for (line_number, line) in (1..).zip(file.split(b'\n')) {
         let line = line?;
@@ -78,7 +79,8 @@ fn parse(line: &str) -> Result<Order, Box<dyn Error>> {
 /// Writes the contents of `orders.csv`. The output is deterministic.
 pub fn generate(mut file: impl Write) -> io::Result<()> {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
-    let (customers, articles) = (zipf_cdf(CUSTOMERS), zipf_cdf(ARTICLES));
+    let customers = zipf_cdf(CUSTOMERS);
+    let articles = zipf_cdf(ARTICLES);
     writeln!(file, "{HEADER}")?;
     for id in 1..=ORDERS {
         let customer = sample(&customers, &mut rng);

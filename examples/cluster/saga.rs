@@ -74,30 +74,35 @@ fn definition(
     let reserve = |select: Select| {
         let inventories = inventories.clone();
         async move |ctx: Step| {
-            let ((key, amount), step) = (select(ctx.input()), ctx.idempotency_key().clone());
+            let (key, amount) = select(ctx.input());
+            let step = ctx.idempotency_key().clone();
             Ok(inventories.get(&key).reserve(step, amount).await?.0?)
         }
     };
     let release = |select: Select| {
         let inventories = inventories.clone();
         async move |ctx: Step| {
-            let ((key, _), step) = (select(ctx.input()), ctx.idempotency_key().clone());
+            let (key, _) = select(ctx.input());
+            let step = ctx.idempotency_key().clone();
             Ok(inventories.get(&key).release(step).await?)
         }
     };
-    let (bank, pipeline) = (bank.clone(), pipeline.clone());
+    let bank = bank.clone();
+    let pipeline = pipeline.clone();
     let guarded_bank = async move || {
         let bank = bank.resolve().await.map_err(StepError::unknown)?;
         Ok::<_, StepError>(bank.guarded(&pipeline))
     };
     let bank = guarded_bank.clone();
     let pay = async move |ctx: Step| {
-        let (bank, key) = (bank().await?, ctx.idempotency_key().clone());
+        let bank = bank().await?;
+        let key = ctx.idempotency_key().clone();
         let paid = bank.pay(key, ctx.input().cents).await;
         Ok(paid.map_err(StepError::unknown)??)
     };
     let resolve = async move |ctx: Step| {
-        let (bank, key) = (guarded_bank().await?, ctx.idempotency_key().clone());
+        let bank = guarded_bank().await?;
+        let key = ctx.idempotency_key().clone();
         Ok(bank.resolve(key).await.map_err(StepError::unknown)??)
     };
     SagaDefinition::builder("order")

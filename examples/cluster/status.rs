@@ -69,7 +69,9 @@ pub struct StatusReporter {
 impl StatusReporter {
     /// Writes the status to stdout as one JSON line every 250 ms, until stdin or stdout is closed.
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
-        let (mut input, mut discarded, mut output) = (stdin(), Vec::new(), stdout());
+        let mut input = stdin();
+        let mut discarded = Vec::new();
+        let mut output = stdout();
         let mut ticks = interval(Duration::from_millis(250));
         let report = async {
             loop {

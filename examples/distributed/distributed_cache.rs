@@ -111,13 +111,15 @@ async fn main() -> Result<()> {
 }
 
 async fn check(nodes: &mut Nodes) -> Result<()> {
-    let (row, log) = (nodes.data_dir.join(PRODUCT), nodes.data_dir.join(QUERY_LOG));
+    let row = nodes.data_dir.join(PRODUCT);
+    let log = nodes.data_dir.join(QUERY_LOG);
     let loads = || fs::read(&log).map(|queries| queries.len());
     fs::write(&row, "250")?;
     let [primary, replica] = wait_for_owners(nodes).await?;
     let other = (0..NODES).sum::<usize>() - primary - replica;
     let name = |node: usize| nodes.nodes()[node].name.clone();
-    let (primary_name, replica_name) = (name(primary), name(replica));
+    let primary_name = name(primary);
+    let replica_name = name(replica);
     println!("{primary_name} is the primary for {PRODUCT}, and {replica_name} has the replica");
 
     get_everywhere(nodes, 250).await?;

@@ -49,7 +49,8 @@ async fn main() -> Result<()> {
         // The isolated node keeps its share, and the other four choose a new coordinator.
         cluster.set_isolated(0, true)?;
         sleep(SETTLING_TIME).await; // With the next wait, this outlasts the failover.
-        let (title, load) = ("the coordinator node-1 is isolated", [200, 0, 0, 0, 800]);
+        let title = "the coordinator node-1 is isolated";
+        let load = [200, 0, 0, 0, 800];
         measure(&mut cluster, title, load, Duration::from_millis(1_500)).await?;
         println!("the busy node used the shares of the others, and the limit held");
         for node in 0..NODES {

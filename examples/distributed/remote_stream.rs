@@ -132,7 +132,8 @@ async fn run_parent() -> Result<(), BoxError> {
 async fn consume_slowly(camera: &ActorRef<CameraMsg>) -> Result<(), BoxError> {
     let before = [camera.status().await?.rss_kib, rss_kib()];
     let mut frames = camera.frames().await?;
-    let (mut max_ahead, mut max_growth) = (0, None);
+    let mut max_ahead = 0;
+    let mut max_growth = None;
     for index in 0..ITEMS {
         if frames.try_next().await? != Some(frame(index)) {
             return Err(format!("item {index} is missing or corrupt").into());

@@ -69,13 +69,14 @@ enum Role {
 impl LockNode {
     /// Creates a server that grants no lease before `available_at`.
     fn server(available_at: Duration) -> Self {
-        let (holder, expires_at) = (SERVER, available_at);
+        let holder = SERVER;
+        let expires_at = available_at;
         Self::new(Role::Server { holder, expires_at })
     }
 
     fn client(boot: &Boot<()>) -> Self {
-        let (expires_at, next_request_at) =
-            (Duration::ZERO, boot.now + RETRY_INTERVAL * boot.node.0);
+        let expires_at = Duration::ZERO;
+        let next_request_at = boot.now + RETRY_INTERVAL * boot.node.0;
         Self::new(Role::Client {
             expires_at,
             next_request_at,
@@ -104,7 +105,8 @@ impl Machine for LockNode {
             (Role::Server { holder, expires_at }, Message::Acquire(requested_at))
                 if now >= *expires_at || *holder == from =>
             {
-                (*holder, *expires_at) = (from, now + LEASE_DURATION);
+                *holder = from;
+                *expires_at = now + LEASE_DURATION;
                 self.outgoing = Some((from, Message::Granted(requested_at)));
             }
             (
@@ -172,7 +174,8 @@ fn run(seed: u64, faults: &Schedule, new_server: fn(&Boot<()>) -> LockNode) -> C
     world.apply_schedule(faults);
     let mut grants = 0;
     for _ in 0..2 {
-        let (before, mut holder) = (grants, None);
+        let before = grants;
+        let mut holder = None;
         world.run_with_check(Duration::from_secs(10), |world, _| {
             let now = world.now();
             let mut holders = world

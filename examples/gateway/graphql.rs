@@ -33,7 +33,8 @@ const MAX_SPREADS: usize = 16;
 type InventorySchema = Schema<Query, Mutation, EmptySubscription>;
 
 pub fn routes(inventory: Inventory) -> Router {
-    let (query, mutation) = (Query(inventory.clone()), Mutation(inventory));
+    let query = Query(inventory.clone());
+    let mutation = Mutation(inventory);
     let schema = Schema::build(query, mutation, EmptySubscription)
         .limit_depth(MAX_DEPTH)
         .limit_complexity(MAX_COMPLEXITY)

@@ -191,7 +191,8 @@ async fn scenario(interactive: bool) -> Result<(), BoxError> {
         let client = Arc::clone(&client);
         tasks.spawn(async move { client.run_caller().await });
     }
-    let (task_view, task_client) = (Arc::clone(&view), Arc::clone(&client));
+    let task_view = Arc::clone(&view);
+    let task_client = Arc::clone(&client);
     tasks.spawn(async move { task_view.run_refresh_loop(&task_client).await });
     timeout(ms(60_000), run_phases(&server, &client, &view)).await?
 }
@@ -225,7 +226,8 @@ async fn run_phases(
     })
     .await?;
     let after = [&client.calls, &server.calls].map(|calls| calls.load(Ordering::Relaxed));
-    let (attempted, received) = (after[0] - before[0], after[1] - before[1]);
+    let attempted = after[0] - before[0];
+    let received = after[1] - before[1];
     view.print(format!(
         "  {received} of {attempted} calls reached the server"
     ));
@@ -316,14 +318,16 @@ impl StatusView {
             let heights = latencies
                 .iter()
                 .map(|millis| SPARKLINE_BARS[(*millis as usize / 35).min(7)]);
-            let (sparkline, last) = (heights.collect::<String>(), latencies[31]);
+            let sparkline = heights.collect::<String>();
+            let last = latencies[31];
             self.latency.set_message(format!("{sparkline} {last} ms"));
         }
     }
 
     fn draw(&self, snapshot: &PipelineSnapshot) {
         if let Some(breaker) = &snapshot.breaker {
-            let (state, calls) = (breaker.state, breaker.window.calls);
+            let state = breaker.state;
+            let calls = breaker.window.calls;
             let percent = breaker.window.failure_rate() * 100.0;
             let text = format!("{state}, {percent:.0}% of {calls} calls failed");
             self.breaker.set_message(text);

@@ -152,7 +152,8 @@ async fn check_invalid_requests(client: &Client) -> Result<(), BoxError> {
 async fn flood(client: &Client, mailbox: usize) -> Result<u64, BoxError> {
     let requests = 8 * mailbox;
     let responses = join_all((0..requests).map(|_| client.deposit("flood", 1))).await;
-    let (mut accepted, mut rejected) = (0, 0);
+    let mut accepted = 0;
+    let mut rejected = 0;
     for response in responses {
         let response = response?;
         match (response.status, response.retry_after) {

@@ -102,7 +102,8 @@ fn apply_change(
 #[async_trait]
 impl Store for FileStore {
     async fn load(&self, name: &AccountName) -> Result<Option<Account>, StoreError> {
-        let (database, name) = (Arc::clone(&self.database), name.clone());
+        let database = Arc::clone(&self.database);
+        let name = name.clone();
         spawn_blocking(move || {
             let accounts = database.begin_read()?.open_table(ACCOUNTS)?;
             let row = accounts.get(name.as_str())?;
@@ -133,7 +134,8 @@ impl Store for FileStore {
             let rows = transfers.iter()?.take(limit);
             rows.map(|row| {
                 let (id, transfer) = row?;
-                let (id, (to, amount)) = (id.value().to_owned(), transfer.value());
+                let id = id.value().to_owned();
+                let (to, amount) = transfer.value();
                 let to = to.parse()?;
                 Ok(Transfer { id, to, amount })
             })

@@ -134,7 +134,8 @@ async fn deposit(
     Path(account): Path<String>,
     body: Result<Json<DepositRequest>, JsonRejection>,
 ) -> ApiResult {
-    let (name, Json(DepositRequest { amount: cents })) = (parse_name(&account)?, body?);
+    let name = parse_name(&account)?;
+    let Json(DepositRequest { amount: cents }) = body?;
     let cents = validate_amount(cents)?;
     let deposit = |reply| AccountMsg::Deposit(cents, reply);
     let balance = app.accounts.ask(&name, deposit).await??;
@@ -155,8 +156,10 @@ async fn transfer(
     Path(account): Path<String>,
     body: Result<Json<TransferRequest>, JsonRejection>,
 ) -> ApiResult {
-    let (from, Json(TransferRequest { to, amount: cents })) = (parse_name(&account)?, body?);
-    let (to, cents) = (parse_name(&to)?, validate_amount(cents)?);
+    let from = parse_name(&account)?;
+    let Json(TransferRequest { to, amount: cents }) = body?;
+    let to = parse_name(&to)?;
+    let cents = validate_amount(cents)?;
     if from == to {
         return Err(ApiError::BadRequest(
             "sender and recipient must differ".to_owned(),

@@ -79,7 +79,8 @@ pub async fn run(config: &JobConfig, bar: &ProgressBar) -> Result<JobResult, Box
         fail_every: config.fail_every,
         ..FaultInjector::default()
     });
-    let (mapper_reducers, mapper_injector) = (reducers.clone(), Arc::clone(&injector));
+    let mapper_reducers = reducers.clone();
+    let mapper_injector = Arc::clone(&injector);
     // Mappers are stateless, so they restart immediately and without limit.
     let mappers = system
         .pool("mappers", config.mappers.get(), move || {

@@ -38,7 +38,8 @@ const BYTE_CLASSES: [u8; 256] = {
 ///
 /// A word is a sequence of Unicode letters, digits and `_`. Invalid UTF-8 separates words.
 pub fn for_each_word(text: &[u8], mut visit: impl FnMut(&[u8])) -> u64 {
-    let (mut pos, mut splits) = (0, 0);
+    let mut pos = 0;
+    let mut splits = 0;
     while let Some(gap) = text[pos..].iter().position(|byte| !is_separator(*byte)) {
         let start = pos + gap;
         let mut seen_classes = 0;
@@ -103,7 +104,8 @@ impl WordCounts {
         match table.entry(hash, is_match, |entry| entry.hash) {
             Entry::Occupied(mut entry) => entry.get_mut().count += count,
             Entry::Vacant(vacant) => {
-                let (start, length) = (text.len(), word.len() as u32);
+                let start = text.len();
+                let length = word.len() as u32;
                 text.extend_from_slice(word);
                 vacant.insert(WordEntry {
                     hash,

@@ -60,7 +60,9 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
         nodes.push(node.start(&System::new(name)).await?);
     }
     // The first start waits for all voters.
-    let starts = nodes.iter().map(|it| it.durable::<Account>(|_| Account));
+    let starts = nodes
+        .iter()
+        .map(|node| node.durable::<Account>(|_| Account));
     let handles = try_join_all(starts).await?;
 
     // Any node reaches every account.

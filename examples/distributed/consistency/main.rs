@@ -145,13 +145,15 @@ async fn run(
 ) -> Result<bool, Box<dyn Error>> {
     println!("  {level:?}");
     let mut is_anomaly = true;
-    let (mut tokens, key) = (<[SessionToken; 3]>::default(), key(scenario, level));
+    let mut tokens = <[SessionToken; 3]>::default();
+    let key = key(scenario, level);
     for &(client, step, log) in scenario.steps {
         // Ensures that only the partitioned node lags, whichever node is the leader.
         catch_up(nodes, CONNECTED).await?;
         let mut request = read(log, &key, level, LONG_TIMEOUT);
         request.token = tokens[client].clone();
-        let (mut response, mut note) = (None, "");
+        let mut response = None;
+        let mut note = "";
         if let ReadPartitioned = step {
             if level == scenario.excluded_by {
                 request.read = Some((level, SHORT_TIMEOUT));

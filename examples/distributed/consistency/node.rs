@@ -45,7 +45,8 @@ async fn handle(
     log: &ConsistentLog<KeyValue>,
     request: Request,
 ) -> Result<(SessionToken, bool), Box<dyn Error>> {
-    let (mut token, key) = (request.token, request.key);
+    let mut token = request.token;
+    let key = request.key;
     let Some((level, timeout)) = request.read else {
         let put = KvCommand::Put(key, Vec::new());
         log.propose(&mut token, put).await??;

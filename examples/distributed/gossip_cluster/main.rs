@@ -63,7 +63,8 @@ async fn check(cluster: &mut ProcessCluster<Members>) -> Result<(), Box<dyn Erro
         let remaining = all.iter().filter(|node| !excluded.contains(node));
         remaining.copied().collect()
     };
-    let (survivors, connected) = (all_except(&[2]), all_except(&[2, 3]));
+    let survivors = all_except(&[2]);
+    let connected = all_except(&[2, 3]);
     let wait_until =
         async |cluster: &mut ProcessCluster<Members>,
                condition: &dyn Fn(&ProcessCluster<Members>) -> bool| {

@@ -43,7 +43,9 @@ pub struct NodeStatus {
 pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let cluster = greenroom_examples::start_node(node_args).await?;
     let log = cluster.log::<Counter>("counter").await?;
-    let (count, acknowledged, is_done) = (Cell::new(0), Cell::new(0), Cell::new(false));
+    let count = Cell::new(0);
+    let acknowledged = Cell::new(0);
+    let is_done = Cell::new(false);
     let should_stop = Cell::new(false);
     let proposer = async {
         while !should_stop.get() {

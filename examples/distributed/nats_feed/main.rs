@@ -80,7 +80,8 @@ async fn main() -> ActorResult {
 }
 
 async fn run_node(jetstream: &Context) -> ActorResult {
-    let (system, data) = (System::new("bank"), tempfile::tempdir()?);
+    let system = System::new("bank");
+    let data = tempfile::tempdir()?;
     // A service has a fixed source, but each of these nodes starts with an empty store.
     let source = format!("bank-{:x}", system.random());
     let stream = publisher::create_stream(jetstream, &source).await;

@@ -67,7 +67,8 @@ async fn publish<E: DurableEntity>(
     prefix: String,
     item: FeedItem<E>,
 ) -> ActorResult {
-    let (key, number) = (item.key.to_string(), item.number);
+    let key = item.key.to_string();
+    let number = item.number;
     let subject = format!("{prefix}.{}", utf8_percent_encode(&key, ESCAPED));
     let payload = match item.change {
         Change::Event(event) => {

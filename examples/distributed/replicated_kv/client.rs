@@ -52,7 +52,8 @@ impl Client {
         command: KvCommand,
     ) -> Result<Result<u64, VersionConflict>, Box<dyn Error>> {
         self.last_seq += 1;
-        let (client, seq) = (self.client_id, self.last_seq);
+        let client = self.client_id;
+        let seq = self.last_seq;
         let request = SessionRequest::Command {
             client,
             seq,

@@ -79,7 +79,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// Runs one replica of the store.
 async fn run_node(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let cluster = greenroom_examples::start_node(node_args).await?;
-    let (system, log) = (cluster.system(), cluster.log("store").await?);
+    let system = cluster.system();
+    let log = cluster.log("store").await?;
     let store = system.spawn("store", move || KvActor::new(log.clone()));
     cluster.node().publish("store", &store.await?);
     system.terminated().await;

@@ -64,8 +64,10 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
             crash_point: job.crash_point.clone(),
         })
     };
-    let (hotel, flight) = (lookup("hotel").await?, lookup("flight").await?);
-    let (car, payment) = (lookup("car").await?, lookup("payment").await?);
+    let hotel = lookup("hotel").await?;
+    let flight = lookup("flight").await?;
+    let car = lookup("car").await?;
+    let payment = lookup("payment").await?;
     let reserve = |client: &Client| {
         let client = client.clone();
         async move |step: Step| {

@@ -56,7 +56,8 @@ async fn simulate_work(fault: Option<Fault>, timeline: &Mutex<Timeline>, action:
 impl Service {
     #[message]
     async fn reserve(&mut self, key: IdempotencyKey, reply: Reply<Result<String, ReceiverError>>) {
-        let (fault, timeline) = (self.fault, &self.timeline);
+        let fault = self.fault;
+        let timeline = &self.timeline;
         let reserve = async {
             if fault == Some(Fault::Refuse) {
                 simulate_work(fault, timeline, "refused").await;
@@ -78,7 +79,8 @@ impl Service {
     /// Compensates the step `key` if it was executed. Later attempts to execute it are rejected.
     #[message]
     async fn cancel(&mut self, key: IdempotencyKey) -> Result<(), ReceiverError> {
-        let (fault, timeline) = (self.fault, &self.timeline);
+        let fault = self.fault;
+        let timeline = &self.timeline;
         let cancel = async |_| {
             simulate_work(fault, timeline, "canceled").await;
             Ok(())

@@ -20,7 +20,8 @@ use crate::server::{self, MAX_BODY_BYTES, MAX_TIMEOUT, TIMEOUT_HEADER};
 
 /// Runs all checks against a new server, and repeats them until `duration` has passed.
 pub async fn run(duration: Duration) -> Result<()> {
-    let (start, mut rounds) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut rounds = 0;
     while rounds == 0 || start.elapsed() < duration {
         run_round().await?;
         rounds += 1;
@@ -31,7 +32,8 @@ pub async fn run(duration: Duration) -> Result<()> {
 
 async fn run_round() -> Result<()> {
     // Two systems, so that the last check can stop the actors while the server runs.
-    let (frontend, backend) = (System::new("frontend"), System::new("backend"));
+    let frontend = System::new("frontend");
+    let backend = System::new("backend");
     let scanner = Scanner::default();
     let inventory = Inventory::start(&backend, &scanner).await?;
     let admission = server::admission(PROTOCOLS.len())?;
@@ -123,14 +125,14 @@ impl Checks {
 
     async fn input_is_bounded(&self) -> Result<()> {
         let client = &self.client;
-        let (get, query) = (Call::Get("pear"), |query: &str| {
-            client.graphql_request(query)
-        });
+        let get = Call::Get("pear");
+        let query = |query: &str| client.graphql_request(query);
         let huge = "x".repeat(MAX_BODY_BYTES);
         let reserve = client.rest_request(Call::Reserve("pear", 1));
         let asks = (0..20).map(|n| format!(r#"a{n}: stock(sku: "pear") {{ available }} "#));
         let wide = format!("{{ {} }}", asks.collect::<String>());
-        let (open, close) = ("ofType { ".repeat(15), "}".repeat(15));
+        let open = "ofType { ".repeat(15);
+        let close = "}".repeat(15);
         let deep = format!(r#"{{ __type(name: "Stock") {{ {open} name {close} }} }}"#);
         let lists = format!("{{ stock(sku: {}) }}", "[".repeat(100));
         let spreads = format!(
@@ -226,7 +228,8 @@ impl Checks {
 
     /// Ends the overload by releasing `scanner`, once each retrying client has been refused.
     async fn clients_retry(&self, scanner: MutexGuard<'_, ()>) -> Result<()> {
-        let (mut calls, mut subscriptions) = (Vec::new(), Vec::new());
+        let mut calls = Vec::new();
+        let mut subscriptions = Vec::new();
         for protocol in PROTOCOLS {
             let pipeline = retry::pipeline()?;
             subscriptions.push(pipeline.subscribe());

@@ -51,7 +51,9 @@ pub fn svg(series: &[Series], y_max: u32) -> String {
             format!("{x:.1},{y:.1}")
         });
         let points = points.collect::<Vec<_>>().join(" ");
-        let (color, name, y) = (line.color, line.name, HEIGHT + 40.0 + 16.0 * index as f64);
+        let color = line.color;
+        let name = line.name;
+        let y = HEIGHT + 40.0 + 16.0 * index as f64;
         let _ = writeln!(
             text,
             r#"<polyline fill="none" stroke="{color}" stroke-width="2" points="{points}"/>"#

@@ -138,7 +138,8 @@ async fn generate_load(
         let second_start = start + Duration::from_secs(second as u64);
         for number in 0..rate {
             sleep_until(second_start + Duration::from_secs(1) * number / rate).await;
-            let (shop, goodput) = (Arc::clone(shop), Arc::clone(goodput));
+            let shop = Arc::clone(shop);
+            let goodput = Arc::clone(goodput);
             tokio::spawn(async move {
                 let sent_at = Instant::now();
                 let result = shop.call(criticality, ShopMsg::Request).await;
@@ -192,7 +193,8 @@ fn goodput_percent(goodput: &[u32], seconds: Range<usize>, rate: impl Fn(usize) 
 
 fn check(unprotected: &Goodput, protected: &Goodput) -> Result<(), Box<dyn Error>> {
     let total_rate = |second| CHECKOUT_RATE + browse_rate(second);
-    let (before, after) = (0..OVERLOAD.start, OVERLOAD.end..OVERLOAD.end + 4);
+    let before = 0..OVERLOAD.start;
+    let after = OVERLOAD.end..OVERLOAD.end + 4;
     for (name, goodput) in [("without", unprotected), ("with", protected)] {
         let total = goodput.total();
         println!(
@@ -204,7 +206,8 @@ fn check(unprotected: &Goodput, protected: &Goodput) -> Result<(), Box<dyn Error
             goodput_percent(&total, after.clone(), total_rate),
         );
     }
-    let (unprotected_total, protected_total) = (unprotected.total(), protected.total());
+    let unprotected_total = unprotected.total();
+    let protected_total = protected.total();
     let claims = [
         (
             "without policies, goodput is at least 99% before the overload",

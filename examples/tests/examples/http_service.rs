@@ -220,7 +220,8 @@ async fn sigterm_drains_in_flight_requests() {
     let client = service.client.clone();
     let mut requests = JoinSet::new();
     for number in 0..200 {
-        let (client, account) = (client.clone(), format!("own-{}", number % CLIENTS));
+        let client = client.clone();
+        let account = format!("own-{}", number % CLIENTS);
         requests.spawn(async move { client.deposit(&account, 1).await });
     }
     let first = requests
@@ -253,7 +254,8 @@ async fn full_mailbox_returns_503_with_retry_after() {
     let (_dir, file) = temp_data_file();
     let service = Service::start(&file, &["--mailbox", "1"]);
     let deposits = (0..100).map(|_| service.client.deposit("flood", 1));
-    let (mut accepted, mut rejected) = (0, 0);
+    let mut accepted = 0;
+    let mut rejected = 0;
     for response in join_all(deposits).await {
         let response = response.expect("a response");
         if response.status == StatusCode::OK {

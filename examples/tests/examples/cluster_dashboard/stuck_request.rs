@@ -69,10 +69,8 @@ async fn find_unpaid_order(browser: &WebDriver) -> TestResult {
 async fn check_shop(browser: &WebDriver) -> TestResult {
     let data = tempfile::tempdir()?;
     let start = |name: &str, voters: Option<String>| {
-        let (mut shop, api) = (
-            programs::example("shop"),
-            greenroom_support::ports::reserve(),
-        );
+        let mut shop = programs::example("shop");
+        let api = greenroom_support::ports::reserve();
         shop.args(["--http", &api.to_string(), "--monitor", "127.0.0.1:0"]);
         shop.env("GREENROOM__NODE__DATA_DIR", data.path().join(name));
         shop.envs([
@@ -94,10 +92,8 @@ async fn check_shop(browser: &WebDriver) -> TestResult {
     browser.goto(format!("http://{api}/items/tea")).await?;
     drop(waiting);
     for cart in ["ann", "bob"] {
-        let (path, tea) = (
-            format!("/carts/{cart}"),
-            r#"{"item": "tea", "quantity": 2}"#,
-        );
+        let path = format!("/carts/{cart}");
+        let tea = r#"{"item": "tea", "quantity": 2}"#;
         assert_eq!(
             http_request(browser, "POST", &format!("{path}/items"), tea)
                 .await?
@@ -238,11 +234,9 @@ impl Worker {
 async fn check_system(browser: &WebDriver) -> TestResult {
     let system = System::new("plain");
     let spawn = async |name| system.spawn(name, || Worker).await;
-    let (orders, stock, busy) = (
-        spawn("orders").await?,
-        spawn("stock").await?,
-        spawn("busy").await?,
-    );
+    let orders = spawn("orders").await?;
+    let stock = spawn("stock").await?;
+    let busy = spawn("busy").await?;
     busy.work(true).await?;
     tokio::spawn(async move {
         while busy.work(false).await.is_ok() {
