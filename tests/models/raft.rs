@@ -294,7 +294,9 @@ impl Model for RaftModel {
             }
             Action::Propose(index) => {
                 state.remaining.proposals -= 1;
-                let (id, bytes, command) = (0, 1, state.remaining.proposals);
+                let id = 0;
+                let bytes = 1;
+                let command = state.remaining.proposals;
                 state.handle_input(
                     index,
                     Input::Propose {

@@ -177,7 +177,8 @@ impl Model for SagaModel {
                         state.execute(&request, false);
                     }
                 }
-                (state.pending_write, state.now) = (None, Duration::ZERO);
+                state.pending_write = None;
+                state.now = Duration::ZERO;
                 state.saga = self.open(&state.persisted);
             }
             Action::Signal(step) => state.saga.handle(state.now, Input::Signal(step, ())),

@@ -72,7 +72,8 @@ impl TwoPhaseModel {
         let config = self.config();
         if index == COORDINATOR {
             state.epoch += 1;
-            let (epoch, coordinator_log) = (state.epoch, state.coordinator_log.clone());
+            let epoch = state.epoch;
+            let coordinator_log = state.coordinator_log.clone();
             state.coordinator =
                 Coordinator::open(Duration::ZERO, COORDINATOR, epoch, coordinator_log, config);
         } else {

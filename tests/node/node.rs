@@ -57,7 +57,8 @@ fn system() -> Result<System> {
     let mut system = System::builder("counters");
     if let Ok(seconds) = env::var("START_TIME") {
         let seconds = seconds.parse().context("START_TIME is not a Unix time")?;
-        let (start_time, started) = (UNIX_EPOCH + Duration::from_secs(seconds), Instant::now());
+        let start_time = UNIX_EPOCH + Duration::from_secs(seconds);
+        let started = Instant::now();
         system = system.wall_clock(move || start_time + started.elapsed());
     }
     Ok(system.build())

@@ -272,11 +272,10 @@ async fn memory_stays_bounded_with_a_slow_receiver() {
     let memory = || [std::process::id(), process.child.id()].map(resident_memory_kb);
     let text = "x".repeat(10_000);
     let start = tokio::time::Instant::now();
-    let (warmup, duration) = (
-        Duration::from_secs(seconds) / 10,
-        Duration::from_secs(seconds),
-    );
-    let (mut baseline, mut sent) = (None, 0);
+    let warmup = Duration::from_secs(seconds) / 10;
+    let duration = Duration::from_secs(seconds);
+    let mut baseline = None;
+    let mut sent = 0;
     while start.elapsed() < duration || sent < UNTIL_FULL + MEASURED {
         slow.read(text.clone())
             .await

@@ -23,7 +23,7 @@ pub(crate) fn check_protocols(sources: &[Source], fixtures: &BTreeSet<String>) -
     // The fuzzer's message type is never sent to another release.
     for source in sources
         .iter()
-        .filter(|it| !it.path.ends_with("/fuzzing.rs"))
+        .filter(|source| !source.path.ends_with("/fuzzing.rs"))
     {
         for (number, line) in source.non_test_code() {
             if let Some(name) = protocol(line).filter(|name| !fixtures.contains(*name)) {
@@ -34,10 +34,14 @@ pub(crate) fn check_protocols(sources: &[Source], fixtures: &BTreeSet<String>) -
             }
         }
     }
-    let tests = Vec::from_iter(sources.iter().filter(|it| it.text.contains("::golden::")));
+    let tests = Vec::from_iter(
+        sources
+            .iter()
+            .filter(|source| source.text.contains("::golden::")),
+    );
     for name in fixtures {
         let literal = format!("\"{name}\"");
-        if !tests.iter().any(|it| it.text.contains(&literal)) {
+        if !tests.iter().any(|test| test.text.contains(&literal)) {
             violations.push(format!("{DIR}/{name}.txt: no test reads this fixture"));
         }
     }

@@ -51,7 +51,8 @@ pub(crate) fn check_declarations(sources: &[Source]) -> Vec<String> {
 
 /// Returns one line for each declaration, which starts with its top-level module.
 fn declarations(sources: &[Source]) -> BTreeSet<String> {
-    let (mut found, mut aliases) = (BTreeSet::new(), Vec::new());
+    let mut found = BTreeSet::new();
+    let mut aliases = Vec::new();
     for source in sources {
         let Some(module) = module_of(&source.path) else {
             continue;
@@ -62,7 +63,7 @@ fn declarations(sources: &[Source]) -> BTreeSet<String> {
         let mut rest = code.as_str();
         for line in code.split_inclusive('\n') {
             let items = declaration(rest.trim_start_matches(' '), has_remote_actor).into_iter();
-            let items = items.chain(NAMES.iter().filter_map(|it| literal(line, it)));
+            let items = items.chain(NAMES.iter().filter_map(|name| literal(line, name)));
             found.extend(items.map(|item| format!("{module}: {item}")));
             if without_visibility(line).starts_with("type ") {
                 aliases.push((module.clone(), normalize(until(rest, &[';']))));
@@ -92,12 +93,13 @@ fn module_of(path: &str) -> Option<String> {
 fn declaration(code: &str, has_remote_actor: bool) -> Option<String> {
     let line = without_visibility(code.lines().next()?);
     let item = if line.starts_with("#[derive(") || line.starts_with("#[cfg_attr(") {
-        let is_serde = words(until(code, &[']'])).any(|it| it.ends_with("erialize"));
+        let is_serde = words(until(code, &[']'])).any(|word| word.ends_with("erialize"));
         is_serde.then(|| until(code, &[';', '}']))
     } else if has_remote_actor && line.starts_with("#[message") {
         code.split('{').next()
     } else {
-        let is_tag = line.starts_with("const ") && CONSTANTS.iter().any(|it| line.contains(it));
+        let is_tag =
+            line.starts_with("const ") && CONSTANTS.iter().any(|constant| line.contains(constant));
         is_tag.then(|| until(code, &[';']))
     };
     item.map(normalize)
@@ -110,7 +112,8 @@ fn literal(line: &str, start: &str) -> Option<String> {
 
 /// Returns `item` on one line, without visibilities and without attributes other than serde's.
 fn normalize(item: &str) -> String {
-    let (mut text, mut rest) = (String::new(), without_visibility(item));
+    let mut text = String::new();
+    let mut rest = without_visibility(item);
     while let Some(next) = rest.chars().next() {
         let mut length = next.len_utf8();
         if next == '#' {
@@ -139,7 +142,9 @@ fn without_visibility(code: &str) -> &str {
 
 /// Returns `code` through the first of `ends` after which no bracket or string is open.
 fn until<'a>(code: &'a str, ends: &[char]) -> &'a str {
-    let (mut depth, mut is_quoted, mut is_escaped) = (0, false, false);
+    let mut depth = 0;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let mut parts = code.split_inclusive(|it: char| {
         is_quoted ^= it == '"' && !is_escaped;
         is_escaped = it == '\\' && !is_escaped;

@@ -242,7 +242,11 @@ pub(crate) fn check_durable_calls(sources: &[Source]) -> Vec<String> {
     });
     let mut owners = DURABLE_STATE_OWNERS.to_vec();
     for (source, folder) in files.clone() {
-        owners.extend(hosted_methods(source).into_iter().map(|it| (it, folder)));
+        owners.extend(
+            hosted_methods(source)
+                .into_iter()
+                .map(|hosted_method| (hosted_method, folder)),
+        );
     }
     let mut violations = Vec::new();
     for (source, from) in files {
@@ -372,7 +376,9 @@ pub(crate) fn check_durable_layer_list(sources: &[Source]) -> Vec<String> {
 }
 
 fn check_inner_layer_list(sources: &[Source], dir: &str, layers: &[&str]) -> Vec<String> {
-    let modules = sources.iter().filter_map(|it| inner_module(it, dir));
+    let modules = sources
+        .iter()
+        .filter_map(|source| inner_module(source, dir));
     compare_with_layers(dir, &modules.collect(), layers)
 }
 
@@ -477,7 +483,9 @@ fn expand(text: &str) -> Vec<Vec<&str>> {
 
 /// Splits a list at its top-level commas, up to its closing brace.
 fn list_items(list: &str) -> Vec<&str> {
-    let (mut depth, mut start, mut items) = (0, 0, Vec::new());
+    let mut depth = 0;
+    let mut start = 0;
+    let mut items = Vec::new();
     for (offset, c) in list.char_indices() {
         match c {
             '{' => depth += 1,

@@ -58,7 +58,7 @@ fn ticks_follow_crontab_in_berlin() {
         let schedule = Schedule::cron(expression, "Europe/Berlin").unwrap();
         let start = UNIX_EPOCH + Duration::from_secs(start);
         let ticks = std::iter::successors(Some(start), |it| schedule.first_tick(*it).ok());
-        let minutes = ticks.map(|it| it.duration_since(start).unwrap().as_secs() / 60);
+        let minutes = ticks.map(|tick| tick.duration_since(start).unwrap().as_secs() / 60);
         let minutes: Vec<_> = minutes.skip(1).take(expected.len()).collect();
         assert_eq!(minutes, expected, "{expression}");
     }

@@ -84,7 +84,8 @@ async fn failing_upstream() -> u16 {
             let name_len = packet[12..].iter().position(|byte| *byte == 0);
             let is_a = packet[12 + name_len.expect("a question") + 2] == 1;
             // Turns the query into a response with the code SERVFAIL or NOERROR.
-            (packet[2], packet[3]) = (0x81, if is_a { 0x82 } else { 0x80 });
+            packet[2] = 0x81;
+            packet[3] = if is_a { 0x82 } else { 0x80 };
             let _ = socket.send_to(&packet[..len], client).await;
         }
     });
@@ -147,7 +148,8 @@ async fn stop_all(nodes: &[Cluster]) {
 #[tokio::test]
 #[ignore = "requires dnsmasq"]
 async fn dns_forms_a_cluster_that_survives_every_kind_of_outage() {
-    let (mut dns, port) = (Dnsmasq::new(), free_port());
+    let mut dns = Dnsmasq::new();
+    let port = free_port();
     let name = "my_shop.svc.cluster.local";
     let toml = dns.toml("dns", name);
     // The NXDOMAIN comes with an SOA record that allows caching it for an hour.
@@ -220,7 +222,8 @@ async fn dns_reports_a_server_that_is_down() {
 #[tokio::test]
 #[ignore = "requires dnsmasq"]
 async fn srv_records_beyond_one_datagram_give_ports_and_no_root_target() {
-    let (mut dns, name) = (Dnsmasq::new(), "_greenroom._tcp.shop.internal");
+    let mut dns = Dnsmasq::new();
+    let name = "_greenroom._tcp.shop.internal";
     // Without a target, dnsmasq answers with ".".
     let mut options = vec!["local=/internal/".to_owned(), format!("srv-host={name}")];
     dns.serve(&options);
@@ -251,7 +254,8 @@ async fn create_pod(server: &kubernetes::Server, name: &str, app: &str, status: 
         "spec": { "containers": [{ "name": "node", "image": "shop" }] },
     });
     server.create(PODS, &pod).await;
-    let (path, status) = (format!("{PODS}/{name}/status"), json!({ "status": status }));
+    let path = format!("{PODS}/{name}/status");
+    let status = json!({ "status": status });
     server.patch(&path, &status).await;
 }
 
@@ -266,7 +270,8 @@ async fn create_pods(server: &kubernetes::Server) {
         ("succeeded", "shop", "Succeeded", 7),
         ("terminating", "shop", "Running", 8),
     ] {
-        let (v4, v6) = (format!("127.0.0.{id}"), format!("fd00::{id}"));
+        let v4 = format!("127.0.0.{id}");
+        let v6 = format!("fd00::{id}");
         let status = json!({
             "phase": phase,
             "podIP": v6,

@@ -72,7 +72,8 @@ impl Host {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires etcd"]
 async fn nodes_find_each_other_and_share_actors_without_journals() {
-    let (etcd, dir) = (Server::start(), TempDir::new().unwrap());
+    let etcd = Server::start();
+    let dir = TempDir::new().unwrap();
     let builder = |name| node(&etcd, name).data_dir(dir.path().join("data"));
     let nodes = join_all(["n1", "n2", "n3"].map(|name| start(builder(name)))).await;
     let hosts = join_all(nodes.iter().map(async |cluster| {
@@ -127,7 +128,8 @@ async fn start_replicator(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires etcd"]
 async fn replicator_has_one_majority_even_if_both_sides_reach_etcd() {
-    let (etcd, [west, east]) = (Server::start(), <[MemoryNetwork; 2]>::default());
+    let etcd = Server::start();
+    let [west, east] = <[MemoryNetwork; 2]>::default();
     let has_majority = async |(_, hits): &(Cluster, Replicator<u8, GCounter>)| {
         hits.update(0, 1, CrdtConsistency::Majority).await.is_ok()
     };
@@ -250,7 +252,7 @@ async fn leadership_expires_while_etcd_hangs() {
     assert_eq!(log.leader().await, Ok(None));
     eventually("readiness names etcd", async || {
         let problem = cluster.readiness().await.err();
-        problem.is_some_and(|it| it.to_string().contains(etcd.url()))
+        problem.is_some_and(|problem| problem.to_string().contains(etcd.url()))
     })
     .await;
     etcd.resume();
@@ -292,7 +294,7 @@ async fn login_and_tokens_outlast_compaction_and_a_restart() {
     let fields = etcd.etcdctl(&["--user=root:root", "get", "none", "--write-out=fields"]);
     let revision = fields
         .lines()
-        .find_map(|it| it.strip_prefix("\"Revision\" : "));
+        .find_map(|line| line.strip_prefix("\"Revision\" : "));
     etcd.etcdctl(&[
         "--user=root:root",
         "compact",
@@ -312,8 +314,10 @@ async fn login_and_tokens_outlast_compaction_and_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires etcd"]
 async fn mutual_tls_works_and_dead_endpoints_are_skipped() {
-    let (ca, dir) = (TestCa::new().unwrap(), TempDir::new().unwrap());
-    let (server, client) = (ca.issue("127.0.0.1").unwrap(), ca.issue("n1").unwrap());
+    let ca = TestCa::new().unwrap();
+    let dir = TempDir::new().unwrap();
+    let server = ca.issue("127.0.0.1").unwrap();
+    let client = ca.issue("n1").unwrap();
     let write = |name: &str, text: &str| {
         fs::write(dir.path().join(name), text).unwrap();
         dir.path().join(name).display().to_string()
@@ -326,7 +330,8 @@ async fn mutual_tls_works_and_dead_endpoints_are_skipped() {
         ["--client-cert-auth", "--enable-grpc-gateway=false"],
     ];
     let etcd = Server::start_with("https", arguments.as_flattened());
-    let (certificate, key) = (write("pem", &client.certificate), write("key", &client.key));
+    let certificate = write("pem", &client.certificate);
+    let key = write("key", &client.key);
     let tls = format!("[etcd]\nca = '{ca}'\ncertificate = '{certificate}'\nkey = '{key}'");
     // It accepts connections and never responds.
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();

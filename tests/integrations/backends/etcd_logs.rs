@@ -88,7 +88,8 @@ async fn assert_restored(log: &Log, count: u64) {
 
 /// Checks that a session reads its writes on another replica of a new log named `sessions`.
 async fn check_session_tokens(writer: ConsistentLog<Tickets>, reader: ConsistentLog<Tickets>) {
-    let (reader, mut token) = (reader.with_timeout(DEADLINE), SessionToken::default());
+    let reader = reader.with_timeout(DEADLINE);
+    let mut token = SessionToken::default();
     let last = |tickets: &Tickets| tickets.last;
     for (number, level) in (1_u64..).zip([Causal, Sequential, Linearizable]) {
         assert_eq!(writer.propose(&mut token, Bytes::new()).await, Ok(number));
@@ -111,7 +112,7 @@ async fn etcd_log_is_shared_and_trimmed() {
     let logs = join_all(
         nodes
             .iter()
-            .map(async |it| it.log("tickets").await.unwrap()),
+            .map(async |node| node.log("tickets").await.unwrap()),
     )
     .await;
     let prefix = "/greenroom/shop/logs/tickets/";
@@ -126,7 +127,9 @@ async fn etcd_log_is_shared_and_trimmed() {
     .await;
     // The nodes have raced for each leadership, and none may have overwritten the winner.
     let leaders = etcd.etcdctl(&["get", "--prefix", "/greenroom/shop/leaders/", "-w=fields"]);
-    let versions = leaders.lines().filter(|it| it.starts_with("\"Version\""));
+    let versions = leaders
+        .lines()
+        .filter(|line| line.starts_with("\"Version\""));
     assert_eq!(BTreeSet::from_iter(versions), ["\"Version\" : 1"].into());
     nodes.push(join("n5").await);
     assert_restored(&nodes[4].log("tickets").await.unwrap(), count).await;
@@ -181,12 +184,11 @@ async fn postgres_log_is_shared_trimmed_and_durable() {
     // Only a synchronous commit survives the crash below.
     let options = "-c fsync=off -c synchronous_commit=off -c wal_writer_delay=10s";
     let server = postgres::Server::start_with_options(options).unwrap();
-    let (pooler, system) = (server.pgbouncer(), System::new("shop"));
+    let pooler = server.pgbouncer();
+    let system = System::new("shop");
     let open = || postgres_log::<Tickets>(&system, &pooler.connection_string, "tickets");
-    let (logs, client) = (
-        join_all([open(), open(), open()]).await,
-        connect(&server).await,
-    );
+    let logs = join_all([open(), open(), open()]).await;
+    let client = connect(&server).await;
     let first = "SELECT FROM greenroom_log_entries WHERE index = 1";
     let count = fill(&logs, async || {
         client.query(first, &[]).await.unwrap().is_empty()
@@ -320,7 +322,7 @@ async fn postgres_log_leaves_a_standby_when_the_address_moves() {
     eventually("it refuses the standby", async || {
         read()
             .await
-            .is_err_and(|it| it.to_string().contains("standby"))
+            .is_err_and(|error| error.to_string().contains("standby"))
     })
     .await;
     fs::remove_file(&link).unwrap();

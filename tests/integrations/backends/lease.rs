@@ -341,10 +341,8 @@ async fn client_certificates_load_without_a_global_crypto_provider() {
         std::fs::write(&path, text).unwrap();
         builder(&path, "shop", 15)
     };
-    let (ca, certificate) = (
-        "certificate-authority: cert.pem",
-        "client-certificate: cert.pem",
-    );
+    let ca = "certificate-authority: cert.pem";
+    let certificate = "client-certificate: cert.pem";
     let unverified = refusal(node("insecure-skip-tls-verify: true", "token: t")).await;
     assert_contains(&unverified, &["set `certificate-authority`"]);
     assert_contains(&refusal(node(ca, certificate)).await, &["`client-key`"]);

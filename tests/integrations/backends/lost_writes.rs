@@ -52,7 +52,8 @@ struct Shop {
 
 impl Shop {
     async fn start(server: &Server, scenario: Scenario) -> Self {
-        let (dir, services) = (TempDir::new().expect("a directory"), Services::default());
+        let dir = TempDir::new().expect("a directory");
+        let services = Services::default();
         let builder = Cluster::builder().data_dir(dir.path());
         let builder = builder.cluster_name(format!("{scenario:?}"));
         let cluster = start(builder.postgres(server.connection_string())).await;
@@ -115,7 +116,8 @@ impl Shop {
         for index in 2..5 {
             assert!(self.write(index).await, "{scenario:?}");
         }
-        let restore = TABLES.map(|it| format!("DELETE FROM {it}; INSERT INTO {it} TABLE old_{it}"));
+        let restore = TABLES
+            .map(|table| format!("DELETE FROM {table}; INSERT INTO {table} TABLE old_{table}"));
         // Entities also write in the background, and begin with this table.
         let lock = "LOCK greenroom_writes IN EXCLUSIVE MODE";
         execute(format!("{lock}; {}", restore.join(";"))).await;

@@ -153,7 +153,8 @@ impl Kubelet {
 #[ignore = "requires kube-apiserver"]
 async fn stateful_set_is_accepted_and_its_pods_form_a_cluster() {
     let server = Server::start().await;
-    let (key, mut ca) = (KeyPair::generate().unwrap(), CertificateParams::default());
+    let key = KeyPair::generate().unwrap();
+    let mut ca = CertificateParams::default();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.distinguished_name.push(rcgen::DnType::CommonName, "CA");
     let port = TcpListener::bind("0.0.0.0:0").unwrap().local_addr();

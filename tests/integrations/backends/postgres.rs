@@ -61,7 +61,8 @@ async fn late_refusal(builder: ClusterBuilder) -> String {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn data_survives_restarts_and_clusters_do_not_share_it() {
-    let (server, dir) = (server(), TempDir::new().unwrap());
+    let server = server();
+    let dir = TempDir::new().unwrap();
     for (index, name, run) in [(0, NAME, 1), (1, "other", 1), (0, NAME, 2)] {
         let data = dir.path().join(index.to_string());
         let cluster = start(node(&data, name).postgres(server.connection_string())).await;
@@ -86,7 +87,8 @@ async fn data_survives_restarts_and_clusters_do_not_share_it() {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn three_nodes_deliver_messages_and_outlast_a_database_restart() {
-    let (server, mut deployment) = (server(), Deployment::default());
+    let server = server();
+    let mut deployment = Deployment::default();
     let url = server.connection_string();
     // The nodes race to create the schema.
     let nodes = join_all(VOTERS.map(|name| start(deployment.builder(name).postgres(&url)))).await;
@@ -116,7 +118,8 @@ async fn three_nodes_deliver_messages_and_outlast_a_database_restart() {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn changing_the_storage_is_refused() {
-    let (server, dir) = (server(), TempDir::new().unwrap());
+    let server = server();
+    let dir = TempDir::new().unwrap();
     let url = server.connection_string();
     let embedded = || node(&dir.path().join("embedded"), "embedded");
     stop(&start(embedded()).await).await;

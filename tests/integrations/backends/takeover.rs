@@ -65,7 +65,8 @@ impl Drop for Process {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
-    let (server, mut deployment) = (server(), Deployment::default());
+    let server = server();
+    let mut deployment = Deployment::default();
     let services = Services {
         latency: Duration::from_millis(200),
         ..Services::default()
@@ -89,7 +90,13 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
     process
         .run(async move { remote.orders(&start(builder).await, 1).await })
         .await;
-    let has_sagas = async || services.attempts.lock().iter().any(|it| it.node == "n4");
+    let has_sagas = async || {
+        services
+            .attempts
+            .lock()
+            .iter()
+            .any(|attempt| attempt.node == "n4")
+    };
     eventually("n4 runs sagas", has_sagas).await;
     drop(process);
 
@@ -136,7 +143,8 @@ impl SqlOperation for Insert {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn participant_finishes_its_transactions_on_another_node() {
-    let (server, mut deployment) = (server(), Deployment::default());
+    let server = server();
+    let mut deployment = Deployment::default();
     let client = connect(&server).await;
     client
         .batch_execute("CREATE TABLE entries (); CREATE TABLE gate ()")
@@ -149,7 +157,8 @@ async fn participant_finishes_its_transactions_on_another_node() {
     let mut builder = |name| deployment.builder(name).voters([("n1", "n1:7000")]);
     let node = start(builder("n1").two_phase(config)).await;
     node.participant(&north, resource()).await.unwrap();
-    let (process, lost) = (Process::new(), (builder("n2"), south.clone(), resource()));
+    let process = Process::new();
+    let lost = (builder("n2"), south.clone(), resource());
     let run_lost = async move {
         let node = lost.0.start(&System::new("shop")).await.unwrap();
         node.participant(&lost.1, lost.2).await.unwrap();

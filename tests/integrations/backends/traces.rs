@@ -107,7 +107,8 @@ async fn start_nodes(
 }
 
 async fn run_request() {
-    let (mut deployment, epoch) = (Deployment::default(), Instant::now());
+    let mut deployment = Deployment::default();
+    let epoch = Instant::now();
     let (nodes, gateways, _) = start_nodes(&mut deployment, epoch).await;
     // The message waits on its node until the shard has an owner.
     let buy = async { gateways.get(&1).unwrap().buy().timeout(MINUTE).await };
@@ -147,7 +148,7 @@ fn collector(runtime: &Runtime) -> (String, Arc<Mutex<Vec<Value>>>) {
 }
 
 fn describe(span: &Value, spans: &[Value]) -> String {
-    let find = |id: &Value| spans.iter().find(|it| it["spanId"] == *id);
+    let find = |id: &Value| spans.iter().find(|span| span["spanId"] == *id);
     let name = |span: &Value| span["name"].as_str().unwrap().to_owned();
     let mut text = name(span);
     if let Some(parent) = find(&span["parentSpanId"]) {

@@ -87,19 +87,15 @@ async fn start_sagas(cluster: &Cluster) -> ActorResult {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
 async fn views_show_events_timers_parked_messages_and_sagas() -> ActorResult {
-    let (server, dir) = (
-        Server::start().expect("PostgreSQL is installed"),
-        TempDir::new()?,
-    );
+    let server = Server::start().expect("PostgreSQL is installed");
+    let dir = TempDir::new()?;
     let builder = Cluster::builder().data_dir(dir.path()).cluster_name("shop");
     let cluster = start(builder.postgres(server.connection_string())).await;
     open_account(&cluster).await?;
     start_sagas(&cluster).await?;
 
-    let (deposit, refuse) = (
-        hex(&AccountCommand::Deposit { cents: 1 }),
-        hex(&AccountCommand::Refuse {}),
-    );
+    let deposit = hex(&AccountCommand::Deposit { cents: 1 });
+    let refuse = hex(&AccountCommand::Refuse {});
     let error = "the handler returned an error: closed";
     for (view, columns, time, rows) in [
         (
@@ -220,7 +216,7 @@ async fn views_follow_a_task_that_is_retried_across_a_restart() -> ActorResult {
         let invoices = cluster
             .durable_with(config, move |_| Invoice { is_restarted })
             .await;
-        invoices.map(|it| (cluster, it.get("ann")))
+        invoices.map(|invoice| (cluster, invoice.get("ann")))
     };
     let expect = async |columns: &str, view: &str, rows: &[&str]| {
         let query = format!("SELECT {columns} FROM greenroom_shop.greenroom_{view} ORDER BY 1");

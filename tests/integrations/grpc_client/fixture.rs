@@ -133,7 +133,8 @@ impl<T: Send + 'static> Running<T> {
 }
 
 pub(crate) fn unary(client: &Client, request: impl IntoRequest<Message>) -> Running<Message> {
-    let (mut client, request) = (client.clone(), request.into_request());
+    let mut client = client.clone();
+    let request = request.into_request();
     Running::spawn(async move { client.unary(request).await })
 }
 
@@ -141,12 +142,14 @@ pub(crate) fn subscribe(
     client: &Client,
     request: impl IntoRequest<Message>,
 ) -> Running<Streaming<Message>> {
-    let (mut client, request) = (client.clone(), request.into_request());
+    let mut client = client.clone();
+    let request = request.into_request();
     Running::spawn(async move { client.server_streaming(request).await })
 }
 
 pub(crate) fn upload(client: &Client) -> (mpsc::UnboundedSender<Message>, Running<Message>) {
-    let (mut client, (sender, messages)) = (client.clone(), feed());
+    let mut client = client.clone();
+    let (sender, messages) = feed();
     let call = async move { client.client_streaming(messages).await };
     (sender, Running::spawn(call))
 }
@@ -154,7 +157,8 @@ pub(crate) fn upload(client: &Client) -> (mpsc::UnboundedSender<Message>, Runnin
 pub(crate) fn chat(
     client: &Client,
 ) -> (mpsc::UnboundedSender<Message>, Running<Streaming<Message>>) {
-    let (mut client, (sender, messages)) = (client.clone(), feed());
+    let mut client = client.clone();
+    let (sender, messages) = feed();
     let call = async move { client.bidirectional(messages).await };
     (sender, Running::spawn(call))
 }

@@ -23,7 +23,8 @@ fn ask_errors_map_to_status_codes_that_do_not_promise_a_safe_retry() {
         (AskError::Killed, 500, Code::Internal),
         (AskError::NodeLost, 500, Code::Internal),
     ] {
-        let (response, status) = (error.clone().into_response(), Status::from(error.clone()));
+        let response = error.clone().into_response();
+        let status = Status::from(error.clone());
         assert_eq!(response.status(), http, "{error:?}");
         assert_eq!(status.code(), grpc, "{error:?}");
         assert!(!response.headers().contains_key("retry-after"), "{error:?}");

@@ -171,7 +171,8 @@ impl Echo for Handlers {
         request: Request<Streaming<Message>>,
     ) -> Result<Response<Message>, Status> {
         self.started.fetch_add(1, Ordering::SeqCst);
-        let (mut messages, mut text) = (request.into_inner(), String::new());
+        let mut messages = request.into_inner();
+        let mut text = String::new();
         while let Some(next) = messages.message().await? {
             text += &next.text;
         }
@@ -220,7 +221,8 @@ impl Server {
     }
 
     pub(crate) async fn with_layer(layer: GrpcServerLayer) -> Self {
-        let (handlers, requests) = (Handlers::default(), Arc::<Mutex<Vec<_>>>::default());
+        let handlers = Handlers::default();
+        let requests = Arc::<Mutex<Vec<_>>>::default();
         let log = Arc::clone(&requests);
         let record = MapRequestLayer::new(move |request: http::Request<Body>| {
             let mut log = log.lock().expect("the lock is not poisoned");

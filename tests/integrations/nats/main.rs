@@ -60,7 +60,8 @@ struct Bank {
 
 impl Bank {
     async fn start(jetstream: &Context, keys: &[&str]) -> Result<Self, Failure> {
-        let (system, data) = (System::new("bank"), tempfile::tempdir()?);
+        let system = System::new("bank");
+        let data = tempfile::tempdir()?;
         let builder = Cluster::builder().toml("[sharding]\nshard_count = 4");
         let cluster = builder.data_dir(data.path()).start(&system).await?;
         let accounts = cluster.durable(|_| Account).await?;
@@ -99,7 +100,7 @@ impl Bank {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let error = self.projection.status().await?.and_then(|it| it.error);
-            if error.as_ref().is_some_and(|it| it.contains(text)) {
+            if error.as_ref().is_some_and(|error| error.contains(text)) {
                 return Ok(());
             }
             assert!(Instant::now() < deadline, "expected {text:?} in {error:?}");
@@ -169,7 +170,8 @@ async fn each_event_is_stored_once_and_in_order_despite_outages_and_a_rebuild() 
     server.start_again().await;
     bank.check(&stream, "after a restart").await?;
 
-    let (unlimited, limit) = (&stream.cached_info().config, bank.event_count() + 5);
+    let unlimited = &stream.cached_info().config;
+    let limit = bank.event_count() + 5;
     let limited = Config {
         max_messages: limit.try_into()?,
         ..unlimited.clone()

@@ -60,7 +60,8 @@ async fn spawn(dir: &Path, port: &str) -> (Child, String) {
         .expect("nats-server is installed");
     // The pipe stays with the process, which would die of writing to a closed one.
     let stderr = process.stderr.as_mut().expect("stderr is piped");
-    let (mut stderr, mut log) = (BufReader::new(stderr), String::new());
+    let mut stderr = BufReader::new(stderr);
+    let mut log = String::new();
     while !log.contains("Server is ready") {
         let read = timeout(WAIT_TIMEOUT, stderr.read_line(&mut log)).await;
         assert!(matches!(read, Ok(Ok(1..))), "NATS did not start:\n{log}");

@@ -98,7 +98,8 @@ struct Shop {
 
 impl Shop {
     async fn open(url: &str, name: &str) -> Result<Self, Failure> {
-        let ((system, store), postgres) = (open_store(url).await?, Postgres::new(url)?);
+        let (system, store) = open_store(url).await?;
+        let postgres = Postgres::new(url)?;
         let coordinator = Coordinator::open(
             &system,
             name,
@@ -211,7 +212,8 @@ async fn a_process_that_has_read_a_journal_can_take_it_over() -> ActorResult {
 async fn a_small_range_does_not_scan_the_whole_journal() -> ActorResult {
     let (server, admin) = start("").await?;
     let (system, all) = open_store(&server.connection_string()).await?;
-    let (journal, mut batch) = (all.journal("orders"), WriteBatch::default());
+    let journal = all.journal("orders");
+    let mut batch = WriteBatch::default();
     (0..20_000).for_each(|index| batch.put(0, index, vec![1]));
     journal.write(batch).await?;
     admin.batch_execute("ANALYZE greenroom_journal").await?;
@@ -277,13 +279,15 @@ fn assert_unreplicated<T>(result: Option<Result<T, impl std::fmt::Display>>) {
 async fn commit_whose_wait_for_the_standby_is_cancelled_is_not_acknowledged() -> ActorResult {
     let (server, admin) = start("-c client_min_messages=error").await?;
     let pooler = server.pgbouncer();
-    let (url, owner) = (&pooler.connection_string, Owner { epoch: 1, token: 1 });
+    let url = &pooler.connection_string;
+    let owner = Owner { epoch: 1, token: 1 };
     let postgres = Postgres::new(url)?;
     let entities = PostgresEntityStore::open(&System::new("shop"), &postgres).await?;
     let log = PostgresLogStore::open(&postgres, "log").await?;
     let journal = open_store(url).await?.1.journal("orders");
     put(&journal, 0, 0).await?;
-    let (claims, start) = ([(0, owner)], Position::default());
+    let claims = [(0, owner)];
+    let start = Position::default();
     let writes = [Arc::new(ShardWrite {
         entity_type: "a".into(),
         owner,
@@ -548,10 +552,8 @@ async fn assert_commit_waits_for_standby(shop: &Shop, admin: &Client) -> ActorRe
 #[ignore = "requires PostgreSQL"]
 async fn abort_or_recovery_during_blocked_prepare_leaves_nothing() -> ActorResult {
     let (server, admin) = start("").await?;
-    let (url, blocker) = (
-        server.connection_string().replace("500ms", "60s"),
-        connect(&server).await?,
-    );
+    let url = server.connection_string().replace("500ms", "60s");
+    let blocker = connect(&server).await?;
     let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
     let mut shop = Shop::open(&url, "bank").await?;
     for restarts in [false, true] {
@@ -616,10 +618,8 @@ async fn sslmode_verification_matches_libpq() -> ActorResult {
             .is_err()
     );
 
-    let (trusted, untrusted) = (
-        TestCa::new()?.issue("localhost")?,
-        TestCa::new()?.issue("localhost")?,
-    );
+    let trusted = TestCa::new()?.issue("localhost")?;
+    let untrusted = TestCa::new()?.issue("localhost")?;
     server.enable_tls(&trusted.certificate, &trusted.key);
     open_store(&url("localhost", "sslmode=require")).await?;
     open_store(&format!(

@@ -21,7 +21,8 @@ fn start() -> (Server, String) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
 async fn write_waits_for_the_new_password_from_a_file_or_a_callback() -> ActorResult {
-    let ((server, url), directory) = (start(), tempfile::tempdir()?);
+    let (server, url) = start();
+    let directory = tempfile::tempdir()?;
     server.require_password("shop");
     let path = directory.path().join("password");
     let with_file = format!("{url} password_file={}", path.display());
@@ -38,7 +39,8 @@ async fn write_waits_for_the_new_password_from_a_file_or_a_callback() -> ActorRe
         ("second", Postgres::new(&with_file)?),
         ("third", with_callback),
     ] {
-        let (system, storage) = (System::new("shop"), PostgresStorage::open(&postgres).await?);
+        let system = System::new("shop");
+        let storage = PostgresStorage::open(&postgres).await?;
         let journals = JournalStore::open(&system, "journals", storage).await?;
         server.psql(&format!("ALTER ROLE shop PASSWORD '{next}'"));
         server.psql(

@@ -105,7 +105,8 @@ async fn postgres_store_passes_conformance_suite_behind_pgbouncer() -> ActorResu
 #[ignore = "requires PostgreSQL"]
 async fn new_owner_waits_for_in_flight_write_and_fences_old_owner() -> ActorResult {
     let (server, admin) = start().await?;
-    let (old, new) = (open(&server).await?, open(&server).await?);
+    let old = open(&server).await?;
+    let new = open(&server).await?;
     assert_eq!(claim(&old, FIRST).await?, Ok(0));
 
     // Any other insert of the same row blocks until this transaction commits or rolls back.
@@ -117,7 +118,8 @@ async fn new_owner_waits_for_in_flight_write_and_fences_old_owner() -> ActorResu
     };
     let takeover = async {
         wait_for_blocked(1).await;
-        let (claiming, both_blocked) = (pin!(claim(&new, SECOND)), pin!(wait_for_blocked(2)));
+        let claiming = pin!(claim(&new, SECOND));
+        let both_blocked = pin!(wait_for_blocked(2));
         // The claim must block too. If it returns now, it misses the write that commits next.
         let waited = select(claiming, both_blocked).await;
         let released = admin.batch_execute("ROLLBACK").await;

@@ -101,10 +101,8 @@ fn a_read_during_an_outage_fails_when_the_runtime_shuts_down() {
     let runtime = Runtime::new().expect("the runtime starts");
     let postgres = Postgres::new(&server.connection_string()).expect("the URL is valid");
     let storage = runtime.block_on(PostgresStorage::open(&postgres));
-    let (mut storage, handle) = (
-        storage.expect("the storage opens"),
-        runtime.handle().clone(),
-    );
+    let mut storage = storage.expect("the storage opens");
+    let handle = runtime.handle().clone();
     server.kill();
     let reader = thread::spawn(move || {
         let _guard = handle.enter();

@@ -33,14 +33,16 @@ async fn add(client: &Client, key: &str, cents: i64) -> i64 {
 async fn functions_of_the_saga_guide_follow_its_rules_in_any_order() {
     let server = Server::start().unwrap();
     let clients = join_all((0..4).map(|_| connect(&server))).await;
-    let (client, sql) = (&clients[0], GUIDE.split("```sql").nth(1).unwrap());
+    let client = &clients[0];
+    let sql = GUIDE.split("```sql").nth(1).unwrap();
     let table = "CREATE TABLE accounts (name text PRIMARY KEY, cents bigint NOT NULL);";
     let sql = sql.split("```").next().unwrap();
     client.batch_execute(&[table, sql].concat()).await.unwrap();
 
     // Each bit is a debit or its compensation, and a deposit follows the first.
     for (order, balance) in (0..16).flat_map(|it| [(it, 0), (it, 10)]) {
-        let (key, mut outcome) = (format!("{order} {balance}"), None);
+        let key = format!("{order} {balance}");
+        let mut outcome = None;
         add(client, &key, balance).await;
         for position in 0..4 {
             if order >> position & 1 == 1 {
@@ -58,10 +60,8 @@ async fn functions_of_the_saga_guide_follow_its_rules_in_any_order() {
     }
 
     for round in 0..50 {
-        let (key, mut names) = (
-            round.to_string(),
-            ["debit", "debit", "undo_debit", "undo_debit"],
-        );
+        let key = round.to_string();
+        let mut names = ["debit", "debit", "undo_debit", "undo_debit"];
         add(client, &key, 100).await;
         names.rotate_left(round % 4);
         join_all(

@@ -40,7 +40,8 @@ async fn retry_waits_for_retry_after() {
         1 => retry_after(429, "1"),
         _ => "stock".into_response(),
     });
-    let (server, client) = (server.await, client(retrying()));
+    let server = server.await;
+    let client = client(retrying());
     let start = Instant::now();
     let response = client.get(&server.url).send().await.unwrap();
     assert!(start.elapsed() >= Duration::from_secs(1));
@@ -58,7 +59,8 @@ async fn conflict_waits_for_retry_after_and_does_not_open_the_breaker() {
         (result.as_ref().ok()?.status() == 409).then_some(Classification::Conflict)
     });
     let client = stack(Client::builder()).with(middleware).build();
-    let (server, start) = (server.await, Instant::now());
+    let server = server.await;
+    let start = Instant::now();
     let response = client.post(&server.url).send().await.unwrap();
     assert!(start.elapsed() >= Duration::from_secs(1));
     assert_eq!(response.text().await.unwrap(), "stock");

@@ -27,10 +27,8 @@ async fn reject_reason(request: RequestBuilder) -> RejectReason {
 
 #[tokio::test]
 async fn attempt_timeout_retries_a_get_but_not_a_post() {
-    let (server, client) = (
-        Server::silent().await,
-        client(retrying().attempt_timeout(SHORT).non_idempotent()),
-    );
+    let server = Server::silent().await;
+    let client = client(retrying().attempt_timeout(SHORT).non_idempotent());
     for (request, attempts) in [(client.get(&server.url), 3), (client.post(&server.url), 1)] {
         let error = finishes(request.send()).await.unwrap_err();
         let rejected = error.rejected().unwrap();
@@ -56,7 +54,8 @@ async fn task_deadline_cancels_a_running_attempt() {
 
 #[tokio::test]
 async fn later_task_deadline_does_not_extend_timeouts() {
-    let (server, deadline) = (Server::silent().await, Deadline::after(LONG));
+    let server = Server::silent().await;
+    let deadline = Deadline::after(LONG);
     let configured = client(Pipeline::builder("shop").timeout(SHORT)).get(&server.url);
     let per_request = client(retrying()).get(&server.url);
     let per_request = per_request.with_extension(CallOptions::new().timeout(SHORT));

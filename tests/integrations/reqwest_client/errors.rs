@@ -126,7 +126,8 @@ async fn failed_response_is_dropped_before_the_next_attempt() {
     let server = Server::start(async |_, _| (StatusCode::BAD_GATEWAY, stalled_body())).await;
     let builder = Pipeline::builder("shop").timeout(LONG).retry(retry());
     let client = stack(Client::builder()).with(middleware(builder));
-    let (client, token) = (client.with(track_responses).build(), Arc::new(()));
+    let client = client.with(track_responses).build();
+    let token = Arc::new(());
     let request = client
         .get(&server.url)
         .with_extension(Arc::downgrade(&token));

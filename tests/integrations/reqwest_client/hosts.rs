@@ -12,10 +12,8 @@ use crate::fixtures::*;
 
 #[tokio::test]
 async fn breaker_is_shared_only_by_urls_with_the_same_scheme_host_and_port() {
-    let (failing, healthy) = (
-        Server::with_status(500).await,
-        Server::with_status(200).await,
-    );
+    let failing = Server::with_status(500).await;
+    let healthy = Server::with_status(200).await;
     let hosts = KeyedPipeline::new(with_breaker(Pipeline::builder("hosts")), 10).unwrap();
     let client = stack(Client::builder()).with(hosts.middleware()).build();
     client.get(&failing.url).send().await.unwrap();

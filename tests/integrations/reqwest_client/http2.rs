@@ -50,7 +50,8 @@ async fn serve(
     socket.write_all(&frame(SETTINGS, 0, &[])).await?;
     loop {
         let [_, high, low, kind] = socket.read_u32().await?.to_be_bytes();
-        let (_flags, stream) = (socket.read_u8().await?, socket.read_u32().await?);
+        let _flags = socket.read_u8().await?;
+        let stream = socket.read_u32().await?;
         let mut payload = vec![0; u16::from_be_bytes([high, low]).into()];
         socket.read_exact(&mut payload).await?;
         if kind != HEADERS {

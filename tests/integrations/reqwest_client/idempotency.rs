@@ -51,7 +51,8 @@ async fn post_with_idempotency_key_is_resent_unchanged() {
 
 #[tokio::test]
 async fn post_with_an_empty_idempotency_key_is_not_resent() {
-    let (server, client) = (Server::with_status(500).await, client(retrying()));
+    let server = Server::with_status(500).await;
+    let client = client(retrying());
     for key in ["", " "] {
         let request = client.post(&server.url).header("Idempotency-Key", key);
         request.send().await.unwrap();
@@ -61,10 +62,8 @@ async fn post_with_an_empty_idempotency_key_is_not_resent() {
 
 #[tokio::test]
 async fn call_options_override_the_method_only_if_they_set_idempotency() {
-    let (server, client) = (
-        Server::with_status(503).await,
-        client(retrying().idempotent()),
-    );
+    let server = Server::with_status(503).await;
+    let client = client(retrying().idempotent());
     let options = CallOptions::new();
     for (method, options, requests) in [
         (Method::POST, options.idempotent(), 3),

@@ -17,7 +17,8 @@ const LOST_UPDATE: &[Step] = &[INSERT, Concurrently(UPDATE), Sql(UPDATE)];
 #[ignore = "requires PostgreSQL"]
 async fn serialization_failure_retries_the_whole_transaction() -> Result<()> {
     for kind in ALL {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         let scripts = [LOST_UPDATE, &[INSERT, Sql(UPDATE)]];
         let run = driver
@@ -62,7 +63,8 @@ async fn serialization_failure_at_commit_is_retried() -> Result<()> {
         ),
     ];
     for kind in ALL {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         let run = driver
             .run(&db, pipeline.transaction(Serializable), &[write_skew])
@@ -96,8 +98,10 @@ async fn serialization_failure_at_commit_is_retried() -> Result<()> {
 #[ignore = "requires PostgreSQL"]
 async fn deadlock_is_retried() -> Result<()> {
     for kind in ALL {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
-        let (mut driver, other) = (Driver::new(kind, &db).await?, db.client().await?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
+        let mut driver = Driver::new(kind, &db).await?;
+        let other = db.client().await?;
         let lock = "BEGIN; SET deadlock_timeout = '1h'; UPDATE stock SET count = 1 WHERE id = 1";
         other.batch_execute(lock).await?;
         // The server looks for a deadlock only once, so the other session must be waiting first.
@@ -135,7 +139,8 @@ async fn deadlock_is_retried() -> Result<()> {
 #[ignore = "requires PostgreSQL"]
 async fn lock_timeout_ends_a_commit_that_waits_for_a_deferred_constraint() -> Result<()> {
     for kind in ALL {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
         let unique = "ALTER TABLE orders ADD UNIQUE (id) INITIALLY DEFERRED";
         db.admin.batch_execute(unique).await?;
         db.admin

@@ -112,7 +112,8 @@ impl Database {
         let search_path = format!("ALTER ROLE greenroom SET search_path = {}", db.name);
         db.admin.batch_execute(&search_path).await?;
         db.proxy = start_proxy(&pgbouncer.connection_string.parse()?).await?;
-        (db.port, db.pgbouncer) = (db.proxy.port, Some(pgbouncer));
+        db.port = db.proxy.port;
+        db.pgbouncer = Some(pgbouncer);
         Ok(db)
     }
 

@@ -14,7 +14,8 @@ const TERMINATE_SELF: Step = Sql("SELECT pg_terminate_backend(pg_backend_pid()),
 #[ignore = "requires PostgreSQL"]
 async fn connection_lost_before_commit_is_replaced() -> Result<()> {
     for kind in POOLS {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         // The second body does not notice the loss.
         let scripts: [&[Step]; 3] = [&[INSERT, TERMINATE_SELF], &[INSERT, Terminate], &[INSERT]];
@@ -40,7 +41,8 @@ async fn connection_lost_before_commit_is_replaced() -> Result<()> {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn lost_client_is_not_retried_and_reports_the_cause() -> Result<()> {
-    let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+    let db = Database::new().await?;
+    let pipeline = pipeline().build()?;
     let mut driver = Driver::new(Kind::Client, &db).await?;
     let script = [INSERT, TERMINATE_SELF];
     let run = driver
@@ -61,7 +63,8 @@ async fn lost_client_is_not_retried_and_reports_the_cause() -> Result<()> {
 #[ignore = "requires PostgreSQL"]
 async fn lost_reply_to_commit_is_unknown_and_not_retried() -> Result<()> {
     for kind in ALL {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         db.proxy.cut_next_commit();
         let run = driver
@@ -81,7 +84,8 @@ async fn lost_reply_to_commit_is_unknown_and_not_retried() -> Result<()> {
 #[ignore = "requires PostgreSQL"]
 async fn lost_reply_to_commit_is_retried_if_idempotent() -> Result<()> {
     for kind in POOLS {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         db.proxy.cut_next_commit();
         let transaction = pipeline.transaction(ReadCommitted).idempotent();
@@ -98,7 +102,8 @@ async fn lost_reply_to_commit_is_retried_if_idempotent() -> Result<()> {
 #[ignore = "requires PostgreSQL"]
 async fn termination_during_commit_is_unknown() -> Result<()> {
     for kind in ALL {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
         db.on_commit("PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(30)")
             .await?;
         let mut driver = Driver::new(kind, &db).await?;

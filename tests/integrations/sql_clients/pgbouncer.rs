@@ -17,7 +17,8 @@ async fn each_outcome_is_reported() -> Result<()> {
     let db = Database::behind_pgbouncer().await?;
     for kind in ALL {
         db.admin.batch_execute("DELETE FROM orders").await?;
-        let (pipeline, mut driver) = (pipeline().build()?, Driver::new(kind, &db).await?);
+        let pipeline = pipeline().build()?;
+        let mut driver = Driver::new(kind, &db).await?;
         let transaction = || pipeline.transaction(RepeatableRead);
         let scripts: [&[Step]; 2] = [&[INSERT, Concurrently(UPDATE), Sql(UPDATE)], &[INSERT]];
         let run = driver.run(&db, transaction(), &scripts).await;
@@ -34,7 +35,8 @@ async fn each_outcome_is_reported() -> Result<()> {
     }
     for kind in POOLS {
         db.admin.batch_execute("DELETE FROM orders").await?;
-        let (pipeline, mut driver) = (pipeline().build()?, Driver::new(kind, &db).await?);
+        let pipeline = pipeline().build()?;
+        let mut driver = Driver::new(kind, &db).await?;
         let scripts: [&[Step]; 2] = [&[INSERT, Terminate], &[INSERT]];
         let run = driver
             .run(&db, pipeline.transaction(ReadCommitted), &scripts)
@@ -50,7 +52,8 @@ async fn each_outcome_is_reported() -> Result<()> {
 #[tokio::test]
 #[ignore = "requires PostgreSQL and PgBouncer"]
 async fn abandoned_statement_is_canceled() -> Result<()> {
-    let (db, pipeline) = (Database::behind_pgbouncer().await?, pipeline().build()?);
+    let db = Database::behind_pgbouncer().await?;
+    let pipeline = pipeline().build()?;
     let mut driver = Driver::new(Kind::Deadpool, &db).await?;
     tokio::select! {
         biased;

@@ -56,7 +56,9 @@ impl Proxy {
 async fn forward(mut client: TcpStream, socket: PathBuf, state: Arc<State>) -> io::Result<()> {
     client.set_nodelay(true)?;
     let mut server = UnixStream::connect(socket).await?;
-    let (mut request, mut reply, mut is_cut) = ([0; 4096], [0; 4096], false);
+    let mut request = [0; 4096];
+    let mut reply = [0; 4096];
+    let mut is_cut = false;
     loop {
         tokio::select! {
             biased;

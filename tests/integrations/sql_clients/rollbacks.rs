@@ -16,7 +16,8 @@ const DUPLICATE: &str = "INSERT INTO stock VALUES (1, 0)";
 /// Checks that `script` fails once with `sqlstate`, and leaves nothing behind.
 async fn assert_rolls_back(script: &[Step], sqlstate: Option<&str>) -> Result<()> {
     for kind in ALL {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
         let unique = "ALTER TABLE orders ADD UNIQUE (id) INITIALLY DEFERRED";
         db.admin.batch_execute(unique).await?;
         let mut driver = Driver::new(kind, &db).await?;
@@ -84,7 +85,8 @@ async fn body_can_recover_with_a_savepoint() -> Result<()> {
         Sql("ROLLBACK TO a"),
     ];
     for kind in ALL {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         let run = driver
             .run(&db, pipeline.transaction(ReadCommitted), &[&script])
@@ -100,7 +102,8 @@ async fn body_can_recover_with_a_savepoint() -> Result<()> {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn leaked_nested_transaction_is_not_reported_as_a_commit() -> Result<()> {
-    let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+    let db = Database::new().await?;
+    let pipeline = pipeline().build()?;
     let pool = db.sqlx(PATIENCE);
     let call = pipeline
         .transaction(ReadCommitted)

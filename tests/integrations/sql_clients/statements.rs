@@ -55,7 +55,8 @@ where
 async fn server_errors_are_classified_by_sqlstate() -> Result<()> {
     let db = Database::new().await?;
     db.admin.batch_execute("BEGIN; LOCK orders").await?;
-    let (client, pool) = (db.client().await?, db.sqlx(PATIENCE));
+    let client = db.client().await?;
+    let pool = db.sqlx(PATIENCE);
     for (sql, expected) in [
         ("INSERT INTO stock VALUES (1, 0)", Ignored),
         ("SELEKT", Ignored),
@@ -81,7 +82,8 @@ async fn server_errors_are_classified_by_sqlstate() -> Result<()> {
 #[ignore = "requires PostgreSQL"]
 async fn client_errors_are_classified_by_kind() -> Result<()> {
     let db = Database::new().await?;
-    let (client, pool) = (db.client().await?, db.sqlx(PATIENCE));
+    let client = db.client().await?;
+    let pool = db.sqlx(PATIENCE);
     let no_rows = "SELECT * FROM orders";
     assert_classified(client.query_one(no_rows, &[]).await, Ignored);
     assert_classified(client.query_one("SELECT $1::int", &[&"one"]).await, Ignored);
@@ -105,7 +107,8 @@ async fn client_errors_are_classified_by_kind() -> Result<()> {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn statement_whose_reply_is_lost_is_not_repeated() -> Result<()> {
-    let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+    let db = Database::new().await?;
+    let pipeline = pipeline().build()?;
     let pool = db.sqlx(PATIENCE);
     let run = |sql: &'static str| {
         let pool = &pool;

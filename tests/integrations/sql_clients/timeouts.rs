@@ -133,7 +133,8 @@ async fn timeout_during_commit_is_unknown_and_does_not_cancel_it() -> Result<()>
 #[ignore = "requires PostgreSQL"]
 async fn dropped_transaction_is_not_committed_by_the_next_one() -> Result<()> {
     for kind in POOLS {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         tokio::select! {
             biased;
@@ -156,7 +157,8 @@ async fn dropped_transaction_is_not_committed_by_the_next_one() -> Result<()> {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn client_gets_no_cancel_request() -> Result<()> {
-    let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+    let db = Database::new().await?;
+    let pipeline = pipeline().build()?;
     db.admin.batch_execute("BEGIN; LOCK stock").await?;
     let mut driver = Driver::new(Kind::Client, &db).await?;
     let scripts: [&[Step]; 1] = [&[INSERT, Sql("LOCK stock")]];
@@ -181,7 +183,8 @@ async fn client_gets_no_cancel_request() -> Result<()> {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn statement_of_the_previous_user_of_a_connection_is_not_canceled() -> Result<()> {
-    let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+    let db = Database::new().await?;
+    let pipeline = pipeline().build()?;
     db.admin.batch_execute("BEGIN; LOCK orders").await?;
     let pool = db.deadpool()?;
     let previous = pool.get().await?;
@@ -243,7 +246,8 @@ async fn statement_timeout_is_refused_and_opens_the_breaker() -> Result<()> {
         Sql("SET LOCAL statement_timeout = 20; SELECT pg_sleep(1000)"),
     ];
     for kind in ALL {
-        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let db = Database::new().await?;
+        let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         let run = driver
             .run(&db, pipeline.transaction(ReadCommitted), &[&script])

@@ -45,7 +45,8 @@ async fn assert_cannot_connect(db: &Database, sqlstate: Option<&str>) -> Result<
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn closed_port_is_refused() -> Result<()> {
-    let (mut db, socket) = (Database::new().await?, TcpSocket::new_v4()?);
+    let mut db = Database::new().await?;
+    let socket = TcpSocket::new_v4()?;
     socket.bind("127.0.0.1:0".parse()?)?;
     db.port = socket.local_addr()?.port();
     assert_cannot_connect(&db, None).await

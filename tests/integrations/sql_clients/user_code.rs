@@ -34,7 +34,8 @@ async fn order(
     driver: &mut Driver,
     name: &str,
 ) -> Result<i64, CallError<ShopError>> {
-    let (id, transaction) = (7, db.transaction(Serializable));
+    let id = 7;
+    let transaction = db.transaction(Serializable);
     let check = |count: i64| match count {
         ..10 => Ok(count),
         _ => Err(ShopError::SoldOut(name.to_owned())),
@@ -83,9 +84,11 @@ async fn concurrent_tasks_keep_an_invariant() -> Result<()> {
         .build()?;
     let mut tasks = JoinSet::new();
     for kind in ALL.repeat(2) {
-        let (pipeline, mut driver) = (pipeline.clone(), Driver::new(kind, &db).await?);
+        let pipeline = pipeline.clone();
+        let mut driver = Driver::new(kind, &db).await?;
         tasks.spawn(async move {
-            let (name, mut counts) = (String::from("tea"), Vec::new());
+            let name = String::from("tea");
+            let mut counts = Vec::new();
             loop {
                 match order(&pipeline, &mut driver, &name).await {
                     Ok(count) => counts.push(count),
@@ -105,7 +108,8 @@ async fn concurrent_tasks_keep_an_invariant() -> Result<()> {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn server_error_is_in_the_chain_of_the_call_error() -> Result<()> {
-    let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+    let db = Database::new().await?;
+    let pipeline = pipeline().build()?;
     db.on_commit("RAISE 'closed for the day'").await?;
     let mut driver = Driver::Client(db.client().await?);
     let error = order(&pipeline, &mut driver, "tea").await.unwrap_err();

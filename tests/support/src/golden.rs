@@ -32,7 +32,10 @@ pub fn check(name: &str, formats: &[(&str, Format)]) {
         }
     }
     for (label, _) in formats {
-        if !file.lines().any(|it| it.split('\t').next() == Some(label)) {
+        if !file
+            .lines()
+            .any(|line| line.split('\t').next() == Some(label))
+        {
             errors.push(format!("{path}: no line has the label `{label}`"));
         }
     }
@@ -46,7 +49,7 @@ pub fn check(name: &str, formats: &[(&str, Format)]) {
 fn check_line(line: &str, formats: &[(&str, Format)]) -> Result<()> {
     let (label, rest) = line.split_once('\t').ok_or("the line has no value")?;
     let (encoded, recorded) = rest.split_once('\t').unwrap_or((rest, ""));
-    let format = formats.iter().find(|it| it.0 == label);
+    let format = formats.iter().find(|format| format.0 == label);
     let text = format.ok_or("the test does not know this label")?.1(encoded)?;
     match text == recorded {
         true => Ok(()),

@@ -100,7 +100,9 @@ impl Server {
 
     /// Returns a connection string for whichever of `servers` is the primary.
     pub fn primary_of(servers: &[&Self]) -> String {
-        let hosts = servers.iter().map(|it| it.dir.path().display().to_string());
+        let hosts = servers
+            .iter()
+            .map(|server| server.dir.path().display().to_string());
         let hosts = Vec::from_iter(hosts).join(",");
         format!("host={hosts} user=greenroom dbname=postgres target_session_attrs=primary")
     }
@@ -176,7 +178,8 @@ impl Server {
             .expect("the file starts with the process ID");
         // First, so that it starts no further children.
         send_signal("STOP", parent);
-        let (mut ids, line) = (parent.to_owned(), format!("\nPPid:\t{parent}\n"));
+        let mut ids = parent.to_owned();
+        let line = format!("\nPPid:\t{parent}\n");
         for process in fs::read_dir("/proc").expect("list the processes").flatten() {
             if fs::read_to_string(process.path().join("status")).is_ok_and(|it| it.contains(&line))
             {

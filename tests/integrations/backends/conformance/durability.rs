@@ -129,7 +129,8 @@ async fn timers(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
 }
 
 async fn journal(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
-    let (journal, mut batch) = (nodes[0].journal("runs"), WriteBatch::default());
+    let journal = nodes[0].journal("runs");
+    let mut batch = WriteBatch::default();
     batch.put(0, run, Vec::new());
     journal.write(batch).await?;
     Ok(journal.read_all(0).await?.len() as u64)
@@ -209,7 +210,8 @@ async fn run_cluster(
     components.retain(|(name, _)| !refuses.contains(name));
     let network = MemoryNetwork::default();
     let nodes = NODES.map(|name| {
-        let (network, builder) = (network.clone(), Cluster::builder().toml(SHARDING));
+        let network = network.clone();
+        let builder = Cluster::builder().toml(SHARDING);
         let builder = builder.node_name(name).listen(format!("{name}:7000"));
         let builder = builder.data_dir(directory.join(name));
         let builder = builder.two_phase(TwoPhaseConfig::default().prepare_timeout(DEADLINE));
@@ -312,7 +314,8 @@ async fn embedded_raft_and_postgres() {
 #[tokio::test]
 #[ignore = "requires etcd and PostgreSQL"]
 async fn etcd_and_postgres() {
-    let (etcd, postgres) = (greenroom_support::etcd::Server::start(), postgres());
+    let etcd = greenroom_support::etcd::Server::start();
+    let postgres = postgres();
     let url = postgres.connection_string();
     let backend = |builder: ClusterBuilder| builder.etcd([etcd.url()]).postgres(&url);
     check(backend, &["Paxos"]).await;

@@ -66,7 +66,8 @@ impl Grants {
         (node, process): (usize, usize),
         token: impl Fn() -> Option<u64> + Send + 'static,
     ) -> Arc<()> {
-        let (work, mut state) = (Arc::new(()), self.0.lock());
+        let work = Arc::new(());
+        let mut state = self.0.lock();
         state.grants.push(Grant {
             resource,
             node,

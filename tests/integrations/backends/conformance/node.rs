@@ -54,7 +54,8 @@ impl Node {
             System::new("conformance")
         };
         let election = Arc::new(OnceLock::new());
-        let (node_system, started) = (system.clone(), Arc::clone(&election));
+        let node_system = system.clone();
+        let started = Arc::clone(&election);
         let (crash, crashed) = oneshot::channel();
         let thread = thread::Builder::new().name(format!("n{}/{}", id.0, id.1));
         let thread = thread.spawn(move || {
@@ -99,7 +100,8 @@ impl Node {
     /// Blocks the only thread of the node until the returned value is dropped. Its connections
     /// stay open and its clock keeps running, as after SIGSTOP.
     pub(crate) async fn pause(&self) -> mpsc::Sender<()> {
-        let ((resume, resumed), (pause, paused)) = (mpsc::channel(), oneshot::channel::<()>());
+        let (resume, resumed) = mpsc::channel();
+        let (pause, paused) = oneshot::channel::<()>();
         self.runtime.spawn(async move {
             drop(pause);
             let _ = resumed.recv();
@@ -168,7 +170,8 @@ async fn compete_for_state(
             sleep(LOCK_TTL / 10).await;
         }
     });
-    let (lock, grants) = (cluster.lock("only").await?, grants.clone());
+    let lock = cluster.lock("only").await?;
+    let grants = grants.clone();
     tokio::spawn(async move {
         loop {
             let grants = grants.clone();

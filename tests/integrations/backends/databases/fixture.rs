@@ -40,10 +40,8 @@ pub(super) async fn connect(url: &str) -> Client {
 
 /// Creates the database `name`, and returns its connection string.
 pub(super) async fn create_database(server: &Server, name: &str) -> String {
-    let (url, sql) = (
-        server.connection_string(),
-        format!("CREATE DATABASE {name}"),
-    );
+    let url = server.connection_string();
+    let sql = format!("CREATE DATABASE {name}");
     let created = connect(&url).await.batch_execute(&sql).await;
     created.expect("create a database");
     url.replace("dbname=postgres", &format!("dbname={name}"))
@@ -81,14 +79,15 @@ impl Shop {
         );
         let builders = names
             .iter()
-            .map(|it| self.deployment.builder(it).toml(&config));
+            .map(|name| self.deployment.builder(name).toml(&config));
         let clusters = join_all(builders.map(start)).await;
-        let nodes = join_all(clusters.into_iter().map(|it| self.host(it))).await;
+        let nodes = join_all(clusters.into_iter().map(|cluster| self.host(cluster))).await;
         self.nodes.extend(nodes);
     }
 
     async fn host(&self, cluster: Cluster) -> Node {
-        let (counters, projected) = (counters(&cluster).await, Arc::clone(&self.projected));
+        let counters = counters(&cluster).await;
+        let projected = Arc::clone(&self.projected);
         let audit = Projection::at_least_once("audit", move |item: FeedItem<Counter>| {
             if let Change::Event(amount) = item.change {
                 projected.lock().insert((item.key, item.number), amount);
@@ -110,13 +109,13 @@ impl Shop {
             let failure = futures::FutureExt::now_or_never(node.cluster.system().failed());
             assert!(failure.is_none(), "{failure:?}");
         }
-        join_all(nodes.iter().map(|it| it.cluster.system().shutdown())).await;
+        join_all(nodes.iter().map(|node| node.cluster.system().shutdown())).await;
         self.services.check();
     }
 
     fn find(&self, shards: &Shards, shard: impl Fn(&str) -> u32) -> u64 {
         let numbers = (0..10_000).map(|_| self.next_number.fetch_add(1, Ordering::Relaxed));
-        let mut numbers = numbers.filter(|it| shards.contains(&shard(&it.to_string())));
+        let mut numbers = numbers.filter(|number| shards.contains(&shard(&number.to_string())));
         numbers.next().expect("the shards have a key")
     }
 
@@ -135,7 +134,8 @@ impl Shop {
 
     /// Sends 1 from an entity in `from` to a new one in `to`, and returns the key of that.
     pub(super) async fn send(&self, from: &Shards, to: &Shards) -> String {
-        let (from, to) = (self.key(from), self.key(to));
+        let from = self.key(from);
+        let to = self.key(to);
         let forward = self.nodes[0].counters.get(&from).forward(to.clone(), 1);
         forward
             .timeout(TIMEOUT)

@@ -18,14 +18,16 @@ fn node(dir: &Path, list: &str) -> ClusterBuilder {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn changed_lists_are_refused_and_nothing_is_written() {
-    let (server, dir) = (server(), TempDir::new().unwrap());
+    let server = server();
+    let dir = TempDir::new().unwrap();
     let mut urls = Vec::new();
     for name in ["a", "b", "c", "empty", "other_a", "other_b", "other_c"] {
         urls.push(create_database(&server, name).await);
     }
     let [a, b, c, empty, other_a, other_b, other_c] = [0, 1, 2, 3, 4, 5, 6].map(|it| &*urls[it]);
     let thirds = |a: &str, b: &str, c: &str| list(&[(a, "0-3"), (b, "4-7"), (c, "8-11")]);
-    let (used, other) = (dir.path().join("used"), dir.path().join("other"));
+    let used = dir.path().join("used");
+    let other = dir.path().join("other");
     stop(&start(node(&used, &thirds(a, b, c))).await).await;
     stop(&start(node(&other, &thirds(other_a, other_b, other_c))).await).await;
 
@@ -90,10 +92,8 @@ async fn changed_lists_are_refused_and_nothing_is_written() {
 
 #[tokio::test]
 async fn malformed_lists_are_refused_without_the_password() {
-    let (dir, url) = (
-        TempDir::new().unwrap(),
-        "postgres://ann:secret@db1,db2/shop",
-    );
+    let dir = TempDir::new().unwrap();
+    let url = "postgres://ann:secret@db1,db2/shop";
     for (list, expected) in [
         (list(&[(url, "6-11"), (url, "0-5")]), "6-11 must start at 0"),
         (list(&[(url, "0-5"), (url, "5-11")]), "5-11 must start at 6"),

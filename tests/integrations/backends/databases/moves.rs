@@ -34,7 +34,8 @@ fn range(text: &str) -> ShardRange {
 
 /// Runs a move, and drops it after the first step of the same kind as `last`.
 async fn move_until(urls: [&str; 2], shards: &str, last: Option<MoveStep>) -> Result<(), String> {
-    let ([source, target], reached) = (urls.map(postgres), Notify::new());
+    let [source, target] = urls.map(postgres);
+    let reached = Notify::new();
     let progress = |step| {
         if last.is_some_and(|last| discriminant(&last) == discriminant(&step)) {
             reached.notify_one();
@@ -79,10 +80,8 @@ async fn move_under_load(
     [moved, kept]: [Shards; 2],
     config: &str,
 ) {
-    let (shards, counters) = (
-        &format!("{}-{}", moved.start(), moved.end()),
-        &shop.nodes[0].counters,
-    );
+    let shards = &format!("{}-{}", moved.start(), moved.end());
+    let counters = &shop.nodes[0].counters;
     // Its events take more than one page.
     let long = shop.key(&moved);
     for _ in 0..11 {
@@ -90,7 +89,8 @@ async fn move_under_load(
         try_join_all(adds).await.expect("store the events");
     }
     shop.services.set_failing(&["reserve"]);
-    let (order, orders) = (shop.order(&moved), &shop.nodes[0].orders);
+    let order = shop.order(&moved);
+    let orders = &shop.nodes[0].orders;
     orders
         .start(order.to_string(), order)
         .await
@@ -132,7 +132,8 @@ async fn move_under_load(
     shop.services.set_failing(&[]);
     shop.start(&VOTERS, config).await;
 
-    let (counters, orders) = (&shop.nodes[1].counters, &shop.nodes[1].orders);
+    let counters = &shop.nodes[1].counters;
+    let orders = &shop.nodes[1].orders;
     for load in &loads {
         eventually("it continues", async || {
             load.increment(counters).await.is_ok()
@@ -151,11 +152,10 @@ async fn move_under_load(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
 async fn shards_move_under_load_despite_interruptions() {
-    let (server, mut shop) = (server(), Shop::default());
-    let (a, b) = (
-        &*server.connection_string(),
-        &*create_database(&server, "b").await,
-    );
+    let server = server();
+    let mut shop = Shop::default();
+    let a = &*server.connection_string();
+    let b = &*create_database(&server, "b").await;
     let c = &*create_database(&server, "c").await;
     shop.start(&VOTERS, &format!("postgres.url = {a:?}")).await;
     let mut batch = WriteBatch::default();
@@ -189,10 +189,8 @@ async fn shards_move_under_load_despite_interruptions() {
 #[ignore = "requires PostgreSQL"]
 async fn only_one_database_gets_the_shards_and_their_log() {
     let server = server();
-    let (a, lost) = (
-        &*server.connection_string(),
-        &*create_database(&server, "lost").await,
-    );
+    let a = &*server.connection_string();
+    let lost = &*create_database(&server, "lost").await;
     let b = &*create_database(&server, "b").await;
     let open = async |url| {
         let databases = Databases::open(&[(postgres(url), range("0-11"))], 12, None).await;

@@ -46,20 +46,22 @@ async fn outage(shop: &mut Shop, servers: &[Server; 3], down: usize, hangs: bool
     }
     let mut live = RANGES.to_vec();
     let dead = live.remove(down);
-    let (waiting, order) = (shop.send(&live[0], &dead).await, shop.order(&dead));
+    let waiting = shop.send(&live[0], &dead).await;
+    let order = shop.order(&dead);
     let call = shop.nodes[0].counters.get(&shop.key(&dead)).add(1);
     call.timeout(Duration::from_millis(500))
         .await
         .expect_err("the database is down");
     let orders = shop.nodes[0].orders.clone();
     tokio::spawn(async move { orders.start(order.to_string(), order).await });
-    let (journal, mut batch) = (shop.nodes[0].cluster.journal(name), WriteBatch::default());
+    let journal = shop.nodes[0].cluster.journal(name);
+    let mut batch = WriteBatch::default();
     batch.put(0, 0, Vec::new());
     let written = tokio::spawn(async move { journal.write(batch).await });
 
     shop.start(&[name], &config(servers)).await;
     shop.exercise(&live).await;
-    let clusters: Vec<_> = shop.nodes.iter().map(|it| it.cluster.clone()).collect();
+    let clusters: Vec<_> = shop.nodes.iter().map(|node| node.cluster.clone()).collect();
     wait_until_ready(&clusters).await;
     wait_until_up(&clusters[0], [0, 1, 2].map(|it| it != down)).await;
 
@@ -104,10 +106,8 @@ async fn shards_of_other_databases_serve_during_an_outage() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires etcd and PostgreSQL"]
 async fn node_on_etcd_is_ready_until_all_databases_are_down() {
-    let (etcd, servers) = (
-        greenroom_support::etcd::Server::start(),
-        [(); 3].map(|()| server()),
-    );
+    let etcd = greenroom_support::etcd::Server::start();
+    let servers = [(); 3].map(|()| server());
     let node = |name| {
         let builder = etcd::node(&etcd, name).toml("sharding.shard_count = 12");
         start(builder.toml(&config(&servers)))
@@ -118,7 +118,8 @@ async fn node_on_etcd_is_ready_until_all_databases_are_down() {
 
     // It has the log of decisions.
     servers[0].kill();
-    let (second, key) = ([node("n2").await], Shop::default().key(&RANGES[1]));
+    let second = [node("n2").await];
+    let key = Shop::default().key(&RANGES[1]);
     assert_eq!(add(&counters(&second[0]).await, &key, 1).await, 1);
     wait_until_ready(&second).await;
     servers[1].kill();

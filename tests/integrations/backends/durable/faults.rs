@@ -134,7 +134,7 @@ impl Client {
         let runtime = self.cluster.entity_runtime().await.expect("the node runs");
         eventually("the poison is parked", async || {
             let parked = runtime.parked(100).await;
-            parked.is_ok_and(|it| it.len() >= FAULTS.len())
+            parked.is_ok_and(|parked| parked.len() >= FAULTS.len())
         })
         .await;
         let parked = runtime.parked(100).await.expect("read the store");
@@ -150,7 +150,8 @@ impl Client {
 
 /// Injects each fault, and waits until delivery has caught up and the throughput has returned.
 async fn inject_faults(nodes: &mut Nodes, client: &Client, load: &Load) {
-    let (mut baseline, mut burst_messages) = (0_u64, 0);
+    let mut baseline = 0_u64;
+    let mut burst_messages = 0;
     // The first window includes the activation of the entities.
     for _ in 0..2 {
         let count = load.wait_for_throughput(STEADY.len() as u64, "at the start");
@@ -182,7 +183,8 @@ async fn inject_faults(nodes: &mut Nodes, client: &Client, load: &Load) {
 }
 
 async fn check(mut nodes: Nodes) {
-    let (client, load) = (Client::start(&nodes).await, Arc::new(Load::default()));
+    let client = Client::start(&nodes).await;
+    let load = Arc::new(Load::default());
     client.wait_until_all_voters_host().await;
     // These are tasks, because restarting the database blocks this thread.
     let callers = STEADY.map(|key| tokio::spawn(Arc::clone(&load).run(client.peers.get(&key))));

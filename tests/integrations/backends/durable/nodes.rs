@@ -55,7 +55,8 @@ impl Nodes {
 
     /// Returns the configuration of the node `name`, which need not be a voter.
     pub(super) fn config(&self, name: &str) -> String {
-        let (shared, data) = (&self.shared_config, self.directory.path().join(name));
+        let shared = &self.shared_config;
+        let data = self.directory.path().join(name);
         format!("{shared}\nnode = {{name = '{name}', data_dir = {data:?}}}")
     }
 

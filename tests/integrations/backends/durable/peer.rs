@@ -37,7 +37,8 @@ impl Peer {
     /// Sends a message and sets a timer. Returns the number of the message.
     #[message]
     fn publish(&self, ctx: &mut EntityContext<Self>) -> u64 {
-        let (number, soon) = (send_next(ctx), Schedule::after(Duration::from_millis(50)));
+        let number = send_next(ctx);
+        let soon = Schedule::after(Duration::from_millis(50));
         ctx.state_mut().pending_timers.insert(number);
         ctx.set_timer(number, soon).tick(number);
         number

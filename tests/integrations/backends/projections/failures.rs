@@ -50,8 +50,10 @@ async fn entities_can_be_in_the_embedded_store() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
 async fn failing_item_is_retried_and_holds_up_only_what_follows_in_its_shard() {
-    let (shop, keys) = (Shop::start().await, keys());
-    let (poisoned, other_shards) = (&keys[0], &keys[2..]);
+    let shop = Shop::start().await;
+    let keys = keys();
+    let poisoned = &keys[0];
+    let other_shards = &keys[2..];
     for (mode, error) in [
         (Mode::Fail, "poisoned"),
         (Mode::IgnoreError, "transaction is aborted"),

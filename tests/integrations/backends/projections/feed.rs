@@ -34,7 +34,8 @@ async fn prepared_transaction_does_not_delay_the_first_start() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
 async fn concurrent_writers_do_not_reorder_the_events_of_an_entity() {
-    let (shop, keys) = (Shop::start().await, keys());
+    let shop = Shop::start().await;
+    let keys = keys();
     // Two writers start at each of the first keys, and all of them visit each key.
     let write = async |writer: usize| {
         for key in keys.iter().cycle().skip(writer / 2).take(3 * keys.len()) {

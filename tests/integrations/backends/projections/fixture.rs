@@ -126,7 +126,8 @@ impl Shop {
             Store::Embedded => builder,
         };
         let projection = Arc::clone(&self.handler).projection(&url);
-        let ((crash, crashed), (report, started)) = (oneshot::channel(), oneshot::channel());
+        let (crash, crashed) = oneshot::channel();
+        let (report, started) = oneshot::channel();
         let thread = thread::spawn(move || {
             let runtime = Builder::new_current_thread().enable_all().build();
             let runtime = runtime.expect("create a runtime");
@@ -170,7 +171,8 @@ impl Shop {
 
     /// Sends `commands` concurrent commands with different amounts to each key.
     pub(super) async fn write(&self, commands: u64) {
-        let (keys, mut calls) = (keys(), Vec::new());
+        let keys = keys();
+        let mut calls = Vec::new();
         for amount in 1..=commands {
             calls.extend(keys.iter().map(|key| self.add(key, amount)));
         }
@@ -200,7 +202,8 @@ impl Shop {
         eventually(&what, async || {
             let status = self.node().projection.status().await.ok().flatten();
             let status = status.unwrap_or_default();
-            status.failing_shards == shards && status.error.is_some_and(|it| it.contains(text))
+            status.failing_shards == shards
+                && status.error.is_some_and(|error| error.contains(text))
         })
         .await;
     }
@@ -224,7 +227,8 @@ impl Shop {
     }
 
     pub(super) fn expected_log(&self) -> Vec<Entry> {
-        let (replies, mut log) = (self.replies.lock().clone(), Vec::new());
+        let replies = self.replies.lock().clone();
+        let mut log = Vec::new();
         let mut numbers = BTreeMap::<String, u64>::new();
         for (key, total) in replies {
             let number = numbers.entry(key.clone()).or_default();

@@ -24,7 +24,8 @@ async fn twelve_projections_work_with_a_pool_of_two() {
         .postgres(&pooler.connection_string)
         .storage(MemoryStorage::default(), MemoryStorage::default());
     let cluster = start(builder).await;
-    let (counters, mut projections) = (counters(&cluster).await, Vec::new());
+    let counters = counters(&cluster).await;
+    let mut projections = Vec::new();
     let postgres = Postgres::new(&pooler.connection_string).unwrap();
     for number in 0..12_i32 {
         let insert = async move |transaction: ProjectionTransaction, item: FeedItem<Counter>| {
@@ -51,7 +52,7 @@ async fn twelve_projections_work_with_a_pool_of_two() {
     // A deadlock would end with a timeout, and a retry.
     let statistics = cluster.inspect().await.statistics.remove("projections");
     let samples = statistics.unwrap().into_values().flatten();
-    let failures = samples.filter(|it| it.name == "greenroom_projection_failures_total");
+    let failures = samples.filter(|sample| sample.name == "greenroom_projection_failures_total");
     assert_eq!(Vec::from_iter(failures.map(|it| it.value)), [0; 12]);
     stop(&cluster).await;
 }

@@ -90,7 +90,8 @@ impl Handler {
         let Change::Event(amount) = item.change else {
             return Err(Failure::message("no counter is deleted"));
         };
-        let (added, number) = (amount.cast_signed(), item.number.cast_signed());
+        let added = amount.cast_signed();
+        let number = item.number.cast_signed();
         let parameters: [&(dyn ToSql + Sync); 3] = [&item.key, &added, &number];
         let mode = match self.mode() {
             Mode::Fail | Mode::IgnoreError if amount != POISON => Mode::Normal,

@@ -153,7 +153,8 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         let address = lines.next_line().await?.unwrap_or_default();
         self.net.set_target(node, address.parse()?);
         self.nodes[node].process = Some((child, stdin));
-        let (status_tx, (mut exiting, is_running)) = (self.status_tx.clone(), oneshot::channel());
+        let status_tx = self.status_tx.clone();
+        let (mut exiting, is_running) = oneshot::channel();
         self.nodes[node].is_running = Some(is_running);
         tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {

@@ -24,12 +24,14 @@ impl Namespaces {
             prefix: format!("gr{}", process::id()),
             blocked_links: BTreeSet::new(),
         };
-        let (bridge, address) = (&namespaces.prefix, namespaces.address(count));
+        let bridge = &namespaces.prefix;
+        let address = namespaces.address(count);
         ip(&format!("link add {bridge} type bridge"))?;
         ip(&format!("addr add {address}/24 dev {bridge}"))?;
         ip(&format!("link set {bridge} up"))?;
         for host in 0..count {
-            let (name, address) = (namespaces.namespace_name(host), namespaces.address(host));
+            let name = namespaces.namespace_name(host);
+            let address = namespaces.address(host);
             ip(&format!("netns add {name}"))?;
             ip(&format!("link add {name} type veth peer eth0 netns {name}"))?;
             ip(&format!("link set {name} master {bridge} up"))?;
@@ -67,7 +69,8 @@ impl Namespaces {
         if from == to || !has_changed {
             return Ok(());
         }
-        let (target, bridge) = (self.address(to), &self.prefix);
+        let target = self.address(to);
+        let bridge = &self.prefix;
         let device = match from == self.count {
             true => format!("neigh replace {target} dev {bridge}"),
             false => format!(

@@ -24,10 +24,12 @@ impl Relay {
             target: watch::Sender::new(None),
             is_blocked: watch::Sender::new(false),
         };
-        let (targets, is_blocked) = (relay.target.subscribe(), relay.is_blocked.subscribe());
+        let targets = relay.target.subscribe();
+        let is_blocked = relay.is_blocked.subscribe();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (target, is_blocked) = (*targets.borrow(), is_blocked.clone());
+                let target = *targets.borrow();
+                let is_blocked = is_blocked.clone();
                 if let Some(target) = target {
                     // Errors are expected, because either side may close the connection at any
                     // time.
