@@ -35,7 +35,8 @@ fn cert_and_key(
 ///
 /// Fails if the certificates or the key are invalid.
 pub fn acceptor(issued: &IssuedCertificate) -> Result<TlsAcceptor, BoxError> {
-    let (roots, provider) = (Arc::new(roots(issued)?), Arc::new(default_provider()));
+    let roots = Arc::new(roots(issued)?);
+    let provider = Arc::new(default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
     let verifier = verifier.build()?;
     let (chain, key) = cert_and_key(issued)?;

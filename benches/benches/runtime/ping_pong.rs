@@ -34,10 +34,8 @@ async fn measure_ping_pong(rounds: u64) -> Result<Duration, BoxError> {
         let started = clock::now();
         ping.ask(PlayerMsg::Start).timeout(ROUND_TIMEOUT).await?;
         elapsed += clock::now().duration_since(started);
-        let (ping_count, pong_count) = (
-            ping.ask(PlayerMsg::Take).await?,
-            pong.ask(PlayerMsg::Take).await?,
-        );
+        let ping_count = ping.ask(PlayerMsg::Take).await?;
+        let pong_count = pong.ask(PlayerMsg::Take).await?;
         ping_count.merge(pong_count).verify(expected)?;
         check_eq(
             "messages received by one player",

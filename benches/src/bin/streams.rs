@@ -104,7 +104,8 @@ async fn receive_raw(
     socket.set_nodelay(true)?;
     // Without a buffer, rustls reads from the socket in small pieces.
     let socket = BufReader::with_capacity(ITEM_SIZE, socket);
-    let (connector, name) = (tls::connector(&issued)?, ServerName::try_from("server")?);
+    let connector = tls::connector(&issued)?;
+    let name = ServerName::try_from("server")?;
     let mut socket = connector.connect(name, socket).await?;
     let start = clock::now();
     socket.write_u64(count).await?;
@@ -131,8 +132,10 @@ fn report(name: &str, count: u64, mut rounds: Vec<Duration>) -> f64 {
 fn main() -> Result<(), BoxError> {
     let Args { rounds, items } = Args::parse();
     let ca = TestCa::new()?;
-    let (server_cert, client_cert) = (ca.issue("server")?, ca.issue("client")?);
-    let (server, client) = (BenchRuntime::new(), BenchRuntime::new());
+    let server_cert = ca.issue("server")?;
+    let client_cert = ca.issue("client")?;
+    let server = BenchRuntime::new();
+    let client = BenchRuntime::new();
     let (_server_system, server_node, raw_address) = server.run(async move {
         let (system, node) = start_node("server", &server_cert).await?;
         let feed = system.spawn("feed", || Feed).await?;
@@ -142,7 +145,8 @@ fn main() -> Result<(), BoxError> {
         tokio::spawn(serve_raw(listener, tls::acceptor(&server_cert)?));
         Ok((system, node, raw_address))
     });
-    let (address, issued) = (server_node.address(), client_cert.clone());
+    let address = server_node.address();
+    let issued = client_cert.clone();
     let (_client_system, _client_node, feed) = client.run(async move {
         let (system, node) = start_node("client", &issued).await?;
         let peer = node.connect(address).await?;

@@ -39,7 +39,8 @@ where
 {
     let started = clock::now();
     let workers = (0..tasks).map(|task| {
-        let (state, operation) = (state.clone(), operation.clone());
+        let state = state.clone();
+        let operation = operation.clone();
         let worker = async move {
             let mut latencies = Histogram::<u64>::new(3)?;
             while started.elapsed() < duration || latencies.is_empty() {

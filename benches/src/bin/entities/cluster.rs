@@ -95,7 +95,8 @@ impl Cluster {
 
     /// Returns the keys whose shards are owned by the node with index `node`.
     pub fn keys_on(&self, node: usize) -> impl Iterator<Item = u64> {
-        let (owners, shard_count) = (self.sharding[0].owners("counters"), self.shard_count);
+        let owners = self.sharding[0].owners("counters");
+        let shard_count = self.shard_count;
         (0..).filter(move |key: &u64| {
             let owner = &owners[shard_of(&key.to_string(), shard_count) as usize];
             owner

@@ -67,7 +67,8 @@ impl Load {
 
     /// Checks that each command and each message has added exactly one entry to its ledger.
     async fn verify(&self) -> Result<(), BoxError> {
-        let (commands, entities) = (self.commands.load(Ordering::Relaxed), self.entities);
+        let commands = self.commands.load(Ordering::Relaxed);
+        let entities = self.entities;
         let has_messages = self.workload == Workload::Messages;
         let sent_to =
             move |index: u64| commands / entities + u64::from(index < commands % entities);
@@ -95,7 +96,8 @@ async fn measure_commands(
         entities: if workload == Workload::Hot { 1 } else { 1_000 },
         commands: AtomicU64::new(0),
     });
-    let (started, cpu_before) = (clock::now(), clock::cpu_time()?);
+    let started = clock::now();
+    let cpu_before = clock::cpu_time()?;
     let summary = measure(tasks, duration, 1, Arc::clone(&load), Load::send).await?;
     let commands = load.commands.load(Ordering::Relaxed);
     if workload == Workload::Messages {

@@ -77,8 +77,10 @@ impl Ledgers {
 
     /// Starts `count` nodes, and waits until each serves its share of the shards.
     pub async fn start_with(count: usize, postgres: Option<String>) -> Result<Self, BoxError> {
-        let (dir, voters) = (tempfile::tempdir()?, voters(count)?);
-        let (deliveries, mut starts) = (Arc::new(AtomicU64::new(0)), Vec::new());
+        let dir = tempfile::tempdir()?;
+        let voters = voters(count)?;
+        let deliveries = Arc::new(AtomicU64::new(0));
+        let mut starts = Vec::new();
         for (name, _) in &voters {
             let mut builder = Cluster::builder().voters(voters.clone());
             builder = builder.node_name(name).data_dir(dir.path().join(name));
@@ -137,7 +139,8 @@ impl Ledgers {
     {
         let mut callers = Vec::new();
         for caller in 0..CALLERS {
-            let (ledgers, operation) = (self.nodes[0].1.clone(), operation.clone());
+            let ledgers = self.nodes[0].1.clone();
+            let operation = operation.clone();
             let indexes = indexes.clone().skip(caller).step_by(CALLERS);
             callers.push(tokio::spawn(async move {
                 for index in indexes {
@@ -170,7 +173,8 @@ fn node_name(number: usize) -> String {
 /// Returns a name and a free address for each of `count` nodes.
 fn voters(count: usize) -> Result<Vec<(String, String)>, BoxError> {
     // The listeners stay open until the end, so that the ports differ.
-    let (mut listeners, mut voters) = (Vec::new(), Vec::new());
+    let mut listeners = Vec::new();
+    let mut voters = Vec::new();
     for number in 0..count {
         listeners.push(TcpListener::bind("127.0.0.1:0")?);
         let address = listeners[number].local_addr()?;

@@ -93,6 +93,7 @@ fn print_cost(args: &Args, name: &str, round: impl Fn() -> Cost) {
     let mut rounds: Vec<_> = (0..args.rounds()).map(|_| round()).collect();
     rounds.sort_by(|a, b| a.cpu_us.total_cmp(&b.cpu_us));
     let median = &rounds[rounds.len() / 2];
-    let (rate, cpu_us) = (median.ops_per_sec, median.cpu_us);
+    let rate = median.ops_per_sec;
+    let cpu_us = median.cpu_us;
     println!("| {name} | {rate:.0} | {cpu_us:.0} µs |");
 }

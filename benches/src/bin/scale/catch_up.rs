@@ -57,7 +57,8 @@ fn join(testbed: &mut Testbed, timeout: Duration) -> Result<Row, BoxError> {
         }
         pause(Duration::from_millis(50));
     }
-    let (elapsed, usage) = (started.elapsed(), voter.usage()?);
+    let elapsed = started.elapsed();
+    let usage = voter.usage()?;
     let [_, disk]: [f64; 2] = voter.call(&Request::Size(testbed.data_dir(2)))?;
     Ok(row! {
         "caught_up_s": elapsed.as_secs_f64(),

@@ -100,9 +100,11 @@ impl Meter {
         count: u64,
         work: impl FnOnce() -> Result<(), BoxError>,
     ) -> Result<Row, BoxError> {
-        let (before, started) = (self.totals()?, clock::now());
+        let before = self.totals()?;
+        let started = clock::now();
         work()?;
-        let (elapsed, after) = (started.elapsed(), self.totals()?);
+        let elapsed = started.elapsed();
+        let after = self.totals()?;
         let [nodes, database, wal] = [0, 1, 2].map(|it| (after[it] - before[it]) / count as f64);
         Ok(row! {
             "load": load,
@@ -261,10 +263,8 @@ pub fn timers(options: &Options) -> Result<Vec<Row>, BoxError> {
         }
         let tick = |count| meter.run(Kind::Ticks(count / ACTIVE), ACTIVE, CALLERS);
         let measure = |age| {
-            let (name, count) = (
-                format!("{store}, {age}"),
-                options.requests / ACTIVE * ACTIVE,
-            );
+            let name = format!("{store}, {age}");
+            let count = options.requests / ACTIVE * ACTIVE;
             meter
                 .measure(&name, count, || tick(count))
                 .inspect(report::progress)

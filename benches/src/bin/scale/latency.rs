@@ -53,7 +53,8 @@ async fn mean_ms(
         let mut total = Duration::ZERO;
         for call in 0..CALLS {
             sleep(Duration::from_millis(ledger::key(key * CALLS + call) % 13)).await;
-            let (node, started) = ((key + call) % nodes, Instant::now());
+            let node = (key + call) % nodes;
+            let started = Instant::now();
             cluster
                 .call(node as usize, async |app| request(app, key).await)
                 .await;

@@ -50,10 +50,13 @@ pub struct Running {
 
 impl Running {
     pub fn start(ledgers: &DurableEntities<Ledger>, load: &Load) -> Self {
-        let (end, is_growing) = (load.numbers.end, load.is_growing);
-        let (mut callers, next) = (JoinSet::new(), Arc::new(AtomicU64::new(load.numbers.start)));
+        let end = load.numbers.end;
+        let is_growing = load.is_growing;
+        let mut callers = JoinSet::new();
+        let next = Arc::new(AtomicU64::new(load.numbers.start));
         for caller in 0..load.callers {
-            let (ledgers, next) = (ledgers.clone(), Arc::clone(&next));
+            let ledgers = ledgers.clone();
+            let next = Arc::clone(&next);
             callers.spawn(async move {
                 let mut outcomes = Outcomes::default();
                 loop {
@@ -108,7 +111,8 @@ pub async fn open_loop(
     numbers: Range<u64>,
     rate: f64,
 ) -> Result<Vec<Timed>, BoxError> {
-    let (started, mut appends) = (clock::now(), JoinSet::new());
+    let started = clock::now();
+    let mut appends = JoinSet::new();
     for (sent, number) in numbers.enumerate() {
         let due = started + Duration::from_secs_f64(sent as f64 / rate);
         if due > clock::now() {

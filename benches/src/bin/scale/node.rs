@@ -109,7 +109,8 @@ impl Node {
     }
 
     async fn answer(&mut self, request: Request) -> Result<Value, BoxError> {
-        let (cluster, ledgers) = (&self.cluster, &self.ledgers);
+        let cluster = &self.cluster;
+        let ledgers = &self.ledgers;
         Ok(match request {
             Request::Readiness => json!(cluster.readiness().await.err().map(|it| it.to_string())),
             Request::Owners => {

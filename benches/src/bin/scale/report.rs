@@ -18,7 +18,7 @@ pub(crate) use row;
 /// Returns the value of `column`, or NaN if it has none.
 pub fn number(row: &Row, column: &str) -> f64 {
     let cell = row.iter().find(|(name, _)| *name == column);
-    cell.and_then(|it| it.1.as_f64()).unwrap_or(f64::NAN)
+    cell.and_then(|cell| cell.1.as_f64()).unwrap_or(f64::NAN)
 }
 
 /// Measures each of `setups` in turn, `count` times, and returns the medians for each.

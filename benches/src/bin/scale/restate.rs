@@ -80,10 +80,8 @@ fn measure(system: &str, port: u16, options: &Options) -> Result<Row, BoxError> 
         stored += call(port, &format!("/counter/{key}/entries"), "null")?.parse::<u64>()?;
     }
     // The requests that failed, or were in flight at the end of a run, may have taken effect.
-    let (ok, unknown) = (
-        warm_up.ok + counter.ok,
-        warm_up.failed + counter.failed + 2 * CALLERS,
-    );
+    let ok = warm_up.ok + counter.ok;
+    let unknown = warm_up.failed + counter.failed + 2 * CALLERS;
     if !(ok..=ok + unknown).contains(&stored) {
         return Err(format!("{system} has counted {stored} of {ok} requests").into());
     }
@@ -144,7 +142,8 @@ fn wrk(
 
 /// Posts `json`, and returns the body of a successful response. HTTP/1.0 has no chunks to decode.
 fn call(port: u16, path: &str, json: &str) -> Result<String, BoxError> {
-    let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    let mut response = String::new();
     stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     let headers = format!(
         "content-type: application/json\r\ncontent-length: {}",
@@ -195,7 +194,8 @@ pub async fn serve(
     sagas: Sagas<String>,
 ) -> Result<u16, BoxError> {
     type Response = Result<String, ErrorResponse>;
-    let (writer, reader) = (ledgers.clone(), ledgers.clone());
+    let writer = ledgers.clone();
+    let reader = ledgers.clone();
     let append = async move |Key(index), entry: Bytes| -> Response {
         Ok(writer
             .get(&ledger::key(index))
@@ -254,7 +254,8 @@ impl Restate {
         let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
         let ports: Vec<_> = (24_000..32_000).filter(is_free).take(4).collect();
         let [port, admin, fabric, service] = ports[..].try_into()?;
-        let (processes, data) = (Vec::new(), tempfile::tempdir()?);
+        let processes = Vec::new();
+        let data = tempfile::tempdir()?;
         let mut this = Self {
             port,
             processes,

@@ -50,7 +50,8 @@ impl Work {
     /// admission control takes that for overload until faster calls have followed.
     async fn apply(self, sagas: &Sagas<String>, number: u64) -> Result<(), BoxError> {
         for _ in 0..MAX_ATTEMPTS {
-            let (id, input) = (format!("order-{number}"), format!("{number:EVENT_SIZE$}"));
+            let id = format!("order-{number}");
+            let input = format!("{number:EVENT_SIZE$}");
             let result = match self {
                 Self::Run => sagas.run(id, input).await,
                 Self::StartWaiting => sagas.start(id, input).await.map(Ok),
@@ -88,14 +89,17 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
 }
 
 fn measure_cost(options: &Options) -> Result<Row, BoxError> {
-    let (testbed, count) = (Testbed::start(Layout::new(1, 0))?, options.sagas);
+    let testbed = Testbed::start(Layout::new(1, 0))?;
+    let count = options.sagas;
     let node = &testbed.nodes[0];
     let run =
         |numbers| node.call::<u64>(&Request::Sagas(Work::Run, numbers, options.callers.get()));
     run(count..count + count / 10)?;
-    let (before, started) = (node.usage()?, clock::now());
+    let before = node.usage()?;
+    let started = clock::now();
     run(0..count)?;
-    let (elapsed, usage) = (started.elapsed(), node.usage()?.per(count, before));
+    let elapsed = started.elapsed();
+    let usage = node.usage()?.per(count, before);
     Ok(row! {
         "callers": options.callers,
         "sagas_per_s": count as f64 / elapsed.as_secs_f64(),
@@ -132,7 +136,8 @@ impl Workload {
             sagas.set_admission(&AdmissionConfig::default().concurrency(callers..=callers))?;
         }
         let caller = |index| {
-            let (sagas, numbers) = (sagas.clone(), numbers.clone());
+            let sagas = sagas.clone();
+            let numbers = numbers.clone();
             tokio::spawn(async move {
                 for number in numbers.skip(index).step_by(callers) {
                     work.apply(&sagas, number).await?;

@@ -29,7 +29,8 @@ pub fn nodes(options: &Options) -> Result<Vec<Row>, BoxError> {
 }
 
 pub fn databases(options: &Options) -> Result<Vec<Row>, BoxError> {
-    let (small, large) = (Layout::new(2, 1), Layout::new(6, 3));
+    let small = Layout::new(2, 1);
+    let large = Layout::new(6, 3);
     let setups = [(small, CALLERS), (large, CALLERS), (large, 3 * CALLERS)];
     let mut rows = report::rounds(options.rounds, &setups, |it| round(options, it))?;
     add_ratio(&mut rows, "busiest_node_cpu_us", "node_ratio");
@@ -75,14 +76,18 @@ fn round(options: &Options, (layout, callers): (Layout, u64)) -> Result<Row, Box
 
 /// Returns the CPU time of each node, and then of each server.
 fn cpu_seconds(testbed: &Testbed) -> Result<Vec<f64>, BoxError> {
-    let nodes = testbed.nodes.iter().map(|it| Ok(it.usage()?.cpu_seconds));
+    let nodes = testbed
+        .nodes
+        .iter()
+        .map(|node| Ok(node.usage()?.cpu_seconds));
     let servers = testbed.servers.iter().map(server_cpu_seconds);
     nodes.chain(servers).collect()
 }
 
 /// Returns the CPU time of the postmaster and of its running and exited children.
 pub fn server_cpu_seconds(server: &Server) -> Result<f64, BoxError> {
-    let (postmaster, mut ticks) = (server.process_id().to_string(), 0);
+    let postmaster = server.process_id().to_string();
+    let mut ticks = 0;
     for process in fs::read_dir("/proc")?.flatten() {
         // Not each entry is a process, and a process can exit meanwhile.
         let stat = fs::read_to_string(process.path().join("stat")).unwrap_or_default();

@@ -34,7 +34,8 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
         return Err("`--sizes` must be above 0 and ascending".into());
     }
     let mut testbed = Testbed::start(Layout::new(1, 0))?;
-    let (mut rows, mut stored) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut stored = 0;
     for &size in &options.sizes {
         let window = (size / 3).max(MIN_WINDOW).min(size - stored);
         testbed.settle()?;
@@ -74,7 +75,8 @@ fn restart(testbed: &mut Testbed) -> Result<Row, BoxError> {
     if testbed.nodes[0].call::<u64>(&Request::CountEvents(1))? == 0 {
         return Err("an entity has no events after a restart".into());
     }
-    let (elapsed, usage) = (started.elapsed(), testbed.nodes[0].usage()?);
+    let elapsed = started.elapsed();
+    let usage = testbed.nodes[0].usage()?;
     Ok(row! {
         "restart_cpu_ms": usage.cpu_seconds * 1e3,
         "restart_written_mb": usage.written / 1e6,

@@ -151,7 +151,8 @@ pub async fn probe(
     webhooks: DurableEntities<Webhook>,
     numbers: Range<u32>,
 ) -> Result<f64, BoxError> {
-    let (mut ticks, mut calls) = (interval(PROBE_INTERVAL), JoinSet::new());
+    let mut ticks = interval(PROBE_INTERVAL);
+    let mut calls = JoinSet::new();
     for number in numbers {
         let due = ticks.tick().await.into_std();
         let due = wall_time() - clock::now().saturating_duration_since(due);

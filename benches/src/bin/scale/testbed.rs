@@ -103,7 +103,8 @@ impl Testbed {
 
     /// Deletes the data of the only node, which has stopped, and configures it for an import.
     pub fn replace_cluster(&mut self, shards: usize) -> Result<(), BoxError> {
-        (self.cluster_id, self.shards) = (self.cluster_id + 1, shards);
+        self.cluster_id = self.cluster_id + 1;
+        self.shards = shards;
         for server in &self.servers {
             server.psql("DROP SCHEMA greenroom_greenroom CASCADE");
         }
@@ -112,7 +113,8 @@ impl Testbed {
 
     /// Returns the TOML document of a node. A JSON string is also a TOML string.
     pub fn config(&self, index: usize) -> Result<String, BoxError> {
-        let (id, shard_count) = (self.cluster_id, self.shards);
+        let id = self.cluster_id;
+        let shard_count = self.shards;
         let mut config = format!(
             "[node]\nname = {}\nlisten = \"127.0.0.1:{}\"\ndata_dir = {}\n\
              [sharding]\nshard_count = {shard_count}\nweight = {}\n\
@@ -134,7 +136,9 @@ impl Testbed {
                 config += "[postgres]\ndatabases = [\n";
                 for (index, server) in servers.iter().enumerate() {
                     let shards = share(0..shard_count as u64, index, servers.len());
-                    let (url, first, last) = (url(server), shards.start, shards.end - 1);
+                    let url = url(server);
+                    let first = shards.start;
+                    let last = shards.end - 1;
                     writeln!(config, "{{ url = {url}, shards = \"{first}-{last}\" }},")?;
                 }
                 config += "]\n";
@@ -231,7 +235,8 @@ impl Testbed {
     }
 
     fn finish(&mut self, started: Instant, stop: bool) -> Result<Throughput, BoxError> {
-        let (hosts, mut outcomes) = (&self.nodes[..self.hosts], Outcomes::default());
+        let hosts = &self.nodes[..self.hosts];
+        let mut outcomes = Outcomes::default();
         for node in hosts {
             node.send(&Request::Finish { stop })?;
         }
@@ -269,7 +274,9 @@ fn name(index: usize) -> String {
 
 /// Returns the part `index` of `range`, which is divided into `parts` of nearly equal length.
 pub const fn share(range: Range<u64>, index: usize, parts: usize) -> Range<u64> {
-    let (len, index, parts) = (range.end - range.start, index as u64, parts as u64);
+    let len = range.end - range.start;
+    let index = index as u64;
+    let parts = parts as u64;
     range.start + len * index / parts..range.start + len * (index + 1) / parts
 }
 

@@ -90,10 +90,8 @@ fn measure(action: &str, file: &Path, testbed: &Testbed) -> Result<[f64; 2], Box
 
 /// Does what `greenroom export` or `import` does, and prints the peak RSS.
 pub fn step(step: Step) -> Result<(), BoxError> {
-    let (builder, runtime) = (
-        Cluster::builder().toml(&step.config),
-        tokio::runtime::Runtime::new()?,
-    );
+    let builder = Cluster::builder().toml(&step.config);
+    let runtime = tokio::runtime::Runtime::new()?;
     match &*step.action {
         "export" => runtime.block_on(builder.export(step.file, Vec::new(), |_| {}))?,
         _ => runtime.block_on(builder.import(step.file, |_| {}))?,

@@ -47,7 +47,8 @@ impl Usage {
 /// Returns the bytes allocated to the files below `directory`, and to the files without a name
 /// that this process has open. A file with several hard links counts once.
 pub fn disk_space(directory: &Path) -> io::Result<u64> {
-    let (mut blocks, mut directories) = (BTreeMap::new(), vec![directory.to_owned()]);
+    let mut blocks = BTreeMap::new();
+    let mut directories = vec![directory.to_owned()];
     while let Some(directory) = directories.pop() {
         // A compaction or a snapshot can delete files and directories meanwhile.
         let entries = match fs::read_dir(directory) {

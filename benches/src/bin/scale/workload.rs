@@ -163,7 +163,8 @@ impl Workloads {
             };
         }
         let handled = Arc::<AtomicU64>::default();
-        let (ticks, events) = (Arc::clone(&handled), Arc::clone(&handled));
+        let ticks = Arc::clone(&handled);
+        let events = Arc::clone(&handled);
         let projected = Numbered::<20>::start(cluster).await?;
         let projection = Projection::<Numbered<20>>::at_least_once("nothing", move |_| {
             events.fetch_add(1, Ordering::Relaxed);
@@ -205,9 +206,11 @@ impl Workloads {
         };
         let handled = || self.handled.load(Ordering::Relaxed);
         let expected = handled() + effects * (numbers.end - numbers.start);
-        let (mut tasks, next) = (JoinSet::new(), Arc::new(AtomicU64::new(numbers.start)));
+        let mut tasks = JoinSet::new();
+        let next = Arc::new(AtomicU64::new(numbers.start));
         for _ in 0..callers {
-            let (this, next) = (Arc::clone(self), Arc::clone(&next));
+            let this = Arc::clone(self);
+            let next = Arc::clone(&next);
             tasks.spawn(async move {
                 loop {
                     match next.fetch_add(1, Ordering::Relaxed) {
@@ -231,7 +234,8 @@ impl Workloads {
     }
 
     async fn call(&self, kind: Kind, number: u64) -> Result<(), BoxError> {
-        let (key, event) = (ledger::key(number % ACTIVE), ledger::event(number));
+        let key = ledger::key(number % ACTIVE);
+        let event = ledger::event(number);
         let random = ledger::key(number);
         let ledger = |index| self.ledgers.get(&ledger::key(index));
         let call = match kind {

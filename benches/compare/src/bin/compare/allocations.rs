@@ -20,7 +20,8 @@ impl Allocations {
     pub(crate) fn count(round: &RoundFn) -> Result<Self, BoxError> {
         let [short, long] = [2_000, 4_000].map(|count| Load::new(count).expect("count is even"));
         count_round(round, short)?;
-        let (short_info, long_info) = (count_round(round, short)?, count_round(round, long)?);
+        let short_info = count_round(round, short)?;
+        let long_info = count_round(round, long)?;
         let calls = (long.count() - short.count()) as f64;
         let per_op = |long: u64, short: u64| long.saturating_sub(short) as f64 / calls;
         Ok(Self {

@@ -56,7 +56,8 @@ mod tests {
             blocks: 2.0,
             bytes: 48.0,
         };
-        let (ns_per_op, bytes_per_actor) = (7.0, 998.0);
+        let ns_per_op = 7.0;
+        let bytes_per_actor = 998.0;
         let time = Measurement::Time {
             ns_per_op,
             ops: 5,

@@ -109,10 +109,8 @@ impl Measurement {
     /// Parses the output of [`Measurement::to_line`].
     pub(crate) fn from_line(line: &str) -> Result<Self, BoxError> {
         let value: Value = serde_json::from_str(line)?;
-        let (number, count) = (
-            |key: &str| value[key].as_f64(),
-            |key: &str| value[key].as_u64(),
-        );
+        let number = |key: &str| value[key].as_f64();
+        let count = |key: &str| value[key].as_u64();
         if let (Some(ns_per_op), Some(ops)) = (number("ns_per_op"), count("ops")) {
             let percentiles = serde_json::from_value(value["percentiles"].clone())?;
             Ok(Self::Time {

@@ -144,7 +144,8 @@ pub(crate) fn unsorted(count: u64) -> impl Iterator<Item = u64> {
 /// Returns the absolute value in billionths, so that the order of the sum does not matter.
 pub(crate) fn area(worker: u64, pieces: u64) -> u64 {
     let f = |x: f64| (x * x * x - 1.0).sin() / (x + 1.0) * (1.0 + (2.0 * x).sqrt().exp()).sqrt();
-    let (width, share) = (4.0 / pieces as f64, pieces / TRAPEZOID_WORKERS);
+    let width = 4.0 / pieces as f64;
+    let share = pieces / TRAPEZOID_WORKERS;
     let lefts = (worker * share..(worker + 1) * share).map(|piece| 1.0 + piece as f64 * width);
     let area: f64 = lefts.map(|x| 0.5 * (f(x) + f(x + width)) * width).sum();
     (area.abs() * 1e9).round() as u64

@@ -37,9 +37,9 @@ fn savina_summary(series: &[Series]) -> String {
         Some(ranked.iter().find(is_peer)?.median() / series::greenroom(&ranked)?.median())
     };
     let programs = series::scenarios(series).into_iter();
-    let programs = programs.filter(|it| matches!(it, Scenario::Savina(_)));
+    let programs = programs.filter(|program| matches!(program, Scenario::Savina(_)));
     let speedups: Vec<_> = programs.filter_map(speedup).collect();
-    let mean = speedups.iter().map(|it| it.ln()).sum::<f64>() / speedups.len() as f64;
+    let mean = speedups.iter().map(|speedup| speedup.ln()).sum::<f64>() / speedups.len() as f64;
     match speedups.len() {
         0 => String::new(),
         count => format!(

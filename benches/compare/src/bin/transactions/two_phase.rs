@@ -54,7 +54,8 @@ pub async fn in_memory(tasks: usize, duration: Duration) -> Result<Summary, BoxE
 
 /// Measures transactions with one storage per participant and one for the coordinator.
 pub async fn in_files(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
-    let (system, dir) = (System::new("bench"), tempfile::tempdir()?);
+    let system = System::new("bench");
+    let dir = tempfile::tempdir()?;
     let open = async |name: &str| -> Result<Journal, BoxError> {
         let storage = FileStorage::open(dir.path().join(name))?;
         Ok(JournalStore::open(&system, name, storage).await?.journal(1))
@@ -128,14 +129,16 @@ async fn start_databases() -> Result<(Server, [String; 2]), BoxError> {
 }
 
 pub async fn in_postgres(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
-    let (system, (_server, addresses)) = (System::new("bench"), start_databases().await?);
+    let system = System::new("bench");
+    let (_server, addresses) = start_databases().await?;
     for (name, address) in PARTICIPANTS.into_iter().zip(addresses) {
         let resource = PostgresResource::<Add>::new(&Postgres::new(&address)?);
         let key = ParticipantKey::from_static(name);
         key.open(&system, Arc::new(resource), TwoPhaseConfig::default())
             .await?;
     }
-    let (dir, config) = (tempfile::tempdir()?, TwoPhaseConfig::default());
+    let dir = tempfile::tempdir()?;
+    let config = TwoPhaseConfig::default();
     let storage = FileStorage::open(dir.path().join("bank"))?;
     let store = JournalStore::open(&system, "journals", storage).await?;
     let coordinator = Coordinator::open(&system, "bank", store.journal(1), config).await?;

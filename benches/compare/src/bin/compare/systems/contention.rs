@@ -53,7 +53,8 @@ pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResu
         _ = counts[sender as usize].fetch_add(1, Relaxed)
     })
     .await?;
-    let (counts, target) = (Arc::clone(&handled), mailbox.clone());
+    let counts = Arc::clone(&handled);
+    let target = mailbox.clone();
     let (latencies, accepted) = spawn_blocking(move || {
         let is_done = AtomicBool::new(false);
         let flood = |sender: usize| {
@@ -75,7 +76,9 @@ pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResu
                 started.elapsed()
             });
             is_done.store(true, Relaxed);
-            let others = senders.into_iter().map(|it| it.join().unwrap_or_default());
+            let others = senders
+                .into_iter()
+                .map(|sender| sender.join().unwrap_or_default());
             (latencies, accepted + others.sum::<u64>())
         })
     })
@@ -99,7 +102,8 @@ pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResu
 /// Measures the time from a send to its handler, for an actor that shares the workers with actors
 /// that are never idle. The sender is a thread outside the runtime, like a device or a callback.
 pub(super) async fn quiet_actor<M: Mailbox>(load: Load) -> RoundResult {
-    let (system, mut senders) = (System::new("bench"), tokio::task::JoinSet::new());
+    let system = System::new("bench");
+    let mut senders = tokio::task::JoinSet::new();
     for _ in 0..SATURATED_ACTORS {
         let mailbox = M::spawn(&system, |value| _ = std::hint::black_box(value)).await?;
         senders.spawn(async move { while mailbox.send(0).await {} });

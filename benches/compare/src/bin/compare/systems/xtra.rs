@@ -91,7 +91,8 @@ async fn ping_pong(load: Load) -> RoundResult {
         total_messages: load.count(),
         peer: None,
     };
-    let (ping, pong) = (start(player.clone()), start(player));
+    let ping = start(player.clone());
+    let pong = start(player);
     ping.send(SetPeer(pong.clone())).await?;
     pong.send(SetPeer(ping.clone())).await?;
     let started = clock::now();

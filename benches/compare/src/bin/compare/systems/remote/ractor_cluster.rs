@@ -86,7 +86,8 @@ impl Actor for Adder {
 }
 
 async fn start_node(name: &str, port: u16) -> Result<ActorRef<NodeServerMessage>, BoxError> {
-    let (cookie, host) = ("cookie".to_owned(), "localhost".to_owned());
+    let cookie = "cookie".to_owned();
+    let host = "localhost".to_owned();
     let server = NodeServer::new(port, cookie, name.to_owned(), host, None, None);
     let (server, _) = Actor::spawn(None, server, ()).await?;
     Ok(server)

@@ -55,11 +55,10 @@ pub(super) async fn serve(issued: &IssuedCertificate) -> Result<(), BoxError> {
     stream.set_nodelay(true)?;
     let stream = tls::acceptor(issued)?.accept(stream).await?;
     let (reader, writer) = tokio::io::split(stream);
-    let (mut reader, mut writer) = (
-        BufReader::with_capacity(BUFFER_SIZE, reader),
-        BufWriter::with_capacity(BUFFER_SIZE, writer),
-    );
-    let (mut counter, mut body) = (Counter::default(), Vec::new());
+    let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
+    let mut writer = BufWriter::with_capacity(BUFFER_SIZE, writer);
+    let mut counter = Counter::default();
+    let mut body = Vec::new();
     loop {
         // Flush pending replies before waiting for more input.
         if reader.buffer().len() < HEADER_SIZE {

@@ -36,7 +36,8 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
 /// Times the appends. The writes of `tasks` clients share one sync, as in group commit.
 fn bench_fsync(load: Load, tasks: u64) -> RoundResult {
     let dir = tempfile::tempdir()?;
-    let (records, barrier) = (load.count().div_ceil(tasks), Barrier::new(NODE_NAMES.len()));
+    let records = load.count().div_ceil(tasks);
+    let barrier = Barrier::new(NODE_NAMES.len());
     let started = clock::now();
     thread::scope(|scope| {
         let write = |name| write(dir.path().join(name), records, tasks, &barrier);

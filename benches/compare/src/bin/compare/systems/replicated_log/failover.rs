@@ -40,7 +40,8 @@ async fn measure_failover(cluster: &TestCluster, seed: u64) -> Result<Duration, 
     // Vary the time of the crash within the heartbeat interval.
     sleep(Duration::from_secs(1) + Duration::from_millis(seed % 50)).await;
     cluster.kill(NODE_NAMES[old_leader]);
-    let (killed_at, mut survivors) = (Instant::now(), logs);
+    let killed_at = Instant::now();
+    let mut survivors = logs;
     survivors.remove(old_leader);
     wait_for_leader(&survivors).await;
     Ok(killed_at.elapsed())

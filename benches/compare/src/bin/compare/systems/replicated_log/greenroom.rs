@@ -45,7 +45,8 @@ async fn commit_to<S: Storage>(
     storage: impl Fn(&str) -> Result<S, BoxError>,
 ) -> RoundResult {
     let system = Greenroom::new("bench");
-    let (mut replicas, mut journals) = (Vec::new(), Vec::new());
+    let mut replicas = Vec::new();
+    let mut journals = Vec::new();
     for name in NODE_NAMES {
         let store_name = format!("journals of {name}");
         let store = JournalStore::open(&system, store_name, storage(name)?).await?;

@@ -25,7 +25,8 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
 };
 
 async fn bench_fsync(load: Load) -> RoundResult {
-    let (dir, system) = (tempfile::tempdir()?, Greenroom::new("bench"));
+    let dir = tempfile::tempdir()?;
+    let system = Greenroom::new("bench");
     let mut journals = Vec::new();
     for name in NODE_NAMES {
         let storage = FileStorage::open(dir.path().join(name))?;

@@ -56,7 +56,8 @@ async fn commit(load: Load, clients: u64) -> RoundResult {
     let network = Network::default();
     let ids = [0, 1, 2];
     for id in ids {
-        let (log, state_machine) = (MemoryLog::default(), CounterStateMachine::default());
+        let log = MemoryLog::default();
+        let state_machine = CounterStateMachine::default();
         let node = Raft::new(id, Arc::clone(&config), network.clone(), log, state_machine).await?;
         lock(&network.0).insert(id, node);
     }

@@ -48,7 +48,11 @@ struct Ref<B: Behavior>(ActorRef<B::Msg>);
 
 impl<B: Behavior> Ref<B> {
     async fn tell(&self, message: B::Msg) -> Outcome {
-        Ok(self.0.tell(message).await.map_err(|it| it.to_string())?)
+        Ok(self
+            .0
+            .tell(message)
+            .await
+            .map_err(|error| error.to_string())?)
     }
 
     async fn ask(&self, message: impl FnOnce(Reply) -> B::Msg + Send) -> Outcome {

@@ -53,12 +53,12 @@ struct Ref<B: Behavior>(ActorRef<Host<B>>);
 impl<B: Behavior> Ref<B> {
     async fn tell(&self, message: B::Msg) -> Outcome {
         let sent = self.0.tell(message).send().await;
-        Ok(sent.map_err(|it| it.to_string())?)
+        Ok(sent.map_err(|error| error.to_string())?)
     }
 
     async fn ask(&self, message: impl FnOnce(Reply) -> B::Msg + Send) -> Outcome {
         let ask = self.0.ask(message(Reply)).reply_timeout(CALL_TIMEOUT);
-        Ok(ask.send().await.map_err(|it| it.to_string())?)
+        Ok(ask.send().await.map_err(|error| error.to_string())?)
     }
 }
 

@@ -59,7 +59,8 @@ async fn measure<F: Future<Output = Result<u64, BoxError>>>(
     start: impl FnOnce(Results) -> F,
 ) -> RoundResult {
     let (results, mut parts) = unbounded_channel();
-    let (started, mut result) = (clock::now(), 0);
+    let started = clock::now();
+    let mut result = 0;
     for _ in 0..start(Results(results)).await? {
         result += parts.recv().await.ok_or("the actors have stopped")?;
     }

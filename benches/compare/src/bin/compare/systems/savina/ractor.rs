@@ -56,12 +56,15 @@ struct Ref<B: Behavior>(ActorRef<Local<B>>);
 
 impl<B: Behavior> Ref<B> {
     async fn tell(&self, message: B::Msg) -> Outcome {
-        Ok(self.0.cast(Local(message)).map_err(|it| it.to_string())?)
+        Ok(self
+            .0
+            .cast(Local(message))
+            .map_err(|error| error.to_string())?)
     }
 
     async fn ask(&self, message: impl FnOnce(Reply) -> B::Msg + Send) -> Outcome {
         let call = (self.0).call(|port| Local(message(Reply(port))), Some(CALL_TIMEOUT));
-        match call.await.map_err(|it| it.to_string())? {
+        match call.await.map_err(|error| error.to_string())? {
             CallResult::Success(()) => Ok(()),
             _ => Err("the call got no reply".into()),
         }

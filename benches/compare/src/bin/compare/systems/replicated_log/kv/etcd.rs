@@ -81,7 +81,8 @@ fn start_servers(
     fs::write(dir.join("ca.pem"), &issued.ca_certificate)?;
     fs::write(dir.join("cert.pem"), &issued.certificate)?;
     fs::write(dir.join("key.pem"), &issued.key)?;
-    let (mut listeners, mut urls) = (Vec::new(), Vec::new());
+    let mut listeners = Vec::new();
+    let mut urls = Vec::new();
     for _ in 0..2 * NODE_NAMES.len() {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         urls.push(format!("https://{}", listener.local_addr()?));
@@ -171,7 +172,8 @@ impl KvClient for etcd_client::KvClient {
 
 /// Runs one round, in which the clients share `connections` connections to the leader.
 async fn run(load: Load, operation: Operation, connections: u64) -> RoundResult {
-    let (dir, issued) = (tempfile::tempdir()?, TestCa::new()?.issue("127.0.0.1")?);
+    let dir = tempfile::tempdir()?;
+    let issued = TestCa::new()?.issue("127.0.0.1")?;
     let servers = start_servers(dir.path(), &issued)?;
     let tls = TlsOptions::new()
         .ca_certificate(Certificate::from_pem(&issued.ca_certificate))

@@ -50,8 +50,10 @@ pub(in crate::systems) async fn run(
     operation: Operation,
     connections: u64,
 ) -> RoundResult {
-    let (dir, ca) = (tempfile::tempdir()?, TestCa::new()?);
-    let (mut servers, mut addresses) = (Vec::new(), Vec::new());
+    let dir = tempfile::tempdir()?;
+    let ca = TestCa::new()?;
+    let mut servers = Vec::new();
+    let mut addresses = Vec::new();
     for name in NODE_NAMES {
         let mut server = ReplicaProcess::spawn("kv", dir.path(), name, &ca.issue(name)?)?;
         addresses.push(server.read_line()?);
@@ -62,7 +64,8 @@ pub(in crate::systems) async fn run(
     }
     // The first server prints a line when it has become the leader.
     servers[0].read_line()?;
-    let (mut nodes, mut clients) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut clients = Vec::new();
     for number in 0..connections {
         let name = format!("client{number}");
         let (system, node) = start_node(&name, &ca.issue(&name)?).await?;

@@ -84,12 +84,16 @@ impl Behavior for Arbitrator {
                 if forks(seat).iter().any(|fork| self.is_taken[*fork]) {
                     return philosopher.tell(PhilosopherMsg::Denied).await;
                 }
-                forks(seat).iter().for_each(|it| self.is_taken[*it] = true);
+                forks(seat)
+                    .iter()
+                    .for_each(|fork| self.is_taken[*fork] = true);
                 philosopher.tell(PhilosopherMsg::Eat).await?;
             }
             ArbitratorMsg::Done(seat) => {
-                self.meals += u64::from(forks(seat).iter().all(|it| self.is_taken[*it]));
-                forks(seat).iter().for_each(|it| self.is_taken[*it] = false);
+                self.meals += u64::from(forks(seat).iter().all(|fork| self.is_taken[*fork]));
+                forks(seat)
+                    .iter()
+                    .for_each(|fork| self.is_taken[*fork] = false);
             }
             ArbitratorMsg::Exit => {
                 self.exited += 1;

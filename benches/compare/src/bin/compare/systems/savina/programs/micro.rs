@@ -143,7 +143,8 @@ impl Behavior for Worker {
 pub(super) async fn thread_ring(hops: u64, rt: &Runtime, results: Results) -> Started {
     let mut ring = Vec::new();
     for position in 0..RING_SIZE {
-        let (next, results) = (None, results.clone());
+        let next = None;
+        let results = results.clone();
         ring.push(
             rt.spawn(Link {
                 position,
@@ -183,7 +184,8 @@ impl Behavior for Link {
             LinkMsg::Next(next) => self.next = Some(next),
             LinkMsg::Token { hops: 0, sum } => self.results.report(sum + self.position)?,
             LinkMsg::Token { hops, sum } => {
-                let (hops, sum) = (hops - 1, sum + self.position);
+                let hops = hops - 1;
+                let sum = sum + self.position;
                 let next = self.next.as_ref().ok_or("the ring is not closed")?;
                 next.tell(LinkMsg::Token { hops, sum }).await?;
             }
@@ -200,7 +202,9 @@ pub(super) async fn chameneos(meetings: u64, rt: &Runtime, results: Results) -> 
         })
         .await?;
     for number in 0..CHAMENEOS {
-        let (mall, results, color) = (mall.clone(), results.clone(), (number % 3) as u8);
+        let mall = mall.clone();
+        let results = results.clone();
+        let color = (number % 3) as u8;
         let creature = Creature {
             mall: mall.clone(),
             color,

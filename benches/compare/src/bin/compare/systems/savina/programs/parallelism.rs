@@ -40,7 +40,7 @@ impl Behavior for Filter {
     async fn handle(&mut self, msg: FilterMsg, mut ctx: Context<'_, Self>) -> Outcome {
         let with_own = |sum: u64| sum + self.primes.iter().sum::<u64>();
         match (msg, &self.next) {
-            (FilterMsg::Candidate(n), _) if self.primes.iter().any(|it| n % it == 0) => {}
+            (FilterMsg::Candidate(n), _) if self.primes.iter().any(|prime| n % prime == 0) => {}
             (FilterMsg::Candidate(n), Some(next)) => next.tell(FilterMsg::Candidate(n)).await?,
             (FilterMsg::Candidate(n), None) if self.primes.len() < PRIMES_PER_FILTER => {
                 self.primes.push(n);
@@ -126,7 +126,8 @@ impl Behavior for Sorter {
                 sum,
                 results,
             } => {
-                (*previous, *sum) = (value, *sum + value);
+                *previous = value;
+                *sum = *sum + value;
                 if self.left == 0 {
                     results.report(*sum)?;
                 }
