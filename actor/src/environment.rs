@@ -141,6 +141,7 @@ impl Environment {
             let handle = Handle::try_current().ok()?;
             // Creating a timer is the only way to detect the time driver: it panics without one.
             catch_panic(|| drop(sleep(Duration::ZERO))).ok()?;
+
             if self.runtime.set(handle.clone()).is_ok() {
                 self.timer_driver.start(&handle);
                 let hook = self.on_runtime_ready.lock().take();
@@ -149,6 +150,7 @@ impl Environment {
                 }
             }
         }
+
         self.runtime.get()
     }
 

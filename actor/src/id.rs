@@ -68,6 +68,7 @@ impl ActorPath {
             path.push('/');
             path.push_str(name);
         }
+
         Self(path.into())
     }
 

@@ -26,10 +26,12 @@ impl LogLimiter {
             self.window_start = Some(now);
             self.lines = 0;
         }
+
         if self.lines == MAX_LINES_PER_WINDOW {
             self.suppressed += 1;
             return None;
         }
+
         self.lines += 1;
         Some(std::mem::take(&mut self.suppressed))
     }

@@ -23,9 +23,11 @@ impl ServiceRegistry {
         if let Some(existing) = self.0.get(&key) {
             return existing.downcast_ref::<T>().cloned();
         }
+
         if self.0.len() >= MAX_ENTRIES {
             return None;
         }
+
         let entry = self.0.entry(key).or_insert_with(|| Box::new(create()));
         entry.downcast_ref::<T>().cloned()
     }

@@ -52,6 +52,7 @@ impl fmt::Display for ShutdownError {
         if let Some(failure) = &self.failure {
             parts.push(format!("the system stopped after a fatal error: {failure}"));
         }
+
         if !self.abandoned.is_empty() {
             let paths: Vec<_> = self.abandoned.iter().map(ActorPath::as_str).collect();
             let paths = paths.join(", ");
@@ -59,10 +60,12 @@ impl fmt::Display for ShutdownError {
                 "actors abandoned because their handlers did not yield: {paths}"
             ));
         }
+
         if !self.failed_hooks.is_empty() {
             let hooks = self.failed_hooks.join(", ");
             parts.push(format!("shutdown hooks timed out or panicked: {hooks}"));
         }
+
         f.write_str(&parts.join("; "))
     }
 }
@@ -118,6 +121,7 @@ pub(crate) async fn run_phase(
         .into_iter()
         .partition(|hook| hook.phase == phase);
     *hooks = remaining;
+
     let current: Vec<ShutdownHook> = current;
     let futures = current.into_iter().map(
         async |ShutdownHook {
@@ -143,5 +147,6 @@ pub(crate) async fn run_phase(
             }
         },
     );
+
     join_all(futures).await.into_iter().flatten().collect()
 }

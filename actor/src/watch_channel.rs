@@ -46,6 +46,7 @@ pub(crate) fn channel<T: Clone>(value: T) -> (Sender<T>, Receiver<T>) {
         state: Mutex::new(state),
         changed: Notify::new(),
     }));
+
     let receiver = sender.subscribe();
     (sender, receiver)
 }
@@ -63,6 +64,7 @@ impl<T: Clone> Sender<T> {
             std::mem::replace(&mut state.value, value)
         };
         self.0.changed.notify_waiters();
+
         previous
     }
 
@@ -115,10 +117,12 @@ impl<T: Clone> Receiver<T> {
                     self.seen_version = state.version;
                     return Ok(());
                 }
+
                 if state.is_closed {
                     return Err(Closed);
                 }
             }
+
             changed.await;
         }
     }
@@ -150,14 +154,17 @@ mod tests {
                 }
             })
         });
+
         let waiters: Vec<_> = waiters.collect();
         tokio::task::yield_now().await;
         sender.replace(1);
         assert_eq!(sender.replace(2), 1);
+
         drop(sender);
         for task in waiters {
             task.await.expect("receiver tasks do not panic");
         }
+
         let expected: Vec<_> = (0..32).map(|index| (index, 2)).collect();
         assert_eq!(*woken.lock(), expected);
     }

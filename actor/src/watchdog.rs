@@ -140,6 +140,7 @@ impl Activity {
     pub(crate) fn start_poll(self: &Arc<Self>) {
         let mut state = self.state.lock();
         state.poll |= 1;
+
         if state.check == BlockingCheck::Timed {
             state.timed_since = Some(Instant::now());
         } else if !state.is_listed {
@@ -155,9 +156,11 @@ impl Activity {
         let timed_since = state.timed_since.take();
         let name = state.name;
         drop(state);
+
         if let Some(since) = timed_since {
             self.check_timed(name, since.elapsed());
         }
+
         if must_list {
             self.list();
         }
@@ -263,6 +266,7 @@ impl Watchdog {
         let needs_timer = listed.is_none();
         listed.get_or_insert_default().push(sample);
         drop(listed);
+
         if needs_timer {
             Arc::clone(self).schedule();
         }
@@ -286,15 +290,18 @@ impl Watchdog {
         let is_blocked = state.check == BlockingCheck::Sampled
             && is_running(state.poll)
             && has_just_exceeded(in_poll, self.thresholds.blocked);
+
         let is_unreported = is_running(handler) && handler != state.reported_handler;
         let is_slow = is_unreported && in_handler >= self.thresholds.slow;
         if is_slow {
             state.reported_handler = handler;
         }
+
         state.is_listed = state.actor.is_some() && (is_running(state.poll) || is_unreported);
         let is_listed = state.is_listed;
         let name = state.name;
         drop(state);
+
         let blocked = is_blocked.then_some(Finding::Blocked(in_poll));
         let slow = is_slow.then_some(Finding::Slow(in_handler));
         for finding in blocked.into_iter().chain(slow) {
@@ -302,6 +309,7 @@ impl Watchdog {
                 report(&*actor, name, finding);
             }
         }
+
         is_listed
     }
 }
@@ -312,8 +320,10 @@ impl TimerCallback for Watchdog {
         samples.retain_mut(|sample| self.check(sample));
         let mut listed = self.listed.lock();
         listed.get_or_insert_default().append(&mut samples);
+
         let is_idle = listed.take_if(|listed| listed.is_empty()).is_some();
         drop(listed);
+
         if !is_idle {
             self.schedule();
         }
@@ -335,9 +345,11 @@ impl SampledCount {
 fn report(actor: &dyn Monitored, handler: &'static str, finding: Finding) {
     let watchdog = actor.watchdog();
     watchdog.reports.fetch_add(1, Relaxed);
+
     let Some(suppressed) = watchdog.log_limiter.lock().try_acquire(Instant::now()) else {
         return;
     };
+
     let actor = actor.reported_path();
     match finding {
         Finding::Blocked(elapsed) => tracing::warn!(

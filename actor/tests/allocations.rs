@@ -34,6 +34,7 @@ fn tell_allocates_nothing_and_ask_only_its_reply_slot() {
     let sum = runtime.block_on(async { system.spawn("sum", || Sum(0)).await });
     let sum = sum.expect("name is unused");
     let ask = async || sum.ask(Msg::Get).await.expect("ask succeeds");
+
     let tell = async || {
         for _ in 0..MESSAGES {
             sum.tell(Msg::Add(1)).await.expect("tell succeeds");
@@ -43,10 +44,12 @@ fn tell_allocates_nothing_and_ask_only_its_reply_slot() {
             tokio::task::yield_now().await;
         }
     };
+
     runtime.block_on(async {
         tell().await;
         ask().await;
     });
+
     let tell_stats = measure(|| runtime.block_on(tell()));
     let ask_stats = measure(|| {
         runtime.block_on(async {
@@ -55,6 +58,7 @@ fn tell_allocates_nothing_and_ask_only_its_reply_slot() {
             }
         });
     });
+
     // The queue may grow once or twice, and the runtime makes a few allocations of its own.
     let slack = MESSAGES / 10;
     assert!(tell_stats.count_total < slack, "{tell_stats:?}");

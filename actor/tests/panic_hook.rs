@@ -48,6 +48,7 @@ async fn failures_include_panic_location_once_hook_is_installed() {
     std::panic::set_hook(Box::new(move |_| {
         calls_clone.fetch_add(1, Ordering::SeqCst);
     }));
+
     let system = System::new("hook");
     let actor = system
         .spawn("panicker", || Panicker)
@@ -60,6 +61,7 @@ async fn failures_include_panic_location_once_hook_is_installed() {
     greenroom::panic::install_hook();
     let panic = ask_for_failure(&actor, Msg::Panic).await;
     assert!(panic.is_panic());
+
     let location = panic.location().expect("the hook records the location");
     assert!(location.starts_with(file!()), "{location}");
     assert_eq!(

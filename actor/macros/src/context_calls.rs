@@ -21,6 +21,7 @@ pub(crate) fn check(block: &mut ItemImpl, has_events: bool) {
         }),
         _ => None,
     });
+
     let methods: Vec<_> = methods.collect();
     for item in &mut block.items {
         if let ImplItem::Fn(method) = item
@@ -41,6 +42,7 @@ fn context_name(signature: &Signature) -> Option<&Ident> {
         let FnArg::Typed(input) = input else {
             return None;
         };
+
         match &*input.pat {
             Pat::Ident(pattern) if types::is_own_entity_context(&input.ty) => Some(&pattern.ident),
             _ => None,
@@ -84,6 +86,7 @@ impl Checker<'_> {
             );
             return Some(syn::Error::new_spanned(awaited.await_token, text));
         }
+
         let calls = self.chain(expression)?;
         let text = match calls[..] {
             [call] if call.method == "state_mut" && self.has_events => {
@@ -96,6 +99,7 @@ impl Checker<'_> {
             }
             _ => self.outcome_mistake(after_start(&calls)?)?,
         };
+
         Some(syn::Error::new_spanned(&calls.last()?.method, text))
     }
 

@@ -59,18 +59,22 @@ fn parse_arguments(input: syn::parse::ParseStream<'_>) -> syn::Result<EntityArgu
                 }
             }
         }
+
         if !input.is_empty() {
             input.parse::<syn::Token![,]>()?;
         }
     }
+
     let (Some(name), Some(_)) = (&arguments.name, &arguments.state) else {
         return Err(syn::Error::new(Span::call_site(), USAGE));
     };
+
     let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
     if !(1..=30).contains(&name.value().len()) || !name.value().chars().all(is_allowed) {
         let text = "the name must have 1 to 30 ASCII letters, digits, hyphens, dots or underscores";
         return Err(syn::Error::new_spanned(name, text));
     }
+
     Ok(arguments)
 }
 
@@ -81,20 +85,24 @@ pub(crate) fn expand(arguments: TokenStream, item: &TokenStream) -> TokenStream 
         let error = syn::Error::new(Span::call_site(), text).to_compile_error();
         return quote!(#item #error);
     };
+
     let mut errors = Errors::default();
     let arguments = errors.ok_or_record(parse_arguments.parse2(arguments));
     let has_events = arguments
         .as_ref()
         .is_some_and(|argument| argument.event.is_some());
     context_calls::check(&mut block, has_events);
+
     let renames = stored_as::take_arguments(&mut block, &mut errors);
     let marked = task::take_attributes(&mut block, &mut errors);
+
     let actor = parse::actor(
         BlockKind::Entity,
         Arguments::default(),
         &mut block,
         &mut errors,
     );
+
     let generated = arguments.zip(actor).map(|(arguments, mut actor)| {
         check(&mut actor, &mut errors);
         stored_as::apply(renames, &mut actor, &mut errors);
@@ -102,6 +110,7 @@ pub(crate) fn expand(arguments: TokenStream, item: &TokenStream) -> TokenStream 
         let tasks = task::extract(marked, &mut actor, &mut errors);
         generate(&arguments, &actor, &tasks, &trait_items)
     });
+
     let errors = errors.to_tokens();
     quote!(#block #generated #errors)
 }
@@ -112,10 +121,12 @@ fn check(actor: &mut Actor, errors: &mut Errors) {
         let text = "an entity cannot be generic: different types would share one name";
         errors.push_spanned(&actor.generics.params, text);
     }
+
     for hook in &actor.hooks {
         let text = "an entity has no hooks: its state is loaded before the first command";
         errors.push_spanned(&hook.method, text);
     }
+
     actor.messages.retain(|message| {
         let text = if message
             .inputs
@@ -134,6 +145,7 @@ fn check(actor: &mut Actor, errors: &mut Errors) {
         } else {
             return true;
         };
+
         errors.push_spanned(&message.method, text);
         false
     });
@@ -149,6 +161,7 @@ fn take_trait_items(block: &mut ItemImpl, actor: &Actor) -> Vec<ImplItem> {
         TRAIT_ITEMS.iter().any(|trait_item| name == trait_item)
             && actor.messages.iter().all(|message| message.method != *name)
     };
+
     block.items.extract_if(.., is_trait_item).collect()
 }
 
@@ -159,6 +172,7 @@ fn reply_type(message: &Message) -> (TokenStream, bool) {
         Output::Result | Output::ConvertedResult(_) => return (quote!(()), true),
         Output::Value(ty) => ty,
     };
+
     match types::ok_type(ty, "Failure").or_else(|| types::anyhow_ok_type(ty)) {
         Some(reply) => (quote!(#reply), true),
         None => (quote!(#ty), false),
@@ -174,6 +188,7 @@ fn generate(
     let name = &arguments.name;
     let state = &arguments.state;
     let derive = &arguments.derive;
+
     // The macro cannot see the visibility of the type, and only `pub` is valid for all of them.
     let public = parse_quote!(pub);
     let visibility = arguments.visibility.as_ref().unwrap_or(&public);
@@ -186,6 +201,7 @@ fn generate(
         .key
         .as_ref()
         .map_or_else(|| quote!(::std::string::String), |it| quote!(#it));
+
     let event = event_items(arguments);
     let handler_list = stored_as::handler_list(actor);
     let context = Ident::new("_context", actor.span());
@@ -194,10 +210,12 @@ fn generate(
         .clone()
         .chain(tasks.iter().map(|task| &task.message));
     let variants = all.clone().map(variant);
+
     let arms = handlers.map(|handler| arm(actor, handler, &command, &context));
     let arms = arms.chain(tasks.iter().map(|task| task.refusing_arm(&command)));
     let calls_trait = calls_trait(actor, &command, visibility);
     let names = all.map(|it| name_arm(it, &command));
+
     let (task_items, task_traits) = task::generate(actor, tasks, &command, visibility);
     let reply_types = reply_types(actor, tasks);
     let command_doc = format!("The commands of `{type_name}`.");
@@ -248,6 +266,7 @@ fn reply_types(actor: &Actor, tasks: &[Task]) -> TokenStream {
         let name = message.variant.unraw().to_string();
         quote!(#(#cfgs)* ::greenroom::durable::ReplyType::<#ty>::#function(#name, types);)
     };
+
     let handlers = actor.messages.iter();
     let handlers =
         handlers.map(|handler| add(handler, &reply_type(handler).0, quote!(add_handler)));
@@ -269,6 +288,7 @@ fn reply_types(actor: &Actor, tasks: &[Task]) -> TokenStream {
 fn calls_trait(actor: &Actor, command: &Ident, visibility: &Visibility) -> TokenStream {
     let self_type = &actor.self_type;
     let calls = &actor.config.trait_name;
+
     let handlers = actor.messages.iter();
     let methods = handlers.map(|handler| call_method(actor, handler, command));
     let calls_doc = format!("Methods that send a [`{command}`] as a call, a message or a timer.");
@@ -309,10 +329,12 @@ fn variant(message: &Message) -> TokenStream {
         variant,
         ..
     } = message;
+
     let names: Vec<_> = message
         .arguments()
         .map(|argument| argument.name.unraw().to_string())
         .collect();
+
     let fields = message.arguments().zip(&names).map(|(argument, stored)| {
         // Marking an argument as unused must not change the stored format.
         let bare = stored
@@ -323,6 +345,7 @@ fn variant(message: &Message) -> TokenStream {
         let ty = &argument.ty;
         quote!(#[serde(rename = #stored)] #name: #ty)
     });
+
     quote!(#(#docs)* #(#cfgs)* #variant { #(#fields),* })
 }
 
@@ -333,6 +356,7 @@ fn arm(actor: &Actor, message: &Message, command: &Ident, context: &Ident) -> To
         variant,
         ..
     } = message;
+
     let names = message.arguments().map(|argument| &argument.name);
     let inputs = message.inputs.iter().map(|input| match input {
         Input::Argument(argument) => &argument.name,
@@ -342,6 +366,7 @@ fn arm(actor: &Actor, message: &Message, command: &Ident, context: &Ident) -> To
     let (reply_type, is_fallible) = reply_type(message);
     let maybe_try = is_fallible.then(|| quote!(?));
     let span = reply_type.span().resolved_at(actor.span());
+
     let this = Ident::new("self", actor.span());
     let reply = Ident::new("reply", actor.span());
     quote_spanned! {span=>
@@ -365,8 +390,10 @@ fn call_method(actor: &Actor, message: &Message, command: &Ident) -> TokenStream
         variant,
         ..
     } = message;
+
     let names: Vec<_> = message.arguments().map(|argument| &argument.name).collect();
     let types = message.arguments().map(|argument| &argument.ty);
+
     let (reply_type, _) = reply_type(message);
     let default_doc = format!("Sends the command `{variant}`.");
     let default_doc = docs.is_empty().then(|| quote!(#[doc = #default_doc]));

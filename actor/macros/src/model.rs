@@ -95,6 +95,7 @@ impl Message {
             Output::Value(ty) => Some(&**ty),
             Output::Unit | Output::Result | Output::ConvertedResult(_) => None,
         };
+
         returned.or_else(|| {
             self.inputs.iter().find_map(|input| match input {
                 Input::Reply(ty) => Some(&**ty),

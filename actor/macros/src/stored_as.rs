@@ -20,6 +20,7 @@ pub(crate) fn take_arguments(block: &mut ItemImpl, errors: &mut Errors) -> Vec<R
     let mut renames = Vec::new();
     for item in &mut block.items {
         let ImplItem::Fn(method) = item else { continue };
+
         for attribute in &mut method.attrs {
             let parser = Punctuated::<Meta, Token![,]>::parse_terminated;
             if let Meta::List(list) = &mut attribute.meta
@@ -35,6 +36,7 @@ pub(crate) fn take_arguments(block: &mut ItemImpl, errors: &mut Errors) -> Vec<R
             }
         }
     }
+
     renames
 }
 
@@ -63,6 +65,7 @@ pub(crate) fn apply(renames: Vec<Rename>, actor: &mut Actor, errors: &mut Errors
             message.stored_as = Some(stored);
         }
     }
+
     let mut variants = Vec::new();
     actor.messages.retain(|message| {
         // Methods with `cfg` attributes may exclude each other.
@@ -72,6 +75,7 @@ pub(crate) fn apply(renames: Vec<Rename>, actor: &mut Actor, errors: &mut Errors
             let text = format!("two methods are stored as `{name}`: give the newer another name");
             errors.push_spanned(&message.method, text);
         }
+
         variants.push(message.variant.clone());
         !is_duplicate
     });

@@ -47,10 +47,12 @@ pub(crate) fn take_attributes(
         else {
             continue;
         };
+
         let arguments = parse_arguments(&method.attrs.remove(index), errors);
         if !check_receiver(&method.sig, errors) {
             continue;
         }
+
         match method.attrs.iter().find(|attr| parse::is_message(attr)) {
             Some(message) => {
                 let text = "a task is not a handler: remove `#[message]`, and start the task from \
@@ -59,8 +61,10 @@ pub(crate) fn take_attributes(
             }
             None => method.attrs.push(parse_quote!(#[message])),
         }
+
         marked.push((method.sig.ident.clone(), arguments));
     }
+
     marked
 }
 
@@ -70,6 +74,7 @@ fn parse_arguments(attribute: &Attribute, errors: &mut Errors) -> TaskArguments 
     if matches!(attribute.meta, Meta::Path(_)) {
         return arguments;
     }
+
     let parsed = attribute.parse_nested_meta(|meta| {
         let name = meta.path.require_ident()?;
         if !ARGUMENTS.iter().any(|argument| name == argument) {
@@ -77,19 +82,23 @@ fn parse_arguments(attribute: &Attribute, errors: &mut Errors) -> TaskArguments 
             let text = format!("unknown argument `{name}`: expected `{known}` or `stored_as`");
             return Err(meta.error(text));
         }
+
         if arguments.iter().any(|(it, _)| it == name) {
             return Err(meta.error(format!("`{name}` is specified more than once")));
         }
+
         let value = meta.value()?.parse()?;
         check_value(name, &value)?;
         arguments.push((name.clone(), value));
         Ok(())
     });
+
     let has = |name| arguments.iter().any(|(it, _)| it == name);
     if errors.ok_or_record(parsed).is_some() && has("max_per_key") && !has("key") {
         let text = "`max_per_key` needs a key from the task's arguments: add `key = tenant`";
         errors.push_spanned(attribute, text);
     }
+
     arguments
 }
 
@@ -105,6 +114,7 @@ fn check_value(name: &Ident, value: &Expr) -> syn::Result<()> {
         }
         _ => return Ok(()),
     };
+
     Err(syn::Error::new_spanned(value, text))
 }
 
@@ -117,11 +127,13 @@ fn check_receiver(signature: &Signature, errors: &mut Errors) -> bool {
         }
         _ => false,
     });
+
     if !is_shared {
         let text = "a task takes `&self`, because each attempt runs on a new instance: to keep a \
                     value, return it to the handler of the outcome";
         errors.push_spanned(&signature.ident, text);
     }
+
     is_shared
 }
 
@@ -140,6 +152,7 @@ pub(crate) fn extract(
         else {
             continue;
         };
+
         let mut message = actor.messages.remove(index);
         let text = match &message.output {
             _ if message
@@ -162,6 +175,7 @@ pub(crate) fn extract(
                 {
                     *last = Input::Context;
                 }
+
                 tasks.push(Task {
                     message,
                     arguments,
@@ -171,8 +185,10 @@ pub(crate) fn extract(
             }
             _ => "a task must be an `async fn` that returns `Result<_, StepError>`",
         };
+
         errors.push_spanned(method, text);
     }
+
     tasks
 }
 
@@ -201,6 +217,7 @@ impl Task {
             method,
             ..
         } = &self.message;
+
         let text = format!("`{method}` is a task, which only its own entity can start");
         quote! {
             #(#cfgs)* #command::#variant { .. } => {
@@ -229,6 +246,7 @@ impl Task {
                 "timeout" | "backoff" => quote!(#name: #value,),
                 _ => quote!(#name: ::core::option::Option::Some(#value),),
             });
+
         let kind = quote!(::greenroom::durable::TaskKind);
         quote!(#(#cfgs)* #kind { #(#fields)* ..#kind::new(#name) })
     }
@@ -241,12 +259,14 @@ impl Task {
             inputs,
             ..
         } = &self.message;
+
         let [entity, task] = ["entity", "task"].map(|it| Ident::new(it, actor.span()));
         let names = self.message.arguments().map(|argument| &argument.name);
         let inputs = inputs.iter().map(|input| match input {
             Input::Argument(argument) => &argument.name,
             Input::Context | Input::Reply(_) => &task,
         });
+
         quote_spanned! {self.output.span().resolved_at(actor.span())=>
             #(#cfgs)*
             #command::#variant { #(#names),* } => ::std::boxed::Box::pin(async move {
@@ -266,9 +286,11 @@ impl Task {
             method,
             ..
         } = &self.message;
+
         let entity = &actor.self_type;
         let output = &self.output;
         let kind = self.message.stored_name();
+
         let (names, types): (Vec<_>, Vec<_>) = self
             .message
             .arguments()
@@ -279,6 +301,7 @@ impl Task {
             || quote!(""),
             |(_, it)| quote!(&::std::string::ToString::to_string(&(#it))),
         );
+
         let value = quote_spanned! {output.span().resolved_at(actor.span())=>
             <#output as ::greenroom::durable::TaskResult>::Value
         };
@@ -309,6 +332,7 @@ fn outcome_handler(
         method,
         ..
     } = message;
+
     let others = message
         .arguments()
         .filter(|argument| argument.name != *outcome);
@@ -322,6 +346,7 @@ fn outcome_handler(
             ::greenroom::durable::Then::set_handler::<#value>(self.into(), &command);
         }
     };
+
     let arm = quote_spanned! {actor.span()=>
         #(#cfgs)* #command::#variant { #outcome: argument, .. } => *argument = outcome.decode()?,
     };
@@ -339,11 +364,13 @@ pub(crate) fn generate(
     if tasks.is_empty() {
         return (items, traits);
     }
+
     let entity = &actor.self_type;
     let name = trait_name(command, "Tasks");
     let kinds = tasks.iter().map(Task::kind);
     let arms = tasks.iter().map(|task| task.attempt_arm(actor, command));
     let methods = tasks.iter().map(|task| task.start_method(actor, command));
+
     items.extend(quote_spanned! {actor.span()=>
         fn task_kinds() -> ::std::vec::Vec<::greenroom::durable::TaskKind> {
             ::std::vec::Vec::from([#(#kinds),*])
@@ -360,8 +387,10 @@ pub(crate) fn generate(
             ::core::option::Option::Some(attempt)
         }
     });
+
     let target = quote!(::greenroom::durable::NewTask<'a, #entity>);
     traits.extend(tasks.iter().flat_map(Task::argument_checks));
+
     traits.extend(quote_spanned! {actor.span()=>
         /// Methods that start a task.
         #[allow(dead_code, missing_docs, clippy::wrong_self_convention, reason = "generated")]
@@ -380,6 +409,7 @@ pub(crate) fn generate(
             impl<'a, T: __NewTask<'a>> #name<'a> for T {}
         };
     });
+
     (items, traits)
 }
 
@@ -392,12 +422,15 @@ fn generate_outcomes(
         .messages
         .iter()
         .filter_map(|message| outcome_handler(actor, message, command));
+
     let (methods, arms): (Vec<_>, Vec<_>) = handlers.unzip();
     if methods.is_empty() {
         return Default::default();
     }
+
     let entity = &actor.self_type;
     let name = trait_name(command, "Outcomes");
+
     let items = quote_spanned! {actor.span()=>
         #[allow(unused, reason = "all commands can take an outcome")]
         fn set_outcome(command: &mut #command, outcome: ::greenroom::durable::EncodedOutcome)
@@ -410,6 +443,7 @@ fn generate_outcomes(
             ::core::result::Result::Ok(true)
         }
     };
+
     let target = quote!(::greenroom::durable::Then<'a, #entity, __R>);
     let traits = quote_spanned! {actor.span()=>
         /// Methods that name the handler of an outcome.
@@ -420,6 +454,7 @@ fn generate_outcomes(
         #[automatically_derived]
         impl<'a, __R> #name<'a, __R> for #target {}
     };
+
     (items, traits)
 }
 

@@ -309,6 +309,7 @@ impl<A: Actor> Context<A> {
         let header = &self.cell.header;
         let is_same_system = Arc::ptr_eq(target.environment(), &header.environment);
         let parent = header.parent.as_ref().filter(|_| is_same_system);
+
         let branch = parent.and_then(|parent| target.branch_of(parent.header().id));
         let superseded = self.extras_mut().watches.insert(target, branch);
         let cell = Arc::downgrade(&self.cell);
@@ -321,6 +322,7 @@ impl<A: Actor> Context<A> {
                 });
             }
         };
+
         target.watch(Watcher {
             id: self.watcher_id(),
             callback: Box::new(callback),
@@ -357,12 +359,14 @@ impl<A: Actor> Context<A> {
     ) -> Result<ActorRef<N>, AdapterError> {
         let id = self.cell.header.environment.next_id();
         let target = Arc::clone(&self.cell) as _;
+
         let count = Arc::clone(&self.extras_mut().adapter_count);
         if Arc::strong_count(&count) > MAX_ADAPTERS + 1 {
             return Err(AdapterError {
                 limit: MAX_ADAPTERS,
             });
         }
+
         let convert = move |message| Ok(convert(message));
         Ok(ActorRef::new(
             Arc::new(Adapter::new(id, target, convert, count)) as _,

@@ -143,10 +143,12 @@ impl<A: Actor> Context<A> {
         if stash.messages.len() >= stash.capacity {
             return Err(StashFull { message });
         }
+
         let position = StashPosition::Stashed(stash.messages.len());
         stash.current_position.get_or_insert(position);
         stash.messages.push_back(Envelope::new(message));
         self.cell.header.stats.record_stashed();
+
         Ok(())
     }
 
@@ -170,6 +172,7 @@ impl<A: Actor> Context<A> {
         let Some(extras) = &mut self.extras else {
             return;
         };
+
         let mut stashed = extras.stash.take();
         while let Some(envelope) = stashed.pop_back() {
             self.batch.push_front(envelope);

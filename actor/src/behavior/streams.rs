@@ -71,12 +71,14 @@ impl<A: Actor> Context<A> {
                     // The actor has stopped.
                     return;
                 }
+
                 let event = match AssertUnwindSafe(stream.next()).catch_unwind().await {
                     Ok(Some(item)) => StreamEvent::Item(item),
                     Ok(None) => StreamEvent::Finished,
                     Err(payload) => StreamEvent::Failed(Failure::from_panic(payload)),
                 };
                 let is_last = !matches!(event, StreamEvent::Item(_));
+
                 match crate::failure::catch_panic(|| map(event)) {
                     Ok(message) => deliver_result(&**myself.inner(), message, instance).await,
                     Err(failure) => {
@@ -88,6 +90,7 @@ impl<A: Actor> Context<A> {
                         return;
                     }
                 }
+
                 if is_last {
                     return;
                 }

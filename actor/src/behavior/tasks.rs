@@ -181,15 +181,18 @@ pub(super) async fn deliver_result<M: Send + 'static>(
         port,
         message: Some(message),
     };
+
     // Reserving fails if the actor has stopped. The push below is then refused too.
     permit.reserve().await.ok();
     let Some(message) = pending.message.take() else {
         return;
     };
+
     let envelope = Envelope {
         message,
         attachment: Some(Arc::new(InstanceTag(instance)) as _),
     };
+
     // There is no sender to return the message to, so it becomes a dead letter.
     if let Err(Undelivered::Refused(refused)) = permit.push(envelope) {
         record_dead_letter(

@@ -90,10 +90,12 @@ impl Schedule {
         if self.timers.len() >= MAX_TIMERS && !self.timers.contains_key(&key) {
             return Err(TimerError::TooMany);
         }
+
         self.remove(&key);
         self.last_seq += 1;
         let seq = self.last_seq;
         self.by_due_time.insert((due, seq, key.clone()));
+
         let slot = self.free_slots.pop().unwrap_or(self.timers.len());
         self.timers.insert(
             key,
@@ -104,6 +106,7 @@ impl Schedule {
                 slot,
             },
         );
+
         Ok(slot)
     }
 
@@ -125,19 +128,23 @@ impl Schedule {
             .take_while(|(due, _, _)| *due <= now)
             .find(|(_, seq, _)| *seq <= last_seq)
             .cloned();
+
         let Some((due, seq, key)) = first else {
             self.firing = None;
             return None;
         };
+
         let timer = self.timers.get_mut(&key)?;
         let Some(period) = timer.period else {
             return self.remove(&key);
         };
+
         // Periods that were missed while the actor was busy collapse into one tick.
         let overshoot = now.duration_since(due).as_nanos() % period.as_nanos().max(1);
         timer.due = saturating_instant_add(now, period - Duration::from_nanos_u128(overshoot));
         self.by_due_time.remove(&(due, seq, key.clone()));
         self.by_due_time.insert((timer.due, seq, key));
+
         Some(timer.slot)
     }
 
@@ -150,12 +157,14 @@ impl Schedule {
         let Some((due, _, _)) = self.by_due_time.first() else {
             return;
         };
+
         if self
             .driver_timer
             .is_some_and(|(_, armed_at)| armed_at <= *due)
         {
             return;
         }
+
         let id = driver.schedule(*due, make_callback());
         if let Some((previous, _)) = self.driver_timer.replace((id, *due)) {
             driver.cancel(previous);
@@ -231,6 +240,7 @@ impl<A: Actor> Context<A> {
         if period.is_zero() {
             return Err(TimerError::ZeroPeriod);
         }
+
         self.insert_timer(
             key.into(),
             period,
@@ -248,6 +258,7 @@ impl<A: Actor> Context<A> {
             extras.timers.slots[slot] = None;
             return true;
         }
+
         false
     }
 
@@ -270,6 +281,7 @@ impl<A: Actor> Context<A> {
         let cause = header
             .traced
             .then(|| header.environment.tracer.lasting_cause());
+
         let cause = cause.flatten().map(|cause| with_cause(cause, None));
         let Timers { schedule, slots } = &mut self.extras_mut().timers;
         let period = matches!(kind, TimerKind::Interval(_)).then_some(delay);
@@ -277,6 +289,7 @@ impl<A: Actor> Context<A> {
             Some(slot) => *slot = Some((kind, cause)),
             None => slots.push(Some((kind, cause))),
         }
+
         self.arm_timers();
         Ok(())
     }
@@ -304,10 +317,12 @@ impl<A: Actor> Context<A> {
     pub(crate) fn next_tick(&mut self) -> Option<Envelope<A::Msg>> {
         let Timers { schedule, slots } = &mut self.extras.as_mut()?.timers;
         schedule.firing?;
+
         let Some(slot) = schedule.pop_due() else {
             self.arm_timers();
             return None;
         };
+
         let (kind, attachment) = slots[slot].take()?;
         let message = match kind {
             TimerKind::Once(message) => message,
@@ -317,6 +332,7 @@ impl<A: Actor> Context<A> {
                 message
             }
         };
+
         Some(Envelope {
             message,
             attachment,
@@ -327,6 +343,7 @@ impl<A: Actor> Context<A> {
         let Some(extras) = &mut self.extras else {
             return;
         };
+
         let Timers { schedule, slots } = &mut extras.timers;
         schedule.clear(&self.cell.header.environment.timer_driver);
         crate::failure::suppress_panic(|| *slots = Vec::new());

@@ -86,19 +86,23 @@ impl Watches {
                 .retain(|_, watch| !watch.target.is_terminated() || watch.is_cancelable());
             self.sweep_threshold = 2 * self.watched.len();
         }
+
         let superseded = SupersededFlag::default();
         let watched = match target.watch_needs_strong_ref() {
             true => Watched::Strong(Arc::clone(target)),
             false => Watched::Weak(Arc::downgrade(target)),
         };
+
         let watch = Watch {
             target: watched,
             superseded: Arc::clone(&superseded),
             branch,
         };
+
         if let Some(previous) = self.watched.insert(watch_key(&**target), watch) {
             previous.superseded.store(true, Ordering::Release);
         }
+
         superseded
     }
 
@@ -117,6 +121,7 @@ impl Watches {
             let Some(branch) = watch.branch else {
                 return true;
             };
+
             let target = watch.target.upgrade();
             if !predicate(
                 branch,
@@ -124,10 +129,12 @@ impl Watches {
             ) {
                 return true;
             }
+
             watch.superseded.store(true, Ordering::Release);
             if let Some(target) = target {
                 target.unwatch(watcher);
             }
+
             false
         });
     }
@@ -167,6 +174,7 @@ mod tests {
             spawner,
             Default::default(),
         );
+
         let environment = Arc::new(environment);
         let mut watches = Watches::default();
         for _ in 0..100 * MIN_SWEEP_THRESHOLD {

@@ -25,6 +25,7 @@ const UNPACKED: &[[u8; 2]; 256] = &{
         table[byte][1] = byte as u8;
         byte += 1;
     }
+
     table
 };
 
@@ -129,6 +130,7 @@ impl<'de> Deserializer<'de> {
             Some(bytes) => Some(bytes.len() as u64),
             None => self.cbor.array()?,
         };
+
         Ok(Items {
             deserializer: self,
             len,
@@ -167,11 +169,13 @@ impl<'de> Deserializer<'de> {
         let mut items = self.map()?;
         let value = visitor.visit_map(&mut items)?;
         items.finish()?;
+
         match fields {
             Some(fields) if self.marks.len() > marks => self.mark(address, Mark::Struct(fields)),
             None if self.untyped_reads > reads => self.mark(address, Mark::Buffered),
             _ => {}
         }
+
         Ok(value)
     }
 
@@ -180,6 +184,7 @@ impl<'de> Deserializer<'de> {
         if has_data && self.cbor.map()? != Some(1) {
             return Err(Error::new(&"expected an enum, found a struct or a map"));
         }
+
         Ok(Variant {
             name: self.cbor.str()?,
             deserializer: self,
@@ -223,6 +228,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         note!(self, wanted = Wanted::Any(type_name::<V::Value>()));
         self.untyped_reads += 1;
+
         match self.cbor.datatype()? {
             Type::Bool => self.deserialize_bool(visitor),
             Type::Null => self.deserialize_unit(visitor),
@@ -262,6 +268,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
         if !self.option()? {
             return visitor.visit_none();
         }
+
         self.enter()?;
         let value = visitor.visit_some(&mut *self);
         self.depth -= 1;
@@ -291,6 +298,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
         if name == RAW {
             return visitor.visit_newtype_struct(BorrowedBytesDeserializer::new(self.skip()?));
         }
+
         self.enter()?;
         let value = visitor.visit_newtype_struct(&mut *self);
         self.depth -= 1;
@@ -381,6 +389,7 @@ impl Items<'_, '_> {
             cbor.set_position(cbor.position() + 1);
             self.len = Some(self.count as u64);
         }
+
         let has_next = !matches!(self.len, Some(len) if len == self.count as u64);
         self.count += usize::from(has_next);
         self.key = cbor.position();
@@ -410,6 +419,7 @@ impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
         if !self.advance()? {
             return Ok(None);
         }
+
         let mut unpacked;
         let index = self.count - 1;
         let source = match self.packed {
@@ -419,6 +429,7 @@ impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
             }
             None => &mut *self.deserializer,
         };
+
         match source.nested(seed) {
             Ok(value) => Ok(Some(value)),
             Err(error) => Err(error.in_element(index)),
@@ -512,6 +523,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
         visitor: V,
     ) -> Result<V::Value> {
         note!(self.deserializer, wanted = Wanted::Struct(fields));
+
         // A unit variant may have gained defaulted fields, so it reads as an empty map.
         let fields = Some(fields.len());
         let value = match self.has_data {

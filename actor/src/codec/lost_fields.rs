@@ -73,6 +73,7 @@ impl<'a> Comparison<'a> {
         if !is_marked && !self.is_exact || input == retained {
             return Ok(());
         }
+
         match (parse(input)?, parse(retained)?) {
             (_, Item::Opaque) => Ok(()),
             (Item::Map(old), Item::Map(new)) => self.check_map(self.mark(input), &old, &new),
@@ -113,12 +114,14 @@ impl<'a> Comparison<'a> {
                 Some(_) => variant(candidate) == name,
                 None => candidate[0] >> 5 == input[0] >> 5,
             };
+
             for candidate in candidates.iter().filter(|candidate| is_similar(candidate)) {
                 if result.insert(self.check(input, candidate)).is_ok() {
                     break;
                 }
             }
         }
+
         result.unwrap_or_else(|| self.check(input, &[]))
     }
 
@@ -127,6 +130,7 @@ impl<'a> Comparison<'a> {
         let added = new.iter().filter(|(key, _)| !old.contains_key(*key));
         let (added_keys, mut added): (Vec<_>, Vec<_>) =
             added.map(|(key, value)| (*key, *value)).unzip();
+
         // If the type has a field that the input lacks, an unknown field may be its former name.
         let is_complete = match mark {
             Some(Mark::Struct(names)) => {
@@ -134,6 +138,7 @@ impl<'a> Comparison<'a> {
             }
             _ => added.is_empty(),
         };
+
         let defaults = defaults(old, new, &added);
         let is_unset = |value: &[u8]| {
             let is_replaced = || defaults.iter().any(|default| replaces(default, value));
@@ -142,6 +147,7 @@ impl<'a> Comparison<'a> {
                 false => is_empty(value) && !is_replaced(),
             }
         };
+
         let is_buffered = self.is_exact || mark == Some(Mark::Buffered);
         for (key, value) in old {
             let name = Decoder::new(key).str().ok();
@@ -150,6 +156,7 @@ impl<'a> Comparison<'a> {
                 self.check_any(key, &added_keys)
                     .map_err(|error| error.in_field("<key>"))?;
             }
+
             let result = match new.get(key) {
                 // The type writes this field and never reads it, like the tag of a struct.
                 Some(_) if is_ignored(value) => Ok(()),
@@ -160,8 +167,10 @@ impl<'a> Comparison<'a> {
                 // The type has read it, and writes it under another name or not at all.
                 None => self.check_any(value, &added),
             };
+
             result.map_err(|error| error.in_field(name.unwrap_or("*")))?;
         }
+
         Ok(())
     }
 
@@ -172,6 +181,7 @@ impl<'a> Comparison<'a> {
             .take(MAX_CANDIDATES)
             .position(|candidate| self.check(value, candidate).is_ok());
         added.swap_remove(alias.ok_or_else(|| Error::new(&LOST_FIELD_MESSAGE))?);
+
         Ok(())
     }
 }
@@ -182,6 +192,7 @@ fn defaults<'a>(old: &Entries<'_>, new: &Entries<'_>, added: &[&'a [u8]]) -> Vec
     if added.is_empty() {
         return Vec::new();
     }
+
     let removed = old.iter().filter(|(key, _)| !new.contains_key(*key));
     let removed: BTreeSet<_> = removed.map(|(_, value)| *value).collect();
     let defaults = added.iter().copied().filter(|it| !removed.contains(it));
@@ -204,6 +215,7 @@ pub(super) fn check_unset(item: &[u8]) -> Result {
     let Item::Map(fields) = parse(item)? else {
         return Err(Error::new(&"expected a unit variant"));
     };
+
     fields
         .into_iter()
         .try_for_each(|(key, value)| match Decoder::new(key).str() {
@@ -273,5 +285,6 @@ fn children(mut cbor: Decoder<'_>) -> Result<Vec<&[u8]>> {
         cbor.skip()?;
         items.push(&cbor.input()[start..cbor.position()]);
     }
+
     Ok(items)
 }

@@ -224,6 +224,7 @@ fn read_checked<T: Serialize + DeserializeOwned>(
     let mut deserializer = Deserializer::new(input);
     let value = T::deserialize(&mut deserializer).map_err(public)?;
     deserializer.finish().map_err(public)?;
+
     if !deserializer.marks.is_empty() {
         let mut retained = Vec::with_capacity(input.len());
         serialize(&value, Mode::Inspect, &mut retained)?;
@@ -231,6 +232,7 @@ fn read_checked<T: Serialize + DeserializeOwned>(
             .check(input, &retained)
             .map_err(public)?;
     }
+
     Ok(value)
 }
 

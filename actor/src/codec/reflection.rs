@@ -70,6 +70,7 @@ fn probe<T: Serialize + DeserializeOwned>(
     let mut deserializer = Deserializer::new(input);
     let result = T::deserialize(&mut deserializer);
     *expectation = deserializer.expectation;
+
     match result {
         Ok(value) => serialize(&value, Mode::Inspect, output),
         Err(error) => Err(error.into_public("decode", type_name::<T>())),

@@ -24,6 +24,7 @@ pub fn is_repeat<T: Serialize>(
     if stored == new {
         return Ok(true);
     }
+
     let converted = |record| canonical(&decode(record)?);
     let later = converted(new)?;
     let earlier =
@@ -35,6 +36,7 @@ pub fn is_repeat<T: Serialize>(
 fn is_same(stored: &[u8], earlier: &[u8], later: &[u8]) -> bool {
     let narrow = items(stored).filter_map(|item| Decoder::new(item).f32().ok());
     let narrow: BTreeSet<_> = narrow.map(|it| f64::from(it).to_bits()).collect();
+
     // A field that has become an `f64` gets digits that the stored `f32` has lost.
     let is_widened = |earlier: &[u8], later: &[u8]| {
         let [earlier, later] = [earlier, later].map(|it| Decoder::new(it).f64().ok());
@@ -43,6 +45,7 @@ fn is_same(stored: &[u8], earlier: &[u8], later: &[u8]) -> bool {
             Some(rounded) == earlier.map(f64::to_bits) && narrow.contains(&rounded)
         })
     };
+
     let mut pairs = items(earlier).zip(items(later));
     earlier.len() == later.len() && pairs.all(|(a, b)| a == b || is_widened(a, b))
 }
@@ -59,6 +62,7 @@ fn items(cbor: &[u8]) -> impl Iterator<Item = &[u8]> {
             Type::Break => decoder.set_position(start + 1),
             _ => decoder.skip().ok()?,
         }
+
         Some(&cbor[start..decoder.position()])
     })
 }

@@ -63,6 +63,7 @@ impl<'o> Serializer<'o> {
         if self.depth == MAX_DEPTH {
             return Err(Error::too_deep());
         }
+
         self.depth += 1;
         let result = value.serialize(&mut *self);
         self.depth -= 1;
@@ -82,6 +83,7 @@ impl<'o> Serializer<'o> {
             (_, Some(len)) => self.cbor.array(len as u64)?,
             (_, None) => self.cbor.begin_array()?,
         };
+
         Ok(Compound {
             body: self.position(),
             serializer: self,
@@ -101,6 +103,7 @@ impl<'o> Serializer<'o> {
             let value = self.cbor.writer_mut().0.split_off(start);
             self.cbor.tag(SOME)?.writer_mut().0.extend(value);
         }
+
         Ok(())
     }
 
@@ -112,6 +115,7 @@ impl<'o> Serializer<'o> {
             .writer_mut()
             .0
             .extend(Decoder::new(&string).bytes()?);
+
         Ok(())
     }
 }
@@ -196,8 +200,10 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
             self.cbor.undefined()?;
             return Ok(());
         }
+
         let start = self.position();
         self.nested(value)?;
+
         match name {
             RAW => self.splice_raw(start),
             _ => Ok(()),
@@ -224,6 +230,7 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
         if is_set && self.mode == Mode::Inspect {
             self.cbor.tag(SET)?;
         }
+
         let kind = if is_set { Kind::Set } else { Kind::Sequence };
         let items = items.into_iter();
         let (min, max) = items.size_hint();
@@ -231,6 +238,7 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
         for item in items {
             sequence.element(&item)?;
         }
+
         sequence.finish()
     }
 
@@ -323,6 +331,7 @@ impl Compound<'_, '_> {
         if is_canonical && self.kind != Kind::Sequence {
             self.sort()?;
         }
+
         match self.len {
             None => Ok(self.serializer.cbor.end()?.ok()?),
             Some(len) if len != self.count => Err(Error::new(&format_args!(
@@ -342,11 +351,13 @@ impl Compound<'_, '_> {
         for _ in 0..self.count {
             let start = decoder.position();
             decoder.skip()?;
+
             if self.kind == Kind::Map {
                 decoder.skip()?;
             }
             items.push(&body[start..decoder.position()]);
         }
+
         items.sort_unstable();
         output.extend(items.concat());
         Ok(())
@@ -362,10 +373,12 @@ impl Compound<'_, '_> {
             bytes.push(*byte);
             rest = tail;
         }
+
         if rest.is_empty() {
             cbor.writer_mut().0.truncate(self.start);
             cbor.tag(U8_ARRAY)?.bytes(&bytes)?;
         }
+
         Ok(())
     }
 }

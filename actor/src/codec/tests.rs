@@ -108,6 +108,7 @@ fn losing_a_field_is_an_error() {
         assert_rejected::<Flat<Note>>(&old, "at `memo`");
         assert_rejected::<Tagged<Vec<Note>>>(&Tagged::Item { value: [old] }, "at `value[0].memo`");
     }
+
     let error = encode(1, &Ambiguous::Long { x: 1, y: 0 }).unwrap_err();
     assert!(error.to_string().contains("at `y`"), "{error}");
 }
@@ -126,8 +127,10 @@ fn depth_limit_applies_to_encoding_and_decoding() {
     let nested = |depth| (0..depth).fold(json!(1), |inner, _| Value::Array(vec![inner]));
     let deepest = encode(1, &nested(MAX_DEPTH)).unwrap();
     assert_rejected::<Value>(&nested(MAX_DEPTH + 1), "cannot encode");
+
     let deeper = [b"\x81", Stored::parse(&deepest).unwrap().value].concat();
     assert!(read::<Value>(&deeper).is_err());
+
     // This type recurses without consuming input.
     assert_rejected::<Chain>(&1, "256 levels");
 }
@@ -140,6 +143,7 @@ fn canonical_form_ignores_the_order_of_maps_and_sets_only() {
             .collect::<HashMap<_, _>>()
     };
     assert_eq!(canonical(&build()).unwrap(), canonical(&build()).unwrap());
+
     let sets = |order: [u8; 2]| Box::<[_]>::from(order.map(|n| HashSet::from([n])));
     assert_ne!(canonical(&sets([1, 2])), canonical(&sets([2, 1])));
 }
@@ -153,6 +157,7 @@ fn corrupt_records_never_panic() {
         Option<Option<u128>>,
         RawValue,
     );
+
     let value = json!({"a": [1, null]});
     let flat = Flat {
         inner: Note { note: Some(1) },
@@ -161,6 +166,7 @@ fn corrupt_records_never_panic() {
     let decode = |record: &[u8]| decode::<Sample>(record, 1, |stored| stored.unsupported());
     assert_eq!(decode(&record).unwrap().4.as_stored(1).decode(), Ok(7));
     assert!(decode(&[&record[..], b"\0"].concat()).is_err());
+
     for offset in 0..record.len() {
         assert!(decode(&record[..offset]).is_err());
         for byte in 0..=255 {
@@ -183,6 +189,7 @@ fn defaults_and_neighbours_do_not_hide_a_lost_field() {
     assert_rejected::<Merged>(&json!({"Paid": {"memo": 7}}), "at `Paid.memo`");
     assert_rejected::<Sparse>(&json!({"memo": 0}), "at `memo`");
     assert_rejected::<Note>(&json!({"note": 1, "ids": [0]}), "at `ids`");
+
     let value = json!([{"memo": 5}, {"memo": 5}]);
     assert_rejected::<(Note, Value)>(&value, "at `[0].memo`");
     assert_rejected::<Tagged<(Note, Value)>>(&Tagged::Item { value }, "at `value[0].memo`");
@@ -207,8 +214,10 @@ fn map_keys_cannot_lose_a_field() {
         let sharded: HashMap<Sharded, u8> = convert(&ids).unwrap();
         assert_eq!(sharded.len(), ids.len());
     }
+
     let value = HashMap::from([(account(1), 5)]);
     assert_rejected::<Tagged<HashMap<Id, u8>>>(&Tagged::Item { value }, "<key>.region`");
+
     let owners = HashSet::from([Owner::User(account(1)), Owner::Team(account(2))]);
     assert_rejected::<HashSet<Owner<Id>>>(&owners, "at `User.region`");
 }
@@ -219,6 +228,7 @@ fn an_empty_field_does_not_become_a_default_after_a_rename() {
     assert_rejected::<Flat<Wallet>>(&json!({"balance": null}), "at `balance`");
     assert_rejected::<Note>(&json!({"allowed": []}), "at `allowed`");
     assert_eq!(convert(&json!({"memo": null})), Ok(Note { note: None }));
+
     let aliased = json!({"memo": 5, "removed": null});
     assert_eq!(convert(&aliased), Ok(Aliased { note: Some(5) }));
 }
@@ -245,6 +255,7 @@ fn only_a_field_that_was_an_f32_is_rounded_in_a_comparison() {
         amount: f64,
         rate: f32,
     }
+
     #[derive(Serialize, Deserialize)]
     struct New {
         amount: f64,
@@ -252,6 +263,7 @@ fn only_a_field_that_was_an_f32_is_rounded_in_a_comparison() {
         #[serde(default)]
         fee: f32,
     }
+
     let amount = 1e6;
     let rate = 0.1;
     let fee = 0.0;

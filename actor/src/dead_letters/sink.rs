@@ -115,6 +115,7 @@ impl DeadLetterSink {
         message: &mut dyn Payload,
     ) {
         self.counts[reason.index()].fetch_add(1, Ordering::Relaxed);
+
         // Release the locks before logging: a tracing subscriber is user code and may re-enter this
         // function.
         let is_loss_tolerant = self.loss_tolerant.lock().contains(message_type);
@@ -125,6 +126,7 @@ impl DeadLetterSink {
             let target = target();
             tracing::warn!(%target, message_type, variant, %reason, suppressed, "dead letter");
         }
+
         self.notify_subscribers(target, message_type, variant, reason, message);
     }
 
@@ -140,6 +142,7 @@ impl DeadLetterSink {
             suppress_panic(|| message.discard());
             return;
         }
+
         let dead_letter = DeadLetter {
             target: target(),
             message_type,
@@ -163,9 +166,11 @@ impl DeadLetterSink {
         count: u64,
     ) {
         const MAX_RECORDED_INDIVIDUALLY: u64 = 10_000;
+
         if count == 0 {
             return;
         }
+
         self.counts[reason.index()].fetch_add(count, Ordering::Relaxed);
         let target = &recipient.path;
         let message_type = recipient.message_type;
@@ -180,6 +185,7 @@ impl DeadLetterSink {
                 );
             }
         }
+
         for _ in 0..count.min(MAX_RECORDED_INDIVIDUALLY) {
             let path = || target.clone();
             self.notify_subscribers(&path, message_type, "", reason.clone(), &mut None::<()>);
@@ -214,6 +220,7 @@ impl DeadLetterSink {
         });
         self.subscriber_count
             .store(subscribers.len(), Ordering::Release);
+
         DeadLetters { receiver, missed }
     }
 
@@ -231,6 +238,7 @@ impl DeadLetterSink {
                 Err(mpsc::error::TrySendError::Closed(_)) => closed = true,
             }
         }
+
         if closed {
             let mut subscribers = self.subscribers.lock();
             let disconnected: Vec<_> = subscribers
@@ -239,10 +247,12 @@ impl DeadLetterSink {
             self.subscriber_count
                 .store(subscribers.len(), Ordering::Release);
             drop(subscribers);
+
             // A closed channel may still hold dead letters that were sent while its receiver was
             // being dropped, and their destructors may panic.
             suppress_panic(move || drop(disconnected));
         }
+
         suppress_panic(move || drop((dead_letter, subscribers)));
     }
 }

@@ -56,6 +56,7 @@ impl System {
             let child = cell.header().with_children(|it| it.find(name)).flatten();
             cell = child.ok_or_else(|| LookupError::NotFound(path.to_owned()))?;
         }
+
         cell.into_any_ref()
             .downcast()
             .map(|found| *found)

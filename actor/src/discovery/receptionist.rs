@@ -128,10 +128,12 @@ impl Receptionist {
         let Some(service) = self.get_or_create_service(key) else {
             return false;
         };
+
         let watch = WatcherId::new(&self.environment, self.environment.next_id());
         if !service.insert(actor, watch) {
             return true;
         }
+
         let weak_service: Weak<Service<M>> = Arc::downgrade(&service);
         let on_terminated = move |_| {
             if let Some(service) = weak_service.upgrade() {
@@ -142,10 +144,12 @@ impl Receptionist {
             id: watch,
             callback: Box::new(on_terminated),
         });
+
         // A concurrent `deregister` may have run before the watch was installed.
         if !service.has_watch(watch) {
             actor.inner().unwatch(watch);
         }
+
         true
     }
 
@@ -187,10 +191,12 @@ impl Receptionist {
         else {
             return false;
         };
+
         let listing = service.listing.subscribe();
         let forward = forward_listings(listing, subscriber.clone());
         let task = self.environment.spawner.spawn(runtime, Box::pin(forward));
         service.replace_subscription(subscriber_id(subscriber), Some(task.abort_handle()));
+
         true
     }
 
@@ -240,14 +246,17 @@ async fn forward_listings<M: Send + 'static>(
                 // The subscriber has stopped.
                 return;
             }
+
             let latest = listing.get_and_mark_seen();
             // No retry: an adapter that failed to convert this listing would fail again.
             drop(permit.push(Envelope::new(latest)));
+
             if listing.changed().await.is_err() {
                 return;
             }
         }
     };
+
     let terminated = subscriber.terminated();
     futures::future::select(std::pin::pin!(terminated), std::pin::pin!(forward)).await;
 }
@@ -260,11 +269,13 @@ impl<M: Send + 'static> Service<M> {
         if actors.contains(actor) {
             return false;
         }
+
         actors.push(actor.clone());
         state.watches.push(watch);
         let previous = self.listing.replace(Listing { actors });
         drop(state);
         drop(previous);
+
         true
     }
 
@@ -278,6 +289,7 @@ impl<M: Send + 'static> Service<M> {
         let watch = state.watches.remove(index);
         let previous = self.listing.replace(Listing { actors });
         drop(state);
+
         // Drop outside the lock: the last reference to an adapter also drops a user closure.
         drop((removed, previous));
         Some(watch)
@@ -299,8 +311,10 @@ impl<M: Send + 'static> Service<M> {
             state
                 .subscriptions
                 .extend(task.map(|task| (subscriber, task)));
+
             removed
         };
+
         removed.iter().for_each(|(_, task)| task.abort());
     }
 }

@@ -113,12 +113,14 @@ impl<M: Clone + Send + 'static> Topic<M> {
             watch,
             adapter_owner,
         };
+
         // Replace atomically, so that no message is missed or delivered twice.
         let is_replaced = |entry: &Subscriber<M>| {
             let has_same_owner = adapter_owner.is_some() && entry.adapter_owner == adapter_owner;
             has_same_owner || entry.actor == *actor
         };
         self.unwatch_all(self.0.replace(is_replaced, Some(subscriber)));
+
         let shared = Arc::downgrade(&self.0);
         let on_terminated = move |_| {
             if let Some(shared) = shared.upgrade() {
@@ -129,6 +131,7 @@ impl<M: Clone + Send + 'static> Topic<M> {
             id: watch,
             callback: Box::new(on_terminated),
         });
+
         // A concurrent `unsubscribe` may have run before the watch was installed.
         let has_watch = |entry: &Subscriber<M>| entry.watch == watch;
         if !self.0.subscribers.lock().iter().any(has_watch) {
@@ -205,10 +208,12 @@ impl<M: Clone + Send + 'static> Topic<M> {
                 }
             }
         }
+
         let sends = waiting.into_iter().map(async |(actor, message)| {
             let result = actor.tell(message).await;
             (actor, result)
         });
+
         for (actor, result) in join_all(sends).await {
             match result {
                 Ok(()) => report.delivered += 1,
@@ -219,6 +224,7 @@ impl<M: Clone + Send + 'static> Topic<M> {
                 }
             }
         }
+
         report.removed = to_remove.len();
         to_remove.iter().for_each(|actor| self.unsubscribe(actor));
         report
@@ -270,6 +276,7 @@ impl<M> Shared<M> {
             .extract_if(.., |entry| predicate(entry))
             .collect();
         subscribers.extend(replacement);
+
         removed
     }
 }
@@ -310,6 +317,7 @@ impl System {
                 subscribers: Mutex::new(Vec::new()),
             }))
         };
+
         environment
             .services
             .get_or_insert_with(name, create)

@@ -127,6 +127,7 @@ impl Failure {
                 }
             },
         };
+
         Self(Arc::new(Cause::Panic { message, location }))
     }
 
@@ -160,6 +161,7 @@ impl Failure {
         {
             return Some(found);
         }
+
         catch_panic(|| {
             self.chain()
                 .take(MAX_CHAIN_LEN)
@@ -172,6 +174,7 @@ impl Failure {
     fn chain(&self) -> impl Iterator<Item = &(dyn Error + 'static)> {
         let outermost: &(dyn Error + 'static) = &**self;
         let mut current = outermost;
+
         // Unlike `successors`, this yields an error before calling its `source`, which may panic.
         iter::once(outermost).chain(iter::from_fn(move || {
             current = current.source()?;
@@ -195,13 +198,16 @@ impl Failure {
                     text.push_str(&suffix);
                 }
             }
+
             if chain.next().is_some() {
                 text.push_str(": (further sources omitted)");
             }
         });
+
         if appended.is_err() {
             text.push_str(": (formatting a source panicked)");
         }
+
         text
     }
 

@@ -35,6 +35,7 @@ pub fn install_hook() {
             location: location.to_string(),
             message: panic_message(info.payload()).to_owned(),
         });
+
         // Thread-locals are unavailable during thread teardown; the location then stays unknown.
         let _ = LAST_PANIC.try_with(|slot| *slot.borrow_mut() = record);
         previous(info);
@@ -99,6 +100,7 @@ mod tests {
             panic_message(&*formatted.expect_err("the closure panics")),
             "number 7"
         );
+
         let constant = catch_unwind(|| panic!("plain"));
         assert_eq!(
             panic_message(&*constant.expect_err("the closure panics")),

@@ -77,6 +77,7 @@ impl DashboardExt for System {
             "text/css; charset=utf-8",
             include_str!("../../assets/dashboard.css"),
         );
+
         let guard = from_fn(move |request, next| guard(token.clone(), request, next));
         let data = self
             .routes()
@@ -87,6 +88,7 @@ impl DashboardExt for System {
                 "/v1",
                 private.merge(self.routes_with_keys()).route_layer(guard),
             );
+
         Router::new()
             .route("/dashboard", page)
             // The page's URLs are relative, so that they work under any prefix.
@@ -121,6 +123,7 @@ async fn guard(token: Option<AdminToken>, request: Request, next: Next) -> Respo
              `System::dashboard`"
         }
     };
+
     let challenge = [(WWW_AUTHENTICATE, "Bearer")];
     (
         StatusCode::UNAUTHORIZED,

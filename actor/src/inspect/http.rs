@@ -82,6 +82,7 @@ impl<'a> Paths<'a> {
         for actor in &snapshot.actors {
             ancestors.truncate(actor.tree_depth);
             ancestors.push(actor);
+
             if needed.contains(actor.path.as_str()) {
                 let segments = ancestors.iter().map(|ancestor| match ancestor.is_keyed {
                     true => format!("/#{}", ancestor.id.as_u64()),
@@ -90,6 +91,7 @@ impl<'a> Paths<'a> {
                 paths.insert(actor.path.as_str(), segments.collect());
             }
         }
+
         Self(Some(paths))
     }
 
@@ -155,6 +157,7 @@ impl ActorsQuery {
     fn select<'a>(&self, snapshot: &'a Snapshot) -> Vec<&'a ActorInfo> {
         let max_depth = self.max_depth.unwrap_or(usize::MAX);
         let max_children = self.max_children.unwrap_or(usize::MAX);
+
         let mut ancestors = Vec::new();
         let mut children = BTreeMap::<_, Vec<_>>::new();
         for (index, actor) in snapshot.actors.iter().enumerate() {
@@ -164,6 +167,7 @@ impl ActorsQuery {
             }
             ancestors.push(index);
         }
+
         let mut listed = Vec::new();
         let mut stack = vec![0];
         while let Some(parent) = stack.pop().filter(|_| listed.len() < MAX_ACTORS) {
@@ -175,8 +179,10 @@ impl ActorsQuery {
                 children.truncate(max_children);
                 children.sort_unstable();
             }
+
             stack.extend(children.into_iter().rev());
         }
+
         listed
     }
 }
@@ -198,12 +204,14 @@ fn list_actors(system: &System, query: &ActorsQuery, shows_keys: bool) -> Actors
     let actors = query.select(&snapshot);
     let mut cycles = snapshot.ask_cycles();
     cycles.truncate(MAX_ACTORS);
+
     let shown = actors.iter().chain(cycles.iter().flatten());
     let shown = shown.flat_map(|it| it.waits_for.iter().chain([&it.path]));
     let paths = match shows_keys {
         true => Paths(None),
         false => Paths::without_keys(&snapshot, &shown.map(ActorPath::as_str).collect()),
     };
+
     let show = |cycle: &Vec<&ActorInfo>| cycle.iter().map(|it| paths.show(&it.path)).collect();
     let dead_letters = system.dead_letter_counts().by_reason().into_iter();
     ActorsResponse {
@@ -242,6 +250,7 @@ mod tests {
             is_handling: true,
             waits_for: Some("/user/b".to_owned()),
         };
+
         let response = ActorsResponse {
             system: "shop".to_owned(),
             count: 11,

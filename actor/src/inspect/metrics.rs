@@ -111,6 +111,7 @@ impl System {
         Box::pin(async move {
             let mut tick = interval(period.max(Duration::from_millis(1)));
             tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
             let terminated = self.terminated();
             let mut terminated = std::pin::pin!(terminated);
             loop {
@@ -120,6 +121,7 @@ impl System {
                     futures::future::Either::Left(_)
                 );
                 report(self).await;
+
                 if is_terminated {
                     return;
                 }
@@ -155,8 +157,10 @@ impl LiveTotals {
             live.failed += u64::from(stats.failed.load(Ordering::Relaxed));
             live.restarts += u64::from(stats.restarts.load(Ordering::Relaxed));
             live.queued += len as u64;
+
             live.max_utilization = live.max_utilization.max(len as f64 / capacity as f64);
         }
+
         live
     }
 }
@@ -175,6 +179,7 @@ async fn report(system: &System) {
     describe();
     let environment = system.environment();
     let system_name = environment.name.clone();
+
     // Read before walking the tree, so that an actor that terminates during the walk is counted
     // late rather than twice.
     let totals = &environment.totals;
@@ -182,6 +187,7 @@ async fn report(system: &System) {
         .map(|total| total.load(Ordering::Acquire));
     let live = LiveTotals::collect(system).await;
     let abandoned = environment.abandoned.lock().len();
+
     let counters = [
         ("greenroom_messages_handled_total", handled + live.handled),
         ("greenroom_actor_failures_total", failed + live.failed),
@@ -195,13 +201,16 @@ async fn report(system: &System) {
             environment.watchdog.reports.load(Ordering::Relaxed),
         ),
     ];
+
     for (name, count) in counters {
         counter!(name, "system" => system_name.clone()).absolute(count);
     }
+
     for (reason, count) in environment.dead_letters.counts().by_reason() {
         let name = "greenroom_dead_letters_total";
         counter!(name, "system" => system_name.clone(), "reason" => reason).absolute(count);
     }
+
     let gauges = [
         // Exclude the root, which represents the system itself.
         ("greenroom_actors", live.actors.saturating_sub(1) as f64),
@@ -212,9 +221,11 @@ async fn report(system: &System) {
             live.max_utilization,
         ),
     ];
+
     for (name, value) in gauges {
         gauge!(name, "system" => system_name.clone()).set(value);
     }
+
     #[cfg(feature = "remote")]
     report_streams(&totals.streams, &system_name);
 }
@@ -233,10 +244,12 @@ fn report_streams(streams: &crate::environment::StreamTotals, system_name: &str)
             &streams.failures,
         ),
     ];
+
     for (name, help, total) in counters {
         describe_counter!(name, help);
         counter!(name, "system" => system_name.to_owned()).absolute(total.load(Ordering::Relaxed));
     }
+
     let name = "greenroom_streams_active";
     let active = streams.active.load(Ordering::Relaxed);
     describe_gauge!(name, "Streams that this node serves to other nodes.");

@@ -86,11 +86,13 @@ impl Snapshot {
                 chain.push(next);
                 last = next;
             }
+
             let start = chain
                 .iter()
                 .position(|it| Some(&it.path) == last.waits_for.as_ref());
             cycles.extend(start.map(|start| chain.split_off(start)));
         }
+
         cycles
     }
 }
@@ -101,23 +103,29 @@ impl fmt::Display for Snapshot {
             let indent = actor.tree_depth * 2;
             let name = actor.path.name();
             write!(f, "{:indent$}{name}  {:?}", "", actor.state)?;
+
             write!(
                 f,
                 "  queued {}/{}",
                 actor.mailbox_len, actor.mailbox_capacity
             )?;
             write!(f, "  handled {}", actor.handled)?;
+
             if actor.shed > 0 {
                 write!(f, "  shed {}", actor.shed)?;
             }
+
             if actor.failed > 0 {
                 write!(f, "  failed {}, restarted {}", actor.failed, actor.restarts)?;
             }
+
             if let Some(target) = &actor.waits_for {
                 write!(f, "  waits for {target}")?;
             }
+
             writeln!(f)?;
         }
+
         Ok(())
     }
 }
@@ -151,6 +159,7 @@ impl System {
             // Sort outside the lock, which every spawn under this parent also takes.
             children.sort_unstable_by_key(|child| child.header().id);
             actors.push(actor_info(&*cell, tree_depth));
+
             stack.extend(
                 children
                     .into_iter()
@@ -158,6 +167,7 @@ impl System {
                     .map(|child| (child, tree_depth + 1)),
             );
         }
+
         Snapshot { actors }
     }
 }
@@ -170,6 +180,7 @@ pub(super) fn children(cell: &dyn AnyCell) -> Vec<Arc<dyn AnyCell>> {
 fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
     let header = cell.header();
     let stats = &header.stats;
+
     let (mailbox_len, mailbox_capacity) = cell.len_and_capacity();
     let target: Option<Arc<dyn AnyActor>> =
         (header.used_links()).and_then(|links| links.wait_targets.lock().first().cloned());

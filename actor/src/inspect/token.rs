@@ -46,6 +46,7 @@ impl FromStr for AdminToken {
         if LENGTHS.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Ok(Self(text.into()));
         }
+
         let (min, max) = LENGTHS.into_inner();
         let reason = format!(
             "a token has {min} to {max} ASCII characters and no spaces; create a token with \

@@ -51,6 +51,7 @@ impl Active {
     fn inspect(&mut self, now: Instant) -> Option<Arc<dyn AnyCell>> {
         let actor = self.actor.upgrade()?;
         let header = actor.header();
+
         // Cleared first, so that an activation right after the check tracks the actor again.
         header.clear_flags(flag::TRACKED);
         if header.stats.state() == ActorState::Passivated
@@ -59,12 +60,14 @@ impl Active {
         {
             return None;
         }
+
         let handled = header.stats.handled.load(Ordering::Relaxed);
         if handled > self.handled || actor.load() > 0 {
             self.handled = handled;
             self.used_at = now;
             self.is_referenced = true;
         }
+
         Some(actor)
     }
 }
@@ -83,15 +86,18 @@ impl Eviction {
         if actor.header().set_flags(flag::TRACKED) != 0 {
             return;
         }
+
         let now = Instant::now();
         let mut lists = self.lists.lock();
         for step in 1..=MAX_INSPECTED {
             if lists.active.len() < self.max_active {
                 break;
             }
+
             let Some(mut oldest) = lists.active.pop_front() else {
                 break;
             };
+
             match oldest.inspect(now) {
                 Some(_) if std::mem::take(&mut oldest.is_referenced) && step < MAX_INSPECTED => {
                     lists.active.push_back(oldest);
@@ -100,8 +106,10 @@ impl Eviction {
                 Some(unused) => evict(&*unused),
                 None => {}
             }
+
             lists.evicted.push_back(oldest.actor);
         }
+
         lists.active.push_back(Active {
             actor: Arc::downgrade(actor),
             // The message that activates an actor does not show that it will be used again.
@@ -109,6 +117,7 @@ impl Eviction {
             used_at: now,
             is_referenced: false,
         });
+
         for _ in 0..lists.evicted.len().min(REMOVALS_PER_ACTIVATION) {
             let evicted = lists.evicted.pop_front().and_then(|it| it.upgrade());
             match evicted {
@@ -128,6 +137,7 @@ impl Eviction {
     pub(super) fn passivate_idle(&self) {
         let now = Instant::now();
         let mut lists = self.lists.lock();
+
         // The caller removes the unused actors.
         lists.evicted = VecDeque::new();
         lists.active.retain_mut(|active| match active.inspect(now) {
@@ -137,6 +147,7 @@ impl Eviction {
             }
             actor => actor.is_some(),
         });
+
         let len = lists.active.len();
         lists.active.shrink_to(2 * len);
     }
@@ -154,6 +165,7 @@ fn remove_if_unused(actor: Arc<dyn AnyCell>) {
     let Some(supervisor) = &header.parent else {
         return;
     };
+
     let removed = (supervisor.header()).with_children(|children| {
         is_unused(&actor, 1).then(|| children.remove(&header.name, header.id))?
     });

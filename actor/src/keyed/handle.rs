@@ -122,11 +122,13 @@ impl<K: Display, M: Send + 'static> KeyedActors<K, M> {
     pub(crate) fn get_local(&self, key: &K) -> Result<ActorRef<M>, KeyedActorError> {
         let text = key.to_string();
         check_key(&text)?;
+
         let name = escape(&text);
         loop {
             if let Some(existing) = self.find(&name) {
                 return Ok(existing);
             }
+
             match (self.spawn_keyed)(&self.supervisor, name.as_ref().to_owned(), key) {
                 // Another caller created the actor first; look it up again.
                 Err(SpawnError::NameTaken(_)) => {}

@@ -65,6 +65,7 @@ fn spawn_keyed_children<'a, K, A: Actor>(
         is_traced: false,
         is_sharded: false,
     };
+
     SpawnKeyedActors {
         parent,
         parent_strategy,
@@ -156,6 +157,7 @@ where
         let shared = Arc::clone(&eviction);
         let strategy = self.strategy;
         let factory = move || KeyedSupervisor::new(Arc::clone(&shared), strategy.clone());
+
         let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory);
         let supervisor = supervisor.start_and_wait().await?;
         let spawn_keyed = keyed_spawner(Arc::new(self.spec), eviction);
@@ -191,6 +193,7 @@ where
                 actor.inspect(|actor| eviction.record_activation(actor));
                 (factory_spec.factory)(&key)
             };
+
             let parent = Arc::clone(supervisor) as _;
             let mailbox_spec = Arc::clone(&spec);
             let spawn = spawn_child::<A, _>(parent, Strategy::default, name, InstanceFn(factory));

@@ -86,6 +86,7 @@ impl Admission {
             self.reserved += 1;
             wakers.extend(waker);
         }
+
         Wakers(Some(wakers))
     }
 
@@ -111,6 +112,7 @@ impl Admission {
             let old_waker = self.cancel_reservation(reservation);
             return (Poll::Ready(Err(RefusalReason::Stopped)), old_waker);
         }
+
         let poll = match *reservation {
             Reservation::Granted => Poll::Ready(Ok(())),
             Reservation::Idle | Reservation::AlwaysWait => match self.reserve(queue, reservation) {
@@ -129,6 +131,7 @@ impl Admission {
                 }
             }
         };
+
         (poll, None)
     }
 
@@ -175,10 +178,12 @@ impl Admission {
             (Reservation::Waiting(waiter_id), Some(waiters)) => waiters.remove(waiter_id),
             (reservation, _) => (reservation == Reservation::Granted, None),
         };
+
         if was_granted {
             debug_assert!(self.reserved > 0, "a released slot must have been reserved");
             self.reserved -= 1;
         }
+
         self.drop_waiters_if_empty();
         waker
     }

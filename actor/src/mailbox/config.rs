@@ -224,6 +224,7 @@ impl<M> MailboxConfig<M> {
     pub(crate) fn build(self) -> Result<MailboxPolicy<M>, ConfigError> {
         let lanes = self.lane_fn.is_some().then_some(self.lanes);
         validate_limits(self.capacity, self.max_bytes, lanes, self.shed)?;
+
         let weights = validate_weights(self.weights, self.lanes)?;
         let reorders = self.lane_fn.is_some() || self.key_fn.is_some();
         let needs_classifier = reorders || self.size_fn.is_some() || self.shed.is_some();
@@ -238,6 +239,7 @@ impl<M> MailboxConfig<M> {
                 new_lanes: Lanes::new,
             })
         });
+
         Ok(MailboxPolicy {
             capacity: self.capacity,
             overflow: self.overflow,
@@ -318,9 +320,11 @@ impl<M> Classifier<M> {
             if let Some(lane) = &self.lane_fn {
                 attrs.lane = lane(message).min(self.weights.len() - 1);
             }
+
             if let Some(size) = &self.size_fn {
                 attrs.bytes = size(message);
             }
+
             if let Some(key) = &self.key_fn {
                 attrs.key = key(message);
             }
@@ -343,11 +347,13 @@ fn try_classify(
         criticality,
         ..MessageAttrs::default()
     };
+
     catch_panic(|| fill(&mut attrs))
         .inspect_err(|failure| {
             tracing::error!(%failure, "mailbox lane, size or key function panicked");
         })
         .ok()?;
+
     Some(attrs)
 }
 
@@ -361,15 +367,18 @@ fn validate_limits(
     if capacity == Some(0) {
         return Err(ConfigError::new("mailbox.capacity", "must be at least 1"));
     }
+
     if max_bytes == Some(0) {
         return Err(ConfigError::new("mailbox.max_bytes", "must be at least 1"));
     }
+
     if let Some(lanes) = lanes.filter(|lanes| !(2..=8).contains(lanes)) {
         return Err(ConfigError::new(
             "mailbox.priority",
             &format!("requires 2 to 8 lanes, but has {lanes}"),
         ));
     }
+
     shed.map_or(Ok(()), |shed| shed.validate())
         .map_err(|error| ConfigError::new("mailbox.shed", error.reason()))
 }
@@ -383,6 +392,7 @@ fn validate_weights(weights: Option<Vec<u32>>, lanes: usize) -> Result<Vec<u32>,
             &format!("needs one nonzero weight per lane, but has {usable} for {lanes} lanes"),
         ));
     }
+
     Ok(weights)
 }
 

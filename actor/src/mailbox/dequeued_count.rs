@@ -78,6 +78,7 @@ mod tests {
         assert!(dequeued.claim());
         assert_eq!(dequeued.claim_all(), 2);
         assert!(!dequeued.claim());
+
         dequeued.record_started();
         assert_eq!(dequeued.claim_all(), 0);
     }
@@ -87,6 +88,7 @@ mod tests {
         for _ in 0..100 {
             let dequeued = DequeuedCount::default();
             dequeued.record_dequeued(1_000);
+
             let (one_by_one, at_once) = thread::scope(|scope| {
                 let claim_all = scope.spawn(|| dequeued.claim_all());
                 let one_by_one = std::iter::from_fn(|| dequeued.claim().then_some(())).count();

@@ -76,6 +76,7 @@ impl<M> Lanes<M> {
         for _ in weights {
             messages.push(VecDeque::new());
         }
+
         let index = LaneIndex::new(weights, max_bytes, codel_config);
         Box::new(Self { index, messages })
     }
@@ -125,6 +126,7 @@ impl<M> Lanes<M> {
     fn pop_front(&mut self, lane: usize) -> Option<Envelope<M>> {
         let messages = &mut self.messages[lane];
         let first = messages.pop_front();
+
         if messages.is_empty() {
             *messages = VecDeque::new();
         }
@@ -143,6 +145,7 @@ impl LaneIndex {
             keys: BTreeMap::new(),
             codel: codel_config.map(Codel::new),
         };
+
         Self {
             lanes: weights.iter().map(lane).collect(),
             max_bytes,
@@ -209,11 +212,13 @@ impl LaneIndex {
             lane.keys
                 .insert(key.clone(), lane.total_removed + lane.slots.len() as u64);
         }
+
         lane.bytes += attrs.bytes as u128;
         self.mean_message_size = match self.mean_message_size {
             0 => attrs.bytes,
             mean => mean - mean / 8 + attrs.bytes / 8,
         };
+
         lane.slots.push_back(Slot {
             criticality: attrs.criticality,
             enqueued_at,
@@ -231,6 +236,7 @@ impl LaneIndex {
         let slot = &mut lane.slots[position];
         lane.bytes = lane.bytes - slot.bytes as u128 + attrs.bytes as u128;
         slot.bytes = attrs.bytes;
+
         // The new message inherits the old one's position and therefore its enqueue time.
         slot.criticality = attrs.criticality;
         Some(position)
@@ -253,12 +259,15 @@ impl LaneIndex {
             Some(codel) => codel.admit(waited, slot.criticality, now),
             None => true,
         };
+
         if admitted {
             return Some(Ok(index));
         }
+
         self.shedding
             .iter_mut()
             .for_each(|shedding| shedding.shed_count += 1);
+
         // Refund the credit: a shed message does not count against its lane's share.
         self.lanes[index].credit += 1;
         Some(Err(index))
@@ -272,6 +281,7 @@ impl LaneIndex {
                 .iter()
                 .position(|lane| lane.credit > 0 && !lane.slots.is_empty())
         };
+
         let index = next(&self.lanes).or_else(|| {
             self.lanes
                 .iter_mut()
@@ -279,6 +289,7 @@ impl LaneIndex {
             next(&self.lanes)
         })?;
         self.lanes[index].credit -= 1;
+
         Some(index)
     }
 
@@ -289,6 +300,7 @@ impl LaneIndex {
         if self.bytes_above(lane) >= self.max_bytes as u128 {
             return None;
         }
+
         let lowest = self.lanes.iter().rposition(|lane| !lane.slots.is_empty())?;
         if lowest < lane {
             None
@@ -303,11 +315,14 @@ impl LaneIndex {
         if let Some(key) = &slot.key {
             lane.keys.remove(key);
         }
+
         lane.total_removed += 1;
         lane.bytes -= slot.bytes as u128;
+
         if lane.slots.is_empty() {
             lane.slots = VecDeque::new();
         }
+
         Some(slot)
     }
 }

@@ -31,6 +31,7 @@ async fn send(mailbox: &Mailbox<Message>, sender: u8, count: u8) -> u8 {
         if refused.reason == RefusalReason::Stopped {
             return seq;
         }
+
         let mut reservation = Reservation::Idle;
         let reserved = poll_fn(|cx| mailbox.poll_reserve(&mut reservation, cx)).await;
         let pushed = reserved.is_ok()
@@ -38,10 +39,12 @@ async fn send(mailbox: &Mailbox<Message>, sender: u8, count: u8) -> u8 {
                 .push_reserved(&mut reservation, refused.envelope)
                 .is_ok();
         assert_eq!(reservation, Reservation::Idle);
+
         if !pushed {
             return seq;
         }
     }
+
     count
 }
 
@@ -52,10 +55,12 @@ async fn receive(mailbox: &Mailbox<Message>, count: usize) -> Vec<Message> {
     while received.len() < count {
         let (queued, capacity) = mailbox.len_and_capacity();
         assert!(queued <= capacity, "{queued} of {capacity}");
+
         let single = poll_fn(|cx| {
             Poll::Ready(mailbox.recv_single_and_park(&batch, &DequeuedCount::default(), cx))
         })
         .await;
+
         if let Some(envelope) = single {
             received.push(envelope.message);
             if received.len() < count {
@@ -63,6 +68,7 @@ async fn receive(mailbox: &Mailbox<Message>, count: usize) -> Vec<Message> {
             }
             continue;
         }
+
         match poll_fn(|cx| mailbox.poll_recv(&mut batch, &DequeuedCount::default(), cx)).await {
             Received::Message(envelope) => received.push(envelope.message),
             Received::Batch => {
@@ -74,6 +80,7 @@ async fn receive(mailbox: &Mailbox<Message>, count: usize) -> Vec<Message> {
             Received::Shed(_) => unreachable!("these tests do not enable shedding"),
         }
     }
+
     received
 }
 
@@ -87,6 +94,7 @@ async fn wait_for_wakeup() {
             Poll::Pending
         };
         woken = true;
+
         poll
     })
     .await;
@@ -104,6 +112,7 @@ fn check_model(capacity: usize, model: fn(Arc<Mailbox<Message>>)) {
     for (has_side_queue, preemptions) in [(false, 2), (true, 1)] {
         builder.preemption_bound = Some(preemptions);
         builder.max_permutations = has_side_queue.then_some(40_000);
+
         builder.check(move || {
             let mailbox = new_mailbox(capacity);
             if has_side_queue {
@@ -131,6 +140,7 @@ fn assert_in_order(received: &[Message], sender: u8) -> usize {
         .map(|m| m.1)
         .collect();
     assert!(seqs.iter().copied().eq(0..seqs.len() as u8), "{received:?}");
+
     seqs.len()
 }
 
@@ -144,9 +154,11 @@ fn two_senders(mailbox: Arc<Mailbox<Message>>) {
     let received = block_on(receive(&mailbox, 3));
     assert_eq!(assert_in_order(&received, 0), 2);
     assert_eq!(assert_in_order(&received, 1), 1);
+
     for sender in senders {
         sender.join().unwrap();
     }
+
     assert_eq!(reserved_slots(&mailbox), 0);
 }
 
@@ -171,6 +183,7 @@ fn loom_close_wakes_all_waiters_and_rejects_later_pushes() {
                 assert!(mailbox.push(Envelope::new((1, 0))).is_err());
             })
         };
+
         let received = block_on(receive(&mailbox, usize::MAX));
         let sent = sender.join().unwrap();
         closer.join().unwrap();
@@ -179,6 +192,7 @@ fn loom_close_wakes_all_waiters_and_rejects_later_pushes() {
             usize::from(sent),
             "every accepted message should be received"
         );
+
         let state = mailbox.state.lock();
         assert_eq!((state.admission.reserved, state.queue.len()), (0, 0));
         assert!(state.admission.waiters.is_none());
@@ -189,6 +203,7 @@ fn loom_close_wakes_all_waiters_and_rejects_later_pushes() {
 fn loom_cancelled_reservation_passes_its_slot_on() {
     check_model(1, |mailbox| {
         assert!(mailbox.push(Envelope::new((9, 0))).is_ok());
+
         let canceller = {
             let mailbox = Arc::clone(&mailbox);
             thread::spawn(move || {
@@ -200,9 +215,11 @@ fn loom_cancelled_reservation_passes_its_slot_on() {
                 mailbox.release(&mut reservation);
             })
         };
+
         let sender = spawn_sender(&mailbox, 0, 1);
         let received = block_on(receive(&mailbox, 2));
         assert_eq!(received, [(9, 0), (0, 0)]);
+
         canceller.join().unwrap();
         assert_eq!(sender.join().unwrap(), 1);
         assert_eq!(reserved_slots(&mailbox), 0);
@@ -218,6 +235,7 @@ fn loom_sender_keeps_its_order_while_the_side_queue_opens_and_closes() {
             mailbox.open_side_queue();
             assert_eq!(reserved_slots(&mailbox), 0);
         }
+
         let sender = {
             let mailbox = Arc::clone(&mailbox);
             thread::spawn(move || {
@@ -229,6 +247,7 @@ fn loom_sender_keeps_its_order_while_the_side_queue_opens_and_closes() {
             })
         };
         assert_eq!(assert_in_order(&block_on(receive(&mailbox, 4)), 0), 4);
+
         sender.join().unwrap();
         assert_eq!(reserved_slots(&mailbox), 0);
     });
@@ -239,6 +258,7 @@ fn loom_full_side_queue_loses_no_accepted_message_when_the_mailbox_closes() {
     check_model(1, |mailbox| {
         mailbox.open_side_queue();
         let sender = spawn_sender(&mailbox, 0, 3);
+
         let received = block_on(async {
             let first = receive(&mailbox, 1).await;
             mailbox.close();
@@ -263,6 +283,7 @@ fn loom_control_wakeup_is_not_lost() {
                 mailbox.wake_consumer();
             })
         };
+
         let mut batch = Batch::new();
         block_on(poll_fn(|cx| {
             // Like the actor, register the waker before checking the flag.
@@ -271,12 +292,14 @@ fn loom_control_wakeup_is_not_lost() {
                     .poll_recv(&mut batch, &DequeuedCount::default(), cx)
                     .is_pending()
             );
+
             if flag.load(loom::sync::atomic::Ordering::Acquire) {
                 Poll::Ready(())
             } else {
                 Poll::Pending
             }
         }));
+
         flag_setter.join().unwrap();
     });
 }

@@ -93,6 +93,7 @@ impl<M> Queue<M> {
                 Err(envelope) => lanes.push(envelope, attrs),
             },
         }
+
         None
     }
 

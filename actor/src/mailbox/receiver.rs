@@ -36,11 +36,13 @@ impl<M> Mailbox<M> {
     /// Receives the next message, batch or signal. Messages count in `dequeued` until they start.
     pub(crate) fn try_recv(&self, batch: &mut Batch<M>, dequeued: &DequeuedCount) -> Received<M> {
         debug_assert_eq!(batch.ready, 0, "ready messages must be handled first");
+
         let (received, wakers) = {
             let mut state = self.lock();
             (state.try_recv(batch, dequeued), state.grant())
         };
         wakers.wake();
+
         received
     }
 
@@ -71,6 +73,7 @@ impl<M> Mailbox<M> {
         cx: &mut Context<'_>,
     ) -> Poll<Received<M>> {
         debug_assert_eq!(batch.ready, 0, "ready messages must be handled first");
+
         self.register_waker(cx);
         let (received, wakers) = {
             let mut state = self.lock_to_park();
@@ -79,8 +82,10 @@ impl<M> Mailbox<M> {
                 state.park(batch);
                 return Poll::Pending;
             }
+
             (received, state.grant())
         };
+
         wakers.wake();
         Poll::Ready(received)
     }
@@ -93,9 +98,11 @@ impl<M> Mailbox<M> {
         if state.queue.len() > 0 || state.signals.is_some() {
             return Poll::Ready(true);
         }
+
         if state.admission.closed {
             return Poll::Ready(false);
         }
+
         state.admission.consumer_parked = true;
         Poll::Pending
     }
@@ -124,6 +131,7 @@ impl<M> Mailbox<M> {
                 .get_or_insert_with(|| Box::new(OrderedSignals::new()))
                 .push(positions, signal);
         }
+
         self.wake_consumer();
     }
 
@@ -192,6 +200,7 @@ impl<M> Mailbox<M> {
             }
             Queue::Lanes(lanes) => recalled.extend(std::iter::from_fn(|| lanes.pop())),
         }
+
         let wakers = state.grant();
         drop(state);
         wakers.wake();
@@ -209,6 +218,7 @@ impl<M> State<M> {
             Received::Message(_) => 1,
             _ => batch.ready,
         });
+
         received
     }
 
@@ -216,12 +226,14 @@ impl<M> State<M> {
         if let Some(signal) = self.pop_due_signal() {
             return Received::Signal(signal);
         }
+
         let until_signal = match (&self.signals, &self.queue) {
             (Some(signals), Queue::Fifo { total_removed, .. }) => {
                 signals.messages_before_next(*total_removed)
             }
             _ => usize::MAX,
         };
+
         let limit = if self.admission.batching_disabled {
             1
         } else {
@@ -229,6 +241,7 @@ impl<M> State<M> {
                 .min(MAX_BATCH_SIZE)
                 .min(until_signal)
         };
+
         match &mut self.queue {
             Queue::Fifo {
                 first,
@@ -249,6 +262,7 @@ impl<M> State<M> {
                     std::mem::swap(messages, &mut batch.messages);
                     *in_batch = batch.messages.len();
                 }
+
                 batch.ready = limit.min(*in_batch);
                 *in_batch -= batch.ready;
                 *total_removed += batch.ready as u64;
@@ -263,13 +277,16 @@ impl<M> State<M> {
                         None => {}
                     }
                 }
+
                 for _ in 0..limit {
                     let Some(envelope) = lanes.pop() else { break };
                     batch.messages.push_back(envelope);
                 }
+
                 batch.ready = batch.messages.len();
             }
         }
+
         match (batch.ready > 0, self.admission.closed) {
             (true, _) => Received::Batch,
             (false, false) => Received::Empty,
@@ -295,6 +312,7 @@ impl<M> State<M> {
         else {
             return None;
         };
+
         let buffers_freed = messages.capacity() == 0 && batch.messages.capacity() == 0;
         if !buffers_freed
             || self.admission.waiters.is_some()
@@ -303,10 +321,12 @@ impl<M> State<M> {
         {
             return None;
         }
+
         let envelope = first.take()?;
         *total_removed += 1;
         dequeued.record_dequeued(1);
         self.admission.consumer_parked = true;
+
         Some(envelope)
     }
 
@@ -316,9 +336,11 @@ impl<M> State<M> {
             Queue::Fifo { total_removed, .. } => signals.pop_due(&[*total_removed]),
             Queue::Lanes(lanes) => signals.pop_due(&lanes.index.total_removed()),
         };
+
         if signals.is_empty() {
             self.signals = None;
         }
+
         signal
     }
 

@@ -93,6 +93,7 @@ impl<M> Mailbox<M> {
         {
             return self.push_inner(state, envelope.message, || envelope.attachment, false);
         }
+
         self.push_contended(envelope)
     }
 
@@ -101,6 +102,7 @@ impl<M> Mailbox<M> {
         if self.side_queue().is_none() {
             self.open_side_queue();
         }
+
         match self.side_queue().map(|it| (it, it.acquire())) {
             Some((side_queue, Ok(()))) => {
                 self.wake_if_parked(side_queue.push(envelope));
@@ -143,11 +145,13 @@ impl<M> Mailbox<M> {
                 attachment: attachment(),
             };
             slot.write(envelope);
+
             let should_wake = state.admission.take_consumer_parked();
             drop(state);
             self.wake_if_parked(should_wake);
             return Ok(None);
         }
+
         drop(state);
         self.push_slow(message, attachment(), cooperative)
     }
@@ -169,6 +173,7 @@ impl<M> Mailbox<M> {
             Ok(attrs) => attrs,
             Err(reason) => return Err(Refused { envelope, reason }),
         };
+
         let (result, should_wake, wakers) = {
             let mut state = self.lock_for_slot();
             // Safe under the lock: this runs only tokio's code, with a no-op waker.
@@ -176,11 +181,14 @@ impl<M> Mailbox<M> {
                 let reason = RefusalReason::MustYield;
                 return Err(Refused { envelope, reason });
             }
+
             let result = state.admit(envelope, attrs);
             let should_wake = state.should_wake_consumer(&result);
+
             // Eviction or coalescing may have freed byte capacity for waiting senders.
             (result, should_wake, state.grant())
         };
+
         self.wake_if_parked(should_wake);
         wakers.wake();
         result
@@ -204,6 +212,7 @@ impl<M> Mailbox<M> {
                 return reserved;
             }
         }
+
         // Wakers may run user code, so they are cloned and dropped outside the lock.
         let mut waker = cx.waker().clone();
         let (poll, old_waker) = {
@@ -212,6 +221,7 @@ impl<M> Mailbox<M> {
             state.admission.poll_reserve(queue, reservation, &mut waker)
         };
         drop((waker, old_waker));
+
         poll
     }
 
@@ -225,6 +235,7 @@ impl<M> Mailbox<M> {
         if *reservation == Reservation::Granted {
             let mut guard = self.state.lock();
             let state = &mut *guard;
+
             // The message takes the place of the reservation, so nothing else changes.
             if let Queue::Fifo {
                 first, messages, ..
@@ -235,12 +246,14 @@ impl<M> Mailbox<M> {
                 FifoSlot::next(first, messages).write(envelope);
                 state.admission.reserved -= 1;
                 *reservation = Reservation::Idle;
+
                 let should_wake = state.admission.take_consumer_parked();
                 drop(guard);
                 self.wake_if_parked(should_wake);
                 return Ok(None);
             }
         }
+
         self.push_reserved_slow(reservation, envelope)
     }
 
@@ -253,10 +266,12 @@ impl<M> Mailbox<M> {
         if *reservation != Reservation::Granted {
             return self.push(envelope);
         }
+
         let attrs = self.classify(&envelope);
         let (result, should_wake, wakers) = {
             let mut state = self.lock();
             state.admission.cancel_reservation(reservation);
+
             let result = match attrs {
                 _ if state.admission.closed => Err(Refused {
                     envelope,
@@ -265,10 +280,12 @@ impl<M> Mailbox<M> {
                 Ok(attrs) => Ok(state.queue.push(envelope, attrs)),
                 Err(reason) => Err(Refused { envelope, reason }),
             };
+
             let should_wake = state.should_wake_consumer(&result);
             // If the message did not use the slot, it goes to the next waiting sender.
             (result, should_wake, state.grant())
         };
+
         self.wake_if_parked(should_wake);
         wakers.wake();
         result
@@ -279,6 +296,7 @@ impl<M> Mailbox<M> {
         if matches!(*reservation, Reservation::Idle | Reservation::AlwaysWait) {
             return;
         }
+
         let (old_waker, wakers) = {
             let mut state = self.lock();
             (
@@ -327,15 +345,18 @@ impl<M> State<M> {
         else {
             return None;
         };
+
         let queued = *in_batch + messages.len() + usize::from(first.is_some());
         let needs_coop_check = (*total_removed as usize)
             .wrapping_add(queued)
             .is_multiple_of(MESSAGES_PER_COOP_CHECK);
         let occupied = queued + self.admission.reserved as usize;
+
         if needs_coop_check || self.admission.closed || occupied >= self.admission.capacity as usize
         {
             return None;
         }
+
         match FifoSlot::next(first, messages) {
             // Leave growing the buffer to the slow path: a call that may panic would force the
             // message out of registers.
@@ -351,19 +372,23 @@ impl<M> State<M> {
                 reason: RefusalReason::Stopped,
             });
         }
+
         if self.has_capacity() {
             return Ok(self.queue.push(envelope, attrs));
         }
+
         let envelope = match self.queue.replace(envelope, &attrs) {
             Ok(evicted) => return Ok(Some(evicted)),
             Err(envelope) => envelope,
         };
+
         if self.admission.overflow == Overflow::DropOldest
             && let Some(evicted) = self.displace(attrs.lane)
         {
             self.queue.push(envelope, attrs);
             return Ok(Some(evicted));
         }
+
         overflow(self.admission.overflow, envelope)
     }
 
@@ -376,6 +401,7 @@ impl<M> State<M> {
         {
             evicted.additional.push_back(next);
         }
+
         Some(evicted)
     }
 

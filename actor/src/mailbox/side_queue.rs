@@ -94,6 +94,7 @@ impl<M> SideQueue<M> {
         if self.is_pushing.swap(true, Relaxed) {
             self.uncontended_sends.store(0, Relaxed);
         }
+
         self.messages.push(envelope);
         self.is_pushing.store(false, Relaxed);
         !self.has_woken.swap(true, AcqRel)
@@ -110,6 +111,7 @@ impl<M> SideQueue<M> {
         if may_park {
             self.request_wakeup();
         }
+
         self.drain_into(state);
         if self.uncontended_sends.load(Relaxed) >= MAX_UNCONTENDED_SENDS {
             self.close(state);
@@ -122,6 +124,7 @@ impl<M> SideQueue<M> {
             state.queue.push(envelope, MessageAttrs::default());
             moved += 1;
         }
+
         if moved > 0 {
             self.uncontended_sends.fetch_add(moved, Relaxed);
             self.settle(state, moved);
@@ -150,6 +153,7 @@ impl<M> SideQueue<M> {
     pub(super) fn close(&self, state: &mut State<M>) {
         let permits = self.permits.swap(CLOSED, AcqRel);
         self.settle(state, u32::try_from(permits).unwrap_or_default());
+
         let mut attempt = 0;
         while self.issued.load(Relaxed) > 0 {
             back_off(attempt);
@@ -169,6 +173,7 @@ impl<M> SideQueue<M> {
         let free = admission.capacity.saturating_sub(used);
         admission.reserved += free;
         self.issued.store(issued + free, Relaxed);
+
         free
     }
 

@@ -85,9 +85,11 @@ impl<M> Mailbox<M> {
             batching_disabled,
             classifier,
         } = policy;
+
         let unbounded = capacity.is_none();
         let slots = capacity.unwrap_or(MailboxConfig::<M>::DEFAULT_CAPACITY);
         let capacity = u32::try_from(slots).unwrap_or(u32::MAX);
+
         let queue = match &classifier {
             None => Queue::fifo(),
             Some(classifier) => Queue::Lanes((classifier.new_lanes)(
@@ -96,11 +98,13 @@ impl<M> Mailbox<M> {
                 classifier.shed,
             )),
         };
+
         let batching_disabled = batching_disabled
             || overflow == Overflow::DropOldest
             || classifier
                 .as_ref()
                 .is_some_and(|classifier| classifier.disables_batching());
+
         let state = State {
             queue,
             admission: Admission {
@@ -115,6 +119,7 @@ impl<M> Mailbox<M> {
             },
             signals: None,
         };
+
         Self {
             state: SpinLock::new(state),
             extension: classifier.map_or_else(OnceBox::new, |classifier| {
@@ -144,6 +149,7 @@ impl<M> Mailbox<M> {
         if let Some(side_queue) = side_queue {
             side_queue.on_lock(&mut state, may_park);
         }
+
         Locked { state, side_queue }
     }
 

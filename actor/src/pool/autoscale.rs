@@ -101,12 +101,14 @@ impl Autoscale {
             interval,
             scale_down_after,
         } = self;
+
         if min == 0 || min > max {
             return Err(ConfigError::new(
                 "autoscale.min",
                 &format!("must be between 1 and `max` ({max}), but is {min}"),
             ));
         }
+
         let watermarks_valid = low >= 0.0 && high > 0.0 && high <= 1.0 && low <= high / 2.0;
         if !watermarks_valid {
             return Err(ConfigError::new(
@@ -117,18 +119,21 @@ impl Autoscale {
                 ),
             ));
         }
+
         if interval < Duration::from_millis(1) {
             return Err(ConfigError::new(
                 "autoscale.interval",
                 "must be at least 1 ms",
             ));
         }
+
         if scale_down_after == 0 {
             return Err(ConfigError::new(
                 "autoscale.scale_down_after",
                 "must be at least 1",
             ));
         }
+
         Ok(())
     }
 
@@ -138,6 +143,7 @@ impl Autoscale {
         if (min..=max).contains(&workers) {
             return Ok(());
         }
+
         Err(ConfigError::new(
             "workers",
             &format!("{workers} is outside the autoscale bounds {min}..={max}"),
@@ -175,8 +181,10 @@ impl Autoscaler {
             scale_down_after,
             ..
         } = self.config;
+
         let is_idle = utilization < low;
         self.idle_samples = if is_idle { self.idle_samples + 1 } else { 0 };
+
         let desired = if utilization > high {
             workers.saturating_add((workers / 2).max(1))
         } else if self.idle_samples >= scale_down_after {
@@ -262,6 +270,7 @@ mod tests {
             let error = config.validate_initial_size(1).unwrap_err();
             assert_eq!(error.key(), key, "{config:?}");
         }
+
         assert_eq!(Autoscale::new(1, 1).validate(), Ok(()));
     }
 

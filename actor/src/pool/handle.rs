@@ -58,6 +58,7 @@ impl<M: Send + 'static> Router<M> for Shared<M> {
         if workers.is_empty() {
             return Arc::clone(&self.fallback);
         }
+
         let next = || self.next_index.fetch_add(1, Ordering::Relaxed) % workers.len();
         let index = match &self.routing.0 {
             RoutingKind::RoundRobin => next(),
@@ -75,6 +76,7 @@ impl<M: Send + 'static> Router<M> for Shared<M> {
             // A panic in the user's closure propagates to the sender.
             RoutingKind::ByKey(key_fn) => rendezvous(&workers, &key_fn(message)),
         };
+
         // Skip workers that have stopped but are still in the list.
         let candidates = workers[index..].iter().chain(&workers[..index]);
         let live = candidates
@@ -206,6 +208,7 @@ impl<M: Send + 'static> Pool<M> {
         if workers == 0 {
             return Err(PoolError::zero_workers());
         }
+
         match self
             .supervisor
             .ask(|reply| PoolSupervisorMsg::Resize(workers, reply))

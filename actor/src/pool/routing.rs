@@ -121,6 +121,7 @@ pub(super) fn rendezvous<M>(workers: &[Worker<M>], key: &Key) -> usize {
         worker.id.hash(&mut hasher);
         hasher.finish()
     };
+
     let best = workers
         .iter()
         .enumerate()

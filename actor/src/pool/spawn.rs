@@ -92,6 +92,7 @@ pub(crate) fn spawn_child_pool<'a, A: Actor>(
         restart: RestartType::Permanent,
         autoscale: None,
     };
+
     let routing = Routing::default();
     let scope = std::marker::PhantomData;
     SpawnPool {
@@ -147,9 +148,11 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
         if *self.spec.workers.get_mut() == 0 {
             return Err(PoolError::zero_workers());
         }
+
         if let Some(autoscale) = &self.spec.autoscale {
             autoscale.validate_initial_size(*self.spec.workers.get_mut())?;
         }
+
         if matches!(self.routing.0, RoutingKind::LeastLoaded) {
             let configure = self.spec.mailbox.take();
             self.spec.mailbox = Some(Box::new(move |mailbox| {
@@ -160,10 +163,12 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
                 mailbox.disable_batching()
             }));
         }
+
         let environment = Arc::clone(&self.parent.header().environment);
         let path = self.parent.header().path().child(&self.name);
         let dead_ref = DeadRef::new(path, Arc::clone(&environment));
         let watcher_id = WatcherId::new(&environment, dead_ref.id());
+
         let shared = Arc::new_cyclic(|shared| {
             let availability = Arc::new(WorkerAvailability::new(dead_ref, Weak::clone(shared)));
             Shared {
@@ -174,6 +179,7 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
                 next_index: AtomicUsize::new(0),
             }
         });
+
         let spec = Arc::new(self.spec);
         let factory_shared = Arc::clone(&shared);
         let factory = move || PoolSupervisor::new(Arc::clone(&spec), Arc::clone(&factory_shared));
@@ -183,6 +189,7 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
             id: watcher_id,
             callback: Box::new(move |_| availability.close()),
         });
+
         Ok(Pool { shared, supervisor })
     }
 }

@@ -61,6 +61,7 @@ impl<A: Actor> PoolSupervisor<A> {
             let id = self.next_worker_id;
             let spec = Arc::clone(&self.spec);
             let mailbox_spec = Arc::clone(&self.spec);
+
             let parent = ctx.cell.to_any_cell();
             let name = format!("{NAME_PREFIX}{id}");
             let factory = InstanceFn(move || (spec.factory)());
@@ -71,8 +72,10 @@ impl<A: Actor> PoolSupervisor<A> {
                     None => mailbox,
                 })
                 .await?;
+
             self.next_worker_id += 1;
             started.push(Worker { id, actor });
+
             // Publish the first worker immediately, then only when the list would more than double.
             // Each update copies the list, so one update per worker would take quadratic time.
             // With a partial list, keys would go to workers that do not keep them.
@@ -81,6 +84,7 @@ impl<A: Actor> PoolSupervisor<A> {
                 self.update_workers(|workers| workers.append(started));
             }
         }
+
         Ok(())
     }
 
@@ -112,11 +116,13 @@ impl<A: Actor> PoolSupervisor<A> {
             self.shrink_to(workers);
             Ok(())
         };
+
         let workers = match result {
             Ok(()) => workers,
             Err(_) => self.shared.workers.lock().len(),
         };
         self.spec.workers.store(workers, Ordering::Relaxed);
+
         result
     }
 
@@ -127,6 +133,7 @@ impl<A: Actor> PoolSupervisor<A> {
             Some(autoscaler) => autoscaler.next_size(current, self.shared.mean_utilization()),
             None => current,
         };
+
         if desired != current
             && let Err(error) = self.resize(desired, ctx).await
         {
@@ -149,6 +156,7 @@ impl<A: Actor> PoolSupervisor<A> {
         let result = update(&mut workers);
         let previous = std::mem::replace(&mut *self.shared.workers.lock(), workers.into());
         drop(previous);
+
         self.shared.availability.notify_workers_changed();
         result
     }
@@ -162,11 +170,13 @@ impl<A: Actor> Actor for PoolSupervisor<A> {
         self.update_workers(Vec::clear);
         let workers = self.spec.workers.load(Ordering::Relaxed);
         self.grow(workers, ctx).await?;
+
         if let Some(autoscale) = &self.spec.autoscale {
             ctx.set_interval("autoscale", autoscale.sample_interval(), || {
                 PoolSupervisorMsg::Autoscale
             })?;
         }
+
         Ok(())
     }
 

@@ -98,6 +98,7 @@ impl<M: Send + 'static> Deliver<M> for WorkerAvailability<M> {
             self.release(reservation);
             return Poll::Ready(Err(RefusalReason::Stopped));
         }
+
         let waiter_id = match reservation {
             Reservation::Waiting(waiter_id) => *waiter_id,
             _ => {
@@ -106,6 +107,7 @@ impl<M: Send + 'static> Deliver<M> for WorkerAvailability<M> {
             }
         };
         *reservation = Reservation::Waiting(waiter_id);
+
         let old_waker = state.wakers.insert(waiter_id, waker);
         // Drop the waker outside the lock, because it may run user code.
         drop((state, old_waker));

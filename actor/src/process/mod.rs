@@ -35,6 +35,7 @@ impl TaskSpawner {
         if self.simulated.is_some() {
             return drop(self.spawn(runtime, task));
         }
+
         // An error would drop the task, as a runtime does that has shut down.
         drop(
             tokio::task::Builder::new()

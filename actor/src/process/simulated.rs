@@ -123,6 +123,7 @@ impl<F: Future> Future for SimTask<F> {
             state.wakers.insert(this.registration.1, cx.waker().clone());
             state.phase
         };
+
         match phase {
             Phase::Paused => Poll::Pending,
             Phase::Killed => {

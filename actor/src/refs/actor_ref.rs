@@ -235,6 +235,7 @@ pub(crate) async fn terminated(actor: &dyn AnyActor) -> StopReason {
         callback: Box::new(move |terminated| drop(sender.send(terminated.reason))),
     };
     actor.watch(watcher);
+
     let guard = UnwatchOnDrop { actor, id };
     let reason = receiver.await.unwrap_or(StopReason::Killed);
     drop(guard);

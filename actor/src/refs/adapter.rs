@@ -132,6 +132,7 @@ where
                 RefusalReason::Full { may_wait: true }
             }
         };
+
         Err(Refused { envelope, reason }.into())
     }
 
@@ -162,6 +163,7 @@ where
             message,
             attachment,
         } = envelope;
+
         let converted = match catch_panic(|| (self.convert)(message)).flatten() {
             Ok(message) => Envelope {
                 message,
@@ -173,6 +175,7 @@ where
                 return self.record_lost(attachment.as_deref(), RefusalReason::ClosurePanicked);
             }
         };
+
         match self.target.push_reserved(reservation, converted) {
             Ok(()) => Ok(()),
             Err(Undelivered::Lost(reason)) => Err(Undelivered::Lost(reason)),
@@ -223,6 +226,7 @@ where
         if let Some(attachment) = attachment {
             attachment.on_refused(reason);
         }
+
         let variant = std::any::type_name::<N>();
         let dead_letters = &self.environment().dead_letters;
         dead_letters.record(|| self.path(), variant, DeadLetterReason::Lost, None::<N>);

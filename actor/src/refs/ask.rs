@@ -136,6 +136,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
             self.timing.has_waited = false;
             self.timing.wait_guard = None;
         }
+
         self
     }
 
@@ -144,6 +145,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     pub(super) fn cancel(&mut self) -> Outcome {
         self.cancel_timer();
         self.request.cancel_reservation();
+
         match self.request.stage {
             _ if self.is_unsent() => Outcome::Refused,
             Stage::Sent => {
@@ -180,9 +182,11 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
                 .environment()
                 .timer_driver
                 .defer_wakeup(cx);
+
         if !is_deferred {
             self.arm_timer();
         }
+
         self.timing.has_waited = true;
     }
 
@@ -232,6 +236,7 @@ impl<M: Send + 'static, R: Send + 'static> Future for Ask<'_, M, R> {
             this.request.stage = Stage::Done;
             return Poll::Ready(Ok(reply));
         }
+
         this.poll_slow(cx)
     }
 }
@@ -246,6 +251,7 @@ impl<M: Send + 'static, R: Send + 'static> Ask<'_, M, R> {
         {
             return self.on_refused(error, cx);
         }
+
         if matches!(self.request.stage, Stage::Reserving(..))
             && let Poll::Ready(Err(error)) =
                 self.request
@@ -253,15 +259,18 @@ impl<M: Send + 'static, R: Send + 'static> Ask<'_, M, R> {
         {
             return self.finish(Err(error));
         }
+
         assert!(
             matches!(self.request.stage, Stage::Sent | Stage::Reserving(..)),
             "`Ask` polled after completion"
         );
+
         let waker = (!self.timing.has_waited).then(|| cx.waker().clone());
         if self.slot.poll_done(cx, waker).is_pending() {
             self.schedule_timeout(cx);
             return Poll::Pending;
         }
+
         match self.slot.take_result() {
             // The timeout expired while waiting for mailbox capacity.
             Err(AskError::Expired) if matches!(self.request.stage, Stage::Reserving(..)) => {
@@ -330,18 +339,22 @@ impl<M> Request<'_, M> {
         if timing.timeout.is_zero() {
             return Err(self.refuse(message, AskError::ZeroTimeout));
         }
+
         // If the caller's deadline has already expired, the message must not be handled.
         let task_deadline = Deadline::current();
         if task_deadline.is_some_and(Deadline::is_expired) {
             return Err(self.refuse(message, AskError::Expired));
         }
+
         if let Some(router) = self.route.resolve(&message) {
             self.router = Some(router);
         }
+
         // The default deadline is computed lazily: reading the clock costs as much as a send.
         if task_deadline.is_some() || timing.timeout != DEFAULT_TIMEOUT {
             timing.set_deadline(ask_deadline, task_deadline, self.route.environment());
         }
+
         self.push(message, slot, timing)
     }
 
@@ -356,10 +369,12 @@ impl<M> Request<'_, M> {
             message,
             attachment: Some(slot.attachment()),
         };
+
         match self.route.push(envelope) {
             Ok(()) => self.stage = Stage::Sent,
             Err(undelivered) => self.handle_undelivered(undelivered, slot, timing)?,
         }
+
         Ok(())
     }
 
@@ -383,6 +398,7 @@ impl<M> Request<'_, M> {
             Undelivered::Refused(refused) => (refused.envelope.message, refused.reason),
             Undelivered::Lost(reason) => return Err(reason.into()),
         };
+
         match reason {
             RefusalReason::Full { may_wait: true } if current_actor::is(&**self.route) => {
                 Err(self.refuse(message, AskError::SelfFull))
@@ -422,11 +438,13 @@ impl<M> Request<'_, M> {
                 Ok(()) => self.route.push_reserved(reservation, envelope),
                 Err(reason) => Err(Refused { envelope, reason }.into()),
             };
+
             match result {
                 Ok(()) => self.stage = Stage::Sent,
                 Err(undelivered) => self.handle_undelivered(undelivered, slot, timing)?,
             }
         }
+
         Poll::Ready(Ok(()))
     }
 
@@ -455,12 +473,14 @@ impl Timing {
                 }),
                 Some(OuterDeadline(deadline)) => self.effective_deadline(deadline),
             };
+
             self.timer = Some(
                 environment
                     .timer_driver
                     .schedule(expires_at, slot.timer_callback()),
             );
         }
+
         if self.wait_guard.is_none() {
             self.wait_guard = WaitGuard::register(target);
         }

@@ -93,6 +93,7 @@ fn block_on_with_timers<T>(
 ) -> T {
     let waker = Waker::from(Arc::new(ThreadWaker(thread::current())));
     let mut future = pin!(future);
+
     // The loop runs within a single poll. `block_on` is used only to enter the runtime context and
     // to panic if called from async code.
     runtime.block_on(async {

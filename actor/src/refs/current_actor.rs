@@ -73,6 +73,7 @@ impl WaitGuard {
         let target = target();
         let target_address = Arc::as_ptr(&target).addr();
         waiter.add_wait_target(target);
+
         Some(Self {
             waiter,
             target_address,

@@ -262,6 +262,7 @@ impl<M> Route<'_, M> {
         let Self::Unresolved(router) = self else {
             return None;
         };
+
         let router = Arc::clone(router);
         *self = Self::Resolved(router.select(message));
         Some(router)

@@ -100,6 +100,7 @@ impl<R> ReplySlot<R> {
             waker: None,
             sink,
         };
+
         Self {
             stage: AtomicU32::new(stage::QUEUED),
             deadline: AskDeadline::new(),
@@ -122,9 +123,11 @@ impl<R> ReplySlot<R> {
             {
                 return Err(value);
             }
+
             self.deadline.mark_replied();
             self.complete(&mut state, Ok(value))
         };
+
         notification.deliver();
         Ok(())
     }
@@ -139,8 +142,10 @@ impl<R> ReplySlot<R> {
                 state.phase = Phase::WaitingRemote;
             }
         }
+
         let queued = stage::QUEUED;
         let released = stage::RELEASED;
+
         // Fails harmlessly if the ask is already closed.
         let _ = self
             .stage
@@ -178,6 +183,7 @@ impl<R> ReplySlot<R> {
                 _ => Notification::Noop,
             }
         };
+
         notification.deliver();
     }
 
@@ -191,6 +197,7 @@ impl<R> ReplySlot<R> {
             if matches!(state.phase, Phase::Done(_)) {
                 return Poll::Ready(());
             }
+
             match (&state.waker, waker) {
                 (Some(registered), None) if registered.will_wake(cx.waker()) => {
                     return Poll::Pending;
@@ -202,6 +209,7 @@ impl<R> ReplySlot<R> {
                 }
                 (_, None) => {}
             }
+
             drop(state);
             waker = Some(cx.waker().clone());
         }
@@ -216,6 +224,7 @@ impl<R> ReplySlot<R> {
         {
             return Some(reply);
         }
+
         None
     }
 
@@ -239,6 +248,7 @@ impl<R> ReplySlot<R> {
             (stage, phase, state.waker.take())
         };
         drop(waker);
+
         match phase {
             Phase::Waiting if stage == stage::QUEUED => Outcome::Refused,
             Phase::Done(Err(error)) => error.outcome(),
@@ -279,6 +289,7 @@ impl<R> ReplySlot<R> {
                 Phase::Done(_) | Phase::Taken => Notification::Noop,
             }
         };
+
         notification.deliver();
     }
 
@@ -289,6 +300,7 @@ impl<R> ReplySlot<R> {
             state.phase = Phase::Taken;
             return Notification::Forward(sink, result);
         }
+
         state.phase = Phase::Done(result);
         Notification::Wake(state.waker.take())
     }
@@ -316,6 +328,7 @@ impl<R: Send> Attachment for ReplySlot<R> {
             );
             result.is_ok()
         };
+
         // The stage is `RELEASED` if a handler stashed the message earlier.
         if try_start_from(stage::QUEUED) || try_start_from(stage::RELEASED) {
             StartDecision::Proceed
@@ -329,8 +342,10 @@ impl<R: Send> Attachment for ReplySlot<R> {
             self.deadline
                 .set(instant_after(DEFAULT_TIMEOUT), environment);
         }
+
         let released = stage::RELEASED;
         let running = stage::RUNNING;
+
         // Fails harmlessly if the ask is already closed.
         let _ = self
             .stage
@@ -350,6 +365,7 @@ impl<R: Send> Attachment for ReplySlot<R> {
         if self.stage.load(Ordering::Acquire) == stage::CLOSED {
             return;
         }
+
         let notification = {
             let mut state = self.state.lock();
             match (&state.phase, status) {
@@ -369,6 +385,7 @@ impl<R: Send> Attachment for ReplySlot<R> {
                 _ => Notification::Noop,
             }
         };
+
         notification.deliver();
     }
 
@@ -421,6 +438,7 @@ impl AskDeadline {
             .saturating_duration_since(environment.origin)
             .as_nanos();
         let nanos = u64::try_from(nanos).unwrap_or(REPLIED - 1);
+
         // Do not overwrite `REPLIED`: the reply may already have been sent.
         let _ = self
             .0

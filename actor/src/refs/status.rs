@@ -118,6 +118,7 @@ impl From<AskError> for tonic::Status {
             Kind::DeadlineExceeded => tonic::Code::DeadlineExceeded,
             Kind::Internal => tonic::Code::Internal,
         };
+
         let mut status = Self::new(code, kind.message());
         status.set_source(std::sync::Arc::new(error));
         status

@@ -167,6 +167,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
             .as_ref()
             .and_then(|extras| extras.wait.attachment());
         self.route.resolve(&message);
+
         self.route.push(Envelope {
             message,
             attachment,
@@ -199,6 +200,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
                     target.release(&mut extras.wait.reservation);
                     return Poll::Ready(Err(self.fail(SendError::Timeout)));
                 }
+
                 extras.wait.register_wait(Arc::clone(target) as _);
                 Poll::Pending
             }
@@ -212,6 +214,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
                     Ok(()) => target.push_reserved(&mut extras.wait.reservation, envelope),
                     Err(reason) => Err(Refused { envelope, reason }.into()),
                 };
+
                 match result {
                     Ok(()) => Poll::Ready(Ok(())),
                     Err(undelivered) => self.handle_undelivered(undelivered, cx),
@@ -227,17 +230,21 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
             if extras.wait.reservation != Reservation::Idle {
                 return self.poll_reservation(cx);
             }
+
             if extras.wait.timeout.is_zero() {
                 return Poll::Ready(Err(self.fail(SendError::ZeroTimeout)));
             }
+
             attachment = extras.wait.attachment();
         }
+
         let message = self.message.take().expect("`Tell` polled after completion");
         let router = self.route.resolve(&message);
         let envelope = Envelope {
             message,
             attachment,
         };
+
         match self.route.push_cooperative(envelope) {
             Ok(()) => Poll::Ready(Ok(())),
             Err(undelivered) => {
@@ -296,6 +303,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         let Some(extras) = &mut *self.extras else {
             return false;
         };
+
         extras.wait.wait_guard = None;
         let router = extras.router.as_ref();
         router.is_some_and(|router| self.route.reroute(&**router, message))
@@ -331,6 +339,7 @@ impl WaitState {
         if self.yields >= MAX_YIELDS {
             return Poll::Ready(());
         }
+
         self.yields += 1;
         driver.poll_yield_locally(cx)
     }
@@ -346,6 +355,7 @@ impl WaitState {
         if self.deadline.is_none() && self.criticality.is_none() {
             return None;
         }
+
         Some(Arc::new(TellAttachment {
             start_deadline: self.deadline.map(instant_after),
             criticality: self.criticality.unwrap_or_default(),
@@ -365,6 +375,7 @@ impl WaitState {
                 signal,
             )
         });
+
         signal.waker.register(cx.waker());
         if signal.fired.load(Ordering::Acquire) {
             Poll::Ready(())
@@ -432,6 +443,7 @@ impl<M: Send + 'static> Future for Tell<'_, M> {
                 Err(undelivered) => this.handle_undelivered(undelivered, cx),
             };
         }
+
         this.poll_slow(cx)
     }
 }

@@ -37,6 +37,7 @@ pub fn frames(bytes: &[u8]) {
         if let Frame::Packet(packet) = &frame {
             check_batch_round_trip(&packet.body);
         }
+
         let mut encoded = BytesMut::new();
         encode(&frame, &mut encoded);
         assert_eq!(decode(encoded.freeze()), Ok(frame));
@@ -50,6 +51,7 @@ fn check_batch_round_trip(bytes: &[u8]) {
     for message in messages(bytes) {
         message.encode(&mut encoded);
     }
+
     assert!(messages(&encoded).eq(messages(bytes)));
     if let Some(amount) = measure_batch(bytes) {
         assert_eq!(amount.messages, messages(bytes).count() as u64);
@@ -62,6 +64,7 @@ pub fn handshake(mut bytes: &[u8]) {
         true => 0,
         false => u64::from(bytes.get_u8()),
     };
+
     let identity = NodeIdentity {
         versions: ProtocolVersions {
             oldest: 1,
@@ -71,6 +74,7 @@ pub fn handshake(mut bytes: &[u8]) {
         name: "shop-1".parse().expect("valid node name"),
         generation: NodeGeneration::new(1_000, 0, 7),
     };
+
     let rng = ChaCha8Rng::seed_from_u64(step);
     let mut session = Session::new(SessionConfig::default(), identity, step % 2 == 0, rng);
     let mut now = Duration::ZERO;
@@ -79,9 +83,11 @@ pub fn handshake(mut bytes: &[u8]) {
         session.handle(now, input);
         now += Duration::from_millis(step * 10);
         session.handle_timeout(now);
+
         let mut outputs = std::iter::from_fn(|| session.poll_output());
         let is_closed = outputs.any(|output| matches!(output, Output::Close));
         outputs.for_each(drop);
+
         if is_closed {
             return;
         }
@@ -108,6 +114,7 @@ pub fn messages(bytes: &[u8]) {
         channel: Channel::Main,
         is_trusted: false,
     };
+
     let (commands, _receiver) = unbounded_channel();
     let association = Association::new(System::new("fuzz").environment(), config, commands);
     let (decoded, _) =
@@ -134,6 +141,7 @@ mod tests {
         let bytes: Result<Vec<_>, _> = files.map(read_file).collect();
         let mut corpus = bytes.expect("the corpus files are readable");
         corpus.sort();
+
         corpus
     }
 
@@ -144,6 +152,7 @@ mod tests {
         let second = &corpus[random_below(corpus.len())];
         let mut mixed = first[..random_below(first.len() + 1)].to_vec();
         mixed.extend_from_slice(&second[random_below(second.len() + 1)..]);
+
         for _ in 0..random_below(4) {
             let index = random_below(mixed.len());
             let byte = random_below(256) as u8;
@@ -153,20 +162,24 @@ mod tests {
                 .take(1)
                 .for_each(|target| *target = byte);
         }
+
         mixed
     }
 
     #[test]
     fn corpus_and_its_mutations_do_not_panic() {
         type Target = (&'static str, fn(&[u8]));
+
         let targets: [Target; 3] = [
             ("frames", frames),
             ("handshake", handshake),
             ("messages", messages),
         ];
+
         for (name, target) in targets {
             let corpus = corpus(name);
             assert!(corpus.len() >= 25, "{name}: only {} inputs", corpus.len());
+
             corpus.iter().for_each(|bytes| target(bytes));
             let mut rng = ChaCha8Rng::seed_from_u64(7);
             for _ in 0..20_000 {

@@ -99,6 +99,7 @@ impl InboundQueue {
         if self.flush_requests.fetch_add(1, Ordering::AcqRel) > 0 {
             return;
         }
+
         // The waker calls this method again when the mailbox has capacity.
         let waker = Waker::from(Arc::clone(self));
         let cx = &mut Context::from_waker(&waker);
@@ -106,6 +107,7 @@ impl InboundQueue {
             let mut delivery = std::mem::take(&mut *self.delivery.lock());
             while self.deliver_pending(&mut delivery, cx) {}
             *self.delivery.lock() = delivery;
+
             if self.flush_requests.fetch_sub(1, Ordering::AcqRel) == 1 {
                 return;
             }
@@ -118,9 +120,11 @@ impl InboundQueue {
         if delivery.items.is_empty() {
             self.buffer.lock().swap_queue(&mut delivery.items);
         }
+
         if self.is_discarded.load(Ordering::Relaxed) {
             return self.discard_pending(delivery);
         }
+
         let mut delivered = Credit::ZERO;
         while let Some(item) = delivery.items.front_mut() {
             if let QueueItem::Messages(batch) = item {
@@ -131,13 +135,16 @@ impl InboundQueue {
             }
             delivery.items.pop_front();
         }
+
         if delivered == Credit::ZERO {
             return false;
         }
+
         let should_grant = self.buffer.lock().record_delivered(delivered);
         if should_grant {
             self.send_grant(self.handled_count());
         }
+
         delivery.items.is_empty()
     }
 
@@ -153,10 +160,12 @@ impl InboundQueue {
             let Poll::Ready(reserved) = self.reserve(reservation, cx) else {
                 break;
             };
+
             self.actor
                 .deliver(self, message, batch, reservation, reserved);
             delivered.add_message(size);
         }
+
         batch.bytes.advance(delivered.bytes as usize);
         delivered
     }
@@ -173,6 +182,7 @@ impl InboundQueue {
             *reservation = Reservation::AlwaysWait;
             return self.actor.poll_reserve(reservation, cx);
         }
+
         reserved
     }
 
@@ -188,6 +198,7 @@ impl InboundQueue {
         let count = dropped.sum();
         self.association
             .record_lost(&self.recipient(), &DeadLetterReason::NodeLost, count);
+
         !is_empty
     }
 
@@ -207,6 +218,7 @@ impl InboundQueue {
             // The peer was lost since this queue was created, and has reset its counters.
             return;
         }
+
         let grant = self.buffer.lock().grant(handled);
         let header = Header::Credit(self.export_id, grant);
         self.association.send(Packet::new(header, Bytes::new()));
@@ -226,6 +238,7 @@ impl InboundQueue {
             .and_then(|metadata| metadata.reply_id)
             .map(NonZeroU64::get);
         scope.loss_count = batch.loss_count;
+
         let (message, mut scope) = scope.decode_with(body, decode);
         let inner = metadata
             .map(|metadata| metadata.into_attachment(batch.sent_at, scope.attachment.take()));
@@ -233,6 +246,7 @@ impl InboundQueue {
             Some(trace) => Some(with_cause(Cause::Detached(trace), inner)),
             None => inner,
         };
+
         match message {
             Ok(()) => attachment,
             Err(error) => {
@@ -250,6 +264,7 @@ impl InboundQueue {
         if let Some(attachment) = &envelope.attachment {
             attachment.on_refused(reason);
         }
+
         let dead_letters = &self.association.environment.dead_letters;
         let path = || self.actor.any_actor().path();
         let variant = std::any::type_name::<M>();
@@ -322,6 +337,7 @@ impl AnyInboundQueue for InboundQueue {
         if self.actor.is_remote() {
             return;
         }
+
         match mode {
             StopMode::Graceful => self.actor.any_actor().stop(),
             StopMode::Kill => self.actor.any_actor().kill(),
@@ -384,12 +400,14 @@ impl<M: Message> ErasedActorRef for ActorRef<M> {
             message = Some(codec::read(bytes)?);
             Ok(())
         });
+
         let Some(message) = message else {
             let dead_letters = &queue.association.environment.dead_letters;
             let path = || self.path();
             dead_letters.record::<M>(path, "", DeadLetterReason::Lost, None);
             return self.inner().release(reservation);
         };
+
         let envelope = Envelope {
             message,
             attachment,
@@ -398,6 +416,7 @@ impl<M: Message> ErasedActorRef for ActorRef<M> {
             Ok(()) => self.inner().push_reserved(reservation, envelope),
             Err(reason) => Err(Refused { envelope, reason }.into()),
         };
+
         if let Err(Undelivered::Refused(refused)) = pushed {
             queue.record_dead_letter(refused);
         }

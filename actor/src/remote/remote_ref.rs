@@ -54,6 +54,7 @@ impl RemoteRef {
         let mut scope = CodecScope::new(&self.association);
         scope.attachment = attachment.cloned();
         let tracer = &self.association.environment.tracer;
+
         // A message that was relayed or buffered keeps the context of its original sender.
         let trace = match attachment.and_then(|attachment| attachment.cause()) {
             Some(Cause::Detached(trace)) => Some(*trace),
@@ -61,6 +62,7 @@ impl RemoteRef {
             None => tracer.current(),
         };
         scope.descriptors.extend(trace.map(Descriptor::Trace));
+
         scope
     }
 
@@ -82,6 +84,7 @@ impl RemoteRef {
                 return Err(RefusalReason::ClosurePanicked);
             }
         };
+
         self.association.mark_replies_sent(&scope.descriptors);
         let metadata = attachment.map(|attachment| {
             MessageMetadata::new(&**attachment, scope.ask_reply_id, self.environment())
@@ -94,13 +97,16 @@ impl RemoteRef {
             descriptors: &scope.descriptors,
             is_reliable: self.is_reliable,
         };
+
         let notify_link = || {
             self.association
                 .send_command(LinkCommand::BatchReady(Arc::clone(&self.import)))
         };
+
         if let Some(Err(unsent)) = self.import.enqueue(&message, notify_link) {
             self.association.fail_unsent(unsent);
         }
+
         Ok(())
     }
 
@@ -109,6 +115,7 @@ impl RemoteRef {
         if self.import.is_terminated() {
             return;
         }
+
         // Later messages must not join an earlier batch and overtake the stop request.
         self.import.seal_batch();
         let header = Header::Stop(self.import.export_id, mode);

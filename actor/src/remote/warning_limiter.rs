@@ -48,10 +48,12 @@ impl<K: Ord> WarningLimiter<K> {
     pub fn admit_key(&mut self, key: K) -> Option<u64> {
         let now = Instant::now();
         self.admitted_at.retain(|_, at| now - *at < self.interval);
+
         if self.admitted_at.len() >= MAX_KEYS || self.admitted_at.contains_key(&key) {
             self.suppressed += 1;
             return None;
         }
+
         self.admitted_at.insert(key, now);
         Some(mem::take(&mut self.suppressed))
     }
@@ -90,8 +92,10 @@ mod tests {
         assert_eq!(warnings.admit_key(0), Some(0));
         assert_eq!(warnings.admit_key(0), None);
         assert_eq!(warnings.admit_key(1), Some(1));
+
         let flood = (2..1_000).filter_map(|key| warnings.admit_key(key));
         assert_eq!(flood.count(), MAX_KEYS - 2);
+
         sleep(DEFAULT_INTERVAL).await;
         assert_eq!(warnings.admit_key(0), Some(1_000 - MAX_KEYS as u64));
     }
@@ -100,6 +104,7 @@ mod tests {
     async fn delayed_limiter_admits_after_an_interval_or_a_reset() {
         let mut warnings = WarningLimiter::default().delayed();
         assert_eq!(warnings.admit(), None);
+
         sleep(DEFAULT_INTERVAL).await;
         assert_eq!(warnings.admit(), Some(1));
         assert!(warnings.reset());

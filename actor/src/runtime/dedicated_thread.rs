@@ -32,12 +32,14 @@ pub(super) fn run_on_thread(
         let _entered = handle.enter();
         block_on(task);
     })?;
+
     let guard = KillOnDrop(Some(cell));
     runtime.spawn(async move {
         // Nothing is ever sent, so this returns an error when the thread exits.
         drop(exit_rx.await);
         guard.disarm();
     });
+
     Ok(())
 }
 
@@ -66,6 +68,7 @@ fn block_on(task: impl Future<Output = ()>) {
         thread: thread::current(),
         notified: AtomicBool::new(false),
     });
+
     let waker = Waker::from(Arc::clone(&thread_waker));
     let mut task = pin!(task);
     while task

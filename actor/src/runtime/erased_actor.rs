@@ -134,6 +134,7 @@ impl<A: Actor> ErasedActor for TypedState<A> {
         let released = ctx.cell.mailbox.release_batch();
         ctx.cell.header.stats.dequeued.add(released);
         ctx.cell.dead_letter_dequeued(ctx.batch.take_all());
+
         let stash = ctx.take_stash();
         ctx.cell.dead_letter_dequeued(stash);
     }

@@ -58,6 +58,7 @@ impl<F: Future<Output = ActorResult>> Future for Interruptible<'_, F> {
             None if core.current.span.is_none() => this.hook.poll(cx),
             deadline => core.poll_in_scope(this.hook, deadline, cx),
         };
+
         match polled {
             Poll::Ready(output) => Poll::Ready(Ok(output)),
             Poll::Pending => core.on_pending(cx).map(Err),
@@ -75,6 +76,7 @@ impl TaskCore {
         if self.current.has_suspended {
             attachment.on_resume(environment);
         }
+
         attachment.deadline(environment)
     }
 
@@ -112,12 +114,14 @@ fn poll_control(
     if let Some(attachment) = attachment {
         attachment.on_poll_end(&HandlerStatus::Pending);
     }
+
     // Register the waker before checking the flags, so that no wakeup is lost.
     cell.register_waker(cx);
     let header = cell.header();
     if header.has_flag(flag::CHILD_EVENTS) {
         handle_child_events(cell);
     }
+
     let interrupt = if header.has_flag(flag::KILL) {
         Interrupt::Killed
     } else if header.has_flag(flag::FORCE_HALT) {
@@ -131,9 +135,11 @@ fn poll_control(
     } else {
         return Poll::Pending;
     };
+
     // Attribute the effects of dropping the hook, such as dropping its reply, to this poll.
     if let Some(attachment) = attachment {
         attachment.on_resume(cell.environment());
     }
+
     Poll::Ready(interrupt)
 }

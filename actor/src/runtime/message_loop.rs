@@ -104,6 +104,7 @@ impl<A: Actor> ActorTask<A> {
             if self.typed.ctx.self_stop == Some(SelfStop::Immediate) {
                 return Exit::Finished;
             }
+
             'next: loop {
                 let event = 'message: {
                     // The block keeps `next` out of the future's state across the handler's await.
@@ -114,6 +115,7 @@ impl<A: Actor> ActorTask<A> {
                             LoopItem::Event(event) => break 'message event,
                         }
                     };
+
                     let handler = match &mut self.typed.instance {
                         Some(actor) => actor.handle(message, &mut self.typed.ctx),
                         None => {
@@ -122,21 +124,27 @@ impl<A: Actor> ActorTask<A> {
                             return Exit::Killed;
                         }
                     };
+
                     let result = interruptible(&mut self.core, handler).await;
                     if let Err(exit) = check_hook_result(&*self.core.cell, result) {
                         return exit;
                     }
+
                     self.core.current.complete(&mut self.typed.ctx);
                     self.typed.ctx.cell.header.stats.record_handled();
+
                     if self.typed.ctx.self_stop == Some(SelfStop::Immediate) {
                         return Exit::Finished;
                     }
+
                     let origin = &self.typed.ctx.cell.header.environment.origin;
                     if !self.core.current.time_slice.record_message(origin) {
                         continue 'next;
                     }
+
                     LoopEvent::Yield
                 };
+
                 if let Err(exit) = self.lifecycle().handle_event(event).await {
                     return exit;
                 }
@@ -153,6 +161,7 @@ impl<A: Actor> ActorTask<A> {
                 self.core.current.wakeup_armed = false;
                 return Poll::Ready(LoopItem::Event(LoopEvent::Control(None)));
             }
+
             let envelope = if self.typed.ctx.has_due_timers()
                 && let Some(tick) = self.typed.ctx.next_tick()
             {
@@ -176,10 +185,12 @@ impl<A: Actor> ActorTask<A> {
                     MailboxPoll::Event(event) => return Poll::Ready(LoopItem::Event(event)),
                 }
             };
+
             let Envelope {
                 message,
                 attachment,
             } = envelope;
+
             let decision = match self.core.current.admit(attachment, &mut self.typed.ctx) {
                 Ok(decision) => decision,
                 Err(expired) => {
@@ -188,6 +199,7 @@ impl<A: Actor> ActorTask<A> {
                     continue;
                 }
             };
+
             self.core.current.set_variant::<A>(&message);
             return Poll::Ready(match decision {
                 StartDecision::InjectFault => LoopItem::Event(LoopEvent::InjectFault),
@@ -207,6 +219,7 @@ impl<A: Actor> ActorTask<A> {
         if !self.core.current.time_slice.is_new() {
             return None;
         }
+
         let cell = &self.typed.ctx.cell;
         let batch = &self.typed.ctx.batch;
         let dequeued = &cell.header.stats.dequeued;
@@ -214,6 +227,7 @@ impl<A: Actor> ActorTask<A> {
         self.core.start_sampling(&cell.header, 0);
         dequeued.record_started();
         self.core.current.wakeup_armed = true;
+
         Some(envelope)
     }
 
@@ -224,6 +238,7 @@ impl<A: Actor> ActorTask<A> {
             true => None,
             false => Some(ready!(poll_budget(cx))),
         };
+
         let dequeued = &self.typed.ctx.cell.header.stats.dequeued;
         let received = if self.core.current.time_slice.is_busy() {
             self.typed
@@ -238,8 +253,10 @@ impl<A: Actor> ActorTask<A> {
                 Poll::Pending => return self.poll_empty(cx),
             }
         };
+
         consume_budget(budget);
         self.start_sampling();
+
         Poll::Ready(match received {
             Received::Message(envelope) => {
                 self.typed.ctx.cell.header.stats.dequeued.record_started();
@@ -291,6 +308,7 @@ impl<A: Actor> ActorTask<A> {
         let header = &self.typed.ctx.cell.header;
         self.core.sampler.end_slice(&header.stats);
         self.core.current.time_slice = TimeSlice::default();
+
         // Check the flags after parking, so that no wakeup is lost.
         match header.has_flag(CONTROL_FLAGS) {
             true => Poll::Ready(()),
@@ -303,11 +321,14 @@ impl<A: Actor> ActorTask<A> {
         if self.poll_idle().is_ready() {
             return Poll::Ready(MailboxPoll::Retry);
         }
+
         let ctx = &mut self.typed.ctx;
         if ctx.self_stop != Some(SelfStop::Passivate) || ctx.stash_len() > 0 {
             return Poll::Pending;
         }
+
         ready!(ctx.poll_tasks_finished(cx));
+
         // The last task may have just queued its result.
         Poll::Ready(match ctx.cell.mailbox.len_and_capacity().0 {
             0 => MailboxPoll::Event(LoopEvent::Passivate),
@@ -338,27 +359,35 @@ impl<'a> Lifecycle<'a> {
             }
             LoopEvent::Drained => return Err(Exit::Stopped),
         };
+
         if self.core.cell.header().has_flag(flag::KILL) {
             return Err(Exit::Killed);
         }
+
         self.start_sampling();
+
         // Like a dequeued message, a dequeued signal is handled before later control flags.
         if let Some(signal) = signal {
             self.deliver_signal(*signal).await?;
         }
+
         let header = self.core.cell.header();
         if header.has_flag(flag::HALT) {
             return Err(Exit::Halted { forced: false });
         }
+
         if header.has_flag(flag::CHILD_EVENTS) {
             handle_child_events(&*self.core.cell);
         }
+
         if header.clear_flags(flag::PASSIVATE) != 0 {
             self.actor.passivate();
         }
+
         if header.clear_flags(flag::TIMER) != 0 {
             self.actor.fire_timers();
         }
+
         if header.has_flag(flag::SIGNALS) {
             while let Some(signal) = next_signal(&*self.core.cell)? {
                 self.deliver_signal(signal).await?;
@@ -367,6 +396,7 @@ impl<'a> Lifecycle<'a> {
             // Only this task sets the flag.
             self.core.cell.header().clear_flags(flag::SIGNALS);
         }
+
         if self
             .core
             .current
@@ -375,6 +405,7 @@ impl<'a> Lifecycle<'a> {
         {
             self.yield_time_slice().await;
         }
+
         Ok(())
     }
 
@@ -385,9 +416,11 @@ impl<'a> Lifecycle<'a> {
         let result = interruptible(self.core, hook).await;
         self.core.current.recorder.end_handler();
         check_hook_result(&*self.core.cell, result)?;
+
         if self.actor.self_stop() == Some(SelfStop::Immediate) {
             return Err(Exit::Finished);
         }
+
         Ok(())
     }
 
@@ -432,6 +465,7 @@ impl<'a> Lifecycle<'a> {
         {
             return Poll::Ready(());
         }
+
         self.core.sampler.end_slice(&header.stats);
         let poll = self.core.poll_yield(cx);
         self.start_time_slice();
@@ -551,6 +585,7 @@ impl CurrentMessage {
         let Some(attachment) = attachment else {
             return Ok(StartDecision::Proceed);
         };
+
         match attachment.on_start(ctx.instance) {
             decision @ (StartDecision::Expired | StartDecision::Stale) => Err(ExpiredMessage {
                 decision,
@@ -587,9 +622,11 @@ impl CurrentMessage {
     fn complete<A: Actor>(&mut self, ctx: &mut behavior::Context<A>) {
         self.variant = None;
         self.recorder.end_handler();
+
         if self.span.is_some() {
             self.close_span();
         }
+
         if let Some(attachment) = self.report_status(&HandlerStatus::Handled) {
             ctx.on_message_end(attachment);
         }
@@ -625,12 +662,14 @@ impl ExpiredMessage {
             decision,
             attachment,
         } = self;
+
         let (refusal, reason) = match decision {
             StartDecision::Stale => (RefusalReason::Stopped, DeadLetterReason::Stale),
             StartDecision::Proceed | StartDecision::Expired | StartDecision::InjectFault => {
                 (RefusalReason::Expired, DeadLetterReason::Expired)
             }
         };
+
         let attachment = Some(attachment);
         cell.dead_letter(
             Envelope {

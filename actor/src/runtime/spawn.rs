@@ -244,10 +244,12 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
             let Instance::Ready(actor) = self.factory.create() else {
                 unreachable!("a value is taken only once");
             };
+
             let cell = self.launch(FirstStart::Done(actor))?;
             record_spawn(&cell.header);
             return Ok(cell);
         }
+
         let (ready, started) = oneshot::channel();
         let cell = self.launch(FirstStart::Reported(ready))?;
         StartupGuard {
@@ -255,9 +257,11 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
             started,
         }
         .await?;
+
         if is_trivial {
             (cell.header.environment.unawaited_spawns).store(0, Ordering::Relaxed);
         }
+
         Ok(cell)
     }
 
@@ -295,6 +299,7 @@ impl SpawnOptions {
             traced: parent.header().environment.tracer.is_enabled(),
             is_keyed: false,
         };
+
         Self {
             parent,
             strategy,
@@ -317,6 +322,7 @@ impl SpawnOptions {
         };
         let cell = ActorCell::new(policy, self.take_header()?, describe);
         attach_to_parent(&self.parent, self.strategy, &cell.to_any_cell())?;
+
         Ok(cell)
     }
 
@@ -348,6 +354,7 @@ impl SpawnOptions {
             return run_on_thread(runtime, cell, task)
                 .map_err(|error| SpawnError::Thread(Arc::new(error)));
         }
+
         spawn_task(runtime, cell.header(), task);
         Ok(())
     }
@@ -393,9 +400,11 @@ where
         traced: false,
         is_keyed: false,
     };
+
     let header = CellHeader::new("user".into(), None, Arc::clone(environment), spec);
     *header.links().children.lock() = Some(Box::new(Children::new(strategy)));
     let cell = ActorCell::new(MailboxPolicy::default(), header, A::describe);
+
     // The root holds the environment, so a strong reference here would form a cycle and leak a
     // system that is dropped before it is used.
     let root = Arc::downgrade(&cell);
@@ -405,6 +414,7 @@ where
         let task = new_task(&cell, factory, FirstStart::Reported(ready), false);
         spawn_task(runtime, &cell.header, task);
     });
+
     cell
 }
 
@@ -422,9 +432,11 @@ fn attach_to_parent(
     let is_first = parent.header().links().children.lock().is_none();
     let mut initial_strategy = is_first.then(strategy);
     let mut slot = parent.header().links().children.lock();
+
     if parent.header().has_flag(flag::CLOSING | flag::FINALIZING) {
         return Err(SpawnError::ShuttingDown);
     }
+
     let children = slot.get_or_insert_with(|| {
         Box::new(Children::new(initial_strategy.take().unwrap_or_default()))
     });
@@ -449,9 +461,11 @@ impl Future for StartupGuard {
         started
             .map_err(|_| SpawnError::Stopped)?
             .map_err(SpawnError::Failed)?;
+
         if let Some(cell) = self.cell.take() {
             record_spawn(cell.header());
         }
+
         Poll::Ready(Ok(()))
     }
 }
@@ -630,6 +644,7 @@ impl<A: Actor> Context<A> {
                 None
             }
         };
+
         // The old strategy holds a user closure, so it is dropped after the lock is released.
         drop(slot);
         drop(previous);

@@ -125,6 +125,7 @@ impl<A: Actor> ActorTask<A> {
             FirstStart::Done(instance) => (ActorState::Running, None, Some(instance)),
         };
         cell.header.stats.set_state(state);
+
         Self {
             core: TaskCore::new(cell.to_any_cell(), ready, activity),
             typed: TypedState {
@@ -159,9 +160,11 @@ impl<A: Actor> ActorTask<A> {
                     {
                         break 'instance exit;
                     }
+
                     if let Err(exit) = actor_task.start_instance(&mut factory).await {
                         break 'instance exit;
                     }
+
                     match AssertUnwindSafe(actor_task.run_message_loop())
                         .catch_unwind()
                         .await
@@ -170,6 +173,7 @@ impl<A: Actor> ActorTask<A> {
                         Err(payload) => Exit::Failed(Failure::from_panic(payload)),
                     }
                 };
+
                 if actor_task.lifecycle().handle_exit(exit).await.is_break() {
                     return;
                 }
@@ -189,6 +193,7 @@ impl<A: Actor> ActorTask<A> {
                 Instance::Pending(construction) => Some(construction),
             }),
         };
+
         self.lifecycle().start(origin)
     }
 }
@@ -217,6 +222,7 @@ impl TaskCore {
             // A pending passivation request was meant for the previous instance.
             header.clear_flags(flag::PASSIVATE);
         }
+
         header.stats.set_state(ActorState::Starting);
         self.current.recorder.set_name("started");
         catch_panic(factory).map(|construction| InstanceOrigin::Created {
@@ -233,15 +239,19 @@ impl<'a> Lifecycle<'a> {
         if header.stats.state() != ActorState::Passivated {
             return Poll::Ready(Ok(()));
         }
+
         // Register the waker before checking the flags, so that no wakeup is lost.
         self.core.cell.register_waker(cx);
         self.core.sampler.end_slice(&header.stats);
+
         if header.has_flag(flag::KILL) {
             return Poll::Ready(Err(Exit::Killed));
         }
+
         if header.has_flag(flag::HALT) {
             return Poll::Ready(Err(Exit::Halted { forced: false }));
         }
+
         let has_work = self.actor.batch_len() > 0 || ready!(self.actor.poll_has_work(cx));
         Poll::Ready(has_work.then_some(()).ok_or(Exit::Stopped))
     }
@@ -268,6 +278,7 @@ impl<'a> Lifecycle<'a> {
         if self.core.ready.is_none() && !was_passivated {
             self.core.current.recorder.start_handler("started");
         }
+
         // A single future, so that user futures are also created and dropped inside `catch_unwind`.
         let started = async {
             if let Some(construction) = construction {
@@ -276,9 +287,11 @@ impl<'a> Lifecycle<'a> {
                     return Ok(Err(failure));
                 }
             }
+
             let hook = self.actor.started().ok_or(Interrupt::Killed)?;
             interruptible(self.core, hook).await
         };
+
         match AssertUnwindSafe(started).catch_unwind().await {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(failure))) => return Err(Exit::StartFailed(failure)),
@@ -290,10 +303,12 @@ impl<'a> Lifecycle<'a> {
             }
             Err(payload) => return Err(Exit::StartFailed(Failure::from_panic(payload))),
         }
+
         self.core.current.recorder.end_handler();
         if let Some(ready) = self.core.ready.take() {
             drop(ready.send(Ok(())));
         }
+
         // Even the first start that succeeds is one if a failure or a group restart came before it.
         let is_restart = !was_passivated && !self.actor.is_first_instance();
         let header = self.core.cell.header();
@@ -302,6 +317,7 @@ impl<'a> Lifecycle<'a> {
             header.stats.restarts.fetch_add(1, Ordering::Relaxed);
             notify_parent(header, ChildEventKind::Restarted);
         }
+
         header.stats.set_state(ActorState::Running);
         Ok(())
     }
@@ -315,6 +331,7 @@ impl<'a> Lifecycle<'a> {
                 .header()
                 .stats
                 .set_state(ActorState::Restarting);
+
             match self.resolve_exit(exit).await {
                 AfterExit::Start => self.prepare_next_instance(),
                 AfterExit::Resume => self.core.cell.header().stats.set_state(ActorState::Running),
@@ -323,6 +340,7 @@ impl<'a> Lifecycle<'a> {
                     return ControlFlow::Break(());
                 }
             }
+
             ControlFlow::Continue(())
         })
     }
@@ -334,6 +352,7 @@ impl<'a> Lifecycle<'a> {
         if let Some(ready) = self.core.ready.take_if(|_| !is_halted) {
             return self.handle_failed_first_start(exit, ready).await;
         }
+
         match exit {
             // The root has no supervisor, so its failure stops the system.
             Exit::Failed(failure) | Exit::StartFailed(failure) | Exit::Escalated(failure)
@@ -375,9 +394,11 @@ impl<'a> Lifecycle<'a> {
                 let is_self_stopping = self.is_self_stopping();
                 self.stop_instance((!forced).then_some(StopReason::Stopped))
                     .await;
+
                 if is_self_stopping {
                     return AfterExit::Terminate(StopReason::Finished);
                 }
+
                 self.wait_for_restart(RestartWait::Supervisor, StopReason::Stopped)
                     .await
             }
@@ -389,15 +410,18 @@ impl<'a> Lifecycle<'a> {
         if self.stop_instance(Some(StopReason::Finished)).await {
             return self.join_group_restart_passivated().await;
         }
+
         // Stopping the instance canceled the grace timer of any stop requested in the meantime.
         if self.core.cell.header().has_flag(flag::STOP) {
             start_grace_period(&self.core.cell, StopStage::Stopping, 0);
         }
+
         self.core
             .cell
             .header()
             .stats
             .set_state(ActorState::Passivated);
+
         AfterExit::Start
     }
 
@@ -408,6 +432,7 @@ impl<'a> Lifecycle<'a> {
             .cell
             .header()
             .clear_flags(flag::HALT | flag::FORCE_HALT);
+
         let next = self
             .wait_for_restart(RestartWait::Supervisor, StopReason::Stopped)
             .await;
@@ -419,6 +444,7 @@ impl<'a> Lifecycle<'a> {
                 .stats
                 .set_state(ActorState::Passivated);
         }
+
         next
     }
 
@@ -429,9 +455,11 @@ impl<'a> Lifecycle<'a> {
         };
         let next = self.terminate(reason.clone(), false).await;
         self.finalize(&reason);
+
         if let StopReason::Failed(failure) = reason {
             drop(ready.send(Err(failure)));
         }
+
         next
     }
 
@@ -446,6 +474,7 @@ impl<'a> Lifecycle<'a> {
             .stats
             .failed
             .fetch_add(1, Ordering::Relaxed);
+
         let stop_reason = StopReason::Failed(failure.clone());
         self.report_failure(failure, stop_reason, health).await
     }
@@ -460,6 +489,7 @@ impl<'a> Lifecycle<'a> {
         let resumable = health == InstanceHealth::Resumable;
         let graceful = resumable || health == InstanceHealth::Stoppable;
         let hook_reason = graceful.then(|| stop_reason.clone());
+
         let header = self.core.cell.header();
         let stopping = self.is_self_stopping() || header.has_flag(flag::STOP);
         let event = ChildEventKind::Failed {
@@ -468,6 +498,7 @@ impl<'a> Lifecycle<'a> {
             stopping,
         };
         notify_parent(header, event);
+
         // An actor that is already stopping still waits for the decision, because it may be resumed
         // to drain its mailbox.
         let stop_mask = if stopping { 0 } else { flag::STOP };
@@ -487,6 +518,7 @@ impl<'a> Lifecycle<'a> {
             }
             ControlEvent::Halt => RestartWait::Supervisor,
         };
+
         self.core.cell.header().set_flags(flag::RECOVERING);
         let wait = match self.stop_instance(hook_reason).await {
             true => RestartWait::Supervisor,
@@ -516,6 +548,7 @@ impl<'a> Lifecycle<'a> {
                     None
                 }
             };
+
             wait = match wait_for_command(&*self.core.cell, flag::STOP, deadline).await {
                 ControlEvent::TimedOut | ControlEvent::Command(Command::Resume) => {
                     return AfterExit::Start;
@@ -556,10 +589,13 @@ impl<'a> Lifecycle<'a> {
         self.actor.clear_instance_state();
         self.actor.unstash_all();
         stop_children(&*self.core.cell).await;
+
         if !self.actor.has_instance() {
             return is_halted;
         }
+
         self.core.current.recorder.set_name("stopped");
+
         // The grace period also covers the destructor, which may block, as on a stalled disk.
         start_grace_period(&self.core.cell, StopStage::Halting, 0);
         if let Some(reason) = reason {
@@ -567,6 +603,7 @@ impl<'a> Lifecycle<'a> {
                 let hook = self.actor.stopped(reason).ok_or(Interrupt::Killed)?;
                 interruptible(self.core, hook).await
             };
+
             let outcome = AssertUnwindSafe(stopped).catch_unwind().await;
             if let Ok(Ok(Err(failure))) | Err(failure) = outcome.map_err(Failure::from_panic) {
                 tracing::error!(
@@ -574,8 +611,10 @@ impl<'a> Lifecycle<'a> {
                     "actor's `stopped` hook failed"
                 );
             }
+
             self.actor.clear_instance_state();
         }
+
         suppress_panic(|| self.actor.drop_instance());
         termination::cancel_grace_timer(&*self.core.cell);
         self.core.cell.header().clear_flags(flag::FORCE_HALT);
@@ -592,6 +631,7 @@ impl<'a> Lifecycle<'a> {
         self.actor.next_instance();
         let mut children = self.core.cell.header().links().children.lock();
         self.core.cell.header().clear_flags(flag::CLOSING);
+
         if let Some(children) = children.as_mut() {
             children.reopen();
         }
@@ -612,17 +652,21 @@ impl<'a> Lifecycle<'a> {
             | Exit::Killed
             | Exit::Halted { .. } => (HandlerStatus::Killed, DeadLetterReason::Killed),
         };
+
         if let (Some(span), HandlerStatus::Failed(failure)) =
             (self.core.current.span.take(), &status)
         {
             span.record("otel.status_description", tracing::field::display(failure));
         }
+
         let Some(variant) = self.core.current.variant.take() else {
             return;
         };
+
         if let Some(attachment) = self.core.current.report_status(&status) {
             self.actor.on_message_end(attachment);
         }
+
         let header = self.core.cell.header();
         let sink = &header.environment.dead_letters;
         let message_type = self.actor.message_type();
@@ -634,6 +678,7 @@ impl<'a> Lifecycle<'a> {
         self.actor.unwatch_all();
         self.core.sampler.end_slice(&self.core.cell.header().stats);
         self.dead_letter_remaining();
+
         if !finalize(&*self.core.cell, reason) {
             // If the actor was abandoned, it has now terminated after all.
             let header = self.core.cell.header();

@@ -95,10 +95,12 @@ fn decide_restart(
         history.attempt = 0;
         history.previous_delay = None;
     }
+
     // Otherwise a child whose start fails slowly would neither run nor escalate.
     let has_started = health != InstanceHealth::RestartFailed;
     let is_outside_window =
         |at: &Duration| has_started && now.saturating_sub(*at) >= strategy.window;
+
     // Without a limit, only the most recent restart needs to be kept.
     let unlimited = strategy.max_restarts == u32::MAX;
     while history
@@ -108,6 +110,7 @@ fn decide_restart(
     {
         history.restarts.pop_front();
     }
+
     if history.restarts.len() >= strategy.max_restarts as usize {
         let directive = match strategy.independent {
             true => Directive::Stop,
@@ -115,12 +118,14 @@ fn decide_restart(
         };
         return (directive, history);
     }
+
     let delay = strategy
         .backoff
         .delay(history.attempt, history.previous_delay, jitter);
     history.restarts.push_back(now);
     history.attempt = history.attempt.saturating_add(1);
     history.previous_delay = Some(delay);
+
     (Directive::Restart { delay }, history)
 }
 
@@ -151,6 +156,7 @@ mod tests {
             assert!(matches!(directive, Directive::Restart { .. }));
             history = next;
         }
+
         assert_eq!(history.restart_count(), 1);
     }
 
@@ -164,10 +170,13 @@ mod tests {
                 matches!(directive, Directive::Restart { .. }),
                 "{directive:?}"
             );
+
             history = next;
         }
+
         let (directive, _) = decide(&strategy, history.clone(), &error(), seconds(9), 0.5);
         assert_eq!(directive, Directive::Escalate);
+
         let (directive, _) = decide(&strategy, history.clone(), &error(), seconds(10), 0.5);
         assert!(
             matches!(directive, Directive::Restart { .. }),
@@ -195,6 +204,7 @@ mod tests {
             .intensity(10, seconds(1_000))
             .reset_backoff_after(seconds(100))
             .backoff(backoff);
+
         let mut history = RestartHistory::default();
         let mut delays = Vec::new();
         for at in [0, 1, 3, 107] {
@@ -202,9 +212,11 @@ mod tests {
             let Directive::Restart { delay } = directive else {
                 panic!("{directive:?}")
             };
+
             delays.push(delay.as_secs());
             history = next;
         }
+
         assert_eq!(delays, [1, 2, 4, 1]);
     }
 

@@ -218,6 +218,7 @@ impl Strategy {
         let Some(decider) = &self.decider else {
             return OnFailure::default();
         };
+
         crate::failure::catch_panic(|| decider(failure)).unwrap_or_else(|panic| {
             tracing::error!(
                 failure = %panic,

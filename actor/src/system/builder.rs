@@ -155,6 +155,7 @@ impl SystemBuilder {
             }
             seed
         });
+
         let stop_grace = self.stop_grace;
         let kill_grace = self.kill_grace;
         let mut environment = Environment::new(
@@ -165,6 +166,7 @@ impl SystemBuilder {
             self.spawner,
             self.thresholds,
         );
+
         environment.wall_clock = self.wall_clock;
         environment.tracer = self.tracer;
         environment.shutdown_on_fatal_error = self.shutdown_on_fatal_error;

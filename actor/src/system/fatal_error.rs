@@ -34,15 +34,18 @@ impl System {
             }
             environment.fatal.replace(Some(failure.clone()));
         }
+
         let next = match environment.shutdown_on_fatal_error {
             true => "shutting down the system",
             false => "the system keeps running because `shutdown_on_fatal_error` is disabled",
         };
+
         tracing::error!(
             system = self.name(),
             failure = format_args!("{failure:#}"),
             "fatal error; {next}"
         );
+
         if environment.shutdown_on_fatal_error
             && let Some(runtime) = environment.runtime()
         {
@@ -65,6 +68,7 @@ impl System {
                 system.fail(failure.wrap(message));
             }
         };
+
         if let Some(runtime) = self.environment().runtime() {
             self.environment().spawner.spawn(runtime, Box::pin(watch));
         }

@@ -70,6 +70,7 @@ impl System {
             let Some(runtime) = self.environment().runtime() else {
                 return Ok(());
             };
+
             let (mut result, first_call) = {
                 let mut shutdown = self.environment().shutdown.lock();
                 match &shutdown.result {
@@ -82,6 +83,7 @@ impl System {
                     }
                 }
             };
+
             // Spawn outside the lock: a runtime that is shutting down drops the task immediately,
             // and with it the user's hooks.
             if let Some((sender, hooks)) = first_call {
@@ -94,6 +96,7 @@ impl System {
                     }),
                 );
             }
+
             // An error means that the runtime is shutting down and has dropped the shutdown task.
             let _ = result.wait_for(Option::is_some).await;
             result.get().unwrap_or(Ok(()))
@@ -123,6 +126,7 @@ impl System {
             if let Either::Left((Err(error), _)) = select(signal, terminated).await {
                 tracing::error!(%error, "failed to listen for shutdown signals; shutting down now");
             }
+
             self.shutdown().await
         })
     }
@@ -135,14 +139,17 @@ impl System {
                 .failed_hooks
                 .extend(run_phase(phase, &mut hooks, spawner).await);
         }
+
         AnyActor::stop(Arc::clone(self.root()) as _);
         let reason = self.terminated().await;
         error
             .failed_hooks
             .extend(run_phase(ShutdownPhase::Close, &mut hooks, spawner).await);
         error.failure = reason.failure().cloned();
+
         let abandoned = self.environment().abandoned.lock().clone();
         error.abandoned = abandoned.into_iter().map(|(_, path)| path).collect();
+
         if error.failure.is_none() && error.abandoned.is_empty() && error.failed_hooks.is_empty() {
             Ok(())
         } else {
@@ -160,6 +167,7 @@ async fn wait_for_signal() -> std::io::Result<()> {
     let terminate = pin!(terminate.recv());
     let interrupt = pin!(interrupt.recv());
     select(terminate, interrupt).await;
+
     Ok(())
 }
 

@@ -92,6 +92,7 @@ impl Faults {
         let mut schedule = self.0.lock();
         let n = schedule.message_count;
         schedule.message_count -= 1;
+
         if let Some(fault) = fault {
             schedule.faults.insert(n, fault);
         }
@@ -182,6 +183,7 @@ impl<M: Send + 'static> FaultyRef<M> {
                         dead_letter(&*target, reason.dead_letter_reason(), envelope.message);
                     }
                 });
+
                 Ok(())
             }
         }

@@ -114,6 +114,7 @@ impl<M: Send + 'static> Probe<M> {
             Ok(actor) => actor,
             Err(error) => panic!("failed to spawn the probe `{name}`: {error}"),
         };
+
         Self {
             actor,
             events: Mutex::new(receiver),

@@ -29,9 +29,11 @@ pub fn run<T>(seed: u64, test: impl AsyncFnOnce(System) -> T) -> T {
         let system = System::builder("test").seed(bytes);
         let system = system.wall_clock(move || wall_time(started_at)).build();
         let result = test(system.clone()).await;
+
         if let Err(error) = system.shutdown().await {
             panic!("the system failed to shut down cleanly (seed {seed}): {error}");
         }
+
         result
     })
 }
@@ -45,6 +47,7 @@ pub(super) fn wall_time(started_at: Instant) -> SystemTime {
 pub(super) fn in_virtual_time<T>(seed: u64, future: impl Future<Output = T>) -> T {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_time().start_paused(true);
+
     // The order of `select!` branches and of `watch` receivers. Tokio has no stable way to seed it.
     #[cfg(tokio_unstable)]
     runtime.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));

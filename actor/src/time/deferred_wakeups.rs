@@ -52,6 +52,7 @@ impl DeferredWakeups {
                 false => RegisterOutcome::SlotOccupied,
             };
         }
+
         self.register_new(slot, waker)
     }
 
@@ -61,6 +62,7 @@ impl DeferredWakeups {
         let waker = waker.clone();
         let displaced = slot.lock().replace(waker);
         displaced.into_iter().for_each(wake);
+
         match self.timer_scheduled.swap(true, Ordering::AcqRel) {
             true => RegisterOutcome::Registered,
             false => RegisterOutcome::NeedsTimer,
@@ -117,11 +119,13 @@ mod tests {
         for _ in 0..3 {
             outcomes.extend(tasks.iter().map(|(_, waker)| wakeups.register(waker)));
         }
+
         assert_eq!(outcomes[0], RegisterOutcome::NeedsTimer);
         assert!(
             !outcomes[1..].contains(&RegisterOutcome::NeedsTimer),
             "all tasks should share one timer"
         );
+
         Arc::clone(&wakeups).fire();
         for ((task, _), outcome) in tasks.iter().zip(&outcomes) {
             assert_eq!(
@@ -129,6 +133,7 @@ mod tests {
                 *outcome != RegisterOutcome::SlotOccupied
             );
         }
+
         assert_eq!(
             wakeups.register(&tasks[0].1),
             RegisterOutcome::NeedsTimer,

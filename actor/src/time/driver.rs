@@ -75,6 +75,7 @@ impl TimerDriver {
             wheel: Wheel::new(),
             next_wake_tick: u64::MAX,
         };
+
         Self {
             origin,
             state: Mutex::new(state),
@@ -90,15 +91,19 @@ impl TimerDriver {
         let (key, is_earliest) = {
             let mut state = self.state.lock();
             let key = state.wheel.insert(tick, callback);
+
             let is_earliest = tick < state.next_wake_tick;
             if is_earliest {
                 state.next_wake_tick = tick;
             }
+
             (key, is_earliest)
         };
+
         if is_earliest {
             self.wake_driver();
         }
+
         TimerId(key)
     }
 
@@ -111,6 +116,7 @@ impl TimerDriver {
             // There is no driver thread, so wake the task after the other tasks have run.
             return pin!(tokio::task::yield_now()).poll(cx).is_pending();
         }
+
         match self.deferred_wakeups.register(cx.waker()) {
             RegisterOutcome::Registered => true,
             RegisterOutcome::NeedsTimer => {
@@ -182,6 +188,7 @@ impl TimerDriver {
                 park_until(next);
             }
         };
+
         let thread = thread::Builder::new().name("greenroom-timer".to_owned());
         let thread = thread.spawn(run)?.thread().clone();
         self.thread.get_or_init(|| thread);
@@ -203,13 +210,16 @@ impl TimerDriver {
                 let now = self.current_tick();
                 let mut state = self.state.lock();
                 state.wheel.advance(now, &mut due);
+
                 let next = state.wheel.next_tick();
                 state.next_wake_tick = next.unwrap_or(u64::MAX);
                 next
             };
+
             if due.is_empty() {
                 return next.map(|tick| self.origin + Duration::from_millis(tick));
             }
+
             due.drain(..)
                 .for_each(|callback| suppress_panic(|| callback.fire()));
         }
@@ -287,18 +297,21 @@ mod tests {
         let origin = Instant::now();
         let driver = Arc::new(TimerDriver::new(origin));
         driver.start(&Handle::current());
+
         let recorder = || {
             Arc::new(RecordingCallback {
                 origin,
                 fired_at_ms: AtomicU64::new(0),
             })
         };
+
         let late = recorder();
         let early = recorder();
         let cancelled = recorder();
         driver.schedule(origin + Duration::from_millis(5_000), late.clone());
         tokio::task::yield_now().await;
         driver.schedule(origin + Duration::from_millis(70), early.clone());
+
         let id = driver.schedule(origin + Duration::from_millis(80), cancelled.clone());
         driver.cancel(id);
         tokio::time::sleep(Duration::from_secs(6)).await;
@@ -325,6 +338,7 @@ mod tests {
         let runtime = runtime.expect("the runtime can be built");
         let driver = Arc::new(TimerDriver::new(Instant::now()));
         driver.start(runtime.handle());
+
         let (tx, rx) = mpsc::channel();
         let task = runtime.spawn(async move {
             for delay_ms in [0, 20, 1] {
@@ -335,6 +349,7 @@ mod tests {
                 assert_eq!(fired, Ok(()), "after {delay_ms} ms");
             }
         });
+
         runtime.block_on(task).expect("every timer fires");
     }
 
@@ -344,14 +359,17 @@ mod tests {
         let runtime = runtime.expect("the runtime can be built");
         let driver = Arc::new(TimerDriver::new(Instant::now()));
         driver.start(runtime.handle());
+
         let driver_thread = Arc::clone(&driver.thread);
         let (tx, rx) = mpsc::channel();
         driver.schedule(Instant::now(), Arc::new(ChannelCallback(tx)));
         assert_eq!(rx.recv(), Ok(()));
+
         // Wait until the driver has found the wheel empty and sleeps without a deadline.
         while driver.state.lock().next_wake_tick != u64::MAX {
             thread::yield_now();
         }
+
         drop(driver);
         let dropped_at = Instant::now();
         while Arc::strong_count(&driver_thread) > 1 {

@@ -70,6 +70,7 @@ impl TimeSlice {
         if self.messages == 2 {
             self.started_micros = now;
         }
+
         self.next_clock_read += self.messages.min(MAX_MESSAGES_PER_CLOCK_READ) as u16;
         self.messages >= MAX_SLICE_MESSAGES
             || now.wrapping_sub(self.started_micros) >= MAX_SLICE_MICROS

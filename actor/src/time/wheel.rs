@@ -65,6 +65,7 @@ impl<T> Wheel<T> {
         let deadline = deadline.max(self.now + 1);
         let generation = self.next_generation;
         self.next_generation = generation.wrapping_add(1);
+
         let entry = Entry {
             deadline,
             item: Some(item),
@@ -73,12 +74,14 @@ impl<T> Wheel<T> {
             previous: NIL,
             next: NIL,
         };
+
         let (free, _) = self.lists[FREE_LIST];
         let index = if free == NIL {
             assert!(
                 self.entries.len() < NIL as usize,
                 "a wheel holds fewer than 2^32 timers"
             );
+
             self.entries.push(entry);
             (self.entries.len() - 1) as u32
         } else {
@@ -86,6 +89,7 @@ impl<T> Wheel<T> {
             self.entries[free as usize] = entry;
             free
         };
+
         self.link(index);
         self.len += 1;
         WheelKey { index, generation }
@@ -97,6 +101,7 @@ impl<T> Wheel<T> {
         if entry.generation != key.generation || entry.item.is_none() {
             return None;
         }
+
         self.unlink(key.index);
         self.release(key.index)
     }
@@ -128,6 +133,7 @@ impl<T> Wheel<T> {
         let list = level * SLOTS + slot;
         let (mut index, _) = std::mem::replace(&mut self.lists[list], (NIL, NIL));
         self.occupied[level] &= !(1 << slot);
+
         while index != NIL {
             let next = self.entries[index as usize].next;
             if self.entries[index as usize].deadline <= self.now {
@@ -146,11 +152,13 @@ impl<T> Wheel<T> {
             if self.occupied[level] == 0 {
                 return None;
             }
+
             let shift = SLOT_BITS * level as u32;
             let current_slot = (self.now >> shift) as u32 % SLOTS as u32;
             let distance = self.occupied[level]
                 .rotate_right(current_slot)
                 .trailing_zeros();
+
             let slot = (current_slot + distance) as usize % SLOTS;
             let rotation_start = self.now & !((1u64 << (shift + SLOT_BITS)) - 1);
             let mut at = rotation_start + ((slot as u64) << shift);
@@ -158,6 +166,7 @@ impl<T> Wheel<T> {
                 // Only the last level can hold entries for its next rotation.
                 at += 1u64 << (shift + SLOT_BITS);
             }
+
             Some((level, slot, at))
         })
     }
@@ -178,12 +187,14 @@ impl<T> Wheel<T> {
         entry.list = list as u16;
         entry.previous = tail;
         entry.next = NIL;
+
         if tail == NIL {
             self.lists[list] = (index, index);
         } else {
             self.entries[tail as usize].next = index;
             self.lists[list] = (head, index);
         }
+
         self.occupied[list / SLOTS] |= 1 << (list % SLOTS);
     }
 
@@ -194,17 +205,20 @@ impl<T> Wheel<T> {
             next,
             ..
         } = self.entries[index as usize];
+
         let list = list as usize;
         if previous == NIL {
             self.lists[list].0 = next;
         } else {
             self.entries[previous as usize].next = next;
         }
+
         if next == NIL {
             self.lists[list].1 = previous;
         } else {
             self.entries[next as usize].previous = previous;
         }
+
         if self.lists[list].0 == NIL {
             self.occupied[list / SLOTS] &= !(1 << (list % SLOTS));
         }
@@ -214,15 +228,18 @@ impl<T> Wheel<T> {
         let item = self.entries[index as usize].item.take();
         self.append(index, FREE_LIST);
         self.len -= 1;
+
         while self.entries.last().is_some_and(|last| last.item.is_none()) {
             self.unlink((self.entries.len() - 1) as u32);
             self.entries.pop();
         }
+
         let used = self.entries.len();
         let capacity = self.entries.capacity();
         if capacity > MIN_RETAINED_CAPACITY && used < capacity / 4 {
             self.entries.shrink_to(MIN_RETAINED_CAPACITY.max(used * 2));
         }
+
         item
     }
 }
@@ -239,6 +256,7 @@ mod tests {
         wheel.insert(10, "ten");
         wheel.advance(9, &mut due);
         assert!(due.is_empty());
+
         wheel.advance(10, &mut due);
         assert_eq!(due, ["ten"]);
     }
@@ -250,6 +268,7 @@ mod tests {
         wheel.insert(WHEEL_SPAN * 3 + 7, ());
         wheel.advance(WHEEL_SPAN * 3 + 6, &mut due);
         assert!(due.is_empty());
+
         wheel.advance(WHEEL_SPAN * 3 + 7, &mut due);
         assert_eq!(due.len(), 1);
     }
@@ -259,6 +278,7 @@ mod tests {
         let mut wheel = Wheel::new();
         let first = wheel.insert(5, 1);
         assert_eq!(wheel.cancel(first), Some(1));
+
         wheel.insert(5, 2);
         assert_eq!(wheel.cancel(first), None);
         assert_eq!(wheel.len(), 1);
@@ -270,14 +290,17 @@ mod tests {
         let mut due = Vec::new();
         let burst: Vec<_> = (0..100_000).map(|_| wheel.insert(5_000, "ask")).collect();
         wheel.insert(10, "tick");
+
         for key in burst {
             wheel.cancel(key);
         }
+
         for now in 1..=2 {
             wheel.advance(now * 10, &mut due);
             assert_eq!(due.pop(), Some("tick"));
             wheel.insert(now * 10 + 10, "tick");
         }
+
         assert!(wheel.entries.capacity() <= 2 * MIN_RETAINED_CAPACITY);
     }
 

@@ -58,6 +58,7 @@ impl TraceParent {
         let ["00", trace_id, span_id, flags] = parts[..] else {
             return None;
         };
+
         let (high, low) = trace_id.split_at_checked(16)?;
         let is_hex = |part: &str, length| {
             part.len() == length && part.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -65,6 +66,7 @@ impl TraceParent {
         if !is_hex(trace_id, 32) || !is_hex(span_id, 16) || !is_hex(flags, 2) {
             return None;
         }
+
         let parse_hex = |part| u64::from_str_radix(part, 16).ok();
         Some(Self {
             trace_id: [parse_hex(high)?, parse_hex(low)?],
@@ -94,6 +96,7 @@ mod tests {
         let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         let round_tripped = TraceParent::parse(parent).map(|trace| trace.to_string());
         assert_eq!(round_tripped.as_deref(), Some(parent));
+
         for invalid in [
             "",
             "00-4bf9-00f067aa0ba902b7-01",

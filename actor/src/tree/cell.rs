@@ -117,9 +117,11 @@ impl<M: Send + 'static> ActorCell<M> {
             attachment,
         } = envelope;
         let variant = self.describe(&message);
+
         if let Some(attachment) = &attachment {
             attachment.on_refused(refusal);
         }
+
         let sink = &self.header.environment.dead_letters;
         sink.record(|| self.header.path(), variant, reason, Some(message));
     }
@@ -138,17 +140,21 @@ impl<M: Send + 'static> ActorCell<M> {
         if self.header.stats.dequeued.claim() {
             return self.dead_letter(envelope, RefusalReason::Stopped, DeadLetterReason::Stopped);
         }
+
         debug_assert!(
             self.header.has_flag(flag::FINALIZING),
             "only abandoning the actor may have claimed this message"
         );
+
         let Envelope {
             message,
             attachment,
         } = envelope;
+
         if let Some(attachment) = &attachment {
             attachment.on_refused(RefusalReason::Stopped);
         }
+
         suppress_panic(move || drop(message));
     }
 
@@ -195,6 +201,7 @@ impl<M: Send + 'static> ActorCell<M> {
             }
         };
         self.dead_letter(evicted.envelope, refusal, reason.clone());
+
         while let Some(envelope) = evicted.additional.pop_front() {
             self.dead_letter(envelope, refusal, reason.clone());
         }
@@ -318,6 +325,7 @@ impl<M: Send + 'static> Deliver<M> for ActorCell<M> {
                 self.dead_letter(envelope, reason, reason.dead_letter_reason());
             }
         }
+
         recalled
     }
 }
@@ -365,6 +373,7 @@ impl<M: Send + 'static> AnyCell for ActorCell<M> {
         while let Some(envelope) = self.mailbox.drain_one() {
             self.dead_letter(envelope, RefusalReason::Stopped, DeadLetterReason::Stopped);
         }
+
         for signal in self.mailbox.take_signals() {
             if signal.is_superseded() {
                 signal.discard();
@@ -412,6 +421,7 @@ impl CellHeader {
                 Watchers::Terminated(reason) => reason.clone(),
             }
         };
+
         (watcher.callback)(Terminated {
             id: self.id,
             path: self.path(),
@@ -425,6 +435,7 @@ impl CellHeader {
                 let removed = slot
                     .as_mut()
                     .and_then(|callbacks| callbacks.remove(&watcher));
+
                 if slot.as_ref().is_some_and(|callbacks| callbacks.is_empty()) {
                     *slot = None;
                 }
@@ -432,6 +443,7 @@ impl CellHeader {
             }
             Watchers::Terminated(_) => None,
         };
+
         // The callback may own a `watch_with` message, whose destructor may panic.
         suppress_panic(move || drop(removed));
     }
@@ -446,6 +458,7 @@ impl CellHeader {
                     is_descendant: child.id != self.id,
                 });
             }
+
             child = parent;
         }
     }

@@ -176,6 +176,7 @@ impl CellHeader {
                 ..Links::default()
             })),
         };
+
         Self {
             id: environment.next_id(),
             name,
@@ -219,6 +220,7 @@ impl CellHeader {
             names.push(&parent.header().name);
             ancestor = parent.header().parent.as_ref();
         }
+
         names.reverse();
         ActorPath::from_segments(&names)
     }

@@ -36,6 +36,7 @@ pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
         parent.header().clear_flags(flag::CHILD_EVENTS);
         control.take_events()
     };
+
     for ChildEvent { child, name, kind } in events {
         match kind {
             ChildEventKind::Failed {
@@ -80,6 +81,7 @@ fn advance_group_restart(
     let Some(Some((step, removed))) = progress else {
         return;
     };
+
     suppress_panic(move || drop(removed));
     if step.execute() {
         let group = parent
@@ -98,14 +100,18 @@ fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, mut pending: P
     let Some((Some(child), will_halt)) = found else {
         return;
     };
+
     if child.header().id != id {
         return;
     }
+
     pending.stopping |= child.header().has_flag(flag::STOP);
+
     // A child that is already stopping is handled independently of any group restart.
     if pending.stopping || !will_halt {
         return apply_strategy(parent, &child, &pending);
     }
+
     tracing::warn!(
         child = %child.header().path(), failure = format_args!("{:#}", pending.failure),
         "a child failed while a group restart was about to stop it"
@@ -125,6 +131,7 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
         );
         return send_command(&**child, Command::Terminate);
     }
+
     let Some((strategy, history)) = parent.header().with_children(|children| {
         let history = children.history_mut(header);
         let history = match pending.stopping {
@@ -136,6 +143,7 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
     }) else {
         return;
     };
+
     let environment = &header.environment;
     let (directive, history) = decide_for(
         pending.health,
@@ -145,21 +153,25 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
         environment.uptime(),
         environment.jitter(),
     );
+
     // A stopping child is not restarted and does not escalate, but it may be resumed to drain its
     // mailbox.
     let directive = match directive {
         Directive::Restart { .. } | Directive::Escalate if pending.stopping => Directive::Stop,
         directive => directive,
     };
+
     if !pending.stopping {
         parent
             .header()
             .with_children(|children| *children.history_mut(header) = history);
     }
+
     tracing::warn!(
         child = %header.path(), failure = format_args!("{failure:#}"), ?directive,
         "a child failed"
     );
+
     match directive {
         Directive::Resume => send_command(&**child, Command::Resume),
         Directive::Stop => send_command(&**child, Command::Terminate),
@@ -172,6 +184,7 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
                 count: 1,
             };
             queue_signal(parent, signal);
+
             match strategy.scope() {
                 Scope::OneForOne => send_command(&**child, Command::Restart { delay }),
                 scope => restart_group(parent, child, scope, delay),
@@ -188,6 +201,7 @@ fn escalate(parent: &dyn AnyCell, child: &CellHeader, failure: Failure) {
         .with_children(|children| children.escalate(failure));
     parent.header().set_flags(flag::SIGNALS);
     drop(superseded);
+
     let stop_flags = flag::STOP | flag::KILL | flag::HALT | flag::FINALIZING;
     if let Some(parent) = &child.parent
         && !parent.header().has_flag(stop_flags)
@@ -211,9 +225,11 @@ fn restart_group(
     }) else {
         return;
     };
+
     if scope == Scope::RestForOne {
         members.retain(|member| member.header().id >= child.header().id);
     }
+
     advance_group_restart(parent, |group| (group.add(&members, delay), None));
 }
 
@@ -231,9 +247,11 @@ pub(crate) async fn stop_children(parent: &dyn AnyCell) {
     let (cells, concurrently, deferred_drop) = {
         let mut children = parent.header().links().children.lock();
         parent.header().set_flags(flag::CLOSING);
+
         let Some(children) = children.as_mut() else {
             return;
         };
+
         let deferred_drop = children.close();
         (
             children.in_start_order(),
@@ -241,15 +259,18 @@ pub(crate) async fn stop_children(parent: &dyn AnyCell) {
             deferred_drop,
         )
     };
+
     suppress_panic(move || drop(deferred_drop));
     if concurrently {
         cells.iter().for_each(|child| Arc::clone(child).stop());
     }
+
     let mut killed = false;
     for (index, child) in cells.iter().enumerate().rev() {
         if !killed {
             Arc::clone(child).stop();
         }
+
         poll_fn(|cx| {
             parent.register_waker(cx);
             if !killed && parent.header().has_flag(flag::KILL) {
@@ -257,10 +278,12 @@ pub(crate) async fn stop_children(parent: &dyn AnyCell) {
                 let remaining = cells[..=index].iter().rev();
                 remaining.for_each(|child| Arc::clone(child).kill());
             }
+
             let is_running = is_child(parent, &**child);
             if parent.header().has_flag(flag::CHILD_EVENTS) {
                 handle_child_events(parent);
             }
+
             // The parent is evidently not stuck, so a kill that arrives now must not abandon it.
             termination::cancel_grace_timer(parent);
             if is_running {

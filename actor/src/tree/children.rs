@@ -89,6 +89,7 @@ impl Children {
         let (child, _) = found.ok()?.remove();
         self.histories.remove(&id);
         self.shrink();
+
         Some(child)
     }
 
@@ -113,6 +114,7 @@ impl Children {
         for child in &removed {
             self.histories.remove(&child.header().id);
         }
+
         removed.sort_unstable_by_key(|child| child.header().id);
         self.shrink();
         removed
@@ -132,6 +134,7 @@ impl Children {
         if self.strategy.scope() != Scope::OneForOne {
             return &mut self.shared_history;
         }
+
         match self.contains(&child.name, child.id) {
             true => self.histories.entry(child.id).or_default(),
             false => &mut self.scratch_history,
@@ -174,6 +177,7 @@ impl Children {
             self.signals.is_empty() && self.escalated.is_none(),
             "no signal or escalation may remain after `close`"
         );
+
         self.closed = false;
         self.shared_history = RestartHistory::default();
     }
@@ -199,12 +203,14 @@ impl Children {
         if self.closed {
             return Some(signal);
         }
+
         if let Signal::ChildRestarted { path, failure, .. } = &mut signal {
             // Do not merge across the termination of an earlier child with the same name.
             let pending = self.signals.iter_mut().rev().find(|existing| {
                 matches!(existing, Signal::ChildRestarted { path: other_path, .. }
                     | Signal::ChildStopped { path: other_path, .. } if other_path == path)
             });
+
             if let Some(Signal::ChildRestarted {
                 failure: last_failure,
                 count,
@@ -216,6 +222,7 @@ impl Children {
                 return Some(signal);
             }
         }
+
         self.signals.push_back(signal);
         None
     }

@@ -79,28 +79,35 @@ pub(crate) async fn wait_for_command(
         if header.has_flag(flag::CHILD_EVENTS) {
             handle_child_events(cell);
         }
+
         if header.has_flag(flag::KILL) {
             return Poll::Ready(ControlEvent::Kill);
         }
+
         if header.has_flag(flag::STOP & stop_mask) {
             return Poll::Ready(ControlEvent::Stop);
         }
+
         let flags = header.clear_flags(flag::HALT | flag::FORCE_HALT | flag::COMMAND);
         if flags & flag::FORCE_HALT != 0 {
             // No hook is running, so the actor is not stuck and must not be abandoned.
             cancel_grace_timer(cell);
         }
+
         let command = match flags & flag::COMMAND {
             0 => None,
             _ => header.links().control.lock().take_command(),
         };
+
         // A halt request supersedes an earlier command, unless that terminates the actor.
         if flags & flag::HALT != 0 && !matches!(command, Some(Command::Terminate)) {
             return Poll::Ready(ControlEvent::Halt);
         }
+
         if let Some(command) = command {
             return Poll::Ready(ControlEvent::Command(command));
         }
+
         match sleep.as_mut().as_pin_mut() {
             Some(mut sleep) => sleep.poll_unpin(cx).map(|()| ControlEvent::TimedOut),
             None => Poll::Pending,

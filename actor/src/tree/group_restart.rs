@@ -86,21 +86,25 @@ impl GroupRestart {
         for member in members {
             let id = member.header().id;
             self.affected.insert(id, member.header().restart);
+
             if self.request == Some(Request::Start(id)) {
                 self.to_start.remove(&id);
                 superseded = Some(Arc::clone(member));
             }
+
             if !self.contains(id) {
                 self.to_halt.insert(id, Arc::clone(member));
                 added.push(Arc::clone(member));
             }
         }
+
         if self.halts_concurrently && !added.is_empty() {
             self.request.take_if(|_| superseded.is_some());
             // `members` has no order, and a seeded run must be reproducible.
             added.sort_unstable_by_key(|member| member.header().id);
             return GroupRestartStep::HaltAll(added);
         }
+
         match superseded {
             // It is the most recent one to start, so it is the first to stop.
             Some(member) => self.halt(member),
@@ -178,13 +182,17 @@ impl GroupRestart {
         if self.request.is_some() || self.halts_concurrently && !self.to_halt.is_empty() {
             return GroupRestartStep::Wait;
         }
+
         if let Some((_, member)) = self.to_halt.last_key_value() {
             return self.halt(Arc::clone(member));
         }
+
         let Some((id, member)) = self.to_start.first_key_value() else {
             return GroupRestartStep::Done;
         };
+
         self.request = Some(Request::Start(*id));
+
         // The backoff applies once per group, so only the first member waits.
         GroupRestartStep::Start(Arc::clone(member), std::mem::take(&mut self.delay))
     }
@@ -242,6 +250,7 @@ pub(crate) fn group_restart_terminates(member: &dyn AnyCell, branch: Branch) -> 
     let Some(parent) = &member.header().parent else {
         return false;
     };
+
     let terminates = parent.header().with_children(|children| {
         (children.group_restart.as_ref()).is_some_and(|group| group.terminates(branch))
     });

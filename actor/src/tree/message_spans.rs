@@ -28,12 +28,14 @@ pub(crate) fn message_span(
         parent: parent, "message",
         %actor, variant, otel.name = variant, otel.status_description = Empty
     );
+
     match (cause, is_ask) {
         (Some(Cause::Local(sender)), false) => drop(span.follows_from(sender)),
         (Some(Cause::Detached(sender)), false) => tracer.add_link(&span, Some(*sender)),
         (Some(Cause::Detached(caller)), true) => tracer.set_parent(&span, Some(*caller)),
         (Some(Cause::Local(_)), true) | (None, _) => {}
     }
+
     span
 }
 
@@ -42,13 +44,16 @@ pub(crate) fn message_span(
 pub(crate) fn task_span(header: &CellHeader) -> Span {
     let handler = Span::current();
     let tracer = &header.environment.tracer;
+
     if handler.is_none() {
         return handler;
     }
+
     let span = info_span!(parent: None, "task", actor = %header.path());
     match tracer.context_of(&handler) {
         None => drop(span.follows_from(handler)),
         parent => tracer.set_parent(&span, parent),
     }
+
     span
 }

@@ -128,6 +128,7 @@ impl Sampler {
         stats
             .time_slices
             .store(slices.wrapping_add(1), Ordering::Relaxed);
+
         if slices % SAMPLE_EVERY_N_SLICES == 1 {
             self.start_sample(stats, queued());
         }
@@ -138,6 +139,7 @@ impl Sampler {
         let now = Instant::now();
         let sample = self.0.get_or_insert_default();
         sample.started_at = Some(now);
+
         let handled = stats.handled.load(Ordering::Relaxed);
         sample
             .probe
@@ -167,6 +169,7 @@ impl Sample {
                 .fetch_add(nanos(started_at), Ordering::Relaxed);
             stats.sampled_slices.fetch_add(1, Ordering::Relaxed);
         }
+
         if let Some((handled, since)) = self.probe
             && stats.handled.load(Ordering::Relaxed) >= handled
         {
@@ -174,6 +177,7 @@ impl Sample {
             stats.wait_nanos.store(waited, Ordering::Relaxed);
             self.probe = None;
         }
+
         self.probe.is_none()
     }
 }

@@ -62,6 +62,7 @@ fn enter_stage(
         StopStage::Stopping | StopStage::Halting => header.stop_grace(),
         StopStage::Killing => header.environment.kill_grace,
     };
+
     let seq = control.next_timer_seq();
     let timer = Arc::new(GraceTimer {
         cell: Arc::downgrade(cell),
@@ -71,8 +72,10 @@ fn enter_stage(
     let driver = &header.environment.timer_driver;
     let id = driver.schedule(instant_after(grace), timer);
     let previous = control.replace_grace_timer(id, seq);
+
     header.set_flags(flag);
     drop(control);
+
     if let Some(id) = previous {
         driver.cancel(id);
     }
@@ -92,11 +95,13 @@ impl TimerCallback for GraceTimer {
         let Some(cell) = self.cell.upgrade() else {
             return;
         };
+
         let header = cell.header();
         let control = header.links().control.lock();
         if !control.is_current_grace_timer(self.seq) {
             return;
         }
+
         match self.stage {
             StopStage::Stopping => enter_stage(&cell, control, StopStage::Killing, flag::KILL),
             StopStage::Halting => enter_stage(&cell, control, StopStage::Killing, flag::FORCE_HALT),
@@ -105,6 +110,7 @@ impl TimerCallback for GraceTimer {
                 return spawn_abandon(&cell);
             }
         }
+
         tracing::warn!(
             actor = %header.path(), grace = ?header.stop_grace(),
             "actor did not stop within its stop grace period, and is interrupted"
@@ -127,15 +133,18 @@ fn spawn_abandon(cell: &Arc<dyn AnyCell>) {
 fn abandon(cell: &dyn AnyCell) {
     let header = cell.header();
     let children = header.with_children(|children| children.in_start_order());
+
     // If the task ever resumes it must terminate, even if it was only being halted for a restart.
     header.set_flags(flag::KILL);
     if !finalize(cell, &StopReason::Abandoned) {
         return;
     }
+
     tracing::error!(
         actor = %header.path(),
         "actor abandoned: its handler does not yield within the kill grace period"
     );
+
     let children = children.into_iter().flatten().rev();
     children.for_each(|child| child.kill());
 }
@@ -155,20 +164,25 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
         if header.set_flags(flag::FINALIZING) != 0 {
             return false;
         }
+
         if let Some(abandoned_list) = &mut abandoned_list {
             abandoned_list.push((header.id, header.path()));
         }
     }
+
     cell.close_mailbox();
     cell.drain_mailbox();
+
     if abandoned {
         cell.record_abandoned_messages();
     }
+
     let has_event = detach_from_parent(header, reason.clone());
     // Publish the termination only after detaching, so that a watcher can reuse the name at once.
     let terminated = Watchers::Terminated(reason.clone());
     let watchers = std::mem::replace(&mut *header.links().watchers.lock(), terminated);
     cancel_grace_timer(cell);
+
     // Drain the signals that were queued before the termination became visible.
     cell.drain_mailbox();
     if let Watchers::Alive(Some(watchers)) = watchers {
@@ -181,11 +195,14 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
             suppress_panic(|| callback(Terminated { id, path, reason }));
         }
     }
+
     let wait_targets = std::mem::take(&mut *header.links().wait_targets.lock());
     drop(wait_targets);
+
     if has_event && let Some(parent) = &header.parent {
         parent.wake();
     }
+
     true
 }
 
@@ -230,22 +247,27 @@ fn detach_from_parent(header: &CellHeader, reason: StopReason) -> bool {
         add_to_totals(header);
         return false;
     };
+
     let (child, has_event) = {
         let mut children = parent.header().links().children.lock();
         let child = children
             .as_mut()
             .and_then(|children| children.remove(&header.name, header.id));
         add_to_totals(header);
+
         let has_event = parent.header().parent.is_some()
             || parent.header().has_flag(flag::CLOSING)
             || children
                 .as_ref()
                 .is_some_and(|child| child.group_restart.is_some());
+
         if has_event {
             push_child_event(header, &**parent, ChildEventKind::Terminated(reason));
         }
+
         (child, has_event)
     };
+
     // Dropped outside the lock, because it may be the last reference to the cell.
     drop(child);
     has_event

@@ -20,27 +20,33 @@ pub(crate) fn is_deadlocked(cell: &dyn AnyCell) -> bool {
     if !header.has_flag(flag::HALT | flag::STOP) {
         return false;
     }
+
     let halted = halted_group_members(cell);
     if halted.is_empty() {
         return false;
     }
+
     let mut queue = cell.wait_targets();
     let mut starting = starting_children(cell);
     while let Some(child) = starting.pop() {
         queue.extend(child.wait_targets());
         starting.extend(starting_children(&*child));
     }
+
     for index in 0..MAX_VISITED_ACTORS {
         let Some(target) = queue.get(index) else {
             break;
         };
+
         let same_system = Arc::ptr_eq(target.environment(), &header.environment);
         if same_system && halted.contains(&target.owner_id()) {
             return true;
         }
+
         let targets = target.wait_targets();
         queue.extend(targets);
     }
+
     false
 }
 
@@ -51,6 +57,7 @@ fn starting_children(cell: &dyn AnyCell) -> Vec<Arc<dyn AnyCell>> {
     if !is_starting(cell) {
         return Vec::new();
     }
+
     let children = cell.header().with_children(|it| it.in_start_order());
     let mut children = children.unwrap_or_default();
     children.retain(|child| is_starting(&**child));
@@ -71,6 +78,7 @@ fn halted_group_members(cell: &dyn AnyCell) -> Vec<ActorId> {
         });
         header = parent.header();
     }
+
     halted
 }
 

@@ -50,11 +50,13 @@ impl WaitTargets {
                     .iter()
                     .position(|target| address_of(target) == address)?;
                 let removed = list.remove(index);
+
                 if list.len() == 1
                     && let Some(last) = list.pop()
                 {
                     *self = Self::One(last);
                 }
+
                 Some(removed)
             }
             Self::One(_) | Self::Many(None) => None,

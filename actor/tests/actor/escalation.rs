@@ -42,8 +42,10 @@ async fn child_terminates_as_failed_after_escalation() {
     let parent = parent.await.unwrap();
     let child = parent.ask(|reply| reply).await.unwrap().unwrap();
     child.tell(()).await.unwrap();
+
     let reason = child.terminated().await;
     assert_eq!(reason.to_string(), "failed: broke");
     assert!(!parent.is_stopped());
+
     system.shutdown().await.unwrap();
 }

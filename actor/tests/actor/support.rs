@@ -176,6 +176,7 @@ impl Harness {
                 !matches!(start, StartBehavior::FactoryPanics),
                 "a broken factory"
             );
+
             TestActor {
                 spec: spec.clone(),
                 harness: harness.clone(),
@@ -196,6 +197,7 @@ impl Harness {
         };
         let actor = spawn.await.expect("actor starts");
         self.actors.lock().insert(spec.name, actor.clone());
+
         actor
     }
 }
@@ -230,6 +232,7 @@ impl Actor for TestActor {
             StartBehavior::Fails => return Err(Failure::message("a bad start")),
             StartBehavior::Panics => panic!("a bad start"),
         }
+
         ctx.supervise(self.spec.strategy.clone());
         for child in &self.spec.children {
             let spawn = ctx
@@ -242,6 +245,7 @@ impl Actor for TestActor {
             let actor = spawn.await?;
             self.harness.actors.lock().insert(child.name, actor);
         }
+
         self.log("is up");
         Ok(())
     }
@@ -260,6 +264,7 @@ impl Actor for TestActor {
             Command::GetInstance(reply) => reply.send(self.instance),
             Command::Exec(script) => return script(ctx).await,
         }
+
         Ok(())
     }
 
@@ -282,6 +287,7 @@ impl Actor for TestActor {
             }
             other => self.log(format!("observes {other:?}")),
         }
+
         Ok(())
     }
 
@@ -290,6 +296,7 @@ impl Actor for TestActor {
         if !self.spec.stop_delay.is_zero() {
             tokio::time::sleep(self.spec.stop_delay).await;
         }
+
         self.log("ended");
         Ok(())
     }

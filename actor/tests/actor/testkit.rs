@@ -14,13 +14,16 @@ fn injected_fault_affects_only_the_chosen_message() {
         faults.fail(2);
         faults.drop(3);
         faults.delay(4, Duration::from_secs(1));
+
         let mut dead_letters = DeadLetterProbe::new(&system);
         for number in 1..=5 {
             faulty.tell(number).await.expect("tell succeeds");
         }
+
         for number in [1, 5, 4] {
             assert_eq!(probe.expect().await, number);
         }
+
         probe.expect_nothing(Duration::from_secs(60)).await;
         let reasons = [
             dead_letters.expect().await.reason,
@@ -33,6 +36,7 @@ fn injected_fault_affects_only_the_chosen_message() {
             ),
             "{reasons:?}"
         );
+
         dead_letters.expect_none(Duration::from_secs(60)).await;
     });
 }
@@ -43,6 +47,7 @@ fn ask_delayed_past_actor_stop_fails_and_becomes_dead_letter() {
         let probe = Probe::<Reply<u32>>::start(&system, "probe").await;
         let (faulty, faults) = Faults::wrap(&probe.actor_ref());
         faults.delay(1, Duration::from_secs(1));
+
         let mut dead_letters = DeadLetterProbe::new(&system);
         let stop = async {
             tokio::task::yield_now().await;
@@ -50,6 +55,7 @@ fn ask_delayed_past_actor_stop_fails_and_becomes_dead_letter() {
         };
         let (response, ()) = tokio::join!(faulty.ask(|reply| reply), stop);
         assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
+
         let dead_letter = dead_letters.expect().await;
         assert!(
             matches!(dead_letter.reason, DeadLetterReason::Stopped),

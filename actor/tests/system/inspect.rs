@@ -39,6 +39,7 @@ impl Actor for TreeActor {
             Msg::Sleep => tokio::time::sleep(Duration::from_secs(1)).await,
             Msg::Fail => return Err(Failure::message("injected failure")),
         }
+
         Ok(())
     }
 }
@@ -59,8 +60,10 @@ async fn snapshot_shows_tree_counters_and_pending_asks() {
     let b = spawn_child(&top, "b").await;
     a.tell(Msg::Fail).await.expect("tell succeeds");
     a.tell(Msg::Ask(b.clone())).await.expect("tell succeeds");
+
     tokio::time::sleep(Duration::from_millis(500)).await;
     b.try_tell(Msg::Fail).expect("tell succeeds");
+
     let snapshot = system.inspect();
     let paths: Vec<_> = snapshot
         .actors
@@ -68,6 +71,7 @@ async fn snapshot_shows_tree_counters_and_pending_asks() {
         .map(|actor| actor.path.as_str())
         .collect();
     assert_eq!(paths, ["/user", "/user/top", "/user/top/a", "/user/top/b"]);
+
     let depths: Vec<_> = snapshot
         .actors
         .iter()
@@ -75,9 +79,11 @@ async fn snapshot_shows_tree_counters_and_pending_asks() {
         .collect();
     assert_eq!(depths, [0, 1, 2, 2]);
     assert_eq!(snapshot.find("/user/top").map(|top| top.handled), Some(2));
+
     let a = snapshot.find("/user/top/a").expect("actor is listed");
     assert_eq!((a.failed, a.restarts, a.state), (1, 1, ActorState::Running));
     assert_eq!(a.waits_for, Some(b.path()));
+
     let b = snapshot.find("/user/top/b").expect("actor is listed");
     assert_eq!(
         (b.mailbox_len, b.mailbox_capacity, b.waits_for.clone()),
@@ -87,6 +93,7 @@ async fn snapshot_shows_tree_counters_and_pending_asks() {
         snapshot.to_string().contains("waits for /user/top/b"),
         "{snapshot}"
     );
+
     tokio::time::sleep(Duration::from_secs(2)).await;
     let later = system.inspect();
     assert_eq!(
@@ -104,11 +111,13 @@ async fn actor_awaiting_several_asks_is_waiting_until_the_last_reply() {
     let slow = spawn("slow").await;
     let fast = fast.expect("actor starts");
     let slow = slow.expect("actor starts");
+
     let waits_for = || {
         let snapshot = system.inspect();
         let waits_for = &snapshot.find("/user/a").expect("actor is listed").waits_for;
         waits_for.as_ref().map(ToString::to_string)
     };
+
     for peers in [[&slow, &fast], [&fast, &slow]] {
         let peers: Vec<_> = peers.into_iter().cloned().collect();
         // Delays the reply of `slow` by one second.
@@ -119,6 +128,7 @@ async fn actor_awaiting_several_asks_is_waiting_until_the_last_reply() {
             waits_for().is_some(),
             "one of the two targets should be shown"
         );
+
         tokio::time::sleep(Duration::from_secs(1)).await;
         let remaining = waits_for();
         assert_eq!(
@@ -126,6 +136,7 @@ async fn actor_awaiting_several_asks_is_waiting_until_the_last_reply() {
             Some("/user/slow"),
             "the fast peer should have replied"
         );
+
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(waits_for(), None);
     }
@@ -138,6 +149,7 @@ async fn busy_time_is_extrapolated_from_sampled_messages() {
     for _ in 0..100 {
         a.ask(Msg::SlowReply).await.expect("actor replies");
     }
+
     let snapshot = system.inspect();
     let a = snapshot.find("/user/a").expect("actor is listed");
     assert_eq!(a.busy_time, Duration::from_secs(100));
@@ -166,14 +178,17 @@ async fn snapshot_reports_queue_wait_time() {
             .and_then(|info| info.queue_wait)
     };
     assert_eq!(wait(), None);
+
     for _ in 0..100 {
         for _ in 0..4 {
             slow.try_tell(()).expect("tell succeeds");
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     let waited = wait().expect("one time slice in 64 is sampled");
     let range = Duration::from_millis(10)..=Duration::from_millis(40);
     assert!(range.contains(&waited), "{waited:?}");
+
     system.shutdown().await.expect("clean shutdown");
 }

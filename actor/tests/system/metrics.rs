@@ -120,6 +120,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
     let reporter = system.clone();
     let reporter = tokio::spawn(async move { reporter.report_metrics(REPORT_INTERVAL).await });
     tokio::time::sleep(Duration::from_secs(1)).await;
+
     for name in [
         "messages_handled_total",
         "actor_failures_total",
@@ -133,6 +134,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
             "{name}"
         );
     }
+
     for name in [
         "actors",
         "actors_abandoned",
@@ -145,6 +147,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
             "{name}"
         );
     }
+
     let reasons = [
         "stopped",
         "failed",
@@ -159,14 +162,17 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
         "unreachable",
         "node_lost",
     ];
+
     for reason in reasons {
         let name = format!("counter greenroom_dead_letters_total{{system=shop,reason={reason}}}");
         assert_eq!(recorder.value(&name), 0.0, "{reason}");
     }
+
     let count = recorder.0.lock().expect("lock is not poisoned").len();
     let stream_series = 3;
     let expected = 9 + reasons.len() + stream_series;
     assert_eq!(count, expected, "expected no undocumented series");
+
     system.shutdown().await.expect("no actor is abandoned");
     reporter.await.expect("reporter exits on shutdown");
 }
@@ -180,6 +186,7 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
     let reporter = tokio::spawn(async move { reporter.report_metrics(REPORT_INTERVAL).await });
     let counter = |name: &str| recorder.value(&format!("counter greenroom_{name}{{system=shop}}"));
     let gauge = |name: &str| recorder.value(&format!("gauge greenroom_{name}{{system=shop}}"));
+
     let dead_letters = |reason: &str| {
         recorder.value(&format!(
             "counter greenroom_dead_letters_total{{system=shop,reason={reason}}}"
@@ -190,17 +197,21 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
         .spawn("b", || Worker)
         .mailbox(|m| m.capacity(8))
         .await;
+
     let b = b.expect("name is unused");
     for job in [Job::Noop, Job::Fail, Job::Noop, Job::Noop, Job::Finish] {
         a.tell(job).await.expect("tell succeeds");
     }
+
     b.tell(Job::Work(REPORT_INTERVAL * 3))
         .await
         .expect("tell succeeds");
     tokio::task::yield_now().await;
+
     for _ in 0..6 {
         b.tell(Job::Noop).await.expect("tell succeeds");
     }
+
     a.terminated().await;
     wait_for_report().await;
     assert_eq!(counter("actors_spawned_total"), 2.0);
@@ -222,6 +233,7 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
         (1.0, 0.0)
     );
     assert_eq!(mailbox_gauges(&recorder), (6.0, 0.75));
+
     wait_for_report().await;
     b.kill();
     b.terminated().await;
@@ -232,6 +244,7 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
         (dead_letters("stopped"), dead_letters("killed")),
         (6.0, 1.0)
     );
+
     // The final report is made at shutdown, not one interval later.
     let c = system.spawn("c", || Worker).await.expect("name is unused");
     c.tell(Job::Noop).await.expect("tell succeeds");
@@ -254,17 +267,20 @@ fn mailbox_gauges(recorder: &TestRecorder) -> (f64, f64) {
 async fn systems_are_distinguished_by_label() {
     let recorder = TestRecorder::default();
     let _guard = set_default_local_recorder(&recorder);
+
     for (name, actors) in [("one", 1), ("two", 2)] {
         let system = System::new(name);
         for number in 0..actors {
             let spawn = system.spawn(number.to_string(), || Worker);
             spawn.await.expect("name is unused");
         }
+
         // Dropping the future stops the reporting.
         let report = std::pin::pin!(system.report_metrics(Duration::ZERO));
         let timeout = std::pin::pin!(tokio::time::sleep(Duration::from_millis(5)));
         futures::future::select(report, timeout).await;
     }
+
     assert_eq!(recorder.value("gauge greenroom_actors{system=one}"), 1.0);
     assert_eq!(recorder.value("gauge greenroom_actors{system=two}"), 2.0);
 }
@@ -275,11 +291,13 @@ async fn actors_terminating_during_a_report_are_not_counted_twice() {
     let _guard = set_default_local_recorder(&recorder);
     let system = System::new("busy");
     let rounds = 300;
+
     // Enough actors that one report takes longer than a worker lives.
     for number in 0..2_000 {
         let spawn = system.spawn(format!("idle-{number}"), || Worker);
         spawn.await.expect("name is unused");
     }
+
     let work = {
         let system = system.clone();
         tokio::spawn(async move {
@@ -289,16 +307,20 @@ async fn actors_terminating_during_a_report_are_not_counted_twice() {
                 for _ in 0..100 {
                     worker.tell(Job::Noop).await.expect("tell succeeds");
                 }
+
                 worker.stop();
                 worker.terminated().await;
             }
+
             system.shutdown().await
         })
     };
+
     system.report_metrics(Duration::from_millis(1)).await;
     work.await
         .expect("no panic")
         .expect("no actor is abandoned");
+
     let handled = recorder.value("counter greenroom_messages_handled_total{system=busy}");
     assert_eq!(
         handled,
@@ -328,6 +350,7 @@ mod streams {
     fn streams_are_counted_on_both_nodes() {
         let recorder = TestRecorder::default();
         let _guard = set_default_local_recorder(&recorder);
+
         run_cluster(0, async |cluster| {
             let setup = async |system: System, node: NodeBuilder| {
                 let node = node.start(&system).await.unwrap();
@@ -336,8 +359,10 @@ mod streams {
                 node
             };
             cluster.start("a", setup).await;
+
             let peer = cluster.start("b", setup).await.connect("a").await.unwrap();
             let feed: ActorRef<FeedMsg> = peer.lookup("feed").await.unwrap();
+
             let values = || {
                 [
                     "gauge greenroom_streams_active{system=a}",
@@ -346,10 +371,12 @@ mod streams {
                 ]
                 .map(|name| recorder.value(name))
             };
+
             let stream = feed.open().await.unwrap();
             wait_for_report().await;
             assert_eq!(values(), [1.0, 0.0, 0.0]);
             assert_eq!(stream.count().await, 3);
+
             wait_for_report().await;
             assert_eq!(values(), [0.0, 2.0, 1.0]);
         });

@@ -68,8 +68,10 @@ async fn actor_tree_is_served_as_json() {
     let system = System::new("shown");
     let echo = system.spawn("echo", || Echo).await.expect("actor starts");
     echo.echo(1).await.expect("actor replies");
+
     let (status, full_tree) = get(&system, "/actors").await;
     assert_eq!(status, StatusCode::OK);
+
     for fragment in [
         r#""system":"shown","count":3"#,
         concat!(
@@ -84,11 +86,13 @@ async fn actor_tree_is_served_as_json() {
             "{fragment} is not in {full_tree}"
         );
     }
+
     let (_, shallow) = get(&system, "/actors?max_depth=1").await;
     assert!(
         shallow.contains(r#""count":3"#) && !shallow.contains("child"),
         "{shallow}"
     );
+
     let (_, root_only) = get(&system, "/actors?max_children=0").await;
     assert!(
         root_only.contains(r#""path":"/user""#) && !root_only.contains("echo"),
@@ -107,9 +111,11 @@ async fn dashboard_shows_a_cycle_among_many_actors_and_keys_only_with_the_token(
     let players = players.expect("actors start");
     let player = |key: &str| players.get(&format!("secret-{key}")).expect("a valid key");
     drop(["1", "2", "3", "4"].map(player));
+
     for (key, seconds) in [("busy", 0), ("hung", 60), ("restarted", 100)] {
         player(key).rest(seconds).await.expect("tell succeeds");
     }
+
     let [before, a, b] = ["before", "a", "b"].map(player);
     tokio::spawn(async move { before.pass(vec![a.clone(), b, a]).await });
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
@@ -121,9 +127,11 @@ async fn dashboard_shows_a_cycle_among_many_actors_and_keys_only_with_the_token(
         assert_eq!(body.contains("secret"), token == TOKEN, "{body}");
         list
     };
+
     let with_keys = list("/dashboard/v1/actors", TOKEN).await;
     let cycle = ["a", "b"].map(|key| format!("/user/players/secret-{key}"));
     assert_eq!(with_keys["cycles"], json!([cycle]));
+
     let actors = with_keys["actors"].as_array().expect("an array");
     let key = |row: &Value| {
         row["path"]
@@ -133,6 +141,7 @@ async fn dashboard_shows_a_cycle_among_many_actors_and_keys_only_with_the_token(
     let keys: Vec<_> = actors.iter().filter_map(key).collect();
     assert_eq!(keys, ["busy", "hung", "restarted", "before", "a", "b"]);
     assert_eq!([2, 3].map(|row| &actors[row]["is_handling"]), [false, true]);
+
     let cycle = [6, 7].map(|row| format!("/user/players/#{}", actors[row]["id"]));
     assert_eq!(
         list("/dashboard/actors", "").await["cycles"],

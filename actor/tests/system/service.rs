@@ -29,8 +29,10 @@ async fn service_calls_are_asks_and_fail_after_stop() {
     poll_fn(|cx| service.poll_ready(cx))
         .await
         .expect("service is ready");
+
     let (four, six) = tokio::join!(service.call(2), other.call(3));
     assert_eq!((four.expect("reply"), six.expect("reply")), (4, 6));
+
     doubler.stop();
     doubler.terminated().await;
     let ready = poll_fn(|cx| service.poll_ready(cx)).await;

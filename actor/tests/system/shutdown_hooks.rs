@@ -36,6 +36,7 @@ async fn shutdown_phases_run_in_order_around_actor_stop() {
     let log_clone = log.clone();
     let spawn = system.spawn("worker", move || Worker(log_clone.clone()));
     spawn.await.expect("name is unused");
+
     for (phase, event) in [
         (ShutdownPhase::Close, "close"),
         (ShutdownPhase::Drain, "drain"),
@@ -48,8 +49,10 @@ async fn shutdown_phases_run_in_order_around_actor_stop() {
         };
         system.on_shutdown(phase, event, Duration::from_secs(1), hook);
     }
+
     let (first, second) = tokio::join!(system.shutdown(), system.shutdown());
     assert!(first.is_ok() && second.is_ok(), "{first:?} {second:?}");
+
     let log = log.lock().expect("lock is not poisoned");
     assert_eq!(*log, ["announce", "drain", "actors stop", "close"]);
 }
@@ -61,6 +64,7 @@ async fn hanging_or_panicking_hook_is_reported_and_shutdown_continues() {
     let log_clone = log.clone();
     let spawn = system.spawn("worker", move || Worker(log_clone.clone()));
     spawn.await.expect("name is unused");
+
     let timeout = Duration::from_millis(50);
     system.on_shutdown(
         ShutdownPhase::Drain,
@@ -68,9 +72,11 @@ async fn hanging_or_panicking_hook_is_reported_and_shutdown_continues() {
         timeout,
         std::future::pending::<()>,
     );
+
     system.on_shutdown(ShutdownPhase::Announce, "panics", timeout, async || {
         panic!("on purpose")
     });
+
     let error = system.shutdown().await.expect_err("two hooks fail");
     assert_eq!(error.failed_hooks, ["panics", "hangs"]);
     assert!(
@@ -96,6 +102,7 @@ impl Drop for LockProbe {
             );
             let _ = sender.send(());
         });
+
         // The timeout elapses only if the lock is held, which fails the test.
         let unlocked = added.recv_timeout(Duration::from_secs(5)).is_ok();
         self.1.lock().expect("lock is not poisoned").push(unlocked);
@@ -111,6 +118,7 @@ fn hooks_of_a_dropped_runtime_are_dropped_outside_the_lock() {
     };
     let first = runtime().expect("runtime builds");
     let second = runtime().expect("runtime builds");
+
     let system = System::new("hooks");
     let results = Arc::default();
     let probe = LockProbe(system.clone(), Arc::clone(&results));
@@ -122,6 +130,7 @@ fn hooks_of_a_dropped_runtime_are_dropped_outside_the_lock() {
             drop(probe);
         },
     );
+
     first.block_on(async {
         let spawn = system.spawn("worker", || Worker(EventLog::default()));
         spawn.await.expect("name is unused");
@@ -150,6 +159,7 @@ impl Actor for Faulty {
                     release_rx.recv().is_err(),
                     "the sender should only be dropped"
                 );
+
                 Ok(())
             }
             FaultyMsg::Fail => Err(Failure::message("injected failure")),
@@ -169,6 +179,7 @@ async fn shutdown_error_reports_all_problems_together() {
         .spawn("fails", || Faulty)
         .await
         .expect("actor starts");
+
     let hook = async || panic!("on purpose");
     system.on_shutdown(
         ShutdownPhase::Close,
@@ -176,6 +187,7 @@ async fn shutdown_error_reports_all_problems_together() {
         Duration::from_secs(20),
         hook,
     );
+
     let (entered_tx, entered) = tokio::sync::oneshot::channel();
     let (release, release_rx) = mpsc::channel();
     let block = FaultyMsg::Block(entered_tx, release_rx);
@@ -183,6 +195,7 @@ async fn shutdown_error_reports_all_problems_together() {
     entered.await.expect("handler starts");
     failing.tell(FaultyMsg::Fail).await.expect("tell succeeds");
     system.terminated().await;
+
     let error = system
         .shutdown()
         .await
@@ -193,9 +206,11 @@ async fn shutdown_error_reports_all_problems_together() {
          actors abandoned because their handlers did not yield: \
          /user/stuck; shutdown hooks timed out or panicked: panics"
     );
+
     let paths: Vec<_> = error.abandoned.iter().map(|path| path.as_str()).collect();
     assert_eq!(paths, ["/user/stuck"]);
     assert_eq!(error.failed_hooks, ["panics"]);
     assert!(error.failure.is_some());
+
     drop(release);
 }

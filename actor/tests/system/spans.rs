@@ -95,6 +95,7 @@ impl Subscriber for Recorder {
     fn new_span(&self, span: &Attributes<'_>) -> Id {
         let mut fields = Fields(String::new());
         span.record(&mut fields);
+
         self.with(|recording| {
             recording.spans.push(SpanRecord {
                 metadata: span.metadata(),
@@ -176,6 +177,7 @@ impl Actor for Worker {
             Msg::Untraced => info!("untraced"),
             Msg::Fail => return Err(Failure::message("injected failure")),
         }
+
         Ok(())
     }
 
@@ -206,8 +208,10 @@ async fn message_span_follows_from_the_sender_span() {
     let sender = info_span!("sender");
     let forward = sender.in_scope(|| a.try_tell(Msg::Forward(b.clone())));
     forward.expect("tell succeeds");
+
     a.try_tell(Msg::Log("alone")).expect("tell succeeds");
     assert_eq!(a.ask(Msg::Get).await.ok(), Some(1));
+
     b.stop();
     b.terminated().await;
 
@@ -219,6 +223,7 @@ async fn message_span_follows_from_the_sender_span() {
             .unwrap_or_else(|| panic!("no {expected}: {messages:?}"))
             .0
     };
+
     let forward = id_of("Forward", "/user/a");
     let sender = sender
         .id()
@@ -228,12 +233,16 @@ async fn message_span_follows_from_the_sender_span() {
         (recorder.parent(forward), recorder.follows(forward)),
         (None, vec![sender])
     );
+
     let forwarded = id_of("Log", "/user/b");
     assert_eq!(recorder.follows(forwarded), [forward]);
+
     let unlinked = id_of("Log", "/user/a");
     assert!(recorder.follows(unlinked).is_empty());
+
     id_of("Get", "/user/a");
     assert_eq!(messages.len(), 4);
+
     // Events stay in the right span after an await, while the other actor handles its own message.
     for (event, span) in [
         ("alone started", unlinked),
@@ -249,12 +258,14 @@ async fn message_span_follows_from_the_sender_span() {
 async fn switch_of_the_system_connects_asks_timers_and_tasks_of_keyed_actors() {
     let recorder = Recorder::default();
     let _recording = recorder.install();
+
     let system = System::builder("traced").trace_messages().build();
     let workers = system.keyed_actors("workers", |_: &u32| Worker).await;
     let worker = workers.expect("actors start").get(&7).expect("a valid key");
     for message in [Msg::Defer, Msg::Untraced] {
         worker.tell(message).await.expect("tell succeeds");
     }
+
     let caller = info_span!("caller");
     let get = async { worker.ask(Msg::Get).await }.instrument(caller.clone());
     get.await.expect("ask succeeds");
@@ -272,6 +283,7 @@ async fn switch_of_the_system_connects_asks_timers_and_tasks_of_keyed_actors() {
         recorder.parent(id_of("Get")),
         caller.id().map(|id| id.into_u64())
     );
+
     let span_of = |event| recorder.span_of_event(event).expect(event);
     for (event, cause) in [
         ("timer started", id_of("Defer")),
@@ -280,6 +292,7 @@ async fn switch_of_the_system_connects_asks_timers_and_tasks_of_keyed_actors() {
     ] {
         assert_eq!(recorder.follows(span_of(event)), [cause], "{event}");
     }
+
     assert_eq!(
         (recorder.span_of_event("untraced"), messages.len()),
         (None, 4)
@@ -297,6 +310,7 @@ async fn messages_have_no_span_unless_tracing_is_enabled() {
         .in_scope(|| a.try_tell(Msg::Log("plain")))
         .expect("tell succeeds");
     a.stop();
+
     a.terminated().await;
     assert_eq!(recorder.message_spans(), []);
     assert_eq!(recorder.span_of_event("plain done"), None);
@@ -325,14 +339,17 @@ async fn child_failure_is_logged_for_every_restart_type() {
 async fn dead_letter_log_is_rate_limited_and_counts_suppressed_lines() {
     let recorder = Recorder::default();
     let _recording = recorder.install();
+
     let system = System::new("logged");
     let kill_with_queued = async |name, count| {
         let worker = system.spawn(name, || Worker).await.expect("actor starts");
         for _ in 0..count {
             worker.try_tell(Msg::Log("late")).expect("tell succeeds");
         }
+
         worker.kill();
         worker.terminated().await;
+
         recorder.with(|recording| {
             let events = std::mem::take(&mut recording.events).into_iter();
             let mut lines: Vec<_> = events.map(|(_, fields)| fields).collect();
@@ -341,6 +358,7 @@ async fn dead_letter_log_is_rate_limited_and_counts_suppressed_lines() {
         })
     };
     assert_eq!(kill_with_queued("a", 100).await.len(), 10);
+
     tokio::time::sleep(Duration::from_secs(1)).await;
     let lines = kill_with_queued("b", 1).await;
     assert_eq!(lines.len(), 1);
@@ -369,6 +387,7 @@ impl Actor for Follower {
 #[tokio::test(start_paused = true)]
 async fn dead_letter_of_a_published_loss_tolerant_type_is_no_warning() {
     type Publish = fn(&Node, ActorRef<Heartbeat>);
+
     let cases: [(&str, Publish); 3] = [
         ("WARN", |_, _| {}),
         ("DEBUG", |node, actor| node.publish("a", &actor)),
@@ -376,6 +395,7 @@ async fn dead_letter_of_a_published_loss_tolerant_type_is_no_warning() {
             node.publish_prefix("a", move |_| Some(actor.clone()));
         }),
     ];
+
     for (level, publish) in cases {
         let recorder = Recorder::default();
         let _recording = recorder.install();
@@ -386,6 +406,7 @@ async fn dead_letter_of_a_published_loss_tolerant_type_is_no_warning() {
         publish(&node, follower.clone());
         follower.try_tell(Heartbeat).expect("tell succeeds");
         follower.kill();
+
         follower.terminated().await;
         recorder.span_of_event(&format!("{level} message=dead letter target=/user/a"));
     }
@@ -410,6 +431,7 @@ async fn message_that_arrives_after_its_actor_terminated_is_logged_like_a_local_
         let client = Node::builder("n2", "127.0.0.1:0").start(&other).await;
         let host = host.expect("node starts");
         let client = client.expect("node starts");
+
         let local = system.spawn("a", actor).await.expect("actor starts");
         host.publish("a", &local);
         let peer = client.connect(host.address()).await.expect("nodes connect");
@@ -418,11 +440,14 @@ async fn message_that_arrives_after_its_actor_terminated_is_logged_like_a_local_
         let mut dead_letters = system.dead_letters(1);
         local.kill();
         assert!(remote.try_tell(message).is_ok());
+
         let letter = dead_letters.recv().await.expect("system runs");
         assert_eq!(letter.message_type, std::any::type_name::<A::Msg>());
+
         let line = format!("{level} message=dead letter node=\"n2\" target=/user/a");
         recorder.span_of_event(&line);
     }
+
     check(|| Follower, Heartbeat, "DEBUG").await;
     check(|| Bell, BellMsg::Ring, "WARN").await;
 }
@@ -453,6 +478,7 @@ async fn logs_show_the_sources_of_a_failure() {
     a.terminated().await;
     recorder.span_of_event("child failed child=/user/a failure=writing: disk full");
     recorder.span_of_event("reason=handler failed: writing: disk full");
+
     recorder.span_of_event("hook failed actor=/user/a failure=flushing: disk full");
 }
 
@@ -474,6 +500,7 @@ impl Actor for FailsOrHangs {
 async fn group_restart_logs_further_failures_and_expired_grace_periods() {
     let recorder = Recorder::default();
     let _installed = recorder.install();
+
     let strategy = greenroom::supervision::Strategy::one_for_all();
     let system = System::builder("logs").supervision(strategy).build();
     let mut actors = Vec::new();
@@ -481,10 +508,12 @@ async fn group_restart_logs_further_failures_and_expired_grace_periods() {
         let actor = system.spawn(name, || FailsOrHangs).await;
         actors.push(actor.expect("actor starts"));
     }
+
     for (index, fails) in [(2, false), (0, true), (1, true)] {
         actors[index].tell(fails).await.expect("tell succeeds");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+
     tokio::time::sleep(Duration::from_secs(6)).await;
     recorder.span_of_event("was about to stop it child=/user/b failure=injected failure");
     recorder.span_of_event("stop grace period, and is interrupted actor=/user/c grace=5s");

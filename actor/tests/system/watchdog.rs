@@ -90,6 +90,7 @@ async fn handler_is_reported_once_if_it_runs_too_long() {
         for _ in 0..3 {
             worker.wait(seconds * SECOND).await.unwrap();
         }
+
         worker.crash().await.unwrap();
         sleep(1_000 * SECOND).await;
         let parts = ["actor=/user/slow ", "still running", "handler=\"Wait\""];
@@ -111,6 +112,7 @@ async fn start_that_hangs_is_reported() {
 async fn blocked_worker_is_reported_while_it_is_blocked() {
     let system = System::builder("test").blocked_thread_threshold(BLOCKED);
     let reports = &*REPORTS;
+
     let system = system.slow_handler_threshold(3 * BLOCKED).build();
     let shared = system.spawn("shared", || Worker).await;
     let own = system.spawn_blocking_actor("own", || Worker).await;
@@ -119,6 +121,7 @@ async fn blocked_worker_is_reported_while_it_is_blocked() {
         worker.block(released, 60 * SECOND).await.unwrap();
         let handler = format!("actor={} handler=\"Block\"", worker.path());
         wait_for_report(&[&handler, "still running"]).await;
+
         let blocked = count(&reports.lock(), &[&handler, "blocked its thread"]);
         assert_eq!(blocked, expected, "{handler}");
     }
@@ -132,11 +135,13 @@ async fn only_thread_is_reported_after_it_was_blocked() {
         let worker = system.build().spawn(name, || Worker).await.unwrap();
         let (_release, released) = mpsc::channel();
         worker.block(released, BLOCKED).await.unwrap();
+
         match name {
             "followed" => worker.wait(Duration::ZERO).await.unwrap(),
             "stopped" => worker.stop(),
             _ => {}
         }
+
         let handler = format!("actor=/user/{name} handler=\"Block\"");
         wait_for_report(&[&handler, "blocked its thread"]).await;
     }

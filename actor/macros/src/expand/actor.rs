@@ -13,6 +13,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let (parameters, arguments, bounds) = actor.generics.split_for_impl();
     let handle = handle(actor);
     let describe = describe(actor);
+
     let is_traced = actor.config.is_untraced.then(|| {
         quote!(
             fn is_traced(_: &Self::Msg) -> bool {
@@ -20,6 +21,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             }
         )
     });
+
     let hooks = actor.hooks.iter().map(|hook| expand_hook(actor, hook));
     quote_spanned! {actor.span()=>
         #[automatically_derived]
@@ -42,6 +44,7 @@ fn handle(actor: &Actor) -> TokenStream {
         .messages
         .iter()
         .map(|message| arm(actor, message, &context));
+
     quote_spanned! {span=>
         async fn handle(
             &mut self,
@@ -58,17 +61,20 @@ fn handle(actor: &Actor) -> TokenStream {
 fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
     let span = actor.span();
     let name = &actor.config.enum_name;
+
     let Message {
         cfgs,
         method,
         variant,
         ..
     } = message;
+
     let reply = Ident::new("reply", span);
     let bindings: Vec<Ident> = (0..message.arguments().count())
         .map(|index| format_ident!("_{index}", span = span))
         .collect();
     let mut remaining = bindings.iter();
+
     let call_args = message.inputs.iter().filter_map(|input| match input {
         Input::Context => Some(context),
         Input::Reply(_) => Some(&reply),
@@ -80,6 +86,7 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
         .iter()
         .chain(message.reply_type().map(|_| &reply))
         .collect();
+
     let fields = (!fields.is_empty()).then(|| quote!((#(#fields),*)));
     let body = match &message.output {
         Output::Unit => quote_spanned!(span=> #call; ::core::result::Result::Ok(())),
@@ -90,6 +97,7 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
             ::core::result::Result::Ok(())
         },
     };
+
     quote_spanned!(span=> #(#cfgs)* #name::#variant #fields => { #body })
 }
 
@@ -106,6 +114,7 @@ fn describe(actor: &Actor) -> TokenStream {
         let text = variant.to_string();
         quote!(#(#cfgs)* #name::#variant { .. } => #text,)
     });
+
     let phantom = phantom::arm(actor);
     quote_spanned! {actor.span()=>
         fn describe(message: &Self::Msg) -> &'static str {
@@ -122,6 +131,7 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
     let Hook {
         cfgs, method, kind, ..
     } = hook;
+
     let param_ident = |input: HookInput, name: &str| {
         let prefix = if hook.inputs.contains(&input) {
             ""
@@ -130,6 +140,7 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
         };
         Ident::new(&format!("{prefix}{name}"), span)
     };
+
     let context = param_ident(HookInput::Context, "context");
     let event = param_ident(HookInput::Event, "event");
     let call_args = hook.inputs.iter().map(|input| match input {
@@ -142,6 +153,7 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
         Some(result) => convert_error(actor, result, &call),
         None => quote_spanned!(span=> #call; ::core::result::Result::Ok(())),
     };
+
     let signature = match kind {
         HookKind::Supervision => quote_spanned! {span=>
             fn supervision() -> ::greenroom::supervision::Strategy { Self::#method() }
@@ -167,5 +179,6 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
             ) -> ::greenroom::ActorResult { #result }
         },
     };
+
     quote!(#(#cfgs)* #signature)
 }

@@ -19,10 +19,12 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let (_, arguments, bounds) = generics.split_for_impl();
     let doc = format!("Methods that send a [`{name}`] to an actor reference or a pool.");
     let methods = actor.messages.iter().map(|message| method(actor, message));
+
     let target = unused_type_param(actor);
     let mut with_target = generics.clone();
     let bound = quote!(::greenroom::Target<Msg = #name #arguments> + ?::core::marker::Sized);
     with_target.params.push(syn::parse_quote!(#target: #bound));
+
     let (parameters, _, _) = with_target.split_for_impl();
     quote_spanned! {span=>
         #[doc = #doc]
@@ -44,10 +46,12 @@ fn method(actor: &Actor, message: &Message) -> TokenStream {
         method,
         ..
     } = message;
+
     let docs = docs(message, &messages::default_doc(actor, message));
     let names: Vec<_> = message.arguments().map(|argument| &argument.name).collect();
     let types: Vec<_> = message.arguments().map(|argument| &argument.ty).collect();
     let constructor = message_constructor(actor, message, &names);
+
     let (call, output) = match message.reply_type() {
         Some(reply_type) => (
             quote!(call_ask),
@@ -58,6 +62,7 @@ fn method(actor: &Actor, message: &Message) -> TokenStream {
             quote_spanned!(span=> Self::Tell<'_, (#(#types,)*)>),
         ),
     };
+
     quote_spanned! {span=>
         #(#docs)*
         #(#cfgs)*
@@ -86,6 +91,7 @@ fn message_constructor(actor: &Actor, message: &Message, names: &[&Ident]) -> To
     let variant = &message.variant;
     let reply = message.reply_type().map(|_| Ident::new("reply", span));
     let comma = reply.as_ref().map(|_| Token![,](span));
+
     let (source, arguments): (_, Vec<_>) = if message.idempotent {
         let clones = message.arguments().map(|argument| {
             let type_span = argument.ty.span();
@@ -99,10 +105,12 @@ fn message_constructor(actor: &Actor, message: &Message, names: &[&Ident]) -> To
             names.iter().map(|name| quote!(#name)).collect(),
         )
     };
+
     let fields: Vec<_> = arguments
         .into_iter()
         .chain(reply.iter().map(|reply| quote!(#reply)))
         .collect();
+
     let fields = (!fields.is_empty()).then(|| quote!((#(#fields),*)));
     quote_spanned! {span=>
         |arguments #comma #reply| {
@@ -124,9 +132,11 @@ fn unused_type_param(actor: &Actor) -> Ident {
                 .const_params()
                 .any(|parameter| parameter.ident == *name)
     };
+
     let mut name = format_ident!("T");
     while is_taken(&name) {
         name = format_ident!("{name}T");
     }
+
     name
 }

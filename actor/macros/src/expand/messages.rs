@@ -20,9 +20,11 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
         "The message type of `{}`.",
         type_to_string(&actor.self_type)
     );
+
     let variants = actor.messages.iter().map(|message| variant(actor, message));
     let phantom = phantom::variant(actor);
     let serde = config.remote.is_some().then(|| super::serde::expand(actor));
+
     let upgrade_from = &config.upgrade_from;
     let downgrade_to = &config.downgrade_to;
     let versions = (!upgrade_from.is_empty() || !downgrade_to.is_empty()).then(|| {
@@ -33,6 +35,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             }
         }
     });
+
     let remote = config.remote.as_ref().map(|remote| {
         quote! {
             #[automatically_derived]
@@ -43,6 +46,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             }
         }
     });
+
     quote_spanned! {actor.span()=>
         #remote
         #serde

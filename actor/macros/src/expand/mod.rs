@@ -20,6 +20,7 @@ use crate::parse::{self, Arguments, BlockKind};
 pub(crate) fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
     let arguments = errors.ok_or_record(syn::parse2::<Arguments>(arguments));
+
     let mut block = match parse::block(item) {
         Ok(block) => block,
         Err((rest, error)) => {
@@ -28,6 +29,7 @@ pub(crate) fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
             return quote!(#rest #errors);
         }
     };
+
     // Continue with defaults, so that invalid arguments neither hide nor cause other errors.
     let arguments = arguments.unwrap_or_default();
     let actor = parse::actor(BlockKind::Actor, arguments, &mut block, &mut errors);
@@ -37,6 +39,7 @@ pub(crate) fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
         let actor = actor::expand(&actor);
         quote!(#messages #actor #calls)
     });
+
     let errors = errors.to_tokens();
     quote!(#block #generated #errors)
 }

@@ -13,6 +13,7 @@ pub(super) fn variant(actor: &Actor) -> Option<TokenStream> {
     if unused.is_empty() {
         return None;
     }
+
     Some(quote! {
         #[doc(hidden)]
         #[allow(dead_code, reason = "only marks unused type parameters as used")]
@@ -41,6 +42,7 @@ fn unused_type_params(actor: &Actor) -> Vec<&Ident> {
     {
         message.types().for_each(|ty| roots.visit_type(ty));
     }
+
     let parameters = actor
         .generics
         .type_params()

@@ -24,6 +24,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             .collect();
         let tuple = (count > 0).then(|| quote!((#(#fields),*)));
         variants.push(quote!(#(#cfgs)* #variant { #(#[serde(rename = #keys)] #fields: #types),* }));
+
         reads.push(quote!(#(#cfgs)* __Named::#variant { #(#fields),* } => Self::#variant #tuple));
         let borrowed = (count > 0).then(|| quote!((#(ref #fields),*)));
         writes.push(quote! {
@@ -35,6 +36,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             }
         });
     }
+
     let serde = quote!(::greenroom::remote::serde);
     let result = quote!(::core::result::Result);
     quote! {
@@ -67,6 +69,7 @@ fn fields(message: &Message) -> Vec<(String, TokenStream)> {
         .arguments()
         .map(|argument| argument.name.unraw().to_string())
         .collect();
+
     let arguments = message.arguments().zip(&names).map(|(argument, name)| {
         // Marking an argument as unused must not change the wire format.
         let bare = name
@@ -75,6 +78,7 @@ fn fields(message: &Message) -> Vec<(String, TokenStream)> {
         let ty = &argument.ty;
         (bare.unwrap_or(name).to_owned(), quote!(#ty))
     });
+
     let reply = message
         .reply_type()
         .map(|reply_type| ("$reply".to_owned(), quote!(::greenroom::Reply<#reply_type>)));

@@ -43,6 +43,7 @@ fn docs_are_copied_to_the_variant_and_call_method() {
         r#"# [doc = r""]"#,
         r#"# [doc = r" At once."]"#,
     ];
+
     let cfg = "# [cfg (unix)]";
     let mut seen = 0;
     for item in &file.items {
@@ -55,19 +56,23 @@ fn docs_are_copied_to_the_variant_and_call_method() {
                     attribute_strings(&get.attrs),
                     [r#"# [doc = "Handled by `Counter::get`."]"#]
                 );
+
                 seen += 1;
             }
             Item::Trait(calls) => {
                 let TraitItem::Fn(add) = &calls.items[0] else {
                     panic!("expected a method")
                 };
+
                 let expected = [&docs[..], &[cfg, "# [deprecated]"]].concat();
                 assert_eq!(attribute_strings(&add.attrs), expected);
+
                 seen += 1;
             }
             _ => {}
         }
     }
+
     assert_eq!(seen, 2);
 }
 
@@ -80,6 +85,7 @@ fn macro_attributes_are_stripped_and_others_are_kept() {
     let ImplItem::Fn(add) = &block.items[0] else {
         panic!("expected a method")
     };
+
     let names = attribute_strings(&add.attrs);
     assert!(names.contains(&"# [inline]".to_owned()), "{names:?}");
     assert!(
@@ -99,10 +105,12 @@ fn only_the_invalid_method_is_omitted() {
             async fn get(&mut self) -> u64 { 0 }
         }
     });
+
     let messages = file.items.iter().find_map(|item| match item {
         Item::Enum(messages) => Some(messages),
         _ => None,
     });
+
     let variants: Vec<_> = messages
         .unwrap()
         .variants
@@ -130,6 +138,7 @@ fn every_error_is_reported() {
             async fn stop(self) {}
         }
     };
+
     let text = actor(quote!(public), block).to_string();
     assert_eq!(text.matches("compile_error").count(), 5, "{text}");
 }

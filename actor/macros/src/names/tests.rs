@@ -61,6 +61,7 @@ fn reference_method_names(file: &syn::File) -> Vec<String> {
             _ => {}
         }
     }
+
     names
 }
 
@@ -71,18 +72,21 @@ fn every_method_of_a_reference_is_reserved() {
         &Path::new(env!("CARGO_MANIFEST_DIR")).join("../src"),
         &mut files,
     );
+
     let mut names = Vec::new();
     for file in files {
         let text = fs::read_to_string(&file).unwrap();
         let parsed = syn::parse_file(&text).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
         names.extend(reference_method_names(&parsed));
     }
+
     for expected in ["tell", "blocking_ask", "sink", "ask_retryable", "call_ask"] {
         assert!(
             names.iter().any(|name| name == expected),
             "`{expected}` was not found in the sources"
         );
     }
+
     names.retain(|name| !RESERVED.contains(&name.as_str()));
     assert!(names.is_empty(), "add to RESERVED: {names:?}");
 }
@@ -117,6 +121,7 @@ fn variants_are_named_after_methods() {
     assert_eq!(variant_name("r#move").unwrap(), "Move");
     assert_eq!(variant_name("_hidden").unwrap(), "Hidden");
     assert_eq!(variant_name("élan").unwrap(), "Élan");
+
     for invalid in ["self_", "_1", "__"] {
         assert!(variant_name(invalid).is_err(), "{invalid}");
     }

@@ -41,6 +41,7 @@ impl Parse for Arguments {
                 input.parse::<Token![,]>()?;
             }
         }
+
         Ok(arguments)
     }
 }
@@ -52,9 +53,11 @@ impl Arguments {
             if !matches!(self.visibility, Visibility::Inherited) {
                 return Err(duplicate_error(&visibility, "the visibility"));
             }
+
             self.visibility = visibility;
             return Ok(());
         }
+
         let name = input.call(Ident::parse_any)?;
         match name.to_string().as_str() {
             "msg" => parse_value_once(&mut self.enum_name, &name, input),
@@ -95,6 +98,7 @@ pub(crate) fn parse_value_once<T: Parse>(
     if slot.is_some() {
         return Err(duplicate_error(argument, &format!("`{argument}`")));
     }
+
     input.parse::<Token![=]>()?;
     *slot = Some(input.parse()?);
     Ok(())

@@ -37,6 +37,7 @@ pub(super) fn take_role(attributes: &mut Vec<Attribute>, errors: &mut Errors) ->
         let Some(found) = parse_role(attribute, errors) else {
             return true;
         };
+
         match role {
             Some(first) if first.name() == found.name() => {
                 errors.push_spanned(attribute, format!("duplicate `#[{}]`", found.name()));
@@ -49,8 +50,10 @@ pub(super) fn take_role(attributes: &mut Vec<Attribute>, errors: &mut Errors) ->
             }
             None => role = Some(found),
         }
+
         false
     });
+
     role
 }
 
@@ -74,10 +77,12 @@ fn parse_role(attribute: &Attribute, errors: &mut Errors) -> Option<Role> {
         let options = errors.ok_or_record(message_options(&attribute.meta));
         return Some(Role::Message(options.unwrap_or_default()));
     }
+
     let kind = HookKind::ALL.into_iter().find(|kind| name == kind.name())?;
     if !matches!(attribute.meta, Meta::Path(_)) {
         errors.push_spanned(attribute, format!("`#[{name}]` takes no arguments"));
     }
+
     Some(Role::Hook(kind))
 }
 
@@ -98,6 +103,7 @@ fn message_options(meta: &Meta) -> syn::Result<MessageOptions> {
         Meta::List(list) => list,
         Meta::NameValue(pair) => return Err(syn::Error::new_spanned(pair, usage)),
     };
+
     list.parse_nested_meta(|argument| {
         if argument.path.is_ident("idempotent") {
             options.idempotent = true;
@@ -108,6 +114,7 @@ fn message_options(meta: &Meta) -> syn::Result<MessageOptions> {
         }
         Ok(())
     })?;
+
     Ok(options)
 }
 

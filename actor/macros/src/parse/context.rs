@@ -17,6 +17,7 @@ pub(crate) enum BlockKind {
 pub(super) fn check(method: &mut ImplItemFn, kind: BlockKind, errors: &mut Errors) {
     for input in &mut method.sig.inputs {
         let FnArg::Typed(input) = input else { continue };
+
         let (ty, is_reference) = match types::ungroup(&input.ty) {
             Type::Reference(reference) => (&*reference.elem, true),
             ty => (ty, false),
@@ -24,6 +25,7 @@ pub(super) fn check(method: &mut ImplItemFn, kind: BlockKind, errors: &mut Error
         let Some(name) = types::name_if_generic_over_self(ty).map(Ident::to_string) else {
             continue;
         };
+
         let (text, expected) = match (kind, name.as_str(), is_reference) {
             (BlockKind::Actor, "EntityContext", _) => (
                 "the context of an actor is `&mut Context<Self>`: change this type, or use \
@@ -36,6 +38,7 @@ pub(super) fn check(method: &mut ImplItemFn, kind: BlockKind, errors: &mut Error
             ),
             _ => continue,
         };
+
         errors.push_spanned(std::mem::replace(&mut *input.ty, expected), text);
     }
 }

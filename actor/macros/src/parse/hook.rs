@@ -11,6 +11,7 @@ use crate::model::{Hook, HookInput, HookKind};
 pub(super) fn parse(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> Option<Hook> {
     let mut method_errors = Errors::default();
     signature::check(method, &mut method_errors);
+
     let inputs = if kind == HookKind::Supervision {
         check_supervision_signature(method, &mut method_errors);
         Vec::new()
@@ -18,11 +19,13 @@ pub(super) fn parse(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) ->
         signature::check_receiver(&method.sig, &mut method_errors);
         inputs(method, kind, &mut method_errors)
     };
+
     let result = is_fallible(method, kind, &mut method_errors).then(|| method.sig.output.span());
     if !method_errors.is_empty() {
         errors.append(method_errors);
         return None;
     }
+
     Some(Hook {
         kind,
         cfgs: attributes::filter_by_name(&method.attrs, "cfg"),
@@ -41,12 +44,14 @@ fn check_supervision_signature(method: &ImplItemFn, errors: &mut Errors) {
             "a `#[supervision]` function cannot be async: remove `async`",
         );
     }
+
     if !method.sig.inputs.is_empty() {
         let text = "a `#[supervision]` function cannot take parameters, because it runs before the \
                     actor exists: to set the strategy later, call `ctx.supervise(..)` in \
                     `#[started]`";
         errors.push_spanned(&method.sig.inputs, text);
     }
+
     if matches!(method.sig.output, ReturnType::Default) {
         errors.push_spanned(
             &method.sig.ident,
@@ -63,6 +68,7 @@ fn inputs(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> Vec<HookI
         } else {
             HookInput::Event
         };
+
         let is_allowed = match found {
             HookInput::Context => true,
             HookInput::Event => {
@@ -70,6 +76,7 @@ fn inputs(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> Vec<HookI
                     && !matches!(types::ungroup(&input.ty), Type::Reference(_))
             }
         };
+
         if !is_allowed || inputs.contains(&found) {
             let event = kind
                 .event_type()
@@ -81,8 +88,10 @@ fn inputs(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> Vec<HookI
             );
             errors.push_spanned(input, text);
         }
+
         inputs.push(found);
     }
+
     inputs
 }
 
@@ -90,6 +99,7 @@ fn is_fallible(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> bool
     let ReturnType::Type(_, output) = &method.sig.output else {
         return false;
     };
+
     match kind {
         HookKind::Supervision => false,
         _ if types::is_unit(output) => false,

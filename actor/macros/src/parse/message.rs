@@ -21,13 +21,16 @@ pub(super) fn parse(
     signature::check(method, &mut method_errors);
     signature::check_receiver(&method.sig, &mut method_errors);
     check_name(&method.sig.ident, &mut method_errors);
+
     let variant = method_errors.ok_or_record(names::variant(&method.sig.ident));
     let inputs = inputs(method, self_type, &mut method_errors);
     let output = output(method, options.tell, &inputs, self_type, &mut method_errors);
+
     if !method_errors.is_empty() {
         errors.append(method_errors);
         return None;
     }
+
     Some(Message {
         docs: attributes::filter_by_name(&method.attrs, "doc"),
         cfgs: attributes::filter_by_name(&method.attrs, "cfg"),
@@ -69,6 +72,7 @@ fn inputs(method: &ImplItemFn, self_type: &Type, errors: &mut Errors) -> Vec<Inp
             if inputs.iter().any(|other| matches!(other, Input::Reply(_))) {
                 errors.push_spanned(input, "a handler can take only one `Reply`");
             }
+
             inputs.push(Input::Reply(owned_type(
                 reply_type,
                 TypePosition::Reply,
@@ -79,6 +83,7 @@ fn inputs(method: &ImplItemFn, self_type: &Type, errors: &mut Errors) -> Vec<Inp
             inputs.extend(argument(input, self_type, errors).map(Input::Argument));
         }
     }
+
     inputs
 }
 
@@ -89,6 +94,7 @@ fn argument(input: &PatType, self_type: &Type, errors: &mut Errors) -> Option<Ar
             "`cfg` is not supported on a message argument: put it on the method",
         );
     }
+
     let ty = owned_type(&input.ty, TypePosition::Argument, self_type, errors);
     let name = match &*input.pat {
         Pat::Ident(pattern) if pattern.by_ref.is_none() && pattern.subpat.is_none() => {
@@ -107,6 +113,7 @@ fn argument(input: &PatType, self_type: &Type, errors: &mut Errors) -> Option<Ar
             return None;
         }
     };
+
     Some(Argument { name, ty })
 }
 
@@ -122,15 +129,18 @@ fn output(
         let text = "a handler that takes a `Reply` is an ask: remove `tell` or the `Reply`";
         errors.push_spanned(&method.sig.ident, text);
     }
+
     let ReturnType::Type(_, ty) = &method.sig.output else {
         return Output::Unit;
     };
     if types::is_unit(ty) {
         return Output::Unit;
     }
+
     if types::is_actor_result(ty) {
         return Output::Result;
     }
+
     if is_tell || takes_reply {
         if !types::is_result(ty) {
             let subject = match takes_reply {
@@ -141,8 +151,10 @@ fn output(
                 format!("{subject} must return `()`, `ActorResult` or another `Result<(), E>`");
             errors.push_spanned(ty, text);
         }
+
         return Output::ConvertedResult(ty.span());
     }
+
     Output::Value(owned_type(ty, TypePosition::Reply, self_type, errors))
 }
 

@@ -41,14 +41,17 @@ pub(crate) fn block(item: TokenStream) -> Result<ItemImpl, (TokenStream, syn::Er
                 (None, Some(token)) => Some(syn::Error::new_spanned(token, usage)),
                 (None, None) => block.modifiers.require_empty().err(),
             };
+
             let Some(error) = misplaced else {
                 return Ok(block);
             };
+
             for item in &mut block.items {
                 if let Some(attributes) = attributes_mut(item) {
                     attributes::take_role(attributes, &mut Errors::default());
                 }
             }
+
             Err((block.into_token_stream(), error))
         }
         Ok(other) => Err((item, syn::Error::new(other.span(), usage))),
@@ -72,9 +75,11 @@ pub(crate) fn actor(
         let Some(attributes) = attributes_mut(item) else {
             continue;
         };
+
         if kind == BlockKind::Actor {
             attributes::reject_task(attributes, errors);
         }
+
         let role = attributes::take_role(attributes, errors);
         if role.is_some()
             && let ImplItem::Fn(method) = item
@@ -82,6 +87,7 @@ pub(crate) fn actor(
             context::check(method, kind, errors);
             method.attrs.push(attributes::allow_pass_by_value());
         }
+
         match (role, &*item) {
             (Some(Role::Message(options)), ImplItem::Fn(method)) => {
                 messages.extend(message::parse(method, options, &block.self_ty, errors));
@@ -96,8 +102,10 @@ pub(crate) fn actor(
             (None, _) => {}
         }
     }
+
     remove_duplicate_variants(&mut messages, errors);
     remove_duplicate_hooks(&mut hooks, errors);
+
     let generics = generics(block, errors)?;
     let config = resolve_config(arguments, block, errors)?;
     Some(Actor {
@@ -128,10 +136,12 @@ fn check_missing_hook_attribute(method: &ImplItemFn, errors: &mut Errors) {
     else {
         return;
     };
+
     let is_hook = match kind {
         HookKind::Supervision => method.sig.inputs.is_empty(),
         _ => typed_inputs(&method.sig).any(|input| types::is_context(&input.ty)),
     };
+
     if is_hook {
         let name = kind.name();
         let text = format!(
@@ -155,15 +165,18 @@ fn resolve_config(
         );
         return None;
     };
+
     // Diagnostics about the generated names point at the type's name, but count as macro output.
     let span = name.span().resolved_at(Span::call_site());
     let with_suffix = |suffix: &str| Ident::new(&format!("{}{suffix}", name.unraw()), span);
+
     let versions = arguments.upgrade_from.iter().chain(&arguments.downgrade_to);
     if let (None, Some(version)) = (&arguments.remote, versions.last()) {
         let text = "`upgrade_from` and `downgrade_to` require a remote name: \
                     add `remote = \"name@2\"`";
         errors.push_spanned(version, text);
     }
+
     Some(ActorConfig {
         visibility: arguments.visibility,
         enum_name: arguments.enum_name.unwrap_or_else(|| with_suffix("Msg")),
@@ -186,12 +199,14 @@ fn check_remote(name: &LitStr, block: &ItemImpl, errors: &mut Errors) -> bool {
         errors.push_spanned(name, text);
         return false;
     }
+
     if let Some(parameter) = block.generics.type_params().next() {
         let text = "a remote actor cannot have type parameters: different message types would \
                     share one remote name";
         errors.push_spanned(parameter, text);
         return false;
     }
+
     true
 }
 
@@ -203,6 +218,7 @@ fn generics(block: &ItemImpl, errors: &mut Errors) -> Option<Generics> {
         errors.push_spanned(&lifetime.lifetime, text);
         return None;
     }
+
     let mut generics = block.generics.clone();
     types::ReplaceSelf(&block.self_ty).visit_generics_mut(&mut generics);
     Some(generics)
@@ -226,6 +242,7 @@ fn remove_duplicate_variants(messages: &mut Vec<Message>, errors: &mut Errors) {
             errors.push_spanned(&message.method, text);
             return false;
         }
+
         seen.push((message.variant.clone(), message.method.clone(), conditional));
         true
     });
@@ -248,6 +265,7 @@ fn remove_duplicate_hooks(hooks: &mut Vec<Hook>, errors: &mut Errors) {
             errors.push_spanned(&hook.method, text);
             return false;
         }
+
         seen.push((hook.kind, hook.method.clone(), conditional));
         true
     });

@@ -10,6 +10,7 @@ pub(super) fn check(method: &ImplItemFn, errors: &mut Errors) {
     if let Some(token) = &signature.constness {
         errors.push_spanned(token, "a handler or hook cannot be `const`");
     }
+
     match &signature.safety {
         Safety::Unsafe(token) => {
             let text = "a handler or hook cannot be `unsafe`, because safe code calls it: use an \
@@ -19,12 +20,15 @@ pub(super) fn check(method: &ImplItemFn, errors: &mut Errors) {
         Safety::Safe(token) => errors.push_spanned(token, "`safe` is not allowed here: remove it"),
         Safety::Default => {}
     }
+
     if let Some(abi) = &signature.abi {
         errors.push_spanned(abi, "a handler or hook cannot be `extern`");
     }
+
     if let Err(error) = method.modifiers.require_empty() {
         errors.push(error);
     }
+
     let (generics, text) = if signature.generics.type_params().next().is_some()
         || signature.generics.const_params().next().is_some()
     {
@@ -43,9 +47,11 @@ pub(super) fn check(method: &ImplItemFn, errors: &mut Errors) {
             text,
         )
     };
+
     if let Some(generics) = generics {
         errors.push_spanned(generics, text);
     }
+
     if let Some(clause) = &signature.generics.where_clause {
         errors.push_spanned(
             clause,
@@ -63,6 +69,7 @@ pub(super) fn check_receiver(signature: &Signature, errors: &mut Errors) {
         );
         return;
     };
+
     match &receiver.kind {
         ReceiverKind::Reference(..) => {}
         ReceiverKind::Typed(_, ty) if matches!(**ty, Type::Reference(_)) => {}

@@ -56,6 +56,7 @@ fn type_arguments(segment: &PathSegment) -> Vec<&Type> {
     let PathArguments::AngleBracketed(list) = &segment.arguments else {
         return Vec::new();
     };
+
     let types = list.args.iter().filter_map(|argument| match argument {
         GenericArgument::Type(ty) => Some(ty),
         _ => None,
@@ -152,6 +153,7 @@ impl<'ast> Visit<'ast> for OwnershipChecker<'_> {
         if reference.lifetime.as_ref().is_some_and(is_static) {
             return self.visit_type(&reference.elem);
         }
+
         let owned = match ungroup(&reference.elem) {
             Type::Path(path) if path.path.is_ident("str") => "a `String`",
             Type::Slice(_) => "a `Vec`",
@@ -208,6 +210,7 @@ impl ReplaceSelf<'_> {
         if !starts_with_self {
             return;
         }
+
         let span = path.segments[0].ident.span();
         *qself = Some(QSelf {
             lt_token: Token![<](span),
@@ -216,6 +219,7 @@ impl ReplaceSelf<'_> {
             as_token: None,
             gt_token: Token![>](span),
         });
+
         path.leading_colon = Some(Token![::](span));
         path.segments = std::mem::take(&mut path.segments)
             .into_iter()

@@ -20,11 +20,13 @@ fn capacity_is_released_one_batch_at_a_time() {
     let mut consumer = Consumer::new(&mailbox);
     assert_eq!(consumer.take().len(), 256);
     assert_eq!(mailbox.len_and_capacity(), (744, 1_000));
+
     (1_000..1_256).for_each(|n| push_ok(&mailbox, n));
     assert!(
         push(&mailbox, 0).is_err(),
         "only the slots of released messages should be free"
     );
+
     let rest = consumer.take_all();
     assert!(rest.into_iter().eq(256..1_256));
 }
@@ -45,6 +47,7 @@ fn reordering_or_replacing_mailboxes_do_not_batch() {
         |m| m.coalesce(|n| Some(u64::from(*n))),
         |m| m.overflow(Overflow::DropOldest),
     ];
+
     for configure in configs {
         let mailbox = mailbox(configure);
         (0..4).for_each(|n| push_ok(&mailbox, n));
@@ -61,15 +64,18 @@ fn dequeued_message_counts_as_pending_until_started() {
         |m| m.overflow(Overflow::DropOldest),
         |m| m.priority(2, |_| 0),
     ];
+
     for configure in configs {
         for messages in [1, 2] {
             let mailbox = mailbox(configure);
             (0..messages).for_each(|n| push_ok(&mailbox, n));
             let mut consumer = Consumer::new(&mailbox);
+
             // A single message takes the fast path, which receives and parks in one step.
             assert!(!consumer.would_park(Waker::noop()));
             let pending = || mailbox.progress(&consumer.dequeued).1;
             assert_eq!(pending(), messages as usize);
+
             consumer.dequeued.record_started();
             assert_eq!(pending(), messages as usize - 1);
         }
@@ -82,6 +88,7 @@ fn messages_pushed_to_the_batch_front_are_handled_first() {
     (0..300).for_each(|n| push_ok(&mailbox, n));
     let mut consumer = Consumer::new(&mailbox);
     assert_eq!(consumer.take().len(), 256);
+
     consumer.batch.push_front(Envelope::new(7_777));
     consumer.batch.push_front(Envelope::new(6_666));
     let first: Vec<_> = std::iter::from_fn(|| consumer.batch.pop())
@@ -102,6 +109,7 @@ fn burst_buffers_are_freed_before_the_consumer_parks() {
     assert_eq!(consumer.take_all().len(), 9_440);
     assert!(consumer.would_park(Waker::noop()));
     assert_eq!(consumer.batch.messages.capacity(), 0);
+
     let state = mailbox.state.lock();
     assert!(matches!(&state.queue, Queue::Fifo { messages, .. } if messages.capacity() == 0));
 }
@@ -114,6 +122,7 @@ fn empty_waiter_queue_is_freed() {
     let mut second = Reservation::Idle;
     assert!(reserve(&mailbox, &mut first, Waker::noop()).is_pending());
     assert!(reserve(&mailbox, &mut second, Waker::noop()).is_pending());
+
     mailbox.release(&mut second);
     assert_eq!(Consumer::new(&mailbox).take(), [1]);
     assert!(reserve(&mailbox, &mut first, Waker::noop()).is_ready());
@@ -126,10 +135,12 @@ fn release_batch_counts_messages_once_and_keeps_signal_order() {
     (0..300).for_each(|n| push_ok(&mailbox, n));
     let mut consumer = Consumer::new(&mailbox);
     assert_eq!(consumer.take().len(), 256);
+
     mailbox.push_signal(message_signal(9_001));
     mailbox.close();
     assert_eq!([mailbox.release_batch(), mailbox.release_batch()], [44, 0]);
     assert_eq!(mailbox.len_and_capacity().0, 0);
+
     mailbox.push_signal(message_signal(9_002));
     assert_eq!(mailbox.take_signals().count(), 2);
 }

@@ -15,6 +15,7 @@ fn order_is_preserved_per_sender() {
             received.extend(consumer.take());
         }
     }
+
     received.extend(consumer.take_all());
     for sender in 0..3 {
         let from_sender: Vec<_> = received.iter().filter(|m| m.0 == sender).collect();
@@ -48,6 +49,7 @@ fn queued_and_reserved_together_never_exceed_the_capacity() {
         push(&mailbox, 9),
         Err((9, RefusalReason::Full { may_wait: true }))
     );
+
     mailbox.release(&mut first);
     push_ok(&mailbox, 1);
     assert!(push(&mailbox, 9).is_err());
@@ -62,12 +64,14 @@ fn parked_consumer_is_woken_once_by_the_first_message() {
     let mut consumer = Consumer::new(&mailbox);
     let (wakeups, waker) = WakeCounter::new();
     assert!(consumer.would_park(&waker));
+
     push_ok(&mailbox, 1);
     push_ok(&mailbox, 2);
     assert_eq!(wakeups.count(), 1);
     assert!(!consumer.would_park(&waker));
     assert_eq!(consumer.take(), [1, 2]);
     assert!(consumer.would_park(&waker));
+
     push_ok(&mailbox, 3);
     assert_eq!(wakeups.count(), 2);
 }
@@ -95,8 +99,10 @@ fn closed_mailbox_refuses_pushes_and_retains_queued_messages() {
     let mut reservation = Reservation::Idle;
     push_ok(&mailbox, 1);
     assert!(reserve(&mailbox, &mut reservation, Waker::noop()).is_ready());
+
     mailbox.close();
     assert_eq!(push(&mailbox, 2), Err((2, RefusalReason::Stopped)));
+
     let refused = mailbox
         .push_reserved(&mut reservation, Envelope::new(3))
         .err()

@@ -37,6 +37,7 @@ fn two_lanes_default_to_eight_to_one_without_starvation() {
         push_ok(&mailbox, item(1, number));
         push_ok(&mailbox, item(0, number));
     }
+
     let mut consumer = Consumer::new(&mailbox);
     let order: Vec<_> = (0..900).flat_map(|_| consumer.take()).collect();
     for round in order.chunks(9) {
@@ -51,6 +52,7 @@ fn lanes_are_served_by_configured_weights() {
     for number in 0..60 {
         (0..3).for_each(|lane| push_ok(&mailbox, item(lane, number)));
     }
+
     let mut consumer = Consumer::new(&mailbox);
     let order: Vec<_> = (0..12).flat_map(|_| consumer.take()).collect();
     let lanes: Vec<_> = order.iter().map(|item| item.lane).collect();
@@ -63,8 +65,10 @@ fn order_is_preserved_within_a_lane() {
     for number in 0..200 {
         push_ok(&mailbox, item((number * 7 % 4) as usize, number));
     }
+
     let items = Consumer::new(&mailbox).take_all();
     assert_eq!(items.len(), 200);
+
     for lane in 0..4 {
         assert!(
             items
@@ -90,6 +94,7 @@ fn high_priority_message_overtakes_queued_messages() {
     let mut consumer = Consumer::new(&mailbox);
     consumer.take();
     push_ok(&mailbox, item(0, 99));
+
     let next: Vec<_> = (0..2).flat_map(|_| consumer.take()).collect();
     assert!(
         numbers(&next).contains(&99),
@@ -103,6 +108,7 @@ fn coalescing_replaces_the_queued_message_in_place() {
     push_ok(&mailbox, keyed(1, 7));
     push_ok(&mailbox, item(0, 2));
     push_ok(&mailbox, keyed(3, 8));
+
     let coalesced = push(&mailbox, keyed(4, 7));
     assert_eq!(
         coalesced,
@@ -130,9 +136,11 @@ fn coalesced_push_releases_its_reserved_slot() {
     push_ok(&mailbox, keyed(1, 7));
     let mut reservation = Reservation::Idle;
     assert!(reserve(&mailbox, &mut reservation, Waker::noop()).is_ready());
+
     let (wakeups, waker) = WakeCounter::new();
     let mut waiter = Reservation::Idle;
     assert!(reserve(&mailbox, &mut waiter, &waker).is_pending());
+
     let evicted = mailbox.push_reserved(&mut reservation, Envelope::new(keyed(2, 7)));
     let evicted = evicted.ok().flatten().map(into_parts);
     assert_eq!(evicted, Some((keyed(1, 7), EvictionReason::Coalesced)));
@@ -149,8 +157,10 @@ fn message_does_not_coalesce_with_a_dequeued_one() {
     let mailbox = mailbox(|m| m.coalesce(|m: &Item| m.key));
     push_ok(&mailbox, keyed(1, 7));
     push_ok(&mailbox, item(0, 2));
+
     let mut consumer = Consumer::new(&mailbox);
     assert_eq!(numbers(&consumer.take()), [1]);
+
     push_ok(&mailbox, keyed(3, 7));
     assert_eq!(numbers(&consumer.take_all()), [2, 3]);
 }
@@ -159,6 +169,7 @@ fn message_does_not_coalesce_with_a_dequeued_one() {
 fn messages_in_different_lanes_do_not_coalesce() {
     let mailbox = mailbox(|m| m.priority(2, |m: &Item| m.lane).coalesce(|m: &Item| m.key));
     push_ok(&mailbox, keyed(1, 7));
+
     push_ok(
         &mailbox,
         Item {
@@ -175,11 +186,14 @@ fn huge_message_sizes_do_not_overflow_the_byte_limit() {
     let mailbox = mailbox(|m| m.max_bytes(100, |_: &u32| usize::MAX));
     push_ok(&mailbox, 1);
     assert!(push(&mailbox, 2).is_err(), "the mailbox should be full");
+
     let mailbox = super::mailbox(|m| m.max_bytes(usize::MAX, |_: &u32| usize::MAX - 1));
     push_ok(&mailbox, 1);
     push_ok(&mailbox, 2);
     assert!(push(&mailbox, 3).is_err(), "the mailbox should be full");
+
     let mut consumer = Consumer::new(&mailbox);
     assert_eq!(consumer.take_all(), [1, 2]);
+
     push_ok(&mailbox, 3);
 }

@@ -95,6 +95,7 @@ impl<'a, M> Consumer<'a, M> {
         if self.prefetched.is_some() {
             return false;
         }
+
         if let Some(envelope) = self
             .mailbox
             .recv_single_and_park(&self.batch, &self.dequeued, &cx)
@@ -102,6 +103,7 @@ impl<'a, M> Consumer<'a, M> {
             self.prefetched = Some(Received::Message(envelope));
             return false;
         }
+
         match self
             .mailbox
             .poll_recv(&mut self.batch, &self.dequeued, &mut cx)

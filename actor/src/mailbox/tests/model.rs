@@ -95,12 +95,14 @@ impl Model {
             .iter_mut()
             .find(|existing| existing.key == Some(key))?;
         let number = queued.number;
+
         for (_, preceding) in &mut self.signals {
             preceding
                 .iter_mut()
                 .filter(|n| **n == number)
                 .for_each(|n| *n = item.number);
         }
+
         Some(std::mem::replace(queued, item.clone()))
     }
 
@@ -118,16 +120,19 @@ impl Model {
         {
             return None;
         }
+
         let mut displaced = Vec::new();
         while displaced.is_empty() || !self.has_capacity() {
             let lowest = self.lanes.iter().rposition(|lane| !lane.is_empty());
             let Some(lowest) = lowest.filter(|lowest| *lowest >= lane) else {
                 break;
             };
+
             let oldest = self.lanes[lowest].remove(0);
             self.on_removed(&oldest);
             displaced.push(oldest);
         }
+
         (!displaced.is_empty()).then_some((displaced, EvictionReason::Displaced))
     }
 
@@ -135,13 +140,16 @@ impl Model {
         if self.closed {
             return Err((item, RefusalReason::Stopped));
         }
+
         if let Some(replaced) = self.replace(&item) {
             return Ok(Some((vec![replaced], EvictionReason::Coalesced)));
         }
+
         if self.has_capacity() {
             self.enqueue(item);
             return Ok(None);
         }
+
         match self.config.overflow {
             Overflow::Wait => Err((item, RefusalReason::Full { may_wait: true })),
             Overflow::Reject => Err((item, RefusalReason::Full { may_wait: false })),
@@ -160,6 +168,7 @@ impl Model {
         if self.closed {
             return Poll::Ready(Err(RefusalReason::Stopped));
         }
+
         match self.config.overflow {
             Overflow::DropOldest => return Poll::Ready(Ok(())),
             _ if self.has_capacity() => self.granted.push(reservation_id),
@@ -170,6 +179,7 @@ impl Model {
             Overflow::Reject => return Poll::Ready(Err(RefusalReason::Full { may_wait: false })),
             Overflow::DropNewest => return Poll::Ready(Err(RefusalReason::Overflow)),
         }
+
         Poll::Ready(Ok(()))
     }
 
@@ -194,8 +204,10 @@ impl Model {
                     return Some(item);
                 }
             }
+
             self.credit = weights(self.lanes.len());
         }
+
         None
     }
 

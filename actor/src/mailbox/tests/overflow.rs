@@ -22,6 +22,7 @@ fn reject_refuses_without_waiting() {
     let mailbox = full_mailbox(Overflow::Reject);
     let full = RefusalReason::Full { may_wait: false };
     assert_eq!(push(&mailbox, 3), Err((3, full)));
+
     let mut reservation = Reservation::Idle;
     assert_eq!(
         try_reserve(&mailbox, &mut reservation),
@@ -35,6 +36,7 @@ fn reject_refuses_without_waiting() {
 fn drop_newest_drops_the_new_message() {
     let mailbox = full_mailbox(Overflow::DropNewest);
     assert_eq!(push(&mailbox, 3), Ok(Some((3, EvictionReason::Overflow))));
+
     let mut reservation = Reservation::Idle;
     let refused = Poll::Ready(Err(RefusalReason::Overflow));
     assert_eq!(try_reserve(&mailbox, &mut reservation), refused);
@@ -56,6 +58,7 @@ fn drop_newest_does_not_wake_the_consumer_for_a_dropped_message() {
 fn drop_oldest_drops_the_oldest() {
     let mailbox = full_mailbox(Overflow::DropOldest);
     assert_eq!(push(&mailbox, 3), Ok(Some((1, EvictionReason::Displaced))));
+
     let mut reservation = Reservation::Idle;
     assert_eq!(try_reserve(&mailbox, &mut reservation), Poll::Ready(Ok(())));
     assert_eq!(
@@ -63,6 +66,7 @@ fn drop_oldest_drops_the_oldest() {
         2,
         "reserving a slot should not evict a message"
     );
+
     let pushed = mailbox.push_reserved(&mut reservation, Envelope::new(4));
     let displaced = pushed
         .ok()
@@ -91,6 +95,7 @@ fn drop_oldest_does_not_displace_a_dequeued_message() {
     let mailbox = full_mailbox(Overflow::DropOldest);
     let mut consumer = Consumer::new(&mailbox);
     assert_eq!(consumer.take(), [1]);
+
     push_ok(&mailbox, 3);
     assert_eq!(push(&mailbox, 4), Ok(Some((2, EvictionReason::Displaced))));
     assert_eq!(consumer.take_all(), [3, 4]);
@@ -126,9 +131,11 @@ fn drop_oldest_displaces_until_below_the_byte_limit() {
             .max_bytes(100, |n: &u32| *n as usize)
     });
     (0..100).for_each(|_| push_ok(&mailbox, 1));
+
     for _ in 0..10 {
         assert!(mailbox.push(Envelope::new(1_000)).is_ok());
     }
+
     assert_eq!(Consumer::new(&mailbox).take_all(), [1_000]);
 }
 
@@ -149,8 +156,10 @@ fn soft_byte_limit_admits_one_oversized_message() {
         push(&mailbox, 1),
         Err((1, RefusalReason::Full { may_wait: true }))
     );
+
     let mut consumer = Consumer::new(&mailbox);
     assert_eq!(consumer.take_all(), [9, 500]);
+
     push_ok(&mailbox, 700);
 }
 
@@ -158,12 +167,14 @@ fn soft_byte_limit_admits_one_oversized_message() {
 fn byte_limit_applies_to_waiting_senders() {
     let mailbox = mailbox(|m| m.max_bytes(100, |n: &u32| *n as usize));
     push_ok(&mailbox, 100);
+
     let mut waiters: Vec<_> = (0..10)
         .map(|_| (Reservation::Idle, WakeCounter::new()))
         .collect();
     for (reservation, (_, waker)) in &mut waiters {
         assert!(reserve(&mailbox, reservation, waker).is_pending());
     }
+
     let mut consumer = Consumer::new(&mailbox);
     let mut admitted = 0;
     while admitted < waiters.len() {
@@ -171,6 +182,7 @@ fn byte_limit_applies_to_waiting_senders() {
             !consumer.take().is_empty(),
             "expected another sender to be admitted after {admitted}"
         );
+
         for (reservation, (wakeups, waker)) in &mut waiters[admitted..] {
             if wakeups.count() > 0 && reserve(&mailbox, reservation, waker).is_ready() {
                 assert!(
@@ -181,6 +193,7 @@ fn byte_limit_applies_to_waiting_senders() {
                 admitted += 1;
             }
         }
+
         assert!(
             mailbox.len_and_capacity().0 <= 2,
             "expected at most 2 messages of 100 bytes, got {}",
@@ -192,11 +205,13 @@ fn byte_limit_applies_to_waiting_senders() {
 #[test]
 fn panicking_classifier_refuses_and_returns_the_message() {
     type Config = MailboxConfig<u32>;
+
     let configs: [fn(Config) -> Config; 3] = [
         |m| m.priority(2, |_| panic!("no lane")),
         |m| m.max_bytes(10, |_| panic!("no size")),
         |m| m.coalesce(|_| -> Option<u64> { panic!("no key") }),
     ];
+
     for configure in configs {
         let mailbox = mailbox(configure);
         assert_eq!(push(&mailbox, 7), Err((7, RefusalReason::ClosurePanicked)));
@@ -210,6 +225,7 @@ fn coalescing_to_a_smaller_message_admits_a_waiting_sender() {
         |m: MailboxConfig<u32>| m.max_bytes(100, |n| *n as usize).coalesce(|n| Some(n % 10));
     let mailbox = mailbox(configure);
     push_ok(&mailbox, 107);
+
     let mut reservation = Reservation::Idle;
     let (wakeups, waker) = WakeCounter::new();
     assert!(reserve(&mailbox, &mut reservation, &waker).is_pending());
@@ -228,10 +244,12 @@ async fn sender_must_yield_when_its_coop_budget_is_exhausted() {
         pushed += 1;
         assert!(pushed < 20_000, "the sender should have had to yield");
     }
+
     assert!(
         pushed > 1_000,
         "expected over 1,000 pushes per yield to amortize its cost, got {pushed}"
     );
+
     tokio::task::yield_now().await;
     assert!(mailbox.push_cooperative(Envelope::new(0)).is_ok());
 }

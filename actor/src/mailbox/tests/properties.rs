@@ -38,18 +38,23 @@ impl Harness {
             coalesces,
             max_bytes,
         } = config.clone();
+
         let mailbox = mailbox(|mut m: MailboxConfig<Item>| {
             if lanes > 1 {
                 m = m.priority(lanes, |item| item.lane);
             }
+
             if coalesces {
                 m = m.coalesce(|item| item.key);
             }
+
             if let Some(max) = max_bytes {
                 m = m.max_bytes(max, |item| item.bytes);
             }
+
             m.capacity(capacity).overflow(overflow)
         });
+
         Self {
             mailbox,
             model: Model::new(config),
@@ -63,6 +68,7 @@ impl Harness {
             Err(refused) => Err((refused.envelope.message, refused.reason)),
         };
         assert_eq!(pushed, self.model.push(item));
+
         self.model.grant();
     }
 
@@ -83,6 +89,7 @@ impl Harness {
         if self.reservations[reservation_id] == Reservation::Idle {
             return;
         }
+
         let expected = if self.model.closed {
             self.model.release(reservation_id);
             Poll::Ready(Err(RefusalReason::Stopped))
@@ -100,6 +107,7 @@ impl Harness {
             Reservation::Idle => false,
             Reservation::AlwaysWait | Reservation::Waiting(_) => return,
         };
+
         let envelope = Envelope::new(item.clone());
         let pushed = self
             .mailbox
@@ -109,6 +117,7 @@ impl Harness {
             Err(refused) => Err((refused.envelope.message, refused.reason)),
         };
         self.model.release(reservation_id);
+
         let expected = if !has_slot {
             self.model.push(item)
         } else if self.model.closed {
@@ -120,6 +129,7 @@ impl Harness {
             Ok(None)
         };
         assert_eq!(pushed, expected);
+
         self.model.grant();
     }
 
@@ -139,13 +149,16 @@ impl Harness {
                 _ => false,
             };
             assert!(is_due, "expected signal {due}, got {received:?}");
+
             return;
         }
+
         let received = self.mailbox.try_recv(batch, &DequeuedCount::default());
         assert!(
             !matches!(received, Received::Signal(_)),
             "signal was delivered too early: {received:?}"
         );
+
         let items: Vec<_> = match received {
             Received::Message(envelope) => vec![envelope.message],
             _ => std::iter::from_fn(|| batch.pop())
@@ -153,10 +166,12 @@ impl Harness {
                 .collect(),
         };
         assert_eq!(items.is_empty(), self.model.len() == 0);
+
         if items.is_empty() {
             // Receiving from an empty mailbox resets the lane credits.
             self.model.credit = weights(self.model.lanes.len());
         }
+
         let config = &self.model.config;
         let batching_disabled =
             config.lanes > 1 || config.coalesces || config.overflow == Overflow::DropOldest;
@@ -168,6 +183,7 @@ impl Harness {
                     config.capacity
                 }
         );
+
         for item in items {
             let is_due = self
                 .model
@@ -177,6 +193,7 @@ impl Harness {
             assert!(!is_due, "{item:?} overtook a signal");
             assert_eq!(Some(item), self.model.pop());
         }
+
         self.model.grant();
     }
 
@@ -188,6 +205,7 @@ impl Harness {
             bytes: 0,
         };
         self.mailbox.push_signal(message_signal(signal));
+
         let preceding = self.model.lanes.iter().flatten().map(|item| item.number);
         self.model.signals.push((number, preceding.collect()));
     }
@@ -210,10 +228,12 @@ impl Harness {
                 (self.model.len(), self.model.granted.len())
             );
         }
+
         assert!(
             state.queue.len() + state.admission.reserved as usize
                 <= state.admission.capacity as usize
         );
+
         let has_waiters = state
             .admission
             .waiters
@@ -230,6 +250,7 @@ fn any_config() -> impl Strategy<Value = ModelConfig> {
         1 => Just(Overflow::DropNewest),
         2 => Just(Overflow::DropOldest),
     ];
+
     let max_bytes = prop_oneof![2 => Just(None), 1 => (1..30usize).prop_map(Some)];
     let sizes = (1..6usize, 1..=3usize, max_bytes);
     (sizes, overflow, any::<bool>()).prop_map(|((capacity, lanes, max_bytes), overflow, c)| {
@@ -251,6 +272,7 @@ fn fifo_config() -> impl Strategy<Value = ModelConfig> {
         1 => Just(Overflow::DropNewest),
         1 => Just(Overflow::DropOldest),
     ];
+
     (1..6usize, overflow).prop_map(|(capacity, overflow)| ModelConfig {
         capacity,
         overflow,
@@ -282,9 +304,11 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
         if let Some(at) = side_queue_at {
             ops.insert(at.index(ops.len() + 1), Op::OpenSideQueue);
         }
+
         if close {
             ops.push(Op::Close);
         }
+
         ops.extend(after);
         ops
     })
@@ -301,6 +325,7 @@ fn run(config: ModelConfig, ops: Vec<Op>) {
             key,
             bytes,
         };
+
         // Prefer recent reservations, because most older ones are already finished.
         let reservation_id = |back: usize| harness.reservations.len().checked_sub(back + 1);
         match op {
@@ -322,6 +347,7 @@ fn run(config: ModelConfig, ops: Vec<Op>) {
             Op::Close => harness.close(),
             Op::OpenSideQueue => harness.mailbox.open_side_queue(),
         }
+
         harness.assert_invariants();
     }
 }

@@ -53,11 +53,13 @@ async fn shedding_starts_after_delay_exceeds_target_for_an_interval() {
     for number in 0..20 {
         push_ok(&mailbox, number);
     }
+
     for number in 0..6 {
         advance(ms(10)).await;
         let expected = (number, true);
         assert_eq!(take(&mailbox), Some(expected), "a burst should not be shed");
     }
+
     // The delay first exceeded the target 50 ms before the next receive.
     advance(ms(10)).await;
     assert_eq!(take(&mailbox), Some((6, false)));
@@ -65,8 +67,10 @@ async fn shedding_starts_after_delay_exceeds_target_for_an_interval() {
         (mailbox.shed_count(), mailbox.len_and_capacity().0),
         (1, 13)
     );
+
     while take(&mailbox).is_some() {}
     assert_eq!(mailbox.shed_count(), 14);
+
     push_ok(&mailbox, 20);
     assert_eq!(take(&mailbox), Some((20, true)), "shedding should be over");
 }
@@ -77,19 +81,25 @@ async fn critical_messages_may_wait_longer() {
     for number in 0..8 {
         send(&mailbox, number, Criticality::CriticalPlus);
     }
+
     for criticality in Criticality::ALL {
         send(&mailbox, 10 + criticality as u32, criticality);
     }
+
     advance(ms(11)).await;
     assert_eq!(take(&mailbox), Some((0, true)));
+
     advance(ms(50)).await;
     while take(&mailbox).is_some_and(|(number, _)| number < 7) {}
+
     // The mailbox is overloaded. The following messages each wait between 20 ms and 40 ms.
     for criticality in Criticality::ALL {
         send(&mailbox, 20 + criticality as u32, criticality);
     }
+
     let stale: Vec<_> = std::iter::from_fn(|| take(&mailbox)).take(4).collect();
     assert!(stale.iter().all(|(_, served)| !served), "{stale:?}");
+
     let shed = mailbox.shed_count();
     advance(ms(30)).await;
     let taken: Vec<_> = std::iter::from_fn(|| take(&mailbox)).collect();
@@ -104,9 +114,11 @@ async fn each_lane_sheds_independently() {
     for number in 100..150 {
         push_ok(&mailbox, number);
     }
+
     let mut served = [0, 0];
     for number in 0..12 {
         advance(ms(10)).await;
+
         // Messages in the first lane never wait, so that lane is not overloaded.
         push_ok(&mailbox, number);
         while let Some((taken, is_served)) = take(&mailbox) {
@@ -116,6 +128,7 @@ async fn each_lane_sheds_independently() {
             }
         }
     }
+
     assert_eq!(served[0], 12, "the first lane should not shed");
     assert!(served[1] < 12, "{served:?}");
 }
@@ -127,13 +140,16 @@ async fn shed_message_does_not_use_lane_credit() {
     for number in [50, 100, 101, 102, 103] {
         push_ok(&mailbox, number);
     }
+
     advance(ms(11)).await;
     assert_eq!(take(&mailbox), Some((50, true)));
     assert_eq!(take(&mailbox), Some((100, true)));
+
     advance(ms(60)).await;
     for number in [0, 1, 104, 105] {
         push_ok(&mailbox, number);
     }
+
     let taken = std::iter::from_fn(|| take(&mailbox));
     let handled: Vec<_> = taken.filter(|(_, served)| *served).collect();
     let turns: Vec<_> = handled.iter().map(|(number, _)| *number).collect();
@@ -146,12 +162,15 @@ async fn signal_keeps_its_position_behind_shed_messages() {
     for number in 0..3 {
         push_ok(&mailbox, number);
     }
+
     mailbox.push_signal(message_signal(99));
     advance(ms(11)).await;
     assert_eq!(take(&mailbox), Some((0, true)));
+
     advance(ms(60)).await;
     assert_eq!(take(&mailbox), Some((1, false)));
     assert_eq!(take(&mailbox), Some((2, false)));
+
     let received = mailbox.try_recv(&mut Batch::new(), &DequeuedCount::default());
     assert!(matches!(
         received,
@@ -166,6 +185,7 @@ async fn waiting_sender_gets_the_slot_of_a_shed_message() {
     push_ok(&mailbox, 1);
     advance(ms(11)).await;
     assert_eq!(take(&mailbox), Some((0, true)));
+
     push_ok(&mailbox, 2);
     advance(ms(60)).await;
     let (wakeups, waker) = WakeCounter::new();
@@ -174,6 +194,7 @@ async fn waiting_sender_gets_the_slot_of_a_shed_message() {
     assert_eq!(take(&mailbox), Some((1, false)));
     assert_eq!(wakeups.count(), 1);
     assert!(reserve(&mailbox, &mut reservation, &waker).is_ready());
+
     mailbox.release(&mut reservation);
 }
 

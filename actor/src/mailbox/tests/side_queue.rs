@@ -13,6 +13,7 @@ fn only_the_first_push_waits_for_a_holder_that_is_not_running() {
     let mailbox = mailbox::<u32>(|config| config.capacity(3));
     let (wakeups, waker) = WakeCounter::new();
     let mut consumer = Consumer::new(&mailbox);
+
     // Until the sender has met the lock.
     while mailbox.side_queue().is_none() {
         thread::scope(|scope| {
@@ -22,10 +23,12 @@ fn only_the_first_push_waits_for_a_holder_that_is_not_running() {
         });
         assert_eq!(consumer.take_all(), [0]);
     }
+
     assert!(consumer.would_park(&waker));
     let holder = mailbox.lock();
     (1..=3).for_each(|message| push_ok(&mailbox, message));
     assert_eq!(push(&mailbox, 4), Err((4, FULL)));
+
     drop(holder);
     assert_eq!(wakeups.count(), 1);
     assert_eq!(consumer.take_all(), [1, 2, 3]);
@@ -47,12 +50,14 @@ fn side_queue_closes_once_it_is_uncontended_and_can_open_again() {
         mailbox.open_side_queue();
         for message in 1..=MAX_UNCONTENDED_SENDS {
             assert!(mailbox.side_queue().is_some());
+
             match message % push_every {
                 0 => push_ok(&mailbox, message),
                 _ => assert!(mailbox.tell(message).is_ok()),
             }
             assert_eq!(consumer.take(), [message]);
         }
+
         assert!(mailbox.side_queue().is_none());
         (1..=2).for_each(|message| push_ok(&mailbox, message));
         assert_eq!(push(&mailbox, 3), Err((3, FULL)));
@@ -66,6 +71,7 @@ fn close_waits_for_the_message_of_a_sender_with_a_permit() {
     mailbox.open_side_queue();
     let side_queue = mailbox.side_queue().unwrap();
     assert!(side_queue.acquire().is_ok());
+
     let received = thread::scope(|scope| {
         let closer = scope.spawn(|| {
             mailbox.close();
@@ -73,6 +79,7 @@ fn close_waits_for_the_message_of_a_sender_with_a_permit() {
         });
         thread::park_timeout(Duration::from_millis(20));
         side_queue.push(Envelope::new(1));
+
         closer.join().unwrap()
     });
     assert_eq!(received, [1]);
@@ -86,6 +93,7 @@ fn send_until_closed(mailbox: &Mailbox<(usize, u32)>, sender: usize) -> u32 {
             0 => mailbox.tell((sender, accepted)),
             _ => mailbox.push(Envelope::new((sender, accepted))),
         };
+
         match result.map_err(|refused| refused.reason) {
             Ok(_) => accepted += 1,
             Err(FULL) => thread::yield_now(),
@@ -100,6 +108,7 @@ fn accepted_messages_wake_the_consumer_and_arrive_in_order_before_the_end() {
         let mailbox = &mailbox(|config| config.capacity(1 + round % 40));
         let (wakeups, waker) = WakeCounter::new();
         let mut consumer = Consumer::new(mailbox);
+
         let mut received = [0; 3];
         let mut receive = |messages: Vec<(usize, u32)>| {
             for (sender, number) in messages {
@@ -107,21 +116,25 @@ fn accepted_messages_wake_the_consumer_and_arrive_in_order_before_the_end() {
                 received[sender] += 1;
             }
         };
+
         let accepted = thread::scope(|scope| {
             let senders = [0, 1, 2].map(|it| scope.spawn(move || send_until_closed(mailbox, it)));
             for step in 0..40 {
                 if step == round % 10 {
                     mailbox.open_side_queue();
                 }
+
                 let before = wakeups.count();
                 if consumer.would_park(&waker) {
                     while wakeups.count() == before {
                         thread::yield_now();
                     }
                 }
+
                 receive(consumer.take());
                 assert!(mailbox.len_and_capacity().0 <= 1 + round % 40);
             }
+
             mailbox.close();
             receive(consumer.take_all());
             senders.map(|sender| sender.join().unwrap())

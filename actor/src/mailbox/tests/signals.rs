@@ -24,6 +24,7 @@ fn signal_is_delivered_between_earlier_and_later_messages() {
     mailbox.push_signal(message_signal(9_001));
     mailbox.push_signal(message_signal(9_002));
     (600..700).for_each(|n| push_ok(&mailbox, n));
+
     let expected = (0..600).chain([9_001, 9_002]).chain(600..700);
     assert!(recv_all(&mut consumer).into_iter().eq(expected));
 }
@@ -33,6 +34,7 @@ fn signal_pushed_mid_batch_keeps_its_position() {
     let mailbox = mailbox(|m| m.capacity(2_000));
     let mut consumer = Consumer::new(&mailbox);
     (0..600).for_each(|n| push_ok(&mailbox, n));
+
     let mut received = consumer.take();
     mailbox.push_signal(message_signal(9_000));
     push_ok(&mailbox, 600);
@@ -54,6 +56,7 @@ fn signal_wakes_the_parked_consumer() {
     let (wakeups, waker) = WakeCounter::new();
     let mut consumer = Consumer::new(&mailbox);
     assert!(consumer.would_park(&waker));
+
     mailbox.push_signal(message_signal(9_000));
     assert_eq!(wakeups.count(), 1);
     assert!(!consumer.would_park(&waker));
@@ -67,6 +70,7 @@ fn signal_waits_for_earlier_messages_in_every_lane() {
     push_ok(&mailbox, 3);
     mailbox.push_signal(message_signal(9_000));
     (0..20).for_each(|n| push_ok(&mailbox, n * 2));
+
     let order = recv_all(&mut consumer);
     let position = |n| order.iter().position(|received| *received == n).unwrap();
     assert!(position(3) < position(9_000), "{order:?}");
@@ -93,6 +97,7 @@ fn signal_keeps_its_position_when_an_earlier_message_coalesces() {
     push_ok(&mailbox, 2);
     mailbox.push_signal(message_signal(9_000));
     assert!(push(&mailbox, 11).is_ok());
+
     push_ok(&mailbox, 3);
     assert_eq!(recv_all(&mut Consumer::new(&mailbox)), [11, 2, 9_000, 3]);
 }

@@ -18,6 +18,7 @@ impl Sender {
             waker,
         };
         assert!(sender.poll(mailbox).is_pending());
+
         sender
     }
 
@@ -46,8 +47,10 @@ fn waiters_are_woken_in_order_up_to_the_free_capacity() {
     assert_eq!(Consumer::new(&mailbox).take().len(), 2);
     assert_eq!(wake_counts(&senders), [1, 1, 0, 0]);
     assert!(senders[2].poll(&mailbox).is_pending(), "must not overtake");
+
     for (n, sender) in senders.iter_mut().take(2).enumerate() {
         assert_eq!(sender.poll(&mailbox), Poll::Ready(Ok(())));
+
         let envelope = Envelope::new(10 + n as u32);
         assert!(
             mailbox
@@ -55,6 +58,7 @@ fn waiters_are_woken_in_order_up_to_the_free_capacity() {
                 .is_ok()
         );
     }
+
     assert_eq!(wake_counts(&senders), [1, 1, 0, 0]);
     assert_eq!(Consumer::new(&mailbox).take(), [10, 11]);
     assert_eq!(wake_counts(&senders), [1, 1, 1, 1]);
@@ -78,6 +82,7 @@ fn cancelled_reservation_leaves_no_waiter_state() {
     assert!(mailbox.state.lock().admission.waiters.is_none());
     assert_eq!(Consumer::new(&mailbox).take(), [0]);
     assert_eq!(sender.wakeups.count(), 0);
+
     push_ok(&mailbox, 1);
 }
 
@@ -86,11 +91,14 @@ fn released_unclaimed_slot_goes_to_the_next_waiter() {
     let mailbox = full_mailbox(1);
     let mut senders: Vec<_> = (0..3).map(|_| Sender::waiting(&mailbox)).collect();
     assert_eq!(Consumer::new(&mailbox).take(), [0]);
+
     mailbox.release(&mut senders[0].reservation);
     assert_eq!(wake_counts(&senders), [1, 1, 0]);
     assert_eq!(senders[1].poll(&mailbox), Poll::Ready(Ok(())));
+
     mailbox.release(&mut senders[1].reservation);
     assert_eq!(wake_counts(&senders), [1, 1, 1]);
+
     mailbox.release(&mut senders[2].reservation);
     let state = mailbox.state.lock();
     assert_eq!(state.admission.reserved, 0);
@@ -123,8 +131,10 @@ fn close_wakes_all_waiters_and_frees_granted_slots() {
     let mut senders: Vec<_> = (0..4).map(|_| Sender::waiting(&mailbox)).collect();
     assert_eq!(Consumer::new(&mailbox).take().len(), 2);
     assert_eq!(senders[1].poll(&mailbox), Poll::Ready(Ok(())));
+
     mailbox.close();
     assert_eq!(wake_counts(&senders), [1, 1, 1, 1]);
+
     for sender in &mut senders {
         assert_eq!(
             sender.poll(&mailbox),
@@ -132,6 +142,7 @@ fn close_wakes_all_waiters_and_frees_granted_slots() {
         );
         assert_eq!(sender.reservation, Reservation::Idle);
     }
+
     let state = mailbox.state.lock();
     assert_eq!(state.admission.reserved, 0);
     assert!(state.admission.waiters.is_none());
@@ -145,8 +156,10 @@ fn refused_reserved_push_frees_its_slot() {
             1
         })
     });
+
     let mut reservation = Reservation::Idle;
     assert!(reserve(&mailbox, &mut reservation, Waker::noop()).is_ready());
+
     let next = Sender::waiting(&mailbox);
     let refused = mailbox
         .push_reserved(&mut reservation, Envelope::new(13))

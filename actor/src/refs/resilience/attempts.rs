@@ -80,6 +80,7 @@ where
     fn make_attempt(&mut self, _attempt: u32, _may_retry: impl FnOnce() -> bool) -> Self::Future {
         self.is_first_attempt = false;
         self.guarded.report_utilization();
+
         let route = self.guarded.route();
         let ask = match self.unsent.take() {
             Some(unsent) => unsent.reset_for_retry(route),
@@ -88,6 +89,7 @@ where
                 message.expect("`can_retry` guarantees another message")
             }),
         };
+
         let ask = ask.timeout(self.timeout).criticality(self.criticality);
         AskAttempt(Some(ask.with_outer_deadline(self.outer_deadline)), false)
     }
@@ -97,11 +99,14 @@ where
         let Some(mut ask) = ask.take() else {
             return true;
         };
+
         self.target_stopped = *stopped && !self.guarded.is_pool();
         let outcome = ask.cancel();
+
         if ask.is_unsent() {
             self.unsent = Some(ask);
         }
+
         outcome != Outcome::Refused
     }
 
@@ -174,16 +179,20 @@ impl<'a, M: Send + 'static> MakeAttempt<(), SendError<()>> for MakeTell<'a, M> {
     fn make_attempt(&mut self, _attempt: u32, _may_retry: impl FnOnce() -> bool) -> Self::Future {
         let message = self.message.take().expect("checked by `can_retry`");
         self.guarded.report_utilization();
+
         let mut tell = Tell::new(self.guarded.route(), message);
         if self.timeout != DEFAULT_TIMEOUT {
             tell = tell.timeout(self.timeout);
         }
+
         if self.criticality != Criticality::default() {
             tell = tell.criticality(self.criticality);
         }
+
         if let Some(deadline) = self.deadline {
             tell = tell.deadline(deadline);
         }
+
         TellAttempt {
             tell,
             wait_for_capacity: self.wait_for_capacity,
@@ -199,6 +208,7 @@ impl<'a, M: Send + 'static> MakeAttempt<(), SendError<()>> for MakeTell<'a, M> {
             .message
             .take()
             .or_else(|| attempt.tell.take_message());
+
         self.message.is_none()
     }
 
@@ -220,6 +230,7 @@ impl<M: Send + 'static> Future for TellAttempt<'_, M> {
             true => ready!(Pin::new(&mut this.tell).poll(cx)),
             false => this.tell.push_now().map_err(SendError::from),
         };
+
         Poll::Ready(result.map_err(|error| {
             let (error, message) = error.into_parts();
             this.message = message;

@@ -70,6 +70,7 @@ impl<M> GuardedError<M> {
                 (rejected.outcome(), GuardedCause::Rejected(rejected))
             },
         );
+
         Self::new(cause, outcome, message)
     }
 

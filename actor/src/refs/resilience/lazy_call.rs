@@ -80,9 +80,11 @@ impl<'a, A, K, Fut, E> LazyCall<'a, A, K, Fut, E> {
             let call = CallFuture::new(*pipeline, options, classify, attempts);
             self.set(Self::Running(call));
         }
+
         let LazyCallProj::Running(mut call) = self.project() else {
             unreachable!("the call was started above or by an earlier poll");
         };
+
         prepare(call.as_mut().attempt_factory());
         let result = ready!(call.as_mut().poll(cx));
         Poll::Ready(result.map_err(|error| map_error(error, call.attempt_factory())))

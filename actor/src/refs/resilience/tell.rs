@@ -93,18 +93,21 @@ impl<'a, M: Send + 'static> GuardedTell<'a, M> {
             parts.classify,
             parts.attempts.without_waiting(),
         ));
+
         let Some(result) = call.as_mut().try_now() else {
             let attempts = call.attempt_factory();
             let cause = attempts
                 .last_error
                 .take()
                 .map_or(GuardedCause::WouldWait, GuardedCause::Tell);
+
             return Err(GuardedError::new(
                 cause,
                 Outcome::Refused,
                 attempts.take_message(),
             ));
         };
+
         result.map_err(|error| {
             GuardedError::from_call_error(error, call.attempt_factory().take_message())
         })

@@ -31,6 +31,7 @@ impl MessageMetadata {
                 deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
             }
         };
+
         Self {
             reply_id: reply_id.and_then(NonZeroU64::new),
             timeout_micros: timeout.map(|timeout| {
@@ -54,6 +55,7 @@ impl MessageMetadata {
                 .checked_add(timeout)
                 .unwrap_or_else(|| instant_after(timeout))
         });
+
         Arc::new(RemoteAttachment {
             reply,
             deadline,

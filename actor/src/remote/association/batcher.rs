@@ -51,11 +51,13 @@ impl MessageBatcher {
         {
             self.seal();
         }
+
         let batch = self.current.get_or_insert_default();
         let size = message.entry.encode(&mut batch.body);
         if window.consume(size) == CreditState::Exhausted {
             batch.credit_state = CreditState::Exhausted;
         }
+
         batch.descriptors.extend(message.descriptors);
         batch.is_reliable |= message.is_reliable;
         batch.message_count += 1;
@@ -96,12 +98,14 @@ mod tests {
     fn batch_sizes(lengths: &[usize]) -> Vec<u64> {
         let mut buffer = MessageBatcher::default();
         let mut window = SendWindow::new();
+
         // Only a misbehaving peer would grant this much.
         let limit = Credit {
             messages: u64::MAX,
             bytes: u64::MAX,
         };
         window.apply_grant(CreditGrant { limit, handled: 0 });
+
         let batch_starts = lengths.iter().filter(|length| {
             let body = &vec![0; **length];
             let message = OutgoingMessage {
@@ -112,10 +116,13 @@ mod tests {
                 descriptors: &VecDeque::new(),
                 is_reliable: false,
             };
+
             window.reserve() && buffer.push(&message, &mut window)
         });
+
         let batch_count = batch_starts.count();
         assert_eq!(buffer.len(), lengths.len() as u64);
+
         let batches = (0..batch_count).filter_map(|_| measure_batch(&buffer.pop()?.body));
         batches.map(|amount| amount.messages).collect()
     }

@@ -55,6 +55,7 @@ impl EncodedBody {
     fn set_descriptors(&mut self, descriptors: &VecDeque<Descriptor>) -> Result<(), CodecError> {
         let end = self.0.len();
         postcard::to_io(descriptors, &mut self.0).map_err(codec_error)?;
+
         // The list's last byte takes the place of the empty list, and the others move before it.
         self.0.swap_remove(0);
         let rest = self.0.len() - end;
@@ -157,9 +158,11 @@ impl CodecScope {
     ) -> (Result<EncodedBody, CodecError>, Box<Self>) {
         let mut body = EncodedBody(BUFFER.take());
         body.0.clear();
+
         // Start with an empty descriptor list, which is correct for most messages.
         body.0.push(0);
         let write = || encode(&mut body.0);
+
         // `Serialize` implementations are user code and may panic.
         let (encoded, scope) = self.enter(|| catch_panic(write));
         let encoded = encoded.map_err(codec_error).flatten();
@@ -167,6 +170,7 @@ impl CodecScope {
             if !scope.descriptors.is_empty() {
                 body.set_descriptors(&scope.descriptors)?;
             }
+
             match body.len() as u64 > scope.association.config.max_message_size() {
                 true => Err(codec_error(format_args!(
                     "the encoded message is {} bytes, which exceeds the limit of {} bytes",
@@ -176,6 +180,7 @@ impl CodecScope {
                 false => Ok(body),
             }
         });
+
         (body, scope)
     }
 
@@ -204,6 +209,7 @@ impl CodecScope {
             Err(error) => return (Err(error), self),
         };
         self.is_reading = true;
+
         let (decoded, mut scope) = self.enter(|| catch_panic(|| decode(message)));
         let decoded = decoded.map_err(codec_error).flatten();
         if !scope.descriptors.is_empty() || !scope.skipped.is_empty() {
@@ -214,6 +220,7 @@ impl CodecScope {
             scope.skipped.extend(scope.descriptors.drain(..));
             scope.association.reject_descriptors(&scope.skipped, &error);
         }
+
         (decoded, scope)
     }
 
@@ -223,12 +230,15 @@ impl CodecScope {
         if let [0, message @ ..] = body {
             return Ok(message);
         }
+
         let (descriptors, message) = postcard::take_from_bytes(body).map_err(codec_error)?;
         self.descriptors = descriptors;
+
         if let Some(Descriptor::Trace(trace)) = self.descriptors.front() {
             self.trace = Some(*trace);
             self.descriptors.pop_front();
         }
+
         Ok(message)
     }
 
@@ -244,12 +254,14 @@ impl CodecScope {
             self.skipped.remove(index);
             return true;
         }
+
         while let Some(next) = self.descriptors.pop_front() {
             if next == descriptor {
                 return true;
             }
             self.skipped.push(next);
         }
+
         false
     }
 
@@ -275,6 +287,7 @@ impl CodecScope {
         let result = f();
         let scope = SCOPE.take().expect("nested scopes restore the outer scope");
         drop(guard);
+
         (result, scope)
     }
 }
@@ -347,6 +360,7 @@ pub(in crate::remote) fn reclaim_reply(association: &Arc<Association>, reply_id:
         }
         _ => false,
     });
+
     reclaimed.unwrap_or(false)
 }
 

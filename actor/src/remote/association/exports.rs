@@ -122,6 +122,7 @@ impl ExportTable {
         let export_id = ExportId { number, key };
         let queue = make_queue(export_id);
         self.queues.insert((owner, export_id), Arc::clone(&queue));
+
         let export = Export {
             actor_id: Some(id),
             owner,
@@ -130,6 +131,7 @@ impl ExportTable {
             sent_refs: 1,
             returning_refs: 0,
         };
+
         self.ids_by_actor.insert(id, export_id);
         self.exports.insert(export_id, export);
         export_id

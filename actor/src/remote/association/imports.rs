@@ -69,6 +69,7 @@ impl ImportTable {
                 sent_back: 0,
             },
         };
+
         self.ids_by_actor.insert(id, actor.export_id);
         self.entries.insert(actor.export_id, entry);
     }
@@ -176,6 +177,7 @@ impl Import {
             stop_reason: None,
             is_backpressured: false,
         };
+
         Self {
             id,
             export_id,
@@ -194,6 +196,7 @@ impl Import {
         if state.stop_reason.is_some() {
             return Err(RefusalReason::Stopped);
         }
+
         match !state.waiters.has_waiting() && state.reserve() {
             true => Ok(()),
             false => Err(RefusalReason::Full { may_wait: true }),
@@ -213,6 +216,7 @@ impl Import {
             self.release(reservation);
             return Poll::Ready(Err(RefusalReason::Stopped));
         }
+
         let has_credit = match *reservation {
             Reservation::Granted => true,
             Reservation::Waiting(waiter_id) => {
@@ -225,13 +229,16 @@ impl Import {
                     let waker = mem::replace(&mut waker, Waker::noop().clone());
                     *reservation = Reservation::Waiting(state.waiters.enqueue(waker));
                 }
+
                 has_credit
             }
         };
+
         drop(state);
         if !has_credit {
             return Poll::Pending;
         }
+
         *reservation = Reservation::Granted;
         Poll::Ready(Ok(()))
     }
@@ -244,11 +251,14 @@ impl Import {
                 Reservation::Waiting(waiter_id) => state.waiters.remove(waiter_id),
                 Reservation::Idle | Reservation::AlwaysWait => (false, None),
             };
+
             if is_reserved {
                 state.window.release();
             }
+
             waker
         });
+
         drop(removed_waker);
     }
 
@@ -284,6 +294,7 @@ impl Import {
             credit_state: batch.credit_state,
             queued_micros: 0,
         };
+
         Some(Packet {
             message_count: batch.message_count,
             descriptors: batch.descriptors.into(),
@@ -314,11 +325,13 @@ impl Import {
         let result = {
             let state = &mut *self.state.lock();
             let result = f(state);
+
             while state.waiters.has_waiting() && state.reserve() {
                 granted.extend(state.waiters.grant());
             }
             result
         };
+
         granted.into_iter().for_each(Waker::wake);
         result
     }
@@ -347,6 +360,7 @@ impl Import {
             )
         };
         waiting.into_iter().for_each(Waker::wake);
+
         watchers
     }
 
@@ -357,6 +371,7 @@ impl Import {
             drop(state);
             return drop(replaced);
         };
+
         drop(state);
         (watcher.callback)(self.terminated_signal(reason));
     }

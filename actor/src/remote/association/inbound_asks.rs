@@ -57,11 +57,13 @@ impl RemoteReply {
             .inbound_asks
             .pending
             .fetch_add(1, Ordering::Relaxed);
+
         let reply = Self {
             association: Arc::clone(association),
             reply_id,
             loss_count,
         };
+
         match pending < MAX_INBOUND_ASKS {
             true => Ok(reply),
             false => Err(TOO_MANY_ASKS),

@@ -102,6 +102,7 @@ impl Association {
         for chunk in seed.chunks_mut(8) {
             chunk.copy_from_slice(&environment.random().to_le_bytes());
         }
+
         Arc::new(Self {
             environment: Arc::clone(environment),
             config,
@@ -132,6 +133,7 @@ impl Association {
             other => return Some(other),
         };
         self.handle_undelivered(&packet, DeliveryOutcome::Unreachable);
+
         None
     }
 
@@ -270,6 +272,7 @@ impl Association {
                  the directory"
             );
         };
+
         match mode {
             StopMode::Kill => queue.stop(mode),
             StopMode::Graceful => {
@@ -289,6 +292,7 @@ impl Association {
     fn handle_terminated(self: &Arc<Self>, export_id: ExportId, reason: &StopReason) {
         let actor = self.imports.lock().remove(&export_id);
         let Some(actor) = actor else { return };
+
         for (watcher, notify) in actor.terminate(reason) {
             let terminated = actor.terminated_signal(reason.clone());
             let barrier = DropBarrier::new(move || notify(terminated));
@@ -305,6 +309,7 @@ impl Association {
             DeliveryOutcome::Unknown => AskError::NodeLost,
         };
         self.rollback_descriptors(&packet.descriptors, Some(&error));
+
         let export_id = match packet.header {
             Header::Messages { to, .. } => to,
             Header::Watch(export_id) => {
@@ -312,13 +317,16 @@ impl Association {
             }
             _ => return,
         };
+
         let recipient = packet.recipient.clone();
         let recipient = recipient.unwrap_or_else(|| Arc::new(Recipient::unknown()));
         let actor = self.imports.lock().get(&export_id);
+
         // A different recipient means that the original import is gone, and its credit with it.
         if let Some(actor) = actor.filter(|actor| Arc::ptr_eq(&actor.recipient, &recipient)) {
             actor.refund(packet.message_count, packet.body_len);
         }
+
         let reason = match outcome {
             DeliveryOutcome::Unreachable => DeadLetterReason::Unreachable,
             DeliveryOutcome::Unknown => DeadLetterReason::NodeLost,
@@ -346,9 +354,11 @@ impl Association {
     /// letters.
     pub(super) fn close(self: &Arc<Self>, unsent: impl Iterator<Item = Packet>, is_lost: bool) {
         unsent.for_each(|packet| self.handle_undelivered(&packet, DeliveryOutcome::Unreachable));
+
         // Do this first: a caller that sees the failure may look the peer up again immediately.
         self.inbound_asks.record_peer_loss();
         self.outbound_asks.fail_all(&AskError::NodeLost);
+
         if is_lost {
             // If the peer is alive, it counts these as lost too, and may reconnect and send more.
             self.clear_exports()
@@ -364,11 +374,13 @@ impl Association {
                 .lock()
                 .extend(queues.iter().map(Arc::downgrade));
         }
+
         let imports = self.imports.lock().remove_all();
         for actor in imports {
             for (_, notify) in actor.terminate(&StopReason::NodeLost) {
                 notify(actor.terminated_signal(StopReason::NodeLost));
             }
+
             if is_lost {
                 self.record_lost(
                     &actor.recipient,

@@ -42,10 +42,12 @@ impl OutboundAsks {
             state.slots.retain(|(_, slot)| slot.is_awaited());
             state.sweep_threshold = MIN_SWEEP_THRESHOLD.max(2 * state.slots.len());
         }
+
         state.last_id += 1;
         let reply_id = state.last_id;
         let slots = &mut state.slots;
         slots.insert_unique(hash(reply_id), (reply_id, slot), |(id, _)| hash(*id));
+
         reply_id
     }
 
@@ -80,6 +82,7 @@ impl OutboundAsks {
         let slots = std::mem::take(&mut self.0.lock().slots);
         let mut slots: Vec<_> = slots.into_iter().collect();
         slots.sort_unstable_by_key(|(id, _)| *id);
+
         for (_, slot) in slots {
             slot.fail(error.clone());
         }

@@ -65,11 +65,13 @@ impl Association {
             if let Some(existing) = imports.record_ref_received(&export_id) {
                 return existing;
             }
+
             let id = self.environment.next_id();
             let actor = Arc::new(Import::new(id, export_id, recipient()));
             imports.insert(TypedActorId(self.watcher_id(id), fingerprint), &actor);
             actor
         };
+
         // The actor may have terminated since the peer encoded the reference.
         self.send(Packet::new(Header::Watch(export_id), Bytes::new()));
         actor
@@ -115,12 +117,14 @@ impl Association {
         if queue.is_some_and(|queue| !queue.report_progress()) {
             return false;
         }
+
         let removed = self.exports.lock().remove_if_unreferenced(&export_id);
         if let Some(export) = removed {
             export.unwatch();
             export.remove_queue_when_drained(export_id, self);
             self.send_terminated(export_id, StopReason::Finished);
         }
+
         true
     }
 

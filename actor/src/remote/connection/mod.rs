@@ -77,6 +77,7 @@ impl Connection {
         let (reader, writer) = split(stream);
         let mut codec = LengthDelimitedCodec::new();
         codec.set_max_frame_length(MAX_PREAMBLE_SIZE);
+
         let mut connection = Self {
             reader,
             writer,
@@ -88,12 +89,14 @@ impl Connection {
             // Replaced below, once the other side has identified itself.
             peer_instance: instance.clone(),
         };
+
         let suffix = match channel {
             Channel::Main => "",
             Channel::Control => CONTROL_SUFFIX,
         };
         let preamble = format!("{local_name}{suffix} {instance}");
         connection.write_length_prefixed(|dst| dst.extend_from_slice(preamble.as_bytes()))?;
+
         let peer_preamble = connection
             .next_frame_bytes(false)
             .await
@@ -104,12 +107,14 @@ impl Connection {
         connection.peer_instance = Instance::parse(instance, remote_address).ok_or_else(|| {
             io::Error::other("invalid preamble: check that the peer is a Greenroom node")
         })?;
+
         let (peer_name, channel) = match peer_name.strip_suffix(CONTROL_SUFFIX) {
             Some(peer_name) => (peer_name, Channel::Control),
             None => (peer_name, Channel::Main),
         };
         let peer_name = peer_name.parse().map_err(io::Error::other)?;
         connection.codec.set_max_frame_length(MAX_FRAME_SIZE);
+
         Ok((connection, peer_name, channel))
     }
 
@@ -134,11 +139,13 @@ impl Connection {
         let start = self.write_buf.len();
         self.write_buf.put_u32(0);
         write(&mut self.write_buf);
+
         let written = self.write_buf.len() - start - LENGTH_PREFIX_SIZE;
         if written > self.codec.max_frame_length() {
             self.write_buf.truncate(start);
             return Err(io::ErrorKind::InvalidInput.into());
         }
+
         let length = u32::try_from(written).map_err(io::Error::other)?;
         self.write_buf[start..start + LENGTH_PREFIX_SIZE].copy_from_slice(&length.to_be_bytes());
         self.needs_flush = true;
@@ -194,12 +201,15 @@ impl Connection {
             if let Some(frame) = self.codec.decode(&mut self.read_buf)? {
                 return Ok(Some(frame.freeze()));
             }
+
             if let Some(error) = self.write_error.take() {
                 return Err(error);
             }
+
             if return_on_capacity && self.has_capacity() {
                 return Ok(None);
             }
+
             // Otherwise a full buffer would grow by only a few bytes per read.
             self.read_buf.reserve(TLS_RECORD_SIZE);
             tokio::select! {
@@ -240,6 +250,7 @@ async fn write_or_flush(
         dst.flush().await?;
         return Ok(false);
     }
+
     dst.write_buf(bytes).await?;
     Ok(true)
 }
@@ -269,9 +280,11 @@ mod tests {
             here.next_frame(false).await.unwrap(),
             Some(Frame::Heartbeat)
         );
+
         here.write_frame(&Frame::Heartbeat).unwrap();
         here.flush_now().await;
         assert_eq!(here.next_frame(true).await.unwrap(), Some(Frame::Goodbye));
+
         let error = here.next_frame(true).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::BrokenPipe);
     }

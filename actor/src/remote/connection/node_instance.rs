@@ -29,12 +29,14 @@ impl Instance {
             .parse::<SocketAddr>()
             .map(|remote| remote.ip())
             .or_else(|_| remote.parse());
+
         let address = match (address.parse::<SocketAddr>(), ip) {
             (Ok(bound), Ok(ip)) if bound.ip().is_unspecified() => {
                 SocketAddr::new(ip, bound.port()).to_string()
             }
             _ => address.escape_debug().to_string(),
         };
+
         Some(Self {
             generation,
             address,

@@ -136,6 +136,7 @@ impl SendWindow {
         };
         let has_credit = used.is_below(self.granted.limit);
         self.reserved += u64::from(has_credit);
+
         has_credit
     }
 
@@ -149,6 +150,7 @@ impl SendWindow {
     pub(in crate::remote) const fn consume(&mut self, bytes: u64) -> CreditState {
         self.reserved -= 1;
         self.sent.add_message(bytes);
+
         match self.sent.is_below(self.granted.limit) {
             true => CreditState::Available,
             false => CreditState::Exhausted,
@@ -229,6 +231,7 @@ impl<T> RecvBuffer<T> {
         if !has_credit || self.received.bytes >= limit.bytes + MAX_OVERSHOOT_BYTES {
             return Err(FlowControlError);
         }
+
         self.was_exhausted |= credit_state == CreditState::Exhausted;
         self.received += amount;
         self.queue.push_back(messages);
@@ -262,6 +265,7 @@ impl<T> RecvBuffer<T> {
             // The mailbox drains faster than the link delivers, so grow the window.
             self.window = self.max_window.min(self.window * 2);
         }
+
         let new_limit = Credit {
             messages: self.delivered.messages + self.window,
             bytes: self.received.bytes.max(self.delivered.bytes + WINDOW_BYTES),
@@ -271,14 +275,17 @@ impl<T> RecvBuffer<T> {
             CONTROL_WINDOW => CONTROL_GRANT_INTERVAL,
             _ => self.window / 8,
         };
+
         let is_significant = new_limit.messages - old_limit.messages >= interval
             || new_limit.bytes - old_limit.bytes >= WINDOW_BYTES / 8;
         let is_sender_blocked = !self.received.is_below(old_limit);
         let should_grant =
             is_significant || (is_sender_blocked && self.received.is_below(new_limit));
+
         if should_grant {
             self.last_grant.limit = new_limit;
         }
+
         should_grant
     }
 
@@ -307,6 +314,7 @@ impl<T> RecvBuffer<T> {
             handled = handled.max(self.checkpoint.0);
             self.checkpoint = (delivered, queued);
         }
+
         handled
     }
 

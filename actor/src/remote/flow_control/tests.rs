@@ -76,9 +76,11 @@ impl FlowModel {
                 if self.delivering.is_empty() {
                     self.buffer.swap_queue(&mut self.delivering);
                 }
+
                 let mut delivered = Credit::ZERO;
                 let bytes = self.delivering.pop_front();
                 bytes.inspect(|bytes| delivered.add_message(*bytes));
+
                 if self.buffer.record_delivered(delivered) {
                     let handled = self.buffer.delivered_count();
                     self.grants.push_back(self.buffer.grant(handled));
@@ -137,14 +139,17 @@ fn window_grows_when_mailbox_is_faster_than_link() {
         while model.window.reserve() {
             model.in_transit.push_back((1, model.window.consume(1)));
         }
+
         while !model.in_transit.is_empty() {
             model.step(&Step::Receive);
             model.step(&Step::Deliver);
         }
+
         while !model.grants.is_empty() {
             model.step(&Step::ReceiveGrant);
         }
     }
+
     assert_eq!(model.buffer.window, MAX_WINDOW);
 }
 
@@ -159,6 +164,7 @@ fn grants_become_less_frequent_for_sequential_sender() {
         grants += model.grants.len();
         model.step(&Step::ReceiveGrant);
     }
+
     assert!(grants < 500, "{grants}");
 }
 
@@ -170,6 +176,7 @@ fn byte_credit_is_granted_before_it_runs_out() {
         model.step(&Step::Reserve);
         model.step(&Step::Write(WINDOW_BYTES / 4 + 100));
         assert_eq!(model.in_transit.len(), 1, "{:?}", model.window);
+
         model.step(&Step::Receive);
         model.step(&Step::Deliver);
         model.step(&Step::ReceiveGrant);
@@ -187,16 +194,19 @@ fn exceeding_granted_credit_is_a_flow_control_error() {
         buffer.push((), batch, CreditState::Available),
         Err(FlowControlError)
     );
+
     for _ in 0..INITIAL_WINDOW {
         assert_eq!(
             buffer.push((), single_message(1), CreditState::Available),
             Ok(())
         );
     }
+
     assert_eq!(
         buffer.push((), single_message(1), CreditState::Available),
         Err(FlowControlError)
     );
+
     let mut buffer = RecvBuffer::new(MAX_WINDOW);
     let results =
         (0..).map(|_| buffer.push((), single_message(MAX_MESSAGE_SIZE), CreditState::Available));
@@ -216,11 +226,13 @@ fn handled_count_advances_when_mailbox_is_never_empty() {
             .push(1, single_message(1), CreditState::Available)
             .expect("credit is available");
     }
+
     let ten = Credit {
         messages: 10,
         bytes: 10,
     };
     buffer.record_delivered(ten);
+
     // The mailbox always has 20 unhandled messages, which at first may include these ten.
     let handled: Vec<_> = [30, 35, 49, 50, 70]
         .map(|queued| buffer.estimate_handled(10, Some(queued), 20))

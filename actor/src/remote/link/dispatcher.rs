@@ -43,6 +43,7 @@ impl InboundDispatcher {
         if let Header::Fragment(destination) = packet.header {
             return Ok(self.reassembler.add_fragment(destination, &packet.body)?);
         }
+
         let packet = self.reassembler.reassemble(packet)?;
         match packet.header {
             Header::Messages {
@@ -55,6 +56,7 @@ impl InboundDispatcher {
                 {
                     return Err(FlowControlError.into());
                 }
+
                 let queue_time = Duration::from_micros(queued_micros);
                 let amount = measure_batch(&packet.body).ok_or("malformed message batch")?;
                 match self.queue_for(to) {
@@ -64,6 +66,7 @@ impl InboundDispatcher {
             }
             _ => self.association.handle_packet(&packet),
         }
+
         Ok(())
     }
 
@@ -73,10 +76,12 @@ impl InboundDispatcher {
             .ready
             .last()
             .is_some_and(|(last, _)| *last == export_id);
+
         if !is_last {
             let queue = self.association.exports.lock().queue(&export_id)?;
             self.ready.push((export_id, queue));
         }
+
         self.ready.last().map(|(_, queue)| &**queue)
     }
 

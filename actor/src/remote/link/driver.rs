@@ -91,11 +91,13 @@ impl Link {
         let rng = ChaCha8Rng::seed_from_u64(association.environment.random());
         let now = association.environment.uptime();
         let wins_tie_break = identity.name < association.config.peer_name;
+
         let mut session = Session::new(config.clone(), identity, dialer.is_some(), rng);
         if association.config.channel == Channel::Main {
             // The control link needs no timeout of its own: it ends with the main link.
             session.handle(now, Input::ExpectConnection);
         }
+
         Self {
             association: Arc::clone(association),
             commands,
@@ -125,6 +127,7 @@ impl Link {
         while !is_closed {
             let wakeup = self.next_wakeup().await;
             self.now = self.association.environment.uptime();
+
             match wakeup {
                 Wakeup::Timeout | Wakeup::Writable => {}
                 Wakeup::Frame(frame) => self.handle_read(frame),
@@ -136,11 +139,13 @@ impl Link {
                     self.session.handle(self.now, Input::Disconnected);
                 }
             }
+
             let deadline = self.session.poll_timeout();
             if deadline.is_some_and(|deadline| deadline <= self.now) {
                 self.session.handle_timeout(self.now);
                 self.dispatcher.report_progress(self.now);
             }
+
             self.update_backpressure();
             is_closed = self.process_and_coalesce(&directory).await;
             let since = self.session.waiting_since();
@@ -155,15 +160,19 @@ impl Link {
         loop {
             let is_closed = self.process_ready(directory, Reading::Allowed);
             self.dispatcher.flush();
+
             if is_closed {
                 return true;
             }
+
             if self.replies.take_woke_callers() {
                 self.coalescer.expect_more();
                 yield_now().await;
+
                 if self.process_ready(directory, Reading::Paused) {
                     return true;
                 }
+
                 if let Some(connection) = &mut self.connection {
                     connection.flush_now().await;
                 }
@@ -190,23 +199,27 @@ impl Link {
             if self.handle_outputs(directory) {
                 return true;
             }
+
             let pending_asks = || self.association.outbound_asks.len();
             let may_read = reading == Reading::Allowed && !self.replies.is_complete(pending_asks);
             let connection = self.connection.as_mut().filter(|_| may_read);
             let frame = connection.and_then(Connection::try_next_frame);
             let is_idle = frame.is_none() && !self.write_next_fragment();
+
             if let Some(frame) = frame {
                 self.handle_read(frame);
                 if self.handle_outputs(directory) {
                     return true;
                 }
             }
+
             match self.commands.try_recv() {
                 Ok(command) => self.handle_command(Some(command)),
                 Err(_) if is_idle => return false,
                 Err(_) => {}
             }
         }
+
         self.handle_outputs(directory)
     }
 
@@ -219,6 +232,7 @@ impl Link {
             // Otherwise leave the timer alone: firing early is harmless and cheaper than a reset.
             self.timer.as_mut().reset(deadline);
         }
+
         tokio::select! {
             biased;
             frame = read_frame(&mut self.connection, !self.fragmenter.is_empty()) => {
@@ -276,6 +290,7 @@ impl Link {
         if self.wins_tie_break && self.is_outbound && self.connection.is_some() && is_known {
             return;
         }
+
         self.set_connection(connection, false);
         self.handle_frame(Frame::Hello(hello));
     }
@@ -301,6 +316,7 @@ impl Link {
             );
             return self.disconnect();
         }
+
         self.session.handle(self.now, Input::Frame(frame));
     }
 
@@ -329,10 +345,12 @@ impl Link {
                     if let Frame::Packet(packet) = &mut frame {
                         packet.stamp_queue_time(self.now);
                     }
+
                     let written = self
                         .connection
                         .as_mut()
                         .map(|connection| connection.write_frame(&frame));
+
                     if let Some(Err(error)) = written {
                         tracing::error!(%error, "failed to write a frame; closing the connection");
                         self.disconnect();
@@ -344,6 +362,7 @@ impl Link {
                     {
                         self.replies.add();
                     }
+
                     if let Err(reason) = self.dispatcher.handle_packet(packet) {
                         self.session
                             .handle(self.now, Input::ProtocolViolation(reason));
@@ -356,6 +375,7 @@ impl Link {
                 Output::Event(event) => {
                     let is_lost = event == Event::PeerLost;
                     self.handle_event(event, directory);
+
                     // A connection that is still open belongs to the lost peer's successor.
                     if is_lost && self.dialer.is_none() && self.connection.is_none() {
                         // This node cannot dial. If the peer reconnects, it gets a new link.
@@ -364,6 +384,7 @@ impl Link {
                 }
             }
         }
+
         false
     }
 
@@ -376,6 +397,7 @@ impl Link {
                     .connection
                     .as_ref()
                     .map(|connection| connection.peer_instance.clone());
+
                 PeerState::Connected
             }
             Event::Disconnected => {
@@ -390,6 +412,7 @@ impl Link {
                 other_commands
                     .into_iter()
                     .for_each(|command| self.handle_command(Some(command)));
+
                 PeerState::Lost
             }
             Event::Refused(refusal) => {
@@ -402,6 +425,7 @@ impl Link {
             }
             Event::Closed => return,
         };
+
         self.observer.set_state(state);
     }
 
@@ -439,6 +463,7 @@ impl Link {
         while let Ok(command) = self.commands.try_recv() {
             other_commands.extend(self.association.fail_unsent(command));
         }
+
         self.association.close(self.fragmenter.take_all(), is_lost);
         other_commands
     }
@@ -452,6 +477,7 @@ impl Link {
             });
             return self.fragmenter.hold_barrier(&barrier);
         }
+
         if matches!(packet.header, Header::Reply(_))
             && self.unacked_bytes() > self.config.max_unacked_bytes / 2
         {
@@ -463,6 +489,7 @@ impl Link {
                 .rollback_descriptors(&packet.descriptors, None);
             packet = self.association.no_reply_packet(packet.header);
         }
+
         packet.enqueued_at_micros = self.now.as_micros() as u64;
         if let Some(packet) = self.fragmenter.enqueue_or_pass(packet) {
             self.session.handle(self.now, Input::Send(packet));
@@ -476,6 +503,7 @@ impl Link {
             .connection
             .as_ref()
             .is_some_and(|connection| connection.has_capacity());
+
         let fragment = if has_capacity {
             self.fragmenter.pop()
         } else {
@@ -503,10 +531,12 @@ impl Link {
             } else {
                 threshold
             };
+
         if is_backpressured != self.is_backpressured {
             self.is_backpressured = is_backpressured;
             self.association.set_backpressure(is_backpressured);
         }
+
         if unacked_bytes > self.config.max_unacked_bytes {
             let reason = "unacknowledged data limit exceeded";
             self.session

@@ -43,17 +43,20 @@ impl Fragmenter {
         if !needs_fragmenting && self.round_robin.is_empty() {
             return Some(packet);
         }
+
         let Some(destination) = packet.destination() else {
             return Some(packet);
         };
         if !needs_fragmenting && !self.queues.contains_key(&destination) {
             return Some(packet);
         }
+
         self.queued_bytes += packet.body.len();
         let queue = self.queues.entry(destination).or_default();
         if queue.is_empty() {
             self.round_robin.push_back(destination);
         }
+
         queue.push_back(packet);
         None
     }
@@ -73,6 +76,7 @@ impl Fragmenter {
         } else {
             queue.pop_front()
         };
+
         match queue.is_empty() {
             true => drop((
                 self.queues.remove(&destination),
@@ -83,6 +87,7 @@ impl Fragmenter {
                 destination,
             ),
         }
+
         self.queued_bytes -= next.as_ref().map_or(0, |next| next.body.len());
         next
     }
@@ -135,6 +140,7 @@ impl Reassembler {
         if is_new && self.partial.len() >= MAX_INTERLEAVED_BODIES {
             return Err(FlowControlError);
         }
+
         let new_body = || match fragment.len() {
             MAX_FRAGMENT_SIZE => take_buffer(&mut self.pool),
             // A peer must not be able to occupy a whole buffer with a few bytes.
@@ -142,6 +148,7 @@ impl Reassembler {
         };
         let body = self.partial.entry(destination).or_insert_with(new_body);
         body.extend_from_slice(fragment);
+
         match body.len() as u64 > MAX_MESSAGE_SIZE + MAX_ENTRY_HEADER_SIZE as u64 {
             true => Err(FlowControlError),
             false => Ok(()),
@@ -156,12 +163,14 @@ impl Reassembler {
         if self.partial.is_empty() {
             return Ok(packet);
         }
+
         let Some(destination) = packet
             .destination()
             .filter(|destination| self.partial.contains_key(destination))
         else {
             return Ok(packet);
         };
+
         self.add_fragment(destination, &packet.body)?;
         let body = self.partial.remove(&destination).unwrap_or_default();
         let is_reusable = body.capacity() == BUFFER_SIZE;
@@ -169,6 +178,7 @@ impl Reassembler {
         if is_reusable && self.pool.len() < MAX_POOLED_BUFFERS {
             self.pool.push(body.clone());
         }
+
         self.is_active = true;
         Ok(Packet::new(packet.header, body))
     }
@@ -195,6 +205,7 @@ fn take_buffer(pool: &mut Vec<Bytes>) -> BytesMut {
     let Some(index) = pool.iter().rposition(Bytes::is_unique) else {
         return BytesMut::with_capacity(BUFFER_SIZE);
     };
+
     let mut buffer = BytesMut::from(pool.remove(index));
     buffer.clear();
     buffer
@@ -213,6 +224,7 @@ mod tests {
             fragment[0] = reply_id as u8;
             fragment[fragment.len() / 2] = index as u8;
         }
+
         Packet::new(Header::Reply(reply_id % 40), body.into())
     }
 
@@ -285,11 +297,13 @@ mod tests {
     fn buffer_is_reused_without_its_contents_once_its_body_is_dropped() {
         let mut reassembler = Reassembler::default();
         let held = receive(&mut reassembler, 1, 100).slice(..10);
+
         for (byte, tail) in [(2, MAX_FRAGMENT_SIZE), (3, 100), (4, 1)] {
             let body = receive(&mut reassembler, byte, tail);
             assert!(body == vec![byte; MAX_FRAGMENT_SIZE + tail], "body {byte}");
             assert_eq!(reassembler.pool.len(), 2);
         }
+
         assert_eq!(held, vec![1_u8; 10]);
     }
 
@@ -307,8 +321,10 @@ mod tests {
         let destination = Destination::Reply(1);
         reassembler.add_fragment(destination, &[7]).unwrap();
         assert!(reassembler.partial[&destination].capacity() < MAX_FRAGMENT_SIZE);
+
         reassembler.release_idle_buffers();
         assert!(reassembler.pool.is_empty());
+
         let last = Packet::new(Header::Reply(1), Bytes::from_static(&[8]));
         assert_eq!(reassembler.reassemble(last).unwrap().body, vec![7_u8, 8]);
     }
@@ -322,10 +338,12 @@ mod tests {
                 Ok(())
             );
         }
+
         assert_eq!(
             reassembler.add_fragment(Destination::Reply(99), &[0]),
             Err(FlowControlError)
         );
+
         let mut reassembler = Reassembler::default();
         let max_fragments = MAX_MESSAGE_SIZE as usize / MAX_FRAGMENT_SIZE;
         let added = (0..=max_fragments)

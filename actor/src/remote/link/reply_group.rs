@@ -57,6 +57,7 @@ mod tests {
             }
             sizes.extend(group.take_woke_callers().then_some(before - pending));
         }
+
         sizes
     }
 

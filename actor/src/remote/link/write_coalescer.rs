@@ -37,6 +37,7 @@ impl WriteCoalescer {
             self.skips_left -= 1;
             return false;
         }
+
         if self.yields < MAX_YIELDS {
             yield_now().await;
             if !commands.is_empty() {
@@ -45,10 +46,12 @@ impl WriteCoalescer {
                 return true;
             }
         }
+
         if self.yields == 0 {
             self.skips_left = INITIAL_SKIPS << self.backoff_exponent;
             self.backoff_exponent = MAX_BACKOFF_EXPONENT.min(self.backoff_exponent + 1);
         }
+
         self.yields = 0;
         false
     }
@@ -69,6 +72,7 @@ mod tests {
             attempts += u32::from(coalescer.skips_left == 0);
             assert!(!coalescer.yield_for_more(&commands).await);
         }
+
         assert!((10..20).contains(&attempts), "{attempts}");
     }
 
@@ -77,6 +81,7 @@ mod tests {
         let (sender, mut commands) = unbounded_channel();
         let mut coalescer = WriteCoalescer::default();
         assert!(!coalescer.yield_for_more(&commands).await);
+
         let producer = tokio::spawn(async move {
             for number in 0.. {
                 if sender.send(number).is_err() {
@@ -85,14 +90,17 @@ mod tests {
                 yield_now().await;
             }
         });
+
         yield_now().await;
         let mut results = Vec::new();
         for _ in 0..40 {
             while commands.try_recv().is_ok() {}
             results.push(coalescer.yield_for_more(&commands).await);
         }
+
         let skips = results.iter().take_while(|has_more| !**has_more).count();
         assert_eq!(skips, usize::from(INITIAL_SKIPS));
+
         let yields = results[skips..]
             .iter()
             .take_while(|has_more| **has_more)
@@ -102,6 +110,7 @@ mod tests {
             usize::from(MAX_YIELDS),
             "the coalescer must stop yielding at the limit"
         );
+
         drop(commands);
         producer.await.expect("the task does not panic");
     }

@@ -30,6 +30,7 @@ pub(in crate::remote) async fn lookup<M: RemoteMessage>(
     if matches!(found, Err(LookupFailure::ControlChannelOnly)) {
         found = lookup_on(name, peer.control_association().await).await?;
     }
+
     if let Err(LookupFailure::TypeMismatch(type_names)) = &found {
         let mut downgrades = Versions::<M>::declared().downgrades.into_iter();
         if let Some(downgrade) =
@@ -38,6 +39,7 @@ pub(in crate::remote) async fn lookup<M: RemoteMessage>(
             return (downgrade.lookup)(peer, name).await;
         }
     }
+
     let node = peer.node_name().to_owned();
     let name = name.to_owned();
     found.map_err(|failure| match failure {
@@ -70,6 +72,7 @@ async fn lookup_on<M: RemoteMessage>(
         channel,
         reply,
     };
+
     directory.ask(request).await
 }
 

@@ -69,18 +69,22 @@ impl<'de, M: RemoteMessage> Deserialize<'de> for ActorRef<M> {
         if wire_ref.is_err() {
             note_embedded(Embedded::Actor(MessageType::of::<M>));
         }
+
         let wire_ref = wire_ref?;
         let actor = codec_scope::try_with_current(|scope| {
             let descriptor = Descriptor::from(&wire_ref);
             if !scope.claim_descriptor(descriptor) {
                 return Err(codec_scope::UNLISTED_DESCRIPTOR);
             }
+
             let actor = scope.association.decode_ref(wire_ref);
             if actor.is_err() {
                 scope.skipped.push(descriptor);
             }
+
             actor
         });
+
         actor.map_err(D::Error::custom)
     }
 }
@@ -100,22 +104,27 @@ impl<'de, R: Message> Deserialize<'de> for Reply<R> {
         if reply_id.is_err() {
             note_embedded(Embedded::Reply(StoredType::of::<R>));
         }
+
         let Some(reply_id) = reply_id? else {
             return Ok(Self::detached());
         };
+
         let reply = codec_scope::try_with_current(|scope| {
             let descriptor = Descriptor::Reply(reply_id);
             if !scope.claim_descriptor(descriptor) {
                 return Err(codec_scope::UNLISTED_DESCRIPTOR);
             }
+
             let remote_reply = RemoteReply::new(&scope.association, reply_id, scope.loss_count);
             let remote_reply = remote_reply.inspect_err(|_| scope.skipped.push(descriptor))?;
             let (reply, slot) = Self::with_sink(remote_reply);
             if scope.ask_reply_id == Some(reply_id) {
                 scope.attachment = Some(slot);
             }
+
             Ok(reply)
         });
+
         reply.map_err(D::Error::custom)
     }
 }
@@ -127,15 +136,18 @@ fn export_reply(slot: Option<Arc<dyn PendingReply>>) -> Result<Option<u64>, &'st
             // A detached reply has no caller to answer.
             return Ok(None);
         };
+
         let address = Arc::as_ptr(&slot).addr();
         let reply_id = scope.association.outbound_asks.register(slot);
         scope.descriptors.push_back(Descriptor::Reply(reply_id));
+
         let attachment = scope.attachment.as_deref();
         // The ask's reply slot may be wrapped in other attachments.
         let mut attachments = successors(attachment, |attachment| attachment.inner());
         if attachments.any(|attachment| from_ref(attachment).addr() == address) {
             scope.ask_reply_id = Some(reply_id);
         }
+
         Ok(Some(reply_id))
     })
 }
@@ -153,10 +165,12 @@ impl Association {
         if let Some(export_id) = self.imports.lock().record_ref_sent_back(&id) {
             return Ok(WireRef::ReceiverHosted(export_id));
         }
+
         let path = port.path().as_str().to_owned();
         if path.len() > MAX_PATH_LEN {
             return Err(PATH_TOO_LONG);
         }
+
         let owner = WatcherId::new(port.environment(), port.owner_id());
         let watcher_id = self.watcher_id(self.environment.next_id());
         let export_id = {
@@ -164,12 +178,15 @@ impl Association {
             if let Some(export_id) = exports.reexport(&id) {
                 return Ok(WireRef::SenderHosted(export_id, path, fingerprint));
             }
+
             if exports.len() >= MAX_ACTORS_PER_ASSOCIATION {
                 return Err(TOO_MANY_ACTORS);
             }
+
             let make_queue = |export_id| InboundQueue::new(self, export_id, actor) as _;
             exports.insert(id, [owner, watcher_id], port.id().as_u64(), make_queue)
         };
+
         let association = Arc::downgrade(self);
         let notify = Box::new(move |terminated: Terminated| {
             handle_export_terminated(&association, export_id, terminated.reason)
@@ -178,6 +195,7 @@ impl Association {
             id: watcher_id,
             callback: notify,
         });
+
         Ok(WireRef::SenderHosted(export_id, path, fingerprint))
     }
 
@@ -191,13 +209,16 @@ impl Association {
                 if peer_fingerprint != fingerprint::<M>() {
                     return Err("the referenced actor's message type has a different name");
                 }
+
                 if path.len() > MAX_PATH_LEN {
                     return Err(PATH_TOO_LONG);
                 }
+
                 let is_known = self.imports.lock().get(&export_id).is_some();
                 if !is_known && self.imports.lock().len() >= MAX_ACTORS_PER_ASSOCIATION {
                     return Err(TOO_MANY_ACTORS);
                 }
+
                 let actor = self.import(export_id, peer_fingerprint, || Recipient {
                     path: ActorPath::root(path.trim_start_matches('/')),
                     message_type: type_name::<M>(),
@@ -210,10 +231,12 @@ impl Association {
                 let Some(queue) = queue else {
                     return Ok(self.dead_ref());
                 };
+
                 let actor = queue.actor().downcast::<ActorRef<M>>();
                 let actor = actor.map_err(|_| "the referenced actor has another message type")?;
                 self.exports.lock().record_ref_returned(&export_id);
                 self.release_export(export_id);
+
                 Ok(*actor)
             }
         }
@@ -230,8 +253,10 @@ impl Association {
                 Recipient::unknown(),
             );
             actor.terminate(&StopReason::Stopped);
+
             Arc::new(actor)
         });
+
         ActorRef::new(Arc::new(RemoteRef::new(self, Arc::clone(actor))))
     }
 }
@@ -245,6 +270,7 @@ fn handle_export_terminated(
     let Some(association) = association.upgrade() else {
         return;
     };
+
     let export = association.exports.lock().remove_terminated(export_id);
     export.inspect(|export| export.remove_queue_when_drained(export_id, &association));
     association.send_terminated(export_id, reason);

@@ -66,6 +66,7 @@ impl DetachedPeer {
         scope
             .descriptors
             .resize(max_refs, Descriptor::from(&STOPPED_ACTOR));
+
         scope.inspect(decode).embedded
     }
 }

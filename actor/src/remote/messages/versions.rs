@@ -124,6 +124,7 @@ impl<M: RemoteMessage> Versions<M> {
             #[cfg(feature = "testkit")]
             sent_types: Vec::new(),
         };
+
         M::versions(&mut versions);
         versions
     }
@@ -141,6 +142,7 @@ impl<M: RemoteMessage> Versions<M> {
                 channel,
             )
         });
+
         self.routed_accepted.push(|shard, channel| {
             let convert = |other: Routed<Other>| other.try_map(|other| Ok(M::from(other)));
             PublishedActor::new(&adapt_ref(shard, convert), channel)
@@ -166,6 +168,7 @@ impl<M: RemoteMessage> Versions<M> {
                 })
             },
         });
+
         self.routed_downgrades.push(Downgrade {
             type_name: TypeName::of::<Other>(),
             lookup: |peer, name| {

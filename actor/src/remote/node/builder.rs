@@ -172,6 +172,7 @@ impl NodeBuilder {
         Box::pin(async move {
             let name: NodeName = self.name.parse()?;
             self.config.validate()?;
+
             if let Some(identity) = &self.identity {
                 identity
                     .validate_and_register(&name)
@@ -180,6 +181,7 @@ impl NodeBuilder {
                         error,
                     })?;
             }
+
             let bound = self.bind_transport(system).await?;
             start(system, name, self, bound).await
         })
@@ -195,6 +197,7 @@ impl NodeBuilder {
                 started_at_millis: network.next_generation(),
             });
         }
+
         let (listener, address) = self.bind_listener().await?;
         // Only the wall clock can order the generations of a node across restarts.
         let since_epoch = system.wall_time().duration_since(UNIX_EPOCH);
@@ -215,9 +218,11 @@ impl NodeBuilder {
         if !self.has_listener {
             return Ok((Box::new(NoListener), (Ipv4Addr::LOCALHOST, 0).into()));
         }
+
         if self.identity.is_none() && !self.insecure {
             self.check_loopback().await?;
         }
+
         let listener = TcpAcceptor::bind(&self.address, self.identity.clone()).await;
         let (listener, address) = listener.map_err(|error| NodeError::Bind {
             address: self.address.clone(),
@@ -232,6 +237,7 @@ impl NodeBuilder {
             address: self.address.clone(),
             error,
         })?;
+
         match addresses.all(|address| address.ip().is_loopback()) {
             true => Ok(()),
             false => Err(NodeError::Insecure(self.address.clone())),
@@ -287,10 +293,12 @@ async fn start(
         Directory(Arc::clone(&directory_registry))
     });
     let directory = directory.await?;
+
     // Each of these is a request, whose sender gets an error.
     system.tolerate_loss::<DirectoryMsg<PublishedActor>>();
     let events = system.topic(&format!("peer-events-of-{name}"))?;
     let event_sender = spawn_event_publisher(system, events.clone());
+
     let identity = NodeIdentity {
         versions: PROTOCOL_VERSIONS,
         cluster: builder.cluster_name.into(),
@@ -301,6 +309,7 @@ async fn start(
             system.environment().random(),
         ),
     };
+
     let shared = Arc::new(Shared {
         system: system.clone(),
         instance: Instance {
@@ -323,8 +332,10 @@ async fn start(
         peers: Mutex::new(PeerTable::default()),
         warnings: Mutex::default(),
     });
+
     let listener_task = spawn_listener(&shared, bound.listener);
     shared.peers.lock().listener_task = Some(listener_task.abort_handle());
+
     // Leave in the `Close` phase, so that the last replies of the actors are still sent.
     let node = Arc::clone(&shared);
     system.on_shutdown(
@@ -335,6 +346,7 @@ async fn start(
             node.leave().await;
         },
     );
+
     Ok(Node {
         shared,
         address: bound.address,
@@ -347,6 +359,7 @@ fn spawn_listener(node: &Arc<Shared>, listener: Box<dyn Listener>) -> JoinHandle
     let Some(tls) = node.tls.clone() else {
         return node.system.spawn_task(listening);
     };
+
     let name = node.identity.name.clone();
     node.system.spawn_task(async move {
         select(pin!(listening), pin!(tls.reload_periodically(&name))).await;
@@ -362,5 +375,6 @@ fn spawn_event_publisher(system: &System, events: Topic<PeerEvent>) -> Unbounded
             events.publish(event).await;
         }
     });
+
     event_sender
 }

@@ -81,10 +81,12 @@ impl Node {
                 }
             }
         };
+
         let dial = async {
             let targets = self.shared.resolve(address).await?;
             self.shared.connect(targets, Some(node)).await
         };
+
         tokio::select! {
             biased;
             peer = connected => Ok(peer),
@@ -120,6 +122,7 @@ impl Node {
             let shared = Arc::clone(&self.shared);
             attempts.push(async move { shared.connect(vec![target], None).await });
         }
+
         Ok(attempts)
     }
 }
@@ -130,6 +133,7 @@ impl Shared {
     pub(super) fn warn(&self, peer: &str, cause: FailureCause, error: &dyn fmt::Display) {
         let node = &self.identity.name;
         let key = (peer.to_owned(), cause);
+
         // A node is usually one of its own seeds.
         if cause != FailureCause::OwnAddress && self.warnings.lock().admit_key(key).is_some() {
             tracing::warn!(%node, peer, %error, "connection failed");
@@ -148,6 +152,7 @@ impl Shared {
                 address: address.to_owned(),
                 endpoint,
             };
+
             let error = match timeout(HANDSHAKE_TIMEOUT, self.transport.resolve(address)).await {
                 Ok(Ok(endpoints)) if endpoints.is_empty() => io::Error::other("no DNS records"),
                 Ok(Ok(endpoints)) => return Ok(endpoints.into_iter().map(target).collect()),
@@ -155,6 +160,7 @@ impl Shared {
                 Err(_) => io::Error::other("name resolution timed out"),
             };
             self.warn(address, FailureCause::Unresolved, &error);
+
             Err(ConnectError::Unreachable {
                 address: address.to_owned(),
                 error,
@@ -176,6 +182,7 @@ impl Shared {
             } = self.dial(targets, expected, Channel::Main).await?;
             self.check_outbound(&name, &connection.peer_instance)
                 .await?;
+
             let command = LinkCommand::Dialed(Box::new(connection));
             let mut peer = self.add_connection(&name, Channel::Main, Some(&target), command)?;
             let _ = timeout(
@@ -183,6 +190,7 @@ impl Shared {
                 peer.main.state.wait_for(PeerState::is_handshake_done),
             )
             .await;
+
             match peer.state() {
                 PeerState::Connected => return Ok(peer),
                 PeerState::Refused(reason) => {
@@ -192,6 +200,7 @@ impl Shared {
                 PeerState::Connecting => peer.main.start_leave(),
                 PeerState::Disconnected | PeerState::Lost | PeerState::Left => {}
             }
+
             let error = target.unreachable(io::ErrorKind::TimedOut.into());
             self.warn(name.as_str(), FailureCause::NoResponse, &error);
             Err(error)
@@ -209,6 +218,7 @@ impl Shared {
         let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
         let delay = ATTEMPT_DELAY.min(HANDSHAKE_TIMEOUT.div_f64(2.0 * targets.len() as f64));
         let label = targets[0].to_string();
+
         let mut targets = targets.into_iter();
         let mut attempts = FuturesUnordered::new();
         let mut errors = Vec::new();
@@ -221,6 +231,7 @@ impl Shared {
                     }
                 });
             }
+
             match timeout(delay, attempts.next()).await {
                 Ok(Some(Ok(outbound))) => return Ok(outbound),
                 Ok(Some(Err(error))) => errors.push(error),
@@ -228,9 +239,11 @@ impl Shared {
                 Err(_) => {}
             }
         }
+
         for error in &errors {
             self.warn(&label, FailureCause::from_error(error), error);
         }
+
         let error = errors.into_iter().max_by_key(FailureCause::from_error);
         Err(error.expect("there is at least one target"))
     }
@@ -252,14 +265,17 @@ impl Shared {
                 found: name.to_string(),
             });
         }
+
         if name == self.identity.name {
             if connection.peer_instance.generation != self.identity.generation {
                 let result = self.handshake_with_duplicate(connection).await;
                 return Err(result.unwrap_or_else(|error| target.unreachable(error)));
             }
+
             let error = io::Error::new(io::ErrorKind::AlreadyExists, "the address is this node's");
             return Err(target.unreachable(error));
         }
+
         Ok(OutboundConnection {
             connection,
             name,
@@ -272,6 +288,7 @@ impl Shared {
             stream,
             verify_name,
         } = self.transport.dial(endpoint).await?;
+
         let (connection, name, _) = Connection::open(
             stream,
             endpoint,
@@ -281,6 +298,7 @@ impl Shared {
         )
         .await?;
         verify_name(&name)?;
+
         Ok((connection, name))
     }
 
@@ -317,12 +335,14 @@ impl Shared {
         let mut targets = self.resolve(&known.address).await.unwrap_or_default();
         targets.retain(|target| *target != known);
         targets.insert(0, known);
+
         let outbound = self.dial(targets, Some(name.as_str()), channel).await?;
         // The control link must lead to the same process as the main link.
         if channel == Channel::Control {
             self.check_outbound(name, &outbound.connection.peer_instance)
                 .await?;
         }
+
         Ok(outbound.connection)
     }
 }

@@ -62,6 +62,7 @@ impl Actor for Directory {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -91,6 +92,7 @@ impl Directory {
             .other_versions
             .iter()
             .find(|other| other.type_name == *type_name);
+
         let found = match other {
             Some(other) => other.clone(),
             None if found.type_name == *type_name => found,
@@ -101,6 +103,7 @@ impl Directory {
                 ));
             }
         };
+
         match (found.channel, channel) {
             (Channel::Control, Channel::Main) => Err(LookupFailure::ControlChannelOnly),
             _ => Ok(found),

@@ -34,6 +34,7 @@ impl Shared {
                 .clone()
                 .filter(|known| known.generation != candidate.generation)
         };
+
         holder()?;
         let probe = async {
             let directory = association.directory::<DirectoryMsg<PublishedActor>>();
@@ -42,11 +43,13 @@ impl Shared {
                 .timeout(PROBE_TIMEOUT)
                 .await
         };
+
         let is_running = tokio::select! {
             biased;
             _ = link_handle.state.wait_for(|state| *state != PeerState::Connected) => false,
             response = probe => response.unwrap_or(false),
         };
+
         // The candidate itself may have taken over the session and answered.
         holder().filter(|_| is_running)
     }
@@ -60,6 +63,7 @@ impl Shared {
         let Some(known) = self.running_holder(name, found).await else {
             return Ok(());
         };
+
         let error = duplicate_error(name, &known, found);
         self.warn(name.as_str(), FailureCause::Refused, &error);
         Err(error)
@@ -78,6 +82,7 @@ impl Shared {
             true => self.instance.clone(),
             false => self.running_holder(name, caller).await?,
         };
+
         let is_superseded = holder.is_newer_than(caller);
         Some(match hello.identity.incompatibility_with(&self.identity) {
             // Names are unique only within a cluster.
@@ -107,6 +112,7 @@ impl Shared {
             association_id: 0,
             resume: None,
         }))?;
+
         match connection.next_frame(false).await? {
             Some(Frame::Refused(HandshakeRefusal::DuplicateName(duplicate))) => {
                 self.handle_duplicate_refusal(&duplicate)
@@ -115,6 +121,7 @@ impl Shared {
             Some(Frame::Refused(refusal)) => return Err(io::Error::other(refusal.to_string())),
             _ => return Err(io::Error::other("unexpected frame during the handshake")),
         }
+
         Ok(duplicate_error(
             &self.identity.name,
             &self.instance,
@@ -135,11 +142,14 @@ impl Shared {
             if is_admitted && !duplicate.is_superseded {
                 return;
             }
+
             (peers.leave(), peers.listener_task.take())
         };
+
         // Disconnect now, so that no other node admits this process while it shuts down.
         listener_task.inspect(AbortHandle::abort);
         known.for_each(|peer| peer.start_leave());
+
         if self.system.is_running() {
             self.system.fail(duplicate.clone());
         }

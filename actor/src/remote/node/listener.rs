@@ -32,11 +32,14 @@ pub(super) async fn listen(node: Weak<Shared>, mut listener: Box<dyn Listener>) 
                 continue;
             }
         };
+
         let Some(node) = node.upgrade() else { return };
+
         handshakes.retain(|task| !task.is_finished());
         if handshakes.len() >= MAX_PENDING_HANDSHAKES {
             handshakes.pop_front().inspect(AbortHandle::abort);
         }
+
         let system = node.system.clone();
         let task = system.spawn_task(async move {
             match timeout(HANDSHAKE_TIMEOUT, handle_inbound(&node, handshake, &host)).await {
@@ -52,6 +55,7 @@ pub(super) async fn listen(node: Weak<Shared>, mut listener: Box<dyn Listener>) 
                 ),
             }
         });
+
         handshakes.push_back(task.abort_handle());
     }
 }
@@ -71,6 +75,7 @@ async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) ->
         stream,
         verify_name,
     } = handshake.await?;
+
     let opened = Connection::open(
         stream,
         host,
@@ -79,6 +84,7 @@ async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) ->
         Channel::Main,
     )
     .await?;
+
     let (mut connection, name, channel) = opened;
     let refusal = match verify_name(&name) {
         Err(error) => {
@@ -92,18 +98,22 @@ async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) ->
             (!node.peers.lock().make_room_for(&name)).then_some(HandshakeRefusal::TooManyPeers)
         }
     };
+
     if let Some(refusal) = refusal {
         node.warn(name.as_str(), FailureCause::Refused, &refusal);
         return connection.refuse(refusal).await;
     }
+
     // The dialing node sends `Hello` first, unless it already has a connection to this node.
     let Some(Frame::Hello(hello)) = connection.next_frame(false).await? else {
         return Err(io::Error::other("the peer's first frame was not `Hello`"));
     };
+
     if name == node.identity.name && !node.system.is_running() {
         // The caller is the successor of this process.
         return Ok(());
     }
+
     if let Some(refusal) = node
         .check_inbound(&name, &connection.peer_instance, &hello)
         .await
@@ -111,6 +121,7 @@ async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) ->
         node.warn(name.as_str(), FailureCause::Refused, &refusal);
         return connection.refuse(refusal).await;
     }
+
     let command = LinkCommand::Accepted(Box::new((connection, hello)));
     node.add_connection(&name, channel, None, command)
         .map_err(io::Error::other)?;

@@ -154,6 +154,7 @@ impl Node {
         if M::IS_LOSS_TOLERANT {
             self.shared.system.tolerate_loss::<M>();
         }
+
         let resolver: PrefixResolver =
             Arc::new(move |name| Some(PublishedActor::new(&resolver(name)?, Channel::Main)));
         let previous = self
@@ -186,6 +187,7 @@ impl Node {
         if M::IS_LOSS_TOLERANT {
             self.shared.system.tolerate_loss::<M>();
         }
+
         let published = PublishedActor::new(actor, channel);
         let previous = self
             .shared
@@ -204,6 +206,7 @@ impl Node {
             self.note_message_type(MessageType::new(S::NAME, StoredType::of::<S>()));
             self.note_message_type(MessageType::of::<<S::Actor as crate::behavior::Actor>::Msg>());
         }
+
         let mut registry = self.shared.registry.lock();
         registry.spawners.insert(S::NAME, Spawner::new::<S>());
     }
@@ -284,6 +287,7 @@ impl Shared {
         if peers.has_left {
             return Err(ConnectError::Left);
         }
+
         let has_capacity = peers.make_room_for(name);
         let peer = match peers.active().entry(name.clone()) {
             Entry::Occupied(entry) => {
@@ -296,6 +300,7 @@ impl Shared {
             }
             Entry::Vacant(entry) => entry.insert(self.start_peer(name, is_trusted, target)),
         };
+
         // Replace a closed control link. If it is only about to close, the peer dials again.
         if channel == Channel::Control && peer.control.association.is_closed() {
             let (control, link) = self.create_link(name, channel, is_trusted, target);
@@ -308,11 +313,13 @@ impl Shared {
             });
             peer.control = control;
         }
+
         let link_handle = match channel {
             Channel::Main => &peer.main,
             Channel::Control => &peer.control,
         };
         let _ = link_handle.association.send_command(connection);
+
         Ok(peer.clone())
     }
 
@@ -325,12 +332,14 @@ impl Shared {
     ) -> Peer {
         let (control, link) = self.create_link(name, Channel::Control, is_trusted, target);
         let control_link = self.system.spawn_task(link);
+
         let (main, link) = self.create_link(name, Channel::Main, is_trusted, target);
         let associations =
             [&main, &control].map(|link_handle| Arc::clone(&link_handle.association));
         let node = Arc::downgrade(self);
         self.system.spawn_task(async move {
             link.await;
+
             // Abort it like a lost connection: the peer may reconnect on both channels.
             control_link.abort();
             let _ = control_link.await;
@@ -338,6 +347,7 @@ impl Shared {
                 .iter()
                 .for_each(|association| Self::handle_link_closed(&node, association));
         });
+
         Peer {
             name: name.clone(),
             main,
@@ -377,6 +387,7 @@ impl Shared {
             Channel::Main => self.config.clone(),
             Channel::Control => self.config.clone().for_control_channel(),
         };
+
         let link = Link::new(
             &link_handle.association,
             commands,
@@ -394,6 +405,7 @@ impl Shared {
             (peers.leave(), peers.listener_task.take())
         };
         listener_task.inspect(AbortHandle::abort);
+
         let leaving = known_peers.map(|mut peer| async move {
             peer.control.leave().await;
             peer.main.leave().await;

@@ -66,14 +66,17 @@ impl LinkObserver for StateReporter {
         if self.state.get() == state {
             return;
         }
+
         if let PeerState::Refused(reason) = &state
             && let Some(shared) = self.shared.upgrade()
         {
             shared.warn(self.node.as_str(), FailureCause::Refused, reason);
         }
+
         self.state.replace(state.clone());
         let node = self.node.to_string();
         let events = self.events.as_ref();
+
         // The publisher task may have ended already.
         let _ = events.map(|events| events.send(PeerEvent { node, state }));
     }
@@ -111,6 +114,7 @@ impl LinkHandle {
             state,
             events,
         };
+
         let link_handle = Self {
             association: Association::new(shared.system.environment(), config, command_sender),
             state: state_receiver,
@@ -251,6 +255,7 @@ impl Peer {
             trusted: Trusted::default(),
             reply,
         });
+
         let node = self.name().to_owned();
         spawned.await?.map_err(|failure| match failure {
             SpawnFailure::Untrusted => RemoteSpawnError::Untrusted { node },

@@ -38,6 +38,7 @@ impl PeerTable {
         if peers.len() < Node::MAX_PEERS || peers.contains_key(name) {
             return true;
         }
+
         let mut lost = peers.extract_if(.., |_, peer| peer.state() == PeerState::Lost);
         lost.next()
             .inspect(|(_, lost)| lost.start_leave())
@@ -53,17 +54,21 @@ impl PeerTable {
     pub(super) fn handle_link_closed(&mut self, association: &Association) -> Vec<DrainingQueues> {
         let mut draining = DrainingQueues::take_from(association);
         self.draining.retain(|_, queues| !queues.is_drained());
+
         if draining.is_drained() {
             return Vec::new();
         }
+
         let key = (
             association.config.peer_name.clone(),
             association.config.channel,
         );
+
         let mut evicted: Vec<_> = self.draining.insert(key, draining).into_iter().collect();
         if self.draining.len() > Node::MAX_PEERS {
             evicted.extend(self.draining.pop_first().map(|(_, queues)| queues));
         }
+
         evicted
     }
 

@@ -103,6 +103,7 @@ impl<M: RemoteMessage> ReconnectingRef<M> {
         {
             return Ok(actor);
         }
+
         let peer = match &self.address {
             // Boxed, so that callers do not carry the large handshake future.
             Some(address) => Box::pin(self.node.connect_to(&self.peer, address)).await?,
@@ -111,6 +112,7 @@ impl<M: RemoteMessage> ReconnectingRef<M> {
                 peer.ok_or_else(|| ResolveError::NoAddress(self.peer.as_ref().to_owned()))?
             }
         };
+
         let actor = peer.lookup::<M>(&self.actor).await?;
         let _previous = self.cached.lock().replace((peer, actor.clone()));
         Ok(actor)

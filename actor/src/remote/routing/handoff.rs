@@ -65,14 +65,17 @@ impl Resident {
         let cell = &self.cell;
         let header = self.cell.header();
         let since = self.stopping_since.unwrap_or(now);
+
         // Without a message to handle, it waits for its tasks, its stash or its `stopped` hook.
         let limit = match header.stats.is_active() || cell.len_and_capacity().0 > 0 {
             true => handoff_timeout,
             false => header.stop_grace() + (self.active_at.max(since) - since),
         };
+
         if header.stats.is_active() {
             self.active_at = now;
         }
+
         self.stop_within(limit, now);
     }
 
@@ -130,11 +133,13 @@ impl Handoff {
         {
             return true;
         }
+
         let mut is_asking = false;
         for key in &self.blocked {
             if let Some(resident) = self.residents.get_mut(key) {
                 resident.stop(handoff_timeout, now);
                 is_asking |= !resident.cell.wait_targets().is_empty();
+
                 if resident
                     .stopping_since
                     .is_some_and(|stopping_since| now - stopping_since > FIRST_PAUSE)
@@ -143,12 +148,14 @@ impl Handoff {
                 }
             }
         }
+
         // An actor that has stopped resumes, so that it does not wait for the others. A slow one
         // would spoil the next pause, and resumes only if one of them may be waiting for it.
         self.blocked.retain(|key| {
             self.residents.contains_key(key) || (self.slow.contains(key) && !is_asking)
         });
         self.slow.retain(|key| self.blocked.contains(key));
+
         false
     }
 
@@ -183,10 +190,12 @@ impl Host {
         else {
             return false;
         };
+
         let timeout = router.config.handoff_timeout;
         let now = Instant::now();
         let residents = &mut handoff.residents;
         residents.retain(|_, it| it.cell.header().stop_reason().is_none());
+
         let forced_limit = *router.forced_handoff_limit.lock();
         if handoff.paused_until.is_none()
             && (forced_limit.is_some() || handoff.wait_for_blocked(timeout, now))
@@ -196,10 +205,12 @@ impl Host {
             let jitter = 0.5 + router.environment().jitter() / 2.0;
             handoff.paused_until = Some(now + longest.min(timeout).mul_f64(jitter));
             handoff.pauses += 1;
+
             for (key, resident) in &handoff.residents {
                 self.recall(router, key, &resident.cell);
             }
         }
+
         let is_done = handoff.paused_until.is_some() && handoff.residents.is_empty();
         if let Some(limit) = forced_limit {
             // The pause does not end, because each further message could block another actor.
@@ -208,6 +219,7 @@ impl Host {
         } else if handoff.paused_until.is_some() {
             handoff.stop_residents(timeout, now);
         }
+
         self.handoff = Some(handoff);
         is_done
     }
@@ -221,14 +233,17 @@ impl Router {
                 self.moving_changed.notified().await;
                 continue;
             }
+
             self.list_residents(&moving);
             let released = moving.into_iter();
             let released: Vec<_> = released.filter_map(|shard| self.advance(shard)).collect();
             if !released.is_empty() {
                 return Some(released);
             }
+
             sleep(POLL_INTERVAL).await;
         }
+
         None
     }
 
@@ -242,6 +257,7 @@ impl Router {
                 .and_then(|host| host.handoff.as_deref_mut());
             handoff.into_iter().for_each(change);
         };
+
         let mut found = BTreeMap::<u32, Vec<_>>::new();
         for &shard in moving {
             with_handoff(shard, &mut |handoff| {
@@ -251,15 +267,18 @@ impl Router {
                 }
             });
         }
+
         if found.is_empty() {
             return;
         }
+
         for cell in self.cells() {
             let key = unescape_key(&cell.header().name).into_owned();
             if let Some(cells) = found.get_mut(&self.shard_of(&key)) {
                 cells.push((key, cell));
             }
         }
+
         for (shard, mut cells) in found {
             with_handoff(shard, &mut |handoff| {
                 if handoff.listing == Listing::Started {
@@ -282,13 +301,16 @@ impl Router {
             self.moving.lock().remove(&number);
             return None;
         };
+
         let is_done = host.advance_handoff(self);
         let epoch = host.epoch;
+
         // This node's marker must not find the shard released, and queue up behind itself.
         let is_done = is_done && shard.link.is_none();
         if is_done {
             shard.release();
         }
+
         shard.wake_pump(self);
         is_done.then_some((number, epoch))
     }

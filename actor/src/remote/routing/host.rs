@@ -179,14 +179,17 @@ impl Host {
                 .handoff
                 .as_ref()
                 .is_none_or(|handoff| handoff.admits(key));
+
         if is_open && !self.held.contains_key(key) {
             let actor = match Self::actor(&mut self.handoff, router, mailboxes.get_local, key) {
                 Ok(actor) => actor,
                 Err(reason) => return Err(Refused { envelope, reason }.into()),
             };
+
             if is_ask(&envelope) && actor.inner().load() > 0 {
                 limit_wait(&mut envelope, router.environment());
             }
+
             let Refused {
                 envelope: it,
                 reason,
@@ -195,6 +198,7 @@ impl Host {
                 result => return result,
             };
             envelope = it;
+
             let can_wait = match reason {
                 RefusalReason::Full { may_wait } => {
                     may_wait || (admission == Admission::Accepted && !is_ask(&envelope))
@@ -203,12 +207,14 @@ impl Host {
                 RefusalReason::Stopped => !router.is_stopping(),
                 _ => false,
             };
+
             if !can_wait {
                 return Err(Refused { envelope, reason }.into());
             }
         } else if is_ask(&envelope) {
             limit_wait(&mut envelope, router.environment());
         }
+
         if admission == Admission::Refusable && !self.has_room(router, key) {
             router.buffer_full.fetch_add(1, Ordering::Relaxed);
             return Err(Refused {
@@ -217,6 +223,7 @@ impl Host {
             }
             .into());
         }
+
         let envelope = map_envelope(envelope, mailboxes.erase);
         self.held_for(key).push_back(Queued::new(envelope));
         self.len += 1;
@@ -235,6 +242,7 @@ impl Host {
         {
             handoff.add(key, cell);
         }
+
         Ok(actor)
     }
 
@@ -253,6 +261,7 @@ impl Host {
         self.held.get_mut(key).and_then(|held| held.outlet.take());
         let recalled = (router.messages.recall)(Arc::clone(cell));
         self.len += recalled.len();
+
         for envelope in recalled.into_iter().rev() {
             self.held_for(key).push_front(Queued::new(envelope));
         }
@@ -274,17 +283,20 @@ impl Host {
                 held.outlet = None;
                 return !held.messages.is_empty();
             }
+
             while !held.messages.is_empty() {
                 let outlet = match held.outlet.take() {
                     Some(outlet) => Ok(outlet),
                     None => Self::actor(handoff, router, &*router.messages.get_local, key)
                         .map(Outlet::new),
                 };
+
                 let ready =
                     outlet.and_then(|outlet| match held.outlet.insert(outlet).poll_ready(cx) {
                         Poll::Ready(result) => result.map(|()| true),
                         Poll::Pending => Ok(false),
                     });
+
                 match ready {
                     Ok(false) => break,
                     Err(RefusalReason::Stopped) if !router.is_stopping() => {
@@ -294,6 +306,7 @@ impl Host {
                     }
                     _ => *len -= 1,
                 }
+
                 let queued = held.messages.pop_front().expect("the queue is not empty");
                 let failed = match (ready, &mut held.outlet) {
                     (Ok(_), Some(outlet)) => outlet.send(queued),
@@ -302,13 +315,16 @@ impl Host {
                         reason: ready.err().unwrap_or(RefusalReason::Stopped),
                     }),
                 };
+
                 refused.extend(failed.map(|Refused { envelope, reason }| Refused {
                     envelope: with_key(key, envelope),
                     reason,
                 }));
             }
+
             !held.messages.is_empty()
         });
+
         must_retry
     }
 
@@ -323,6 +339,7 @@ impl Host {
                 });
             }
         }
+
         // The pump may end now, and only a new key starts it again.
         self.held.retain(|_, held| !held.messages.is_empty());
     }

@@ -84,9 +84,11 @@ impl Pump {
         };
         let mut refused = Vec::new();
         let mut shard = router.shards[self.shard as usize].lock();
+
         if router.is_closed() {
             return Poll::Ready(());
         }
+
         let before = (shard.queue.len(), shard.buffered());
         if let Poll::Ready(connected) = connected
             && let Err(error) = self.finish_connecting(&mut shard, connected)
@@ -100,10 +102,12 @@ impl Pump {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         refused.extend(shard.discarded.drain(..).map(|queued| Refused {
             envelope: queued.envelope,
             reason: RefusalReason::Stopped,
         }));
+
         // Held messages first, because that makes room for those in the queue.
         let pump_host = |shard: &mut Shard, refused: &mut _, cx: &mut Context<'_>| {
             shard
@@ -111,31 +115,39 @@ impl Pump {
                 .as_mut()
                 .is_some_and(|host| host.pump(&router, refused, cx))
         };
+
         let mut must_retry = pump_host(&mut shard, &mut refused, cx);
         if !shard.queue.is_empty() {
             shard.pump_queue(&router, &mut refused, cx);
             must_retry |= pump_host(&mut shard, &mut refused, cx);
         }
+
         if shard.queue.is_empty() || shard.queue.len() < before.0 {
             self.progress_at = Instant::now();
         }
+
         self.poll_timers(&mut shard, must_retry, &mut refused, cx);
         let has_moved = shard.queue.len() < before.0 || shard.buffered() < before.1;
         if self.start_connecting(&shard) || (has_moved && !shard.queue.is_empty()) {
             cx.waker().wake_by_ref();
         }
+
         let mut waiters = Vec::new();
         if shard.queue.len() < router.config.buffer_size {
             waiters = shard.waiters.take_all_wakers();
         }
+
         let is_done = !shard.has_work() && self.connecting.is_none();
         shard.pump = (!is_done).then(|| cx.waker().clone());
+
         // A waker or a dead letter can send to this shard.
         drop(shard);
         waiters.into_iter().for_each(Waker::wake);
+
         for Refused { envelope, reason } in refused {
             router.refuse(envelope, reason);
         }
+
         match is_done {
             true => Poll::Ready(()),
             false => Poll::Pending,
@@ -151,12 +163,14 @@ impl Pump {
     ) {
         self.retry
             .take_if(|retry| !must_retry || retry.poll_unpin(cx).is_ready());
+
         if must_retry && self.retry.is_none() {
             _ = self
                 .retry
                 .insert(Box::pin(sleep(RETRY_DELAYS[0])))
                 .poll_unpin(cx);
         }
+
         while self.expiry.poll_unpin(cx).is_ready() {
             self.expiry.as_mut().reset(Instant::now() + EXPIRY_INTERVAL);
             if self.progress_at.elapsed() >= WARN_AFTER
@@ -174,6 +188,7 @@ impl Pump {
                      type, and that the cluster has a quorum"
                 );
             }
+
             shard.remove_expired(refused);
         }
     }
@@ -189,6 +204,7 @@ impl Pump {
             shard.link = None;
             shard.link = connected?;
         }
+
         Ok(())
     }
 
@@ -196,20 +212,24 @@ impl Pump {
     fn start_connecting(&mut self, shard: &Shard) -> bool {
         self.connecting
             .take_if(|(epoch, _)| *epoch != shard.epoch());
+
         let Some(owner) = shard.route.owner.clone() else {
             return false;
         };
+
         let is_connected = shard.link.as_ref().is_some_and(|link| link.is_connected());
         let needs_link = !shard.queue.is_empty() && !owner.is_local && !is_connected;
         if self.connecting.is_some() || !(needs_link || shard.has_stale_link()) {
             return false;
         }
+
         let previous = shard.link.as_ref();
         let previous = previous.map(|it| (it.peer.clone(), it.epoch, it.outlet.actor.clone()));
         let epoch = owner.epoch;
         let router = Arc::clone(&self.router);
         let connect = router.connect(self.shard, previous, owner);
         self.connecting = Some((epoch, Box::pin(connect)));
+
         true
     }
 }
@@ -228,6 +248,7 @@ impl Router {
             && *epoch < owner.epoch
         {
             is_needed = false;
+
             // The earlier messages may wait at this node and move again, so keep a way to it.
             let limit = self.live_nodes.lock().get(peer.name()).copied();
             if let Some(limit) = limit
@@ -244,9 +265,11 @@ impl Router {
                 }
             }
         }
+
         if !is_needed || owner.is_local {
             return Ok(None);
         }
+
         loop {
             if let Some((peer, epoch, endpoint)) = previous.clone()
                 && epoch >= owner.epoch
@@ -262,9 +285,11 @@ impl Router {
                     return Ok(Some(Box::new(link)));
                 }
             }
+
             if let Some(link) = self.lookup(shard, &owner.node, owner.epoch).await? {
                 return Ok(Some(link));
             }
+
             sleep(delay).await;
             delay = RETRY_DELAYS[1].min(delay * 2);
         }
@@ -284,9 +309,11 @@ impl Router {
             // A node that is only reconnecting still has messages to forward.
             let reconnected = wait_while(&mut peer, |state| *state == PeerState::Disconnected);
             timeout(LOOKUP_TIMEOUT, reconnected).await.ok()?;
+
             if peer.state() != PeerState::Connected || Instant::now() >= deadline {
                 return None;
             }
+
             let flush = endpoint.ask(marker).timeout(deadline - Instant::now());
             let disconnected = wait_while(&mut peer, |state| *state == PeerState::Connected);
             if let Either::Right((holder, _)) = select(pin!(disconnected), flush).await {
@@ -301,6 +328,7 @@ impl Router {
         let Some(peer) = peer.filter(|peer| peer.state() == PeerState::Connected) else {
             return Ok(None);
         };
+
         let name = format!("{}/{shard}/{epoch}", self.name());
         match timeout(LOOKUP_TIMEOUT, (self.messages.lookup)(&peer, &name)).await {
             Ok(Ok(endpoint)) => {

@@ -75,6 +75,7 @@ impl<M: RemoteMessage> RoutedRef<M> {
         if self.router.environment().tracer.is_enabled() {
             attach_current_span(&mut envelope.attachment);
         }
+
         let mut shard = self.router.shards[self.shard as usize].lock();
         shard.send(
             &self.router,
@@ -105,9 +106,11 @@ impl<M: RemoteMessage> RoutedRef<M> {
         if let Reservation::Waiting(id) = std::mem::take(reservation) {
             shard.waiters.remove(id);
         }
+
         if self.router.is_closed() {
             return Poll::Ready(Err(RefusalReason::Stopped));
         }
+
         let has_room = match &self.endpoint {
             Some(endpoint) => shard.can_receive(&self.router, endpoint.epoch),
             None => shard.can_send(&self.router, &self.key),
@@ -116,6 +119,7 @@ impl<M: RemoteMessage> RoutedRef<M> {
             *reservation = Reservation::Granted;
             return Poll::Ready(Ok(()));
         }
+
         *reservation = Reservation::Waiting(shard.waiters.enqueue(cx.waker().clone()));
         Poll::Pending
     }
@@ -159,6 +163,7 @@ impl<M: RemoteMessage> Deliver<M> for RoutedRef<M> {
     ) -> Result<(), Undelivered<M>> {
         let is_granted = *reservation == Reservation::Granted;
         self.cancel_wait(reservation);
+
         match is_granted {
             true => self.send(envelope, Admission::Accepted),
             false => self.send(envelope, Admission::Refusable),
@@ -179,16 +184,19 @@ impl<M: RemoteMessage> Deliver<Routed<M>> for RoutedRef<M> {
             let reason = RefusalReason::ClosurePanicked;
             return Err(Refused { envelope, reason }.into());
         }
+
         // Only endpoints are handed out as references to `Routed` messages.
         let Some(endpoint) = &self.endpoint else {
             let reason = RefusalReason::Stopped;
             return Err(Refused { envelope, reason }.into());
         };
+
         let mut shard = self.router.shards[self.shard as usize].lock();
         if let Routed::Close(reply) = envelope.message {
             envelope.message = Routed::Flush(reply);
             self.close();
         }
+
         let envelope = map_envelope(envelope, erase_routed);
         let received = shard.receive(&self.router, endpoint.epoch, envelope);
         received.map_err(|refused| map_undelivered(refused.into(), restore_routed))

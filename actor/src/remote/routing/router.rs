@@ -162,6 +162,7 @@ where
         if let Some(actor) = local.find(&escape(text)) {
             return Ok(actor);
         }
+
         // The key's traits are user code, and its text may come from another release.
         match catch_panic(|| decode_key::<K>(text).map(|key| local.get_local(&key))) {
             Ok(Ok(Ok(actor))) => Ok(actor),
@@ -176,8 +177,10 @@ where
             }
         }
     };
+
     let get_local: Arc<GetFn<A::Msg>> = Arc::new(get_local);
     let messages = MessageType::of(Arc::clone(&get_local));
+
     let router = Router::start(node, actors.supervisor(), messages, config);
     let published = Arc::downgrade(&router);
     let published_get = Arc::downgrade(&get_local);
@@ -187,16 +190,19 @@ where
         let (shard, epoch) = router.resolve(name)?;
         Some(RoutedRef::endpoint(&router, get_local, shard, epoch))
     });
+
     let shared = Arc::clone(&router);
     actors.routing = Some(Arc::new(move |key: &K| {
         let text =
             encode_key(key).map_err(|error| KeyedActorError::KeyRejected(error.to_string()))?;
         check_key(&text)?;
+
         match shared.is_closed() {
             true => Err(SpawnError::ShuttingDown.into()),
             false => Ok(RoutedRef::for_key(&shared, Arc::clone(&get_local), text)),
         }
     }));
+
     Ok((actors, router))
 }
 
@@ -226,15 +232,18 @@ impl Router {
             supervisor,
             config,
         });
+
         let owner = Arc::clone(&router);
         let environment = router.environment();
         if router.messages.is_loss_tolerant {
             environment.dead_letters.tolerate_loss(router.messages.name);
         }
+
         router.supervisor.watch(Watcher {
             id: WatcherId::new(environment, environment.next_id()),
             callback: Box::new(move |_| owner.close()),
         });
+
         router
     }
 
@@ -243,6 +252,7 @@ impl Router {
         let (shard, epoch) = name.split_once('/')?;
         let shard = shard.parse::<u32>().ok()?;
         let epoch = epoch.parse::<u64>().ok()?;
+
         let owner = self
             .shards
             .get(shard as usize)?
@@ -250,6 +260,7 @@ impl Router {
             .route
             .owner
             .clone()?;
+
         // A node that knew less than the sender would forward messages back to an earlier owner.
         let is_known = epoch <= owner.epoch;
         (is_known && !self.is_closed()).then_some((shard, epoch))
@@ -258,6 +269,7 @@ impl Router {
     fn close(self: Arc<Self>) {
         self.is_closed.store(true, Ordering::SeqCst);
         self.moving_changed.notify_one();
+
         for shard in &self.shards {
             let (queued, wakers) = shard.lock().close();
             for queued in queued {
@@ -265,6 +277,7 @@ impl Router {
             }
             wakers.for_each(std::task::Waker::wake);
         }
+
         let watchers = take(&mut *self.watchers.lock());
         for ((id, _), callback) in watchers {
             callback(self.terminated(id));
@@ -346,6 +359,7 @@ impl Router {
             drop(watchers);
             return (watcher.callback)(self.terminated(id));
         }
+
         let replaced = watchers.insert((id, watcher.id), watcher.callback);
         drop((watchers, replaced));
     }
@@ -385,6 +399,7 @@ impl ShardRouter for Router {
         let expiry = expiry.saturating_duration_since(self.environment().origin);
         self.lease_expiry
             .store(expiry.as_micros() as u64, Ordering::Release);
+
         if !had_lease && self.has_lease() {
             self.shards
                 .iter()
@@ -398,15 +413,18 @@ impl ShardRouter for Router {
             shard.expire_lease();
             shard.wake_pump(&self);
         }
+
         let mut cells = self.cells();
         // A seeded run must be reproducible.
         cells.sort_unstable_by_key(|cell| cell.id());
+
         for cell in cells {
             let key = unescape_key(&cell.header().name).into_owned();
             let mut shard = self.shards[self.shard_of(&key) as usize].lock();
             if let Some(host) = &mut shard.host {
                 host.recall(&self, &key, &cell);
             }
+
             shard.wake_pump(&self);
             drop(shard);
             cell.kill();
@@ -429,13 +447,16 @@ impl ShardRouter for Router {
                 if started_at.elapsed() >= grace && !shard.queue.is_empty() {
                     shard.discard_if_unowned(&self);
                 }
+
                 let has_senders = shard.host.is_none() && endpoints.load(Ordering::Acquire) > 0;
                 shard.is_relaying()
                     || (started_at.elapsed() < grace && (has_senders || shard.buffered() > 0))
             };
+
             while self.has_lease() && self.shards.iter().zip(&self.endpoints).any(is_busy) {
                 sleep(SETTLE_INTERVAL).await;
             }
+
             // What a peer has received but not yet delivered is dropped when this node leaves.
             let links = self.shards.iter().filter_map(|shard| {
                 let shard = shard.lock();
@@ -458,6 +479,7 @@ impl ShardRouter for Router {
             .iter()
             .map(|shard| shard.lock().buffered())
             .sum();
+
         RouterStats {
             buffered,
             buffer_full: self.buffer_full.load(Ordering::Relaxed),

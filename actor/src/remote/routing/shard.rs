@@ -104,20 +104,24 @@ impl Shard {
         if route == self.route || router.is_closed() {
             return;
         }
+
         // A shard that was released gets no new host in the same epoch.
         if route.owner != self.route.owner {
             if let Some(host) = self.host.take() {
                 self.lost_epoch = host.epoch;
                 self.discarded.extend(host.into_messages());
             }
+
             let local = route.owner.as_ref().filter(|owner| owner.is_local);
             self.host = local.map(|owner| Host::new(owner.epoch));
         }
+
         if let Some(host) = &mut self.host {
             host.handoff = route
                 .is_moving
                 .then(|| host.handoff.take().unwrap_or_default());
         }
+
         self.route = route;
         self.wake_pump(router);
     }
@@ -161,6 +165,7 @@ impl Shard {
         self.queue.extend(take(&mut self.discarded));
         self.link = None;
         self.relayed_asks = Vec::new();
+
         let wakers = self.waiters.take_all_wakers().into_iter();
         (take(&mut self.queue), wakers.chain(self.pump.clone()))
     }
@@ -216,6 +221,7 @@ impl Shard {
             self.start_pump(router);
             return result;
         }
+
         let result = self.forward(router, key, map_envelope(envelope, erase), admission);
         result.map_err(|error| map_undelivered(error, restore))
     }
@@ -232,6 +238,7 @@ impl Shard {
             envelope: with_key(key, envelope),
             reason: FULL,
         };
+
         if router.is_closed() {
             refused.reason = RefusalReason::Stopped;
         } else if self.queue.is_empty()
@@ -246,6 +253,7 @@ impl Shard {
                 refused.reason = FULL;
             }
         }
+
         if refused.reason == FULL {
             if admission == Admission::Accepted || self.queue.len() < router.config.buffer_size {
                 self.enqueue(router, Queued::new(refused.envelope));
@@ -253,9 +261,11 @@ impl Shard {
             }
             router.buffer_full.fetch_add(1, Ordering::Relaxed);
         }
+
         let Routed::Message(_, message) = refused.envelope.message else {
             return Err(Undelivered::Lost(refused.reason));
         };
+
         let attachment = refused.envelope.attachment;
         let reason = refused.reason;
         let envelope = Envelope {
@@ -291,16 +301,19 @@ impl Shard {
             let reason = RefusalReason::Stopped;
             return Err(Refused { envelope, reason });
         }
+
         if let Routed::Ping(reply) = envelope.message {
             reply.send(());
             return Ok(());
         }
+
         let Some(host) = self.host_in(epoch) else {
             let mut queued = Queued::new(envelope);
             queued.is_relayed = true;
             self.enqueue(router, queued);
             return Ok(());
         };
+
         // Holding an ask for a flooded actor would block the connection to the whole shard.
         let admission = match is_ask(&envelope) {
             true => Admission::Refusable,
@@ -308,6 +321,7 @@ impl Shard {
         };
         let result = host.handle(router, envelope, admission);
         self.start_pump(router);
+
         result
     }
 
@@ -347,8 +361,10 @@ impl Shard {
                         .err(),
                 );
             }
+
             return;
         }
+
         while !self.queue.is_empty()
             && let Some(link) = self.usable_link(router)
         {
@@ -356,9 +372,11 @@ impl Shard {
                 Poll::Ready(Ok(())) => {}
                 Poll::Ready(Err(_)) | Poll::Pending => return,
             }
+
             let (Some(queued), Some(link)) = (self.queue.pop_front(), &mut self.link) else {
                 return;
             };
+
             if queued.is_expired() {
                 let envelope = queued.envelope;
                 let reason = RefusalReason::Expired;
@@ -366,11 +384,14 @@ impl Shard {
                 link.outlet.stop_waiting();
                 continue;
             }
+
             if queued.is_relayed && Self::needs_reply(router, &queued.envelope) {
                 self.relayed_asks.extend(queued.envelope.attachment.clone());
             }
+
             refused.extend(link.outlet.send(queued));
         }
+
         if let Some(link) = &mut self.link {
             link.outlet.stop_waiting();
         }
@@ -394,6 +415,7 @@ impl Shard {
             envelope: queued.envelope,
             reason: RefusalReason::Expired,
         }));
+
         if let Some(host) = &mut self.host {
             host.remove_expired(refused);
         }
@@ -418,6 +440,7 @@ impl Host {
                     get_local: &*router.messages.get_local,
                     erase: std::convert::identity,
                 };
+
                 if let Err(Undelivered::Refused(Refused { envelope, reason })) = self.deliver(
                     router,
                     &mailboxes,
@@ -440,6 +463,7 @@ impl Host {
                 reply.send((router.node.name().to_owned(), self.epoch));
             }
         }
+
         Ok(())
     }
 }

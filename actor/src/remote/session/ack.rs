@@ -47,6 +47,7 @@ impl<P: SessionPacket> AckTracker<P> {
         if ack_seq > self.sent_seq {
             return Err(InvalidAck);
         }
+
         let newly_acked = ack_seq.saturating_sub(acked_seq) as usize;
         Ok(self
             .unacked
@@ -62,6 +63,7 @@ impl<P: SessionPacket> AckTracker<P> {
         if ack_seq < acked_seq {
             return Err(InvalidAck);
         }
+
         self.handle_ack(ack_seq)?;
         self.sent_seq = ack_seq;
         Ok(std::mem::take(&mut self.unacked))

@@ -64,8 +64,10 @@ impl SessionConfig {
         /// The time without packets after which a connection is closed. It is longer than the
         /// interval at which members of a small cluster exchange messages.
         const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
         /// The upper limit of `down_after`, which can be added to an instant without overflow.
         const MAX_DOWN_AFTER: Duration = Duration::from_hours(24 * 365 * 100);
+
         let down_after = down_after.min(MAX_DOWN_AFTER);
         let idle_timeout = (down_after == MAX_DOWN_AFTER).then_some(IDLE_TIMEOUT);
         Self {
@@ -94,9 +96,11 @@ impl SessionConfig {
             );
             return Err(ConfigError::new("heartbeat_timeout", &reason));
         }
+
         if self.down_after.is_zero() {
             return Err(ConfigError::new("down_after", "must be greater than zero"));
         }
+
         self.reconnect_backoff
             .validate()
             .map_err(|error| ConfigError::new("reconnect_backoff", error.reason()))

@@ -74,10 +74,12 @@ impl NodeIdentity {
                 other.versions,
             ));
         }
+
         if self.cluster != other.cluster {
             let clusters = [self, other].map(|identity| Arc::clone(&identity.cluster));
             return Some(HandshakeRefusal::ClusterMismatch(clusters));
         }
+
         (self.name == other.name).then(|| HandshakeRefusal::SameName(self.name.clone()))
     }
 }

@@ -103,6 +103,7 @@ impl<P: SessionPacket> Session<P> {
         if can_dial {
             timers.set(Timer::Dial, Duration::ZERO);
         }
+
         Self {
             config,
             identity,
@@ -153,6 +154,7 @@ impl<P: SessionPacket> Session<P> {
     fn send(&mut self, now: Duration, packet: P) {
         let size = packet.buffered_size();
         self.wake_from_idle(now);
+
         match self.phase {
             _ if self.is_leaving => return self.fail_packet(packet, DeliveryOutcome::Unreachable),
             Phase::Established if !self.idle.is_close_agreed => self.transmit(now, packet),
@@ -163,9 +165,11 @@ impl<P: SessionPacket> Session<P> {
             }
             _ => return self.fail_packet(packet, DeliveryOutcome::Unreachable),
         }
+
         if self.unacked_bytes == 0 {
             self.waiting_since = now;
         }
+
         self.unacked_bytes += size;
     }
 
@@ -174,6 +178,7 @@ impl<P: SessionPacket> Session<P> {
         if packet.follows_ack() || self.last_sent_at + PIGGYBACK_AFTER <= now {
             self.send_ack(now);
         }
+
         self.acks.record_sent(packet.retained_copy());
         self.write_frame(now, Frame::Packet(packet));
     }
@@ -195,6 +200,7 @@ impl<P: SessionPacket> Session<P> {
         for packet in std::mem::take(&mut self.acks).into_unacked() {
             self.fail_packet(packet, outcome);
         }
+
         for packet in std::mem::take(&mut self.pending) {
             self.fail_packet(packet, DeliveryOutcome::Unreachable);
         }
@@ -204,6 +210,7 @@ impl<P: SessionPacket> Session<P> {
     fn handle_packet(&mut self, now: Duration, packet: P) {
         self.acks.record_received(&packet);
         self.outputs.push_back(Output::Received(packet));
+
         let (delay, max_pending_acks) = self.config.delayed_ack;
         if self.acks.pending_acks() >= max_pending_acks
             || self.acks.pending_bytes() >= MAX_PENDING_ACK_BYTES
@@ -212,6 +219,7 @@ impl<P: SessionPacket> Session<P> {
         } else if self.acks.pending_acks() == 1 {
             self.timers.set(Timer::DelayedAck, now + delay);
         }
+
         let idle = std::mem::replace(&mut self.idle, IdleState::active_at(now));
         if idle.is_close_agreed {
             // This packet cancels the idle close, so send the packets that were waiting for it.
@@ -242,11 +250,13 @@ impl<P: SessionPacket> Session<P> {
                     if size > 0 {
                         self.waiting_since = now;
                     }
+
                     if self.is_leaving && size > 0 {
                         // The peer is making progress, so extend the timeout.
                         self.timers
                             .set(Timer::LeaveTimeout, now + self.config.leave_timeout);
                     }
+
                     self.maybe_send_goodbye(now);
                 }
                 Err(_) => self.close_on_violation("invalid acknowledgment number"),
@@ -274,9 +284,11 @@ impl<P: SessionPacket> Session<P> {
         if self.phase == Phase::Closed {
             return;
         }
+
         if self.phase != Phase::Disconnected {
             self.outputs.push_back(Output::Close);
         }
+
         self.phase = Phase::Closed;
         self.timers = Timers::new();
         self.fail_all_packets(outcome);
@@ -285,12 +297,14 @@ impl<P: SessionPacket> Session<P> {
 
     fn leave(&mut self, now: Duration) {
         self.is_leaving = true;
+
         // An idle connection is reopened to send `Goodbye`, or is being reopened already.
         let is_reconnecting =
             !self.pending.is_empty() && self.timers.get(&Timer::PeerLost).is_none();
         if self.wake_from_idle(now) || self.phase == Phase::Established || is_reconnecting {
             self.timers
                 .set(Timer::LeaveTimeout, now + self.config.leave_timeout);
+
             if self.phase == Phase::Established && !self.acks.is_all_acked() {
                 // Spares the wait for a delayed acknowledgment.
                 self.write_frame(now, Frame::Heartbeat);
@@ -331,6 +345,7 @@ impl<P: SessionPacket> Session<P> {
             Phase::Established => self.emit(Event::Disconnected),
             Phase::Handshaking => {}
         }
+
         self.phase = Phase::Disconnected;
         for timer in [
             Timer::HandshakeTimeout,
@@ -340,10 +355,12 @@ impl<P: SessionPacket> Session<P> {
         ] {
             self.timers.cancel(&timer);
         }
+
         if self.peer.is_some() && self.timers.get(&Timer::PeerLost).is_none() {
             self.timers
                 .set(Timer::PeerLost, now + self.config.down_after);
         }
+
         self.schedule_reconnect(now);
     }
 
@@ -351,6 +368,7 @@ impl<P: SessionPacket> Session<P> {
         if !self.can_dial && self.peer.is_none() {
             self.expect_connection(now);
         }
+
         if self.can_dial {
             let backoff = &self.config.reconnect_backoff;
             let delay = backoff.delay_with_rng(self.dial_failures, None, &mut self.rng);
@@ -371,10 +389,12 @@ impl<P: SessionPacket> Session<P> {
         if self.peer.take().is_none() {
             return;
         }
+
         if matches!(self.phase, Phase::Handshaking | Phase::Established) {
             // The `Hello` sent on this connection names the association that is ending.
             self.disconnect(now);
         }
+
         self.timers.cancel(&Timer::PeerLost);
         self.fail_all_packets(DeliveryOutcome::Unknown);
         self.association_id = self.rng.next_u64();
@@ -397,6 +417,7 @@ impl<P: SessionPacket> Session<P> {
                 if self.last_sent_at + self.config.heartbeat_interval <= now {
                     self.write_frame(now, Frame::Heartbeat);
                 }
+
                 self.timers.set(
                     Timer::Heartbeat,
                     self.last_sent_at + self.config.heartbeat_interval,
@@ -475,6 +496,7 @@ impl<P: SessionPacket> Session<P> {
         self.timers.cancel(&Timer::Dial);
         let deadline = now + self.config.handshake_timeout;
         self.timers.set(Timer::HandshakeTimeout, deadline);
+
         let ack_seq = self.acks.take_ack();
         let hello = Hello {
             identity: self.identity.clone(),
@@ -484,6 +506,7 @@ impl<P: SessionPacket> Session<P> {
                 ack_seq,
             }),
         };
+
         self.write_frame(now, Frame::Hello(hello));
     }
 
@@ -493,6 +516,7 @@ impl<P: SessionPacket> Session<P> {
         if let Some(refusal) = self.identity.incompatibility_with(&hello.identity) {
             return self.refuse(now, refusal);
         }
+
         let NodeIdentity {
             name, generation, ..
         } = hello.identity;
@@ -502,6 +526,7 @@ impl<P: SessionPacket> Session<P> {
             association_id: hello.association_id,
         };
         let is_known = self.peer.as_ref() == Some(&peer);
+
         let resume = hello.resume;
         let resume =
             resume.filter(|resume| is_known && resume.association_id == self.association_id);
@@ -509,15 +534,18 @@ impl<P: SessionPacket> Session<P> {
         let Ok(unacked) = unacked.transpose() else {
             return self.close_on_violation("invalid acknowledgment number");
         };
+
         if unacked.is_none() && self.peer.is_some() {
             self.fail_all_packets(DeliveryOutcome::Unknown);
             self.emit(Event::PeerLost);
         }
+
         self.establish(now);
         self.peer = Some(peer.clone());
         let resumed = unacked.is_some();
         self.emit(Event::Established { peer, resumed });
         self.unacked_bytes = self.pending.iter().map(SessionPacket::buffered_size).sum();
+
         for packet in unacked.into_iter().flatten() {
             if packet.is_reliable() {
                 self.unacked_bytes += packet.buffered_size();
@@ -526,6 +554,7 @@ impl<P: SessionPacket> Session<P> {
                 self.fail_packet(packet, DeliveryOutcome::Unreachable);
             }
         }
+
         self.flush_pending(now);
     }
 
@@ -603,6 +632,7 @@ impl<P: SessionPacket> Session<P> {
         if !self.is_idle(now, 0.5) {
             return;
         }
+
         if self.initiates_idle_close() {
             self.outputs.push_back(Output::Close);
             self.enter_idle(now);
@@ -618,6 +648,7 @@ impl<P: SessionPacket> Session<P> {
         self.phase = Phase::Disconnected;
         self.timers = Timers::new();
         self.idle.is_closed = true;
+
         if self.is_leaving {
             self.leave(now);
         } else if !self.pending.is_empty() {

@@ -97,9 +97,11 @@ impl<M: Send + 'static> Receiver<M> {
             sender.into_iter().for_each(Waker::wake);
             return Poll::Ready(Ok(message));
         }
+
         if let Some(error) = &state.error {
             return Poll::Ready(Err(error.clone()));
         }
+
         let _previous = state.receiver.replace(waker);
         drop(state);
         Poll::Pending
@@ -127,6 +129,7 @@ impl<M: Send + 'static> Deliver<M> for Endpoint<M> {
             drop(state);
             receiver.into_iter().for_each(Waker::wake);
         }
+
         Ok(())
     }
 
@@ -141,6 +144,7 @@ impl<M: Send + 'static> Deliver<M> for Endpoint<M> {
         if state.message.is_none() {
             return Poll::Ready(Ok(()));
         }
+
         let _previous = state.sender.replace(waker);
         drop(state);
         Poll::Pending

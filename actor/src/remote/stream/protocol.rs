@@ -45,6 +45,7 @@ pub(super) async fn send<M: RemoteMessage>(
     let target = &**target.inner();
     let mut permit = Permit::new(target);
     permit.reserve().await.map_err(|_| StreamError::NodeLost)?;
+
     let pushed = permit.push(Envelope::new(message.await));
     pushed.map_err(|_| match target.encode_error() {
         Some(error) => StreamError::Encode(truncate(&error)),

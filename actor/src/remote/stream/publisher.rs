@@ -29,6 +29,7 @@ pub(super) fn export<T: Message>(
     let runtime = environment.runtime().ok_or("the system has no runtime")?;
     let receiver = Receiver::new(environment);
     let wire_ref = association.encode_ref(&receiver.actor_ref())?;
+
     let active = ActiveStream::new(environment);
     let task = run(active, receiver, Arc::clone(source), subscribe_timeout);
     let association = Arc::clone(association);
@@ -40,6 +41,7 @@ pub(super) fn export<T: Message>(
             () = task => {}
         }
     };
+
     environment.spawner.spawn(runtime, Box::pin(task));
     Ok(wire_ref)
 }
@@ -80,19 +82,23 @@ async fn run<T: Message>(
                 "dropping the source of a stream that its receiver has not polled"
             );
             drop(source.take());
+
             // Stay until the peer drops the stream, to tell a late subscriber the reason.
             (receiver.recv().await, true)
         }
     };
+
     let Ok(PublisherMsg::Subscribe(subscriber)) = subscription else {
         return;
     };
+
     let source = match is_late {
         true => Source::failed(StreamError::SubscribeTimeout),
         false => source.take(),
     };
     let subscriber = subscriber.reliable();
     receiver.watch(&subscriber);
+
     tokio::select! {
         biased;
         // The consumer has dropped the stream, or its node is gone.
@@ -114,20 +120,24 @@ async fn publish<T: Message>(
         let next = async {
             let item = source.next().await;
             is_item = matches!(item, Some(Ok(_)));
+
             match item {
                 Some(Ok(item)) => SubscriberMsg::Item(index, item),
                 Some(Err(error)) => SubscriberMsg::Failed(error),
                 None => SubscriberMsg::End(index),
             }
         };
+
         if let Err(error) = send(subscriber, next).await {
             drop(source);
             // If this fails too, the subscriber's node is gone.
             return drop(send(subscriber, ready(SubscriberMsg::Failed(error))).await);
         }
+
         if !is_item {
             return;
         }
+
         items_sent.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -26,13 +26,16 @@ impl<T> Stream for Source<T> {
         let Some(items) = &mut self.0 else {
             return Poll::Ready(None);
         };
+
         let item = match catch_panic(|| items.poll_next_unpin(cx)) {
             Ok(poll) => ready!(poll),
             Err(panic) => Some(Err(StreamError::from_source(&panic))),
         };
+
         if !matches!(item, Some(Ok(_))) {
             suppress_panic(|| self.0 = None);
         }
+
         Poll::Ready(item)
     }
 }

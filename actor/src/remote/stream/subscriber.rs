@@ -23,6 +23,7 @@ pub(super) fn subscribe<T: Message>(
         receiver: Receiver::new(&environment),
         next_index: 0,
     };
+
     stream::try_unfold(subscriber, Subscriber::next).inspect_err(move |_| {
         environment
             .totals
@@ -47,6 +48,7 @@ impl<T: Message> Subscriber<T> {
             let subscribe = PublisherMsg::Subscribe(self.receiver.actor_ref());
             send(&self.publisher, ready(subscribe)).await?;
         }
+
         consume_budget().await;
         let (received, item) = match self.receiver.recv().await? {
             SubscriberMsg::Item(index, item) => (index, Some(item)),
@@ -56,6 +58,7 @@ impl<T: Message> Subscriber<T> {
         if received != expected {
             return Err(StreamError::OutOfSequence { expected, received });
         }
+
         self.next_index += 1;
         Ok(item.map(|item| (item, self)))
     }

@@ -10,6 +10,7 @@ async fn connect_skips_its_own_address_and_those_that_do_not_answer() {
     let _remote = start_node(&network, "there", "shop").await;
     let _silent = network.bind("silent");
     network.set_dns("all", &["here", "closed", "silent", "there"]);
+
     let started = tokio::time::Instant::now();
     assert_eq!(local.node.connect("all").await.unwrap().name(), "there");
     assert!(started.elapsed() < ms(1_000));
@@ -35,6 +36,7 @@ async fn peer_ref_follows_its_node_and_not_the_address() {
         counter.resolve().await,
         Err(ResolveError::NoAddress(_))
     ));
+
     let counter = counter.address("there");
     counter
         .resolve()

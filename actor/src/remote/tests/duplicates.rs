@@ -25,13 +25,16 @@ async fn second_process_fails_and_the_first_is_undisturbed() {
         let [hub, old, new] = start(&MemoryNetwork::default()).await;
         let counter = hub.node.peers()[0].lookup::<Msg>("sum").await.unwrap();
         new.node.connect(address).await.unwrap_err();
+
         let error = failure(&new).unwrap();
         assert!(
             error.contains("old-host") && error.contains("new-host"),
             "{error}"
         );
+
         sleep(ms(20_000)).await;
         assert_eq!(failure(&old), None);
+
         counter.ask(Msg::Get).await.unwrap();
     }
 }
@@ -52,11 +55,13 @@ async fn one_process_survives_if_peers_have_admitted_different_ones() {
     let [_hub, old, new] = start(&network).await;
     let _other = start_node_at(&network, "other", "other").await;
     new.node.connect("other").await.unwrap();
+
     let results = tokio::join!(new.node.connect("hub"), old.node.connect("other"));
     results.1.unwrap_err();
     sleep(ms(100)).await;
     assert!(failure(&old).is_some());
     assert_eq!(failure(&new), None);
+
     new.node.connect("hub").await.unwrap();
 }
 
@@ -67,6 +72,7 @@ async fn successor_may_start_while_its_predecessor_drains() {
         .on_shutdown(ShutdownPhase::Drain, "requests", ms(9_000), || {
             sleep(ms(5_000))
         });
+
     let (stopped, connected) = tokio::join!(old.system.shutdown(), async {
         new.node.connect("old-host").await.unwrap_err();
         new.node.connect("hub").await
@@ -81,11 +87,13 @@ async fn same_name_in_another_cluster_is_not_a_duplicate() {
     let network = MemoryNetwork::default();
     let [hub, ..] = start(&network).await;
     let counter = hub.node.peers()[0].lookup::<Msg>("sum").await.unwrap();
+
     let foreign = start_node(&network, "twin", "bank").await;
     for address in ["hub", "old-host"] {
         let error = foreign.node.connect(address).await.unwrap_err();
         assert!(error.to_string().contains("bank"), "{error}");
     }
+
     assert_eq!(failure(&foreign), None);
     counter.ask(Msg::Get).await.unwrap();
 }

@@ -20,6 +20,7 @@ async fn peer_limit_is_enforced_in_both_directions() {
     for number in 1..Node::MAX_PEERS {
         others.push(MaliciousPeer::new(&pair.network, &pair.remote, &format!("n-{number}")).await);
     }
+
     let late = start_node(&pair.network, "late", "shop").await;
     let refused = late
         .node
@@ -30,12 +31,14 @@ async fn peer_limit_is_enforced_in_both_directions() {
         matches!(refused, ConnectError::Refused { .. }),
         "{refused:?}"
     );
+
     let refused = pair.remote.node.connect("late").await;
     let refused = refused.expect_err("the peer limit is reached").to_string();
     assert_eq!(
         refused,
         "cannot connect: the limit of 1000 peers is reached"
     );
+
     let known = pair.remote.node.connect("here").await;
     known.expect("an existing entry is exempt from the limit");
 }
@@ -50,19 +53,24 @@ async fn lost_peer_is_evicted_at_the_peer_limit() {
         .connect("gone")
         .await
         .inspect(|_| drop(lost_peer));
+
     let lost_peer = lost_peer.as_mut().expect("the connection succeeds");
     let mut others = Vec::new();
     for number in 2..Node::MAX_PEERS {
         others.push(MaliciousPeer::new(&pair.network, &pair.remote, &format!("n-{number}")).await);
     }
+
     let generation = NodeGeneration::new(u64::MAX, 0, 0);
     pair.remote.node.mark_down("gone", generation);
+
     while lost_peer.state() != PeerState::Lost {
         lost_peer.changed().await;
     }
+
     let late = start_node(&pair.network, "late", "shop").await;
     let known = late.node.connect("there").await;
     known.expect("the limit is not exceeded");
+
     let peers: Vec<_> = pair.remote.node.peers();
     assert!(peers.iter().all(|peer| peer.name() != "gone"));
     assert_eq!(peers.len(), Node::MAX_PEERS);
@@ -75,6 +83,7 @@ async fn peer_with_only_a_control_connection_times_out() {
     send_handshake(&mut *stream, "unknown/control", "unknown").await;
     tokio::time::sleep(ms(100)).await;
     assert_eq!(pair.remote.node.peers().len(), 2);
+
     tokio::time::sleep(ms(5_000)).await;
     assert_eq!(pair.remote.node.peers().len(), 1);
 }
@@ -85,11 +94,13 @@ async fn excess_replies_are_dropped_without_disconnecting() {
     let mut config = SessionConfig::default();
     config.backpressure_threshold = 1 << 18;
     config.max_unacked_bytes = 4 << 20;
+
     let remote = start_node_with_config(&network, "there", "shop", config).await;
     let local = start_node(&network, "here", "shop").await;
     remote
         .node
         .publish("it", &spawn_counter(&remote.system, "sum", 1_000).await);
+
     let peer = local
         .node
         .connect("there")
@@ -101,9 +112,11 @@ async fn excess_replies_are_dropped_without_disconnecting() {
     let (answered, dropped): (Vec<_>, Vec<_>) = responses.into_iter().partition(Result::is_ok);
     assert!(answered.len() > 10, "only {} replies", answered.len());
     assert!(!dropped.is_empty(), "some replies must be dropped");
+
     for response in dropped {
         assert!(matches!(response, Err(AskError::NoReply)), "{response:?}");
     }
+
     assert_eq!(peer.state(), PeerState::Connected);
 }
 
@@ -129,6 +142,7 @@ async fn backlog_of_departed_peer_is_kept_for_one_generation() {
     let remote = start_node(&network, "there", "shop").await;
     let stuck = spawn_counter(&remote.system, "stuck", 1).await;
     remote.node.publish("stuck", &stuck);
+
     for generation in 1..=4 {
         let local = start_node(&network, "here", "shop").await;
         let peer = local
@@ -139,8 +153,10 @@ async fn backlog_of_departed_peer_is_kept_for_one_generation() {
         let stuck: ActorRef<Msg> = peer.lookup("stuck").await.expect("the actor is published");
         let slow = || Msg::Slow(600_000, Reply::detached());
         while stuck.tell(slow()).timeout(ms(100)).await.is_ok() {}
+
         local.node.leave().await;
         assert!(remote.node.peers().is_empty());
+
         let lost = remote.system.dead_letter_counts().node_lost;
         let expected = if generation > 1 {
             32 * (generation - 1) - 2
@@ -164,10 +180,12 @@ async fn buffered_messages_from_lost_peer_are_dropped() {
         let slow = Msg::Slow(60_000, Reply::detached());
         remote_ref.tell(slow).await.expect("the send succeeds");
     }
+
     tokio::time::sleep(ms(100)).await;
     let generation = pair.local.node.generation();
     pair.remote.node.mark_down("here", generation);
     tokio::time::sleep(ms(100)).await;
+
     // One message is being handled, and one is in the mailbox.
     let lost = pair.remote.system.dead_letter_counts().node_lost;
     assert_eq!(lost, sent - 2);
@@ -186,6 +204,7 @@ async fn oversized_reply_fails_with_no_reply() {
             .len(),
         4_000_000
     );
+
     let response = counter.ask(|reply| Msg::GetText(5_000_000, reply)).await;
     assert!(matches!(response, Err(AskError::NoReply)), "{response:?}");
 }
@@ -205,6 +224,7 @@ async fn inbound_asks_per_peer_are_limited() {
         matches!(refused, Err(AskError::Unprocessable)),
         "{refused:?}"
     );
+
     drop(replies);
     counter.ask(Msg::Get).await.expect("the ask succeeds");
 }
@@ -222,6 +242,7 @@ async fn imports_per_association_are_limited() {
             type_fingerprint,
         ))
     };
+
     let known: Result<Vec<_>, _> = (1..=100_000).map(import).collect();
     let known = known.expect("the limit is not exceeded");
     import(0).expect_err("the limit is reached");
@@ -234,6 +255,7 @@ async fn exports_per_association_are_limited() {
     let pair = NodePair::new().await;
     let local = spawn_counter(&pair.local.system, "here", 4).await;
     let association = &pair.peer.main.association;
+
     // Each adapter is a separate export of the same actor. The directory takes one more entry.
     let export_adapter = |_| {
         let id = local.inner().environment().next_id();
@@ -241,6 +263,7 @@ async fn exports_per_association_are_limited() {
         let adapter = Adapter::new(id, port, |msg: Msg| Ok(msg), Arc::default());
         association.encode_ref(&ActorRef::new(Arc::new(adapter)))
     };
+
     let exported: Result<Vec<_>, _> = (1..100_000).map(export_adapter).collect();
     exported.expect("the limit is not exceeded");
     association
@@ -253,6 +276,7 @@ async fn repeated_lookup_grants_no_extra_credit() {
     let pair = NodePair::new().await;
     let slow = spawn_counter(&pair.remote.system, "slow", 1).await;
     pair.remote.node.publish("slow", &slow);
+
     let mut sent = 0;
     let found = loop {
         let found: ActorRef<Msg> = pair
@@ -260,11 +284,13 @@ async fn repeated_lookup_grants_no_extra_credit() {
             .lookup("slow")
             .await
             .expect("the actor is published");
+
         let tell_result = found.tell(Msg::Slow(60_000, Reply::detached()));
         let tell_result = tell_result.timeout(ms(50)).await;
         if sent > 100 || tell_result.is_err() {
             break found;
         }
+
         sent += 1;
     };
     assert!(sent < 50, "{sent} messages are in flight");

@@ -24,12 +24,14 @@ async fn fixture(capacity: usize) -> Fixture {
 async fn fill(counter: &ActorRef<Msg>) -> u64 {
     let busy = counter.clone();
     tokio::spawn(async move { busy.ask(|reply| Msg::Slow(2_000, reply)).await });
+
     for sent in 0..1_000 {
         tokio::time::sleep(ms(1)).await;
         if counter.try_tell(Msg::Add(1)).is_err() {
             return sent;
         }
     }
+
     panic!("the mailbox never filled up");
 }
 
@@ -40,10 +42,13 @@ async fn full_mailbox_applies_backpressure_and_returns_messages() {
         let sent = fill(counter).await;
         let tell_result = counter.try_tell(Msg::Add(2));
         assert!(matches!(tell_result, Err(TrySendError::Full(Msg::Add(2)))));
+
         let tell_result = counter.tell(Msg::Add(3)).timeout(ms(10)).await;
         assert!(matches!(tell_result, Err(SendError::Timeout(Msg::Add(3)))));
+
         let asked = counter.ask(Msg::Get).timeout(ms(10)).await;
         assert!(matches!(asked, Err(AskError::Full)), "{asked:?}");
+
         counter
             .tell(Msg::Add(4))
             .await
@@ -53,6 +58,7 @@ async fn full_mailbox_applies_backpressure_and_returns_messages() {
             sent + 4
         );
     }
+
     let waiting = fixture.pair.peer.main.association.outbound_asks.len();
     assert_eq!(waiting, 0, "refused asks must not stay registered");
 }
@@ -71,6 +77,7 @@ async fn blocked_senders_fail_when_the_actor_stops() {
         assert!(matches!(tell_result, Err(SendError::Stopped(Msg::Add(7)))));
         assert!(matches!(asked, Err(AskError::Stopped)), "{asked:?}");
         assert!(counter.is_stopped());
+
         let tell_result = counter.tell(Msg::Add(7)).await;
         assert!(matches!(tell_result, Err(SendError::Stopped(Msg::Add(7)))));
     }
@@ -82,8 +89,10 @@ async fn failed_ask_reports_its_cause() {
     for counter in &fixture.counters {
         let failed = counter.ask(Msg::Fail).await.expect_err("the handler fails");
         assert_eq!(failed.to_string(), "the handler failed: no such sum");
+
         let ignored = counter.ask(Msg::Ignore).await;
         assert!(matches!(ignored, Err(AskError::NoReply)), "{ignored:?}");
+
         let late = counter
             .ask(|reply| Msg::Slow(100, reply))
             .timeout(ms(10))
@@ -91,6 +100,7 @@ async fn failed_ask_reports_its_cause() {
         let late = late.expect_err("the ask times out");
         assert!(matches!(late, AskError::Timeout));
         assert_eq!(late.outcome(), Outcome::Unknown);
+
         let kill = async {
             tokio::time::sleep(ms(200)).await;
             counter.kill();
@@ -103,6 +113,7 @@ async fn failed_ask_reports_its_cause() {
         );
         assert!(matches!(queued, Err(AskError::Stopped)), "{queued:?}");
     }
+
     assert_eq!(fixture.pair.peer.main.association.outbound_asks.len(), 0);
 }
 
@@ -110,13 +121,16 @@ async fn failed_ask_reports_its_cause() {
 async fn timed_out_remote_ask_has_unknown_outcome() {
     let fixture = fixture(4).await;
     let [local, remote] = &fixture.counters;
+
     for counter in &fixture.counters {
         let busy = counter.clone();
         tokio::spawn(async move { busy.ask(|reply| Msg::Slow(1_000, reply)).await });
     }
+
     tokio::time::sleep(ms(10)).await;
     let asked = local.ask(Msg::Get).timeout(ms(10)).await;
     assert!(matches!(asked, Err(AskError::Expired)), "{asked:?}");
+
     let asked = remote.ask(Msg::Get).timeout(ms(10)).await;
     assert_eq!(
         asked.expect_err("the ask times out").outcome(),
@@ -150,6 +164,7 @@ async fn priority_messages_overtake_and_each_lane_stays_ordered() {
         let counter = counter.mailbox(move |m| m.priority(2, lane).weights(&[8, 1]));
         counter.await.expect("the actor starts")
     };
+
     let remote = pair.remote_ref(&spawn(&pair.remote.system).await).await;
     for counter in [spawn(&pair.local.system).await, remote] {
         for number in [1, 11, 2, 12, 3, 13] {
@@ -157,6 +172,7 @@ async fn priority_messages_overtake_and_each_lane_stays_ordered() {
                 .try_tell(Msg::Record(number))
                 .expect("the send succeeds");
         }
+
         let notes = counter
             .ask(Msg::GetRecords)
             .await

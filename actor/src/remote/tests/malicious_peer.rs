@@ -29,6 +29,7 @@ fn hello(name: &str) -> Frame<Packet> {
         oldest: 1,
         newest: 1,
     };
+
     Frame::Hello(Hello {
         identity: NodeIdentity {
             versions,
@@ -45,6 +46,7 @@ impl MaliciousPeer {
     pub(super) async fn new(network: &MemoryNetwork, remote: &TestNode, name: &str) -> Self {
         let mut stream = dial_raw(network).await;
         send_handshake(&mut *stream, name, name).await;
+
         let peer = loop {
             if let Some(peer) = remote
                 .node
@@ -54,8 +56,10 @@ impl MaliciousPeer {
             {
                 break peer;
             }
+
             tokio::time::sleep(ms(1)).await;
         };
+
         Self { stream, peer }
     }
 
@@ -77,6 +81,7 @@ impl MaliciousPeer {
                 return (number, reason);
             }
         }
+
         panic!("the peer was never disconnected");
     }
 }
@@ -86,6 +91,7 @@ pub(super) async fn send_handshake(stream: &mut dyn ByteStream, preamble_name: &
     write_length_prefixed(stream, format!("{preamble_name} 1 1 x").as_bytes())
         .await
         .expect("the node is listening");
+
     let mut bytes = BytesMut::new();
     encode(&hello(name), &mut bytes);
     write_length_prefixed(stream, &bytes)
@@ -104,10 +110,12 @@ async fn setup() -> (MemoryNetwork, TestNode, TestNode, ActorRef<Msg>) {
     let mut config = SessionConfig::default();
     config.backpressure_threshold = 1 << 18;
     config.max_unacked_bytes = 1 << 20;
+
     let remote = start_node_with_config(&network, "there", "shop", config).await;
     let local = start_node(&network, "here", "shop").await;
     let counter = spawn_counter(&remote.system, "sum", 4).await;
     remote.node.publish("it", &counter);
+
     (network, remote, local, counter)
 }
 
@@ -129,6 +137,7 @@ fn single_batch(body: &[u8]) -> Vec<u8> {
         body,
     }
     .encode(&mut batch);
+
     batch
 }
 
@@ -137,6 +146,7 @@ async fn protocol_violation_disconnects_only_the_offender() {
     let (network, remote, local, counter) = setup().await;
     // The header and body to send, the maximum number of packets tolerated, and the reason.
     type Violation<'a> = (Box<dyn Fn(u64) -> Header>, &'a [u8], u64, &'a str);
+
     let violations: [Violation<'_>; 7] = [
         (
             Box::new(|_| messages_header(ExportId::DIRECTORY)),
@@ -186,25 +196,30 @@ async fn protocol_violation_disconnects_only_the_offender() {
             "unacknowledged data limit exceeded",
         ),
     ];
+
     let peer = local
         .node
         .connect("there")
         .await
         .expect("the node connects");
+
     for (header, body, max_packets, reason) in violations {
         remote
             .node
             .peers()
             .iter()
             .for_each(|peer| assert_eq!(peer.name(), "here"));
+
         let attacker = MaliciousPeer::new(&network, &remote, "rude").await;
         let (sent, actual) = attacker.flood(header, body).await;
         assert!(sent <= max_packets, "{reason}: after {sent}");
         assert_eq!(actual, format!("protocol violation: {reason}"));
+
         let counter: ActorRef<Msg> = peer.lookup("it").await.expect("the lookup succeeds");
         counter.tell(Msg::Add(1)).await.expect("the send succeeds");
         counter.ask(Msg::Get).await.expect("the ask succeeds");
     }
+
     assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 7);
 }
 
@@ -230,13 +245,16 @@ async fn invalid_or_stalled_handshake_is_closed_in_time() {
             .write_all(input)
             .await
             .expect("the node is listening");
+
         let before = started.elapsed();
         let mut response = Vec::new();
+
         // The node sends only its preamble.
         stream
             .read_to_end(&mut response)
             .await
             .expect("the node closes the connection");
+
         let generation = remote.node.generation();
         let preamble = format!("there {} {} there", generation.number(), generation.nonce());
         let length = [0, 0, 0, preamble.len() as u8];
@@ -247,6 +265,7 @@ async fn invalid_or_stalled_handshake_is_closed_in_time() {
         );
         assert!(started.elapsed() - before <= ms(max_ms), "{input:?}");
     }
+
     assert!(remote.node.peers().is_empty());
 }
 
@@ -254,6 +273,7 @@ async fn invalid_or_stalled_handshake_is_closed_in_time() {
 async fn unlimited_credit_from_non_reading_peer_still_backpressures() {
     let (network, remote, ..) = setup().await;
     let mut attacker = MaliciousPeer::new(&network, &remote, "rude").await;
+
     // The attacker grants unlimited credit for its only actor, but never reads.
     let type_fingerprint = fingerprint::<Msg>();
     let wire_ref = crate::remote::association::ref_counting::WireRef::SenderHosted(
@@ -261,12 +281,14 @@ async fn unlimited_credit_from_non_reading_peer_still_backpressures() {
         "/user/greedy".to_owned(),
         type_fingerprint,
     );
+
     let greedy: ActorRef<Msg> = attacker
         .peer
         .main
         .association
         .decode_ref(wire_ref)
         .expect("the reference decodes");
+
     let unlimited = CreditGrant {
         limit: Credit {
             messages: u64::MAX,
@@ -274,11 +296,13 @@ async fn unlimited_credit_from_non_reading_peer_still_backpressures() {
         },
         handled: 0,
     };
+
     attacker
         .send(Header::Credit(UNKNOWN_EXPORT, unlimited), b"")
         .await
         .expect("the node is listening");
     tokio::time::sleep(ms(10)).await;
+
     let mut sent = 0;
     while greedy
         .tell(Msg::Text("x".repeat(1_000)))
@@ -293,6 +317,7 @@ async fn unlimited_credit_from_non_reading_peer_still_backpressures() {
             .await
             .expect("the node is listening");
     }
+
     assert!((200..500).contains(&sent), "{sent} messages were sent");
     assert_eq!(attacker.peer.state(), PeerState::Connected);
 }
@@ -307,6 +332,7 @@ async fn silent_peer_is_disconnected_and_then_lost() {
     assert!((ms(7_000)..ms(9_000)).contains(&started.elapsed()));
     assert_eq!(silent.peer.changed().await, PeerState::Lost);
     assert!(started.elapsed() < ms(20_000));
+
     let peers = remote.node.peers();
     assert!(
         peers.iter().all(|peer| peer.name() != "rude"),
@@ -318,6 +344,7 @@ async fn silent_peer_is_disconnected_and_then_lost() {
 async fn control_connection_closes_with_the_main_connection() {
     let (network, remote, ..) = setup().await;
     let mut main = MaliciousPeer::new(&network, &remote, "rude").await;
+
     let control = async || {
         let mut stream = dial_raw(&network).await;
         send_handshake(&mut *stream, "rude/control", "rude").await;
@@ -325,6 +352,7 @@ async fn control_connection_closes_with_the_main_connection() {
         let peer = remote.node.peers().remove(0);
         MaliciousPeer { stream, peer }
     };
+
     let header = messages_header(UNKNOWN_EXPORT);
     let mut first = control().await;
     first
@@ -336,8 +364,10 @@ async fn control_connection_closes_with_the_main_connection() {
         first.peer.control.association.is_closed(),
         "an oversized control message must close the link"
     );
+
     let second = control().await;
     assert!(!second.peer.control.association.is_closed());
+
     main.send(header, b"no batch!")
         .await
         .expect("the write succeeds");

@@ -144,6 +144,7 @@ impl Actor for Counter {
             }
             Msg::GetText(length, reply) => reply.send("x".repeat(length as usize)),
         }
+
         Ok(())
     }
 }
@@ -184,6 +185,7 @@ async fn start_node_with_config(
         .cluster_name(cluster)
         .with_network(network);
     node.config = config;
+
     let node = node.trusted_peers(|name| name == "here").start(&system);
     let node = node.await.expect("the node starts");
     TestNode { system, node }
@@ -197,6 +199,7 @@ async fn start_node_at(network: &MemoryNetwork, name: &str, address: &str) -> Te
         .with_network(network);
     let node = node.start(&system).await.expect("the node starts");
     node.publish("sum", &spawn_counter(&system, "sum", 4).await);
+
     TestNode { system, node }
 }
 
@@ -204,12 +207,14 @@ impl NodePair {
     async fn new() -> Self {
         let network = MemoryNetwork::default();
         let remote = start_node(&network, "there", "shop").await;
+
         let local = start_node(&network, "here", "shop").await;
         let peer = local
             .node
             .connect("there")
             .await
             .expect("the node connects");
+
         Self {
             network,
             local,
@@ -245,6 +250,7 @@ async fn tell_and_ask_work_the_same_for_local_and_remote_actors() {
     let remote_ref = pair
         .remote_ref(&spawn_counter(&pair.remote.system, "distant", 4).await)
         .await;
+
     for counter in [&local, &remote_ref] {
         for number in 1..=1_000 {
             counter
@@ -252,13 +258,16 @@ async fn tell_and_ask_work_the_same_for_local_and_remote_actors() {
                 .await
                 .expect("the send succeeds");
         }
+
         assert_eq!(
             counter.ask(Msg::Get).await.expect("the ask succeeds"),
             500_500
         );
+
         let failed = counter.ask(Msg::Fail).await.expect_err("the handler fails");
         assert_eq!(failed.to_string(), "the handler failed: no such sum");
     }
+
     assert_eq!(remote_ref.path().as_str(), "/user/distant");
 }
 
@@ -266,6 +275,7 @@ async fn tell_and_ask_work_the_same_for_local_and_remote_actors() {
 async fn callers_run_before_a_burst_of_replies_is_fully_read() {
     let pair = NodePair::new().await;
     let counter = spawn_counter(&pair.remote.system, "sum", 1_024).await;
+
     let counter = pair.remote_ref(&counter).await;
     let mut asks: Vec<_> = (0..48).map(|_| counter.ask(Msg::Get)).collect();
     let mut delivered_per_poll = Vec::new();
@@ -276,6 +286,7 @@ async fn callers_run_before_a_burst_of_replies_is_fully_read() {
             reply.map(|sum| assert_eq!(sum.ok(), Some(0))).is_pending()
         });
         delivered_per_poll.push(before - asks.len());
+
         match asks.is_empty() {
             true => std::task::Poll::Ready(()),
             false => std::task::Poll::Pending,
@@ -296,19 +307,23 @@ async fn slow_actor_backpressures_only_its_own_senders() {
         .await;
     let busy = slow.clone();
     let busy = tokio::spawn(async move { busy.ask(|reply| Msg::Slow(1_000, reply)).await });
+
     tokio::time::sleep(ms(10)).await;
     let mut sent = 0;
     while sent <= 100 && slow.tell(Msg::Add(1)).timeout(ms(50)).await.is_ok() {
         sent += 1;
     }
+
     assert!((2..=100).contains(&sent), "{sent} messages are in flight");
     assert!(matches!(
         slow.try_tell(Msg::Add(1)),
         Err(TrySendError::Full(_))
     ));
+
     for _ in 0..1_000 {
         fast.tell(Msg::Add(1)).await.expect("the send succeeds");
     }
+
     assert_eq!(fast.ask(Msg::Get).await.expect("the ask succeeds"), 1_000);
     assert!(
         !busy.is_finished(),
@@ -332,13 +347,16 @@ async fn ask_that_expires_in_the_mailbox_is_not_handled() {
     let busy = counter.clone();
     let busy = tokio::spawn(async move { busy.ask(|reply| Msg::Slow(500, reply)).await });
     tokio::time::sleep(ms(10)).await;
+
     let late = counter.ask(|reply| Msg::Delegate(counter.clone(), reply));
     let late = late.timeout(ms(100)).await;
     assert!(matches!(late, Err(AskError::Timeout)), "{late:?}");
+
     busy.await
         .expect("the task does not panic")
         .expect("the ask succeeds");
     counter.ask(Msg::Get).await.expect("the ask succeeds");
+
     let expired = pair.remote.system.dead_letter_counts().expired;
     assert_eq!(expired, 1);
 }
@@ -352,6 +370,7 @@ async fn tell_past_its_deadline_is_not_handled() {
     let busy = counter.clone();
     let busy = tokio::spawn(async move { busy.ask(|reply| Msg::Slow(500, reply)).await });
     tokio::time::sleep(ms(10)).await;
+
     for (number, deadline_ms) in [(1, 100), (2, 5_000)] {
         let tell_result = counter
             .tell(Msg::Add(number))
@@ -359,6 +378,7 @@ async fn tell_past_its_deadline_is_not_handled() {
             .await;
         tell_result.expect("the send succeeds");
     }
+
     busy.await
         .expect("the task does not panic")
         .expect("the ask succeeds");
@@ -379,6 +399,7 @@ async fn oversized_message_is_returned_to_the_sender() {
             Err(SendError::Unprocessable(Msg::Text(_)))
         ));
     }
+
     // A reply inside a returned message is still usable.
     let local = spawn_counter(&pair.local.system, "here", 1).await;
     let response = local.ask(|reply| {
@@ -386,14 +407,17 @@ async fn oversized_message_is_returned_to_the_sender() {
         let Err(TrySendError::Unprocessable(Msg::TextLen(_, reply))) = tell_result else {
             panic!("the oversized message must be returned");
         };
+
         reply.send(5);
         Msg::Add(0)
     });
     assert_eq!(response.await.expect("the ask succeeds"), 5);
+
     for _ in 0..10 {
         let tell_result = counter.tell(Msg::Text("x".repeat(4_000_000))).await;
         tell_result.expect("the message is within the size limit");
     }
+
     assert_eq!(
         counter.ask(Msg::Get).await.expect("the ask succeeds"),
         40_000_000
@@ -412,18 +436,21 @@ async fn large_message_does_not_block_other_actors() {
         let tell_result = long.tell(Msg::Text("x".repeat(4_000_000))).await;
         tell_result.expect("the message is within the size limit");
         assert_eq!(short.ask(Msg::Get).await.expect("the ask succeeds"), 0);
+
         let arrived = target.ask(Msg::Get).await.expect("the ask succeeds");
         assert_eq!(
             arrived,
             round * 4_000_000,
             "the large message must still be in flight"
         );
+
         let queued_behind = long.ask(Msg::Get);
         let other = short.ask(Msg::Get);
         let first = futures::future::select(queued_behind, other).await;
         let futures::future::Either::Right((Ok(0), queued_behind)) = first else {
             panic!("the other actor must reply first");
         };
+
         let total = queued_behind.await.expect("the ask succeeds");
         assert!(
             total > 0 && total % 4_000_000 == 0,

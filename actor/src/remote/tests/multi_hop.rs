@@ -18,6 +18,7 @@ async fn relayed_ref(pair: &NodePair, target: &ActorRef<Msg>, third: &TestNode) 
         .connect("third")
         .await
         .expect("the node connects");
+
     let first_hop: ActorRef<Msg> = peer.lookup("far").await.expect("the actor is published");
     pair.local.node.publish("far", &first_hop);
     let reverse_peer = pair.reverse_peer();
@@ -37,6 +38,7 @@ async fn remaining_deadline_propagates_across_hops() {
     let remaining = relayed.ask(Msg::TimeLeft).timeout(ms(1_000)).await;
     let remaining = remaining.expect("the ask succeeds");
     assert!((900..=1_000).contains(&remaining), "{remaining} ms");
+
     let remaining = remote.ask(|reply| Msg::TimeLeftOf(relayed, 300, reply));
     let remaining = remaining
         .timeout(ms(1_000))
@@ -50,6 +52,7 @@ async fn criticality_propagates_across_two_hops() {
     let pair = NodePair::new().await;
     let third = start_node(&pair.network, "third", "shop").await;
     let target = CodelConfig::target(ms(10)).interval(ms(50));
+
     let busy = third.system.spawn("busy", Counter::default);
     let busy = busy.mailbox(move |m| m.shed(target));
     let relayed = relayed_ref(&pair, &busy.await.expect("the actor starts"), &third).await;
@@ -60,8 +63,10 @@ async fn criticality_propagates_across_two_hops() {
             asked.criticality(criticality).await
         })
     };
+
     let high = Criticality::CriticalPlus;
     let low = Criticality::Sheddable;
+
     // Build a standing queue of five messages, so that each message waits for 25 ms.
     let mut critical: Vec<_> = (0..5).map(|_| ask(high)).collect();
     let mut sheddable = Vec::new();
@@ -70,10 +75,12 @@ async fn criticality_propagates_across_two_hops() {
         sheddable.push(ask(low));
         tokio::time::sleep(ms(10)).await;
     }
+
     for asked in critical {
         let response = asked.await.expect("the task does not panic");
         response.expect("critical asks are not shed");
     }
+
     let shed = join_all(sheddable).await.into_iter().flatten();
     let shed = shed.filter(|result| matches!(result, Err(AskError::Shed)));
     assert!(shed.count() > 5);
@@ -99,6 +106,7 @@ impl Propagator for Fixed {
 #[tokio::test(start_paused = true)]
 async fn trace_context_propagates_across_two_hops() {
     const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+
     let network = MemoryNetwork::default();
     let (sender, mut linked) = tokio::sync::mpsc::channel(10);
     let traced = async |name: &str, traceparent: Option<&'static str>| {
@@ -110,25 +118,30 @@ async fn trace_context_propagates_across_two_hops() {
         let node = node.start(&system).await.expect("the node starts");
         TestNode { system, node }
     };
+
     let remote = traced("there", Some(PARENT)).await;
     let local = start_node(&network, "here", "shop").await;
     let third = traced("third", None).await;
+
     let peer = local
         .node
         .connect("there")
         .await
         .expect("the node connects");
+
     let pair = NodePair {
         network: network.clone(),
         local,
         remote,
         peer,
     };
+
     let target = third.system.spawn("far", Counter::default).trace_messages();
     let relayed = relayed_ref(&pair, &target.await.expect("the actor starts"), &third).await;
     relayed.tell(Msg::Add(1)).await.expect("the send succeeds");
     relayed.ask(Msg::Get).await.expect("the ask succeeds");
     assert_eq!(linked.try_recv(), Ok(format!("linked to {PARENT}")));
     assert_eq!(linked.try_recv(), Ok(format!("child of {PARENT}")));
+
     linked.try_recv().expect_err("only two messages were sent");
 }

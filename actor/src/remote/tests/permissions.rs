@@ -29,6 +29,7 @@ async fn remote_spawn_requires_registration_and_trust() {
         matches!(unregistered, Err(RemoteSpawnError::Unregistered { .. })),
         "{unregistered:?}"
     );
+
     pair.remote.node.register_spawnable::<CounterSpec>();
     let counter = pair
         .peer
@@ -37,15 +38,18 @@ async fn remote_spawn_requires_registration_and_trust() {
         .expect("the actor starts");
     assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 5);
     assert!(pair.remote.system.lookup::<Msg>("sum").is_ok());
+
     let duplicate = pair.peer.spawn("sum", spec(false)).await;
     let duplicate = duplicate.expect_err("the name is in use").to_string();
     assert_eq!(
         duplicate,
         "remote spawn failed on the peer: actor name `sum` is already in use by a sibling"
     );
+
     let failed = pair.peer.spawn("other", spec(true)).await;
     let failed = failed.expect_err("the actor fails to start").to_string();
     assert!(failed.contains("no such sum"), "{failed}");
+
     pair.local.node.register_spawnable::<CounterSpec>();
     let untrusted = pair.reverse_peer().spawn("sum", spec(false)).await;
     assert!(
@@ -61,6 +65,7 @@ async fn message_sent_after_stop_does_not_overtake_it() {
     let remote_ref = pair.remote_ref(&remote).await;
     remote_ref.try_tell(Msg::Add(1)).expect("the send succeeds");
     remote_ref.stop();
+
     let late = remote_ref.ask(Msg::Get).await;
     assert!(matches!(late, Err(AskError::Stopped)), "{late:?}");
 }
@@ -76,14 +81,17 @@ async fn only_trusted_peer_can_stop_or_kill_actors() {
             .await
             .expect("the send succeeds");
     }
+
     remote_ref.stop();
     assert!(matches!(remote.terminated().await, StopReason::Stopped));
+
     let dead_letters = pair.remote.system.dead_letter_counts();
     assert_eq!(
         dead_letters.total(),
         0,
         "messages sent before the stop must be handled"
     );
+
     let remote = spawn_counter(&pair.remote.system, "again", 1).await;
     pair.remote_ref(&remote).await.kill();
     assert!(matches!(remote.terminated().await, StopReason::Killed));
@@ -96,6 +104,7 @@ async fn only_trusted_peer_can_stop_or_kill_actors() {
     tokio::time::sleep(ms(10)).await;
     while remote_ref.try_tell(Msg::Add(1)).is_ok() {}
     remote_ref.kill();
+
     let killed = tokio::time::timeout(ms(1_000), remote.terminated()).await;
     assert!(matches!(killed, Ok(StopReason::Killed)), "{killed:?}");
 
@@ -106,6 +115,7 @@ async fn only_trusted_peer_can_stop_or_kill_actors() {
     pair.local
         .node
         .publish("relayed", &pair.remote_ref(&remote).await);
+
     let relayed: ActorRef<Msg> = third
         .lookup("relayed")
         .await
@@ -121,6 +131,7 @@ async fn only_trusted_peer_can_stop_or_kill_actors() {
 
     let local = spawn_counter(&pair.local.system, "here", 1).await;
     pair.local.node.publish("it", &local);
+
     let remote_ref: ActorRef<Msg> = pair
         .reverse_peer()
         .lookup("it")
@@ -152,6 +163,7 @@ async fn control_channel_has_its_own_connection_and_limits() {
     let pair = NodePair::new().await;
     let remote = spawn_counter(&pair.remote.system, "there", 1).await;
     pair.remote.node.publish_control("sum", &remote);
+
     let counter: ActorRef<Msg> = pair
         .peer
         .lookup("sum")
@@ -167,33 +179,41 @@ async fn control_channel_has_its_own_connection_and_limits() {
         1,
         "expected only the directory"
     );
+
     let text = |length| Msg::Text("x".repeat(length));
     counter
         .tell(text(16_000))
         .await
         .expect("the message is within the size limit");
+
     let tell_result = counter.tell(text(16_400)).await;
     assert!(
         matches!(tell_result, Err(SendError::Unprocessable(_))),
         "{tell_result:?}"
     );
+
     // The window does not grow, however fast the actor is.
     for _ in 0..1_000 {
         counter.tell(Msg::Add(1)).await.expect("the send succeeds");
     }
+
     let busy = counter.clone();
     let busy = tokio::spawn(async move { busy.ask(|reply| Msg::Slow(500, reply)).await });
     tokio::time::sleep(ms(10)).await;
+
     let mut sent = 0;
     while counter.try_tell(Msg::Add(1)).is_ok() {
         sent += 1;
     }
+
     assert!((30..=40).contains(&sent), "{sent}");
     busy.await
         .expect("the task does not panic")
         .expect("the ask succeeds");
+
     let missing = pair.peer.lookup::<Msg>("unknown").await;
     assert!(matches!(missing, Err(RemoteLookupError::NotFound { .. })));
+
     pair.remote.node.leave().await;
     assert!(matches!(
         counter.terminated().await,
@@ -245,8 +265,10 @@ async fn subscribers_receive_peer_state_changes_in_order() {
         .system
         .spawn("reader", move || Subscriber(log_ref.clone()))
         .await;
+
     let events = local.node.events();
     events.subscribe(&subscriber.expect("the actor starts"), SlowSubscriber::Wait);
+
     local
         .node
         .connect("there")
@@ -256,6 +278,7 @@ async fn subscribers_receive_peer_state_changes_in_order() {
     tokio::time::sleep(ms(1_000)).await;
     remote.node.leave().await;
     tokio::time::sleep(ms(1_000)).await;
+
     let logged = event_log
         .ask(EventLogMsg::Read)
         .await

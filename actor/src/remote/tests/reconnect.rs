@@ -19,14 +19,17 @@ async fn each_message_is_handled_once_or_dead_lettered_across_resets() {
                 .await
                 .expect("the send succeeds");
         }
+
         pair.network.reset_connections();
         let asked = counter.ask(Msg::Get).await;
         assert!(
             matches!(asked, Ok(_) | Err(AskError::Unreachable)),
             "{asked:?}"
         );
+
         unanswered += usize::from(asked.is_err());
     }
+
     let handled = counter
         .ask(Msg::GetRecords)
         .await
@@ -35,8 +38,10 @@ async fn each_message_is_handled_once_or_dead_lettered_across_resets() {
         handled.is_sorted_by(|previous, next| previous < next),
         "{handled:?}"
     );
+
     let lost = pair.local.system.dead_letter_counts().unreachable;
     assert!(lost > 0, "the resets must lose some messages");
+
     // Lost asks are dead letters too.
     assert_eq!(
         handled.len() as u64 + lost,
@@ -58,9 +63,11 @@ async fn reliable_messages_survive_connection_resets() {
                 .await
                 .expect("the send succeeds");
         }
+
         pair.network.reset_connections();
         counter.ask(Msg::Get).await.expect("the ask succeeds");
     }
+
     let handled = counter
         .ask(Msg::GetRecords)
         .await
@@ -75,6 +82,7 @@ async fn reliable_messages_survive_connection_resets() {
         remote,
         "a local reference must be unchanged"
     );
+
     drop(counter);
     tokio::time::sleep(ms(100)).await;
     assert_eq!(
@@ -93,11 +101,13 @@ async fn reply_survives_connection_reset() {
     for round in 0..40 {
         let asked = counter.clone();
         let asked = tokio::spawn(async move { asked.ask(|reply| Msg::Slow(50, reply)).await });
+
         // Reset once while the handler runs, and once around the time of the reply.
         for wait in [20 + round / 4, 25] {
             tokio::time::sleep(ms(wait)).await;
             pair.network.reset_connections();
         }
+
         asked
             .await
             .expect("the task does not panic")
@@ -119,12 +129,15 @@ async fn fragmented_message_arrives_whole_or_not_at_all() {
             .await
             .expect("the send succeeds");
         sent += 1;
+
         // Vary the timing, so that some resets happen between fragments.
         for _ in 0..round {
             tokio::task::yield_now().await;
         }
+
         pair.network.reset_connections();
     }
+
     let arrived = counter.ask(Msg::Get).await.expect("the ask succeeds");
     let lost = pair.local.system.dead_letter_counts().unreachable;
     assert_eq!(arrived % 1_000_000, 0);
@@ -136,6 +149,7 @@ async fn fragmented_message_arrives_whole_or_not_at_all() {
 async fn refs_in_undelivered_messages_are_released() {
     let pair = NodePair::new().await;
     let local = spawn_counter(&pair.local.system, "here", 4).await;
+
     let transient = spawn_counter(&pair.remote.system, "gone", 4).await;
     let remote = pair
         .remote_ref(&spawn_counter(&pair.remote.system, "there", 8).await)
@@ -152,6 +166,7 @@ async fn refs_in_undelivered_messages_are_released() {
             .tell(delegate(&remote))
             .await
             .expect("the send succeeds");
+
         if round % 5 == 0 {
             let other = pair.remote_ref(&transient).await;
             remote
@@ -159,9 +174,11 @@ async fn refs_in_undelivered_messages_are_released() {
                 .await
                 .expect("the send succeeds");
         }
+
         pair.network.reset_connections();
         tokio::time::sleep(ms(100)).await;
     }
+
     let lost = pair.local.system.dead_letter_counts().unreachable;
     assert!(lost > 50, "only {lost} messages were lost");
     assert_eq!(
@@ -190,6 +207,7 @@ async fn refs_in_refused_messages_are_released() {
         ));
         tell_result.await.expect("encoding succeeds");
     }
+
     remote_ref.ask(Msg::Get).await.expect("the ask succeeds");
     assert_eq!(NodePair::lost_count(&pair.remote), 10);
     assert_eq!(
@@ -197,6 +215,7 @@ async fn refs_in_refused_messages_are_released() {
         1,
         "only the directory must remain exported"
     );
+
     // The target terminates before the message arrives.
     let late = remote_ref.ask(|reply| Msg::Delegate(local.clone(), reply));
     remote.kill();
@@ -204,6 +223,7 @@ async fn refs_in_refused_messages_are_released() {
         late.await,
         Err(AskError::Stopped | AskError::Killed)
     ));
+
     tokio::time::sleep(ms(100)).await;
     assert_eq!(pair.peer.main.association.export_count(), 1);
     assert_eq!(pair.reverse_peer().main.association.export_count(), 1);
@@ -221,6 +241,7 @@ async fn peer_leaving_fails_pending_asks_and_notifies_watchers() {
     };
     let (asked, ()) = tokio::join!(asked, leave);
     assert!(matches!(asked, Err(AskError::NodeLost)), "{asked:?}");
+
     let reason = counter.terminated().await;
     assert_eq!(reason.to_string(), "its node was lost");
 }
@@ -232,9 +253,11 @@ async fn briefly_unreachable_peer_is_not_lost() {
         .remote_ref(&spawn_counter(&pair.remote.system, "sum", 1).await)
         .await;
     assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 0);
+
     pair.network.fail_next_dials(5);
     pair.network.reset_connections();
     tokio::time::sleep(ms(10)).await;
+
     // The message is buffered until the reconnect.
     counter.tell(Msg::Add(1)).await.expect("the send succeeds");
     assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 1);
@@ -250,15 +273,18 @@ async fn only_unhandled_messages_to_lost_peer_become_dead_letters() {
     let busy = pair.remote_ref(&busy).await;
     let released = spawn_counter(&pair.remote.system, "left", 8).await;
     let released = pair.remote_ref(&released).await;
+
     let slow = |millis| Msg::Slow(millis, Reply::detached());
     for _ in 0..100 {
         idle.tell(Msg::Add(1)).await.expect("the send succeeds");
         busy.tell(slow(1)).await.expect("the send succeeds");
     }
+
     // One message is being handled, some are in the mailbox, and the rest in the receive buffer.
     for message in [slow(60_000)].into_iter().chain((0..20).map(Msg::Add)) {
         busy.tell(message).await.expect("the send succeeds");
     }
+
     // These three messages go to an actor whose last reference is then dropped.
     for _ in 0..3 {
         released
@@ -266,33 +292,42 @@ async fn only_unhandled_messages_to_lost_peer_become_dead_letters() {
             .await
             .expect("the send succeeds");
     }
+
     drop(released);
+
     // On an otherwise idle link, the peer reports its progress within a few seconds.
     tokio::time::sleep(ms(4_000)).await;
     pair.network.fail_next_dials(u32::MAX);
     pair.network.reset_connections();
+
     while pair.peer.state() != PeerState::Lost {
         pair.peer.changed().await;
     }
+
     assert_eq!(pair.local.system.dead_letter_counts().node_lost, 21 + 3);
 }
 
 #[tokio::test(start_paused = true)]
 async fn burst_to_lost_peer_reports_at_most_a_window_of_handled_messages() {
     const CAPACITY: usize = 1_024;
+
     let mut pair = NodePair::new().await;
     let counter = spawn_counter(&pair.remote.system, "sum", CAPACITY).await;
     let counter = pair.remote_ref(&counter).await;
+
     // The clock stands still, so no delayed acknowledgment is sent.
     for _ in 0..12_000 {
         counter.tell(Msg::Add(1)).await.expect("the send succeeds");
     }
+
     assert_eq!(counter.ask(Msg::Get).await.expect("a reply"), 12_000);
     pair.network.fail_next_dials(u32::MAX);
     pair.network.reset_connections();
+
     while pair.peer.state() != PeerState::Lost {
         pair.peer.changed().await;
     }
+
     let reported = pair.local.system.dead_letter_counts().node_lost;
     assert!(reported <= MAX_WINDOW + CAPACITY as u64, "{reported} lost");
 }
@@ -305,6 +340,7 @@ async fn graceful_leave_does_not_dead_letter_handled_messages() {
     for _ in 0..10 {
         counter.tell(Msg::Add(1)).await.expect("the send succeeds");
     }
+
     assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 10);
     pair.local
         .system
@@ -319,11 +355,13 @@ async fn reconnect_time_counts_against_the_message_deadline() {
     let mut pair = NodePair::new().await;
     let remote = spawn_counter(&pair.remote.system, "sum", 8).await;
     let counter = pair.remote_ref(&remote).await;
+
     // Time that passes before the send must not count.
     tokio::time::sleep(ms(60_000)).await;
     pair.network.fail_next_dials(u32::MAX);
     pair.network.reset_connections();
     assert_eq!(pair.peer.changed().await, PeerState::Disconnected);
+
     for (number, deadline_ms) in [(1, 500), (2, 5_000)] {
         let tell_result = counter
             .tell(Msg::Add(number))
@@ -331,6 +369,7 @@ async fn reconnect_time_counts_against_the_message_deadline() {
             .await;
         tell_result.expect("the send succeeds");
     }
+
     tokio::time::sleep(ms(1_000)).await;
     pair.network.fail_next_dials(0);
     assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 2);

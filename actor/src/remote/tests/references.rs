@@ -9,8 +9,10 @@ async fn ref_sent_back_to_its_node_becomes_local() {
     let pair = NodePair::new().await;
     let local = spawn_counter(&pair.local.system, "here", 4).await;
     local.tell(Msg::Add(7)).await.expect("the send succeeds");
+
     let remote = spawn_counter(&pair.remote.system, "there", 4).await;
     let remote_ref = pair.remote_ref(&remote).await;
+
     // The reply travels to the peer and returns inside the message for the local actor.
     let response = remote_ref
         .ask(|reply| Msg::Delegate(local.clone(), reply))
@@ -23,11 +25,13 @@ async fn ref_sent_back_to_its_node_becomes_local() {
             .expect("the ask succeeds"),
         remote_ref
     );
+
     let other = pair.remote_ref(&remote).await;
     assert_eq!(
         other, remote_ref,
         "two references to one actor must be equal"
     );
+
     let wire_ref = pair
         .peer
         .main
@@ -53,10 +57,13 @@ async fn remote_termination_reaches_watchers_and_senders() {
         .await
         .expect("the send succeeds");
     assert!(!remote_ref.is_stopped());
+
     remote.stop();
     assert!(matches!(remote_ref.terminated().await, StopReason::Stopped));
+
     let tell_result = remote_ref.tell(Msg::Add(1)).await;
     assert!(matches!(tell_result, Err(SendError::Stopped(Msg::Add(1)))));
+
     // This also holds if the termination was reported before the reference was imported.
     let wire_ref = pair
         .reverse_peer()
@@ -64,6 +71,7 @@ async fn remote_termination_reaches_watchers_and_senders() {
         .association
         .encode_ref(&remote)
         .expect("encoding succeeds");
+
     tokio::time::sleep(ms(10)).await;
     let late: ActorRef<Msg> = pair
         .peer
@@ -85,10 +93,12 @@ async fn forged_export_id_resolves_to_a_dead_ref() {
         .association
         .encode_ref(&remote_ref)
         .expect("encoding succeeds");
+
     let crate::remote::association::ref_counting::WireRef::ReceiverHosted(mut export_id) = wire_ref
     else {
         panic!("expected a receiver-hosted reference: {wire_ref:?}");
     };
+
     export_id.key ^= 1;
     let guessed = crate::remote::association::ref_counting::WireRef::ReceiverHosted(export_id);
     let guessed = pair
@@ -98,6 +108,7 @@ async fn forged_export_id_resolves_to_a_dead_ref() {
         .decode_ref::<Msg>(guessed);
     let guessed = guessed.expect("a forged ID decodes to a stopped reference");
     assert_ne!(guessed, remote);
+
     guessed.kill();
     let tell_result = guessed.tell(Msg::Add(1)).await;
     assert!(matches!(tell_result, Err(SendError::Stopped(_))));
@@ -114,6 +125,7 @@ async fn refs_and_replies_cannot_be_serialized_outside_a_message() {
         let error = serde_json::to_string(counter).expect_err("there is no codec scope");
         assert_eq!(error.to_string(), expected);
     }
+
     let reply = Reply::<u64>::detached();
     let error = serde_json::to_string(&reply).expect_err("there is no codec scope");
     assert_eq!(error.to_string(), expected);
@@ -129,6 +141,7 @@ async fn reply_is_closed_when_the_asking_node_is_lost() {
     let second = second.await.expect("a reply");
     let second = second.adapt(|text: String| text.len() as u64);
     assert!(first.is_awaited() && second.is_awaited());
+
     let generation = pair.remote.node.generation();
     pair.local.node.mark_down("there", generation);
     tokio::time::sleep(ms(10)).await;
@@ -161,6 +174,7 @@ async fn serde_panic_affects_only_its_own_message() {
         let tell_result = counter.tell(Msg::PanicOnSerde(PanicOnSerde(false))).await;
         tell_result.expect("encoding succeeds");
     }
+
     counter.tell(Msg::Add(1)).await.expect("the send succeeds");
     assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 1);
     assert_eq!(NodePair::lost_count(&pair.remote), 100);
@@ -178,6 +192,7 @@ async fn export_is_released_when_peer_drops_its_last_ref() {
             .ask(|reply| Msg::Delegate(local.clone(), reply))
             .await;
         assert_eq!(response.expect("the ask succeeds"), 0);
+
         if round % 3 == 0 {
             let self_ref = remote.ask(Msg::GetSelf).await.expect("the ask succeeds");
             remote
@@ -186,6 +201,7 @@ async fn export_is_released_when_peer_drops_its_last_ref() {
                 .expect("the send succeeds");
         }
     }
+
     // Released exports are swept periodically.
     tokio::time::sleep(ms(4_000)).await;
     assert_eq!(
@@ -198,9 +214,11 @@ async fn export_is_released_when_peer_drops_its_last_ref() {
         2,
         "expected the directory and one actor in use"
     );
+
     drop(remote);
     tokio::time::sleep(ms(4_000)).await;
     assert_eq!(pair.reverse_peer().main.association.export_count(), 1);
+
     let again: ActorRef<Msg> = pair
         .peer
         .lookup("it")
@@ -214,6 +232,7 @@ async fn reimported_ref_keeps_its_flow_control_state() {
     let pair = NodePair::new().await;
     let local = spawn_counter(&pair.local.system, "here", 64).await;
     let association = &pair.peer.main.association;
+
     let reverse_association = &pair.reverse_peer().main.association;
     let export = || association.encode_ref(&local).expect("encoding succeeds");
     let mut remote_ref = reverse_association
@@ -225,6 +244,7 @@ async fn reimported_ref_keeps_its_flow_control_state() {
             let tell_result = remote_ref.tell(Msg::Add(1)).timeout(ms(100)).await;
             tell_result.expect("the send succeeds");
         }
+
         // Another reference is in flight when the last one is dropped.
         let next = export();
         drop(remote_ref);
@@ -233,10 +253,12 @@ async fn reimported_ref_keeps_its_flow_control_state() {
             .decode_ref(next)
             .expect("the actor is still exported");
     }
+
     assert_eq!(
         remote_ref.ask(Msg::Get).await.expect("the ask succeeds"),
         15_000
     );
+
     drop(remote_ref);
     tokio::time::sleep(ms(10)).await;
     assert_eq!(
@@ -307,12 +329,14 @@ async fn ref_with_mismatched_message_type_is_refused() {
     let pair = NodePair::new().await;
     let outer = sink::<Outer>(&pair.remote.system).await;
     pair.remote.node.publish("outer", &outer);
+
     // Only the names of the inner message types differ.
     let changed: ActorRef<changed::Outer> = pair
         .peer
         .lookup("outer")
         .await
         .expect("the lookup succeeds");
+
     let same: ActorRef<Outer> = pair
         .peer
         .lookup("outer")
@@ -323,6 +347,7 @@ async fn ref_with_mismatched_message_type_is_refused() {
         .tell(changed::Outer(inner))
         .await
         .expect("the send succeeds");
+
     let inner = sink::<Inner>(&pair.local.system).await;
     same.tell(Outer(inner)).await.expect("the send succeeds");
     tokio::time::sleep(ms(100)).await;
@@ -339,6 +364,7 @@ async fn termination_is_reported_to_every_peer() {
     let pair = NodePair::new().await;
     let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
     let near = pair.remote_ref(&remote).await;
+
     let third = start_node(&pair.network, "third", "shop").await;
     let peer = third
         .node
@@ -347,6 +373,7 @@ async fn termination_is_reported_to_every_peer() {
         .expect("the node connects");
     let far: ActorRef<Msg> = peer.lookup("it").await.expect("the actor is published");
     remote.stop();
+
     for counter in [near, far] {
         assert!(matches!(counter.terminated().await, StopReason::Stopped));
     }
@@ -363,10 +390,12 @@ async fn termination_signal_follows_all_messages_from_the_actor() {
             .tell(Msg::Watch(sender.clone()))
             .await
             .expect("the send succeeds");
+
         let send_and_stop = Msg::SendAndStop(local.clone(), 20);
         sender.tell(send_and_stop).await.expect("the send succeeds");
         let reason = sender.terminated().await;
         assert!(matches!(reason, StopReason::Finished), "{reason:?}");
+
         tokio::time::sleep(ms(1_000)).await;
         let notes = local.ask(Msg::GetRecords).await.expect("the ask succeeds");
         assert!(notes.iter().copied().eq((1..=20).chain([0])), "{notes:?}");
@@ -383,12 +412,14 @@ async fn ref_can_be_forwarded_to_a_third_node() {
     let far = spawn_counter(&third.system, "far", 4).await;
     far.tell(Msg::Add(7)).await.expect("the send succeeds");
     third.node.publish("far", &far);
+
     let peer = pair
         .local
         .node
         .connect("third")
         .await
         .expect("the node connects");
+
     let far: ActorRef<Msg> = peer.lookup("far").await.expect("the actor is published");
     // The remote and third nodes are not connected, so the local node relays everything.
     let response = remote.ask(|reply| Msg::Delegate(far.clone(), reply)).await;
@@ -428,9 +459,11 @@ async fn adapted_remote_ref_keeps_order_and_flow_control() {
     for number in 0..5_000 {
         records.tell(number).await.expect("the send succeeds");
     }
+
     let query = remote_ref.adapt(Msg::GetRecords);
     let received = query.ask(|reply| reply).await.expect("the ask succeeds");
     assert!(received.into_iter().eq(0..5_000));
+
     remote.stop();
     assert!(matches!(records.terminated().await, StopReason::Stopped));
 }

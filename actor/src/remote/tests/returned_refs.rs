@@ -41,6 +41,7 @@ async fn returned_ref_resolves_after_its_sender_has_left() {
     block_mailbox(&remote_ref).await;
     remote_ref.tell(forward).await.expect("the send succeeds");
     pair.local.node.leave().await;
+
     tokio::time::sleep(ms(2_000)).await;
     assert_eq!(worker.ask(Msg::Get).await.expect("the ask succeeds"), 7);
     assert_eq!(
@@ -75,6 +76,7 @@ impl Actor for Tenfold {
             }
             TenfoldMsg::Adapted(_) => {}
         }
+
         Ok(())
     }
 }
@@ -93,8 +95,10 @@ async fn adapted_ref_round_trips_and_terminates_with_its_actor() {
         .tell(Msg::Add(7))
         .await
         .expect("the send succeeds");
+
     let response = remote_ref.ask(|reply| Msg::Delegate(remote_ref.clone(), reply));
     assert_eq!(response.await.expect("the ask succeeds"), 70);
+
     tenfold.stop();
     assert!(matches!(remote_ref.terminated().await, StopReason::Stopped));
 }

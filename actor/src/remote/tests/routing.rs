@@ -18,9 +18,11 @@ async fn route(TestNode { system, node }: &TestNode) -> (ActorRef<Msg>, Arc<dyn 
         buffer_size: 16,
         handoff_timeout: ms(1_000),
     };
+
     let actors = system.keyed_actors("sums", |_: &u32| Counter::default());
     let routed = route_keyed_actors(node, actors.mailbox(|it| it.capacity(1)), config).await;
     let (actors, router) = routed.expect("the actors start");
+
     let route = ShardRoute {
         owner: Some(ShardOwner {
             node: "there".to_owned(),
@@ -30,6 +32,7 @@ async fn route(TestNode { system, node }: &TestNode) -> (ActorRef<Msg>, Arc<dyn 
         is_moving: false,
     };
     Arc::clone(&router).set_routes(vec![route], BTreeMap::new());
+
     Arc::clone(&router).set_lease(Instant::now() + ms(60_000));
     (actors.get(&0).expect("the key is valid"), router)
 }
@@ -42,12 +45,15 @@ async fn actor_is_reachable_after_all_its_held_messages_have_expired() {
         let (counter, _) = route(&pair.local).await;
         let (_, owner) = route(&pair.remote).await;
         Arc::clone(&owner).set_lease(Instant::now() + lease);
+
         for _ in 0..slow_asks {
             let slow = counter.ask(|reply| Msg::Slow(1_000, reply));
             assert!(slow.timeout(ms(10)).await.is_err());
         }
+
         assert!(counter.ask(Msg::Get).timeout(ms(100)).await.is_err());
         assert_eq!(owner.stats().buffered, 1, "{cause}");
+
         sleep(ms(3_000)).await;
         assert_eq!(owner.stats().buffered, 0, "{cause}");
 
@@ -56,5 +62,6 @@ async fn actor_is_reachable_after_all_its_held_messages_have_expired() {
             unreachable.push((cause, error));
         }
     }
+
     assert!(unreachable.is_empty(), "{unreachable:?}");
 }

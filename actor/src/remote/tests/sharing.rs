@@ -11,9 +11,11 @@ async fn start_nodes(network: &MemoryNetwork, count: usize) -> Vec<TestNode> {
     for number in 0..count {
         nodes.push(start_node(network, &format!("n{number}"), "shop").await);
     }
+
     for node in &nodes[1..] {
         node.node.connect("n0").await.expect("the node connects");
     }
+
     nodes
 }
 
@@ -24,6 +26,7 @@ fn listed_paths(node: &TestNode) -> Vec<String> {
         .map(|actor| actor.path().to_string())
         .collect();
     paths.sort();
+
     paths
 }
 
@@ -35,7 +38,9 @@ async fn shared_service_is_listed_on_all_sharing_nodes() {
     for (number, node) in nodes.iter().enumerate() {
         let counter = spawn_counter(&node.system, &format!("s{number}"), 4).await;
         assert!(node.system.receptionist().register(&COUNTERS, &counter));
+
         counters.push(counter);
+
         // Nodes start sharing one by one, so the earlier ones do not find the later ones at first.
         node.node.share(&COUNTERS).await.expect("sharing starts");
         node.node
@@ -43,19 +48,23 @@ async fn shared_service_is_listed_on_all_sharing_nodes() {
             .await
             .expect("sharing is idempotent");
     }
+
     tokio::time::sleep(ms(1_000)).await;
+
     // A node sees only the actors of its direct peers.
     assert_eq!(
         listed_paths(&nodes[0]),
         ["/user/s0", "/user/s1", "/user/s2"]
     );
     assert_eq!(listed_paths(&nodes[1]), ["/user/s0", "/user/s1"]);
+
     nodes[1]
         .node
         .connect("n2")
         .await
         .expect("the node connects");
     tokio::time::sleep(ms(1_000)).await;
+
     for node in &nodes {
         assert_eq!(listed_paths(node), ["/user/s0", "/user/s1", "/user/s2"]);
         for counter in node.system.receptionist().find(&COUNTERS) {
@@ -63,9 +72,11 @@ async fn shared_service_is_listed_on_all_sharing_nodes() {
             counter.ask(Msg::Get).await.expect("the ask succeeds");
         }
     }
+
     for counter in &counters {
         assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 3);
     }
+
     counters[0].stop();
     nodes[1]
         .system
@@ -75,6 +86,7 @@ async fn shared_service_is_listed_on_all_sharing_nodes() {
     nodes
         .iter()
         .for_each(|node| assert_eq!(listed_paths(node), ["/user/s2"]));
+
     nodes[2].node.leave().await;
     tokio::time::sleep(ms(1_000)).await;
     assert!(listed_paths(&nodes[0]).is_empty());
@@ -86,13 +98,16 @@ async fn node_advertises_only_its_local_actors() {
     for node in &nodes {
         node.node.share(&COUNTERS).await.expect("sharing starts");
     }
+
     let [first, second] = [0, 1].map(|index| nodes[index].system.receptionist());
     let counter = spawn_counter(&nodes[0].system, "sum", 4).await;
     assert!(first.register(&COUNTERS, &counter));
+
     tokio::time::sleep(ms(1_000)).await;
     let found = second.find(&COUNTERS).remove(0);
     first.deregister(&COUNTERS, &counter);
     tokio::time::sleep(ms(1_000)).await;
+
     // Simulate a stale listing that is processed late.
     assert!(second.register(&COUNTERS, &found));
     tokio::time::sleep(ms(1_000)).await;
@@ -136,6 +151,7 @@ async fn shared_topic_delivers_each_message_once_per_node() {
         .connect("n2")
         .await
         .expect("the node connects");
+
     let mut subscribers = Vec::new();
     for node in &nodes {
         let subscriber = node.system.spawn("listener", Subscriber::default).await;
@@ -147,24 +163,29 @@ async fn shared_topic_delivers_each_message_once_per_node() {
         let shared = node.node.share_topic(&topic, SlowSubscriber::Wait).await;
         shared.expect("sharing starts");
     }
+
     tokio::time::sleep(ms(1_000)).await;
     for number in 0..300 {
         let topic = nodes[number as usize / 100].system.topic::<u32>("numbers");
         topic.expect("the topic is created").publish(number).await;
+
         if number == 150 {
             network.reset_connections(); // The nodes reconnect automatically.
             tokio::time::sleep(ms(1_000)).await;
         }
     }
+
     tokio::time::sleep(ms(1_000)).await;
     for subscriber in subscribers {
         let mut received = subscriber
             .ask(SubscriberMsg::GetAll)
             .await
             .expect("the ask succeeds");
+
         for chunk in received.chunk_by(|previous, next| previous / 100 == next / 100) {
             assert!(chunk.is_sorted(), "{chunk:?}");
         }
+
         received.sort_unstable();
         assert!(received.into_iter().eq(0..300));
     }
@@ -185,6 +206,7 @@ impl Actor for Stuck {
 async fn stuck_subscriber_does_not_block_new_peers() {
     let network = MemoryNetwork::default();
     let nodes = start_nodes(&network, 2).await;
+
     let share = async |node: &TestNode| {
         let topic = node
             .system
@@ -192,8 +214,10 @@ async fn stuck_subscriber_does_not_block_new_peers() {
             .expect("the topic is created");
         let shared = node.node.share_topic(&topic, SlowSubscriber::Miss).await;
         shared.expect("sharing starts");
+
         topic
     };
+
     let local_topic = share(&nodes[0]).await;
     let remote_topic = share(&nodes[1]).await;
     let stuck = nodes[0]
@@ -204,11 +228,13 @@ async fn stuck_subscriber_does_not_block_new_peers() {
         &stuck.await.expect("the actor starts"),
         SlowSubscriber::Wait,
     );
+
     tokio::time::sleep(ms(1_000)).await;
     for number in 0..5_000 {
         remote_topic.publish(number).await;
         tokio::time::sleep(ms(1)).await;
     }
+
     let late = start_node(&network, "late", "shop").await;
     share(&late).await;
     let subscriber = late.system.spawn("listener", Subscriber::default).await;
@@ -216,6 +242,7 @@ async fn stuck_subscriber_does_not_block_new_peers() {
     late.node.connect("n0").await.expect("the node connects");
     tokio::time::sleep(ms(1_000)).await;
     local_topic.publish(7).await;
+
     let received = subscriber
         .ask(SubscriberMsg::GetAll)
         .await

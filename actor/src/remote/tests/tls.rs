@@ -24,10 +24,12 @@ async fn start_tls_node(name: &str, identity: TlsIdentity) -> TestNode {
     let saved = self::identity(&new_ca(), name, 4000);
     saved.rotate_unchecked(&identity);
     identity.rotate_unchecked(&self::identity(&new_ca(), name, 4000));
+
     let system = System::new(name);
     let node = Node::builder(name, "127.0.0.1:0").tls(identity.clone());
     let node = node.start(&system).await.expect("the node starts");
     identity.rotate_unchecked(&saved);
+
     TestNode { system, node }
 }
 
@@ -44,6 +46,7 @@ async fn own_certificate_is_validated_at_start() {
         params.distinguished_name.push(DnType::CommonName, name);
         params
     };
+
     let key = || KeyPair::generate().unwrap();
     let root = CertifiedIssuer::self_signed(ca("root"), key()).unwrap();
     let issuer = CertifiedIssuer::signed_by(ca("intermediate"), key(), &root).unwrap();
@@ -58,6 +61,7 @@ async fn own_certificate_is_validated_at_start() {
     ] {
         let mut params = CertificateParams::new(["here".to_owned()]).unwrap();
         let key = key();
+
         let mut intermediate = issuer.pem();
         match case {
             "expired" => params.not_after = date_time_ymd(2000, 1, 1),
@@ -68,6 +72,7 @@ async fn own_certificate_is_validated_at_start() {
             "no intermediate" => intermediate.clear(),
             _ => {}
         }
+
         let chain = params.signed_by(&key, &issuer).unwrap().pem() + &intermediate;
         let identity = TlsIdentity::from_pem(chain, key.serialize_pem(), root.pem()).unwrap();
         let node = Node::builder("here", "127.0.0.1:0").tls(identity);
@@ -88,18 +93,21 @@ async fn nodes_with_the_same_ca_communicate_over_tls() {
     let remote = start_tls_node("there", identity(&ca, "there", 4000)).await;
     let target = spawn_counter(&remote.system, "sum", 64).await;
     remote.node.publish("sum", &target);
+
     let peer = local.node.connect(remote.node.address().to_string()).await;
     let counter: ActorRef<Msg> = peer
         .expect("the handshake succeeds")
         .lookup("sum")
         .await
         .expect("the lookup succeeds");
+
     for number in 1..=1_000 {
         counter
             .tell(Msg::Add(number))
             .await
             .expect("the send succeeds");
     }
+
     assert_eq!(
         counter.ask(Msg::Get).await.expect("the ask succeeds"),
         500_500
@@ -123,6 +131,7 @@ async fn invalid_certificate_is_refused_in_both_directions() {
             .expect_err("the inbound connection is refused")
             .to_string();
         assert!(error.to_lowercase().contains("certificate"), "{error}");
+
         let error = local.node.connect(remote.node.address().to_string()).await;
         let error = error
             .expect_err("the outbound connection is refused")
@@ -136,6 +145,7 @@ async fn invalid_certificate_is_refused_in_both_directions() {
 async fn ca_can_be_rotated_while_nodes_run() {
     let old = new_ca();
     let new = new_ca();
+
     let issue = |ca: &TestCa, name: &str| ca.issue(name).expect("valid node name");
     let [old_pem, new_pem] = [&old, &new].map(|ca| issue(ca, "node").ca_certificate);
     let both = format!("{old_pem}{new_pem}");
@@ -144,12 +154,14 @@ async fn ca_can_be_rotated_while_nodes_run() {
         let identity = TlsIdentity::from_pem(issued.certificate, issued.key, both.clone());
         identity.expect("both CA certificates are valid")
     };
+
     // Follow the steps documented on `TlsIdentity::rotate`, one node at a time.
     let steps: [&dyn Fn(&str) -> TlsIdentity; 3] = [
         &|name| trusting_both(&old, name),
         &|name| trusting_both(&new, name),
         &|name| issue(&new, name).identity(),
     ];
+
     let names = ["here", "there"];
     let identities = names.map(|name| issue(&old, name).identity());
     let local = start_tls_node("here", identities[0].clone()).await;
@@ -159,6 +171,7 @@ async fn ca_can_be_rotated_while_nodes_run() {
             let remote = start_tls_node("there", identities[1].clone()).await;
             let connected = remote.node.connect(local.node.address()).await;
             connected.expect("the nodes trust each other");
+
             remote
                 .system
                 .shutdown()
@@ -166,6 +179,7 @@ async fn ca_can_be_rotated_while_nodes_run() {
                 .expect("the system shuts down");
         }
     }
+
     let late = start_tls_node("late", issue(&old, "late").identity()).await;
     let refused = late.node.connect(local.node.address()).await;
     refused.expect_err("the old CA is no longer trusted");
@@ -187,6 +201,7 @@ async fn flood_of_silent_connections_does_not_block_peers() {
     let ca = new_ca();
     let remote = start_tls_node("there", identity(&ca, "there", 4000)).await;
     let address = remote.node.address();
+
     // Keep as many connections open at once as the file limit allows.
     let max_open = max_open_files().saturating_sub(1_000).max(500);
     let mut silent = std::collections::VecDeque::new();
@@ -196,15 +211,18 @@ async fn flood_of_silent_connections_does_not_block_peers() {
                 .await
                 .expect("the node is listening"),
         );
+
         if silent.len() > max_open {
             silent.pop_front();
         }
+
         if number == 600 && max_open > 600 {
             // The oldest silent connection is evicted long before the handshake timeout.
             let mut first = silent.pop_front().expect("the queue is not empty");
             let closed = timeout(ms(2_000), first.read(&mut [0])).await;
             assert!(!matches!(closed.expect("no timeout"), Ok(1)));
         }
+
         if number % 2_000 == 1_999 {
             let name = format!("here-{number}");
             let local = start_tls_node(&name, identity(&ca, &name, 4000)).await;
@@ -214,6 +232,7 @@ async fn flood_of_silent_connections_does_not_block_peers() {
                 .expect("the real peer connects");
         }
     }
+
     assert_eq!(remote.node.peers().len(), 5);
 }
 
@@ -222,6 +241,7 @@ async fn certificate_can_be_rotated_while_the_node_runs() {
     let ca = new_ca();
     let expired = 2000;
     let valid = 4000;
+
     // Expire first the dialing node's certificate, then the accepting node's.
     for years in [(expired, valid), (valid, expired)] {
         let local_identity = identity(&ca, "here", years.0);
@@ -234,9 +254,11 @@ async fn certificate_can_be_rotated_while_the_node_runs() {
         local_identity
             .rotate(&identity(&ca, "here", valid))
             .unwrap();
+
         remote_identity
             .rotate(&identity(&ca, "there", valid))
             .unwrap();
+
         let connected = local.node.connect(address).await;
         connected.expect("both certificates are valid");
     }
@@ -264,6 +286,7 @@ async fn listening_beyond_loopback_without_tls_requires_opt_in() {
         matches!(refused, Err(NodeError::Insecure(_))),
         "{refused:?}"
     );
+
     start_plaintext("there", "0.0.0.0:0", true)
         .await
         .expect("`insecure` allows plaintext");
@@ -276,6 +299,7 @@ async fn connecting_beyond_loopback_without_tls_requires_opt_in() {
         .await
         .expect("the node starts");
     let ip = own_address().await.expect("the host has a default route");
+
     let address = format!("{ip}:{}", remote.address().port());
     let local = start_plaintext("here", "127.0.0.1:0", false)
         .await
@@ -283,6 +307,7 @@ async fn connecting_beyond_loopback_without_tls_requires_opt_in() {
     let refused = local.connect(address.clone()).await;
     let refused = refused.expect_err("TLS is required").to_string();
     assert!(refused.contains("opt out with `insecure`"), "{refused}");
+
     let local = start_plaintext("other", "127.0.0.1:0", true)
         .await
         .expect("the node starts");

@@ -24,6 +24,7 @@ async fn open(
         stream,
         verify_name,
     } = dialed.expect("the dial succeeds");
+
     verify_name(&name("there")).expect("the name is verified");
     let ends = [stream, accepted.stream];
     (accepted.verify_name)(&name("here")).expect("the name is verified");
@@ -48,14 +49,18 @@ async fn run_conformance_suite(
                 .await
                 .expect("the write succeeds");
             writer.flush().await.expect("the write succeeds");
+
             writer
         };
+
         let mut read = vec![0; written.len()];
         let (writer, ok) = tokio::join!(write, reader.read_exact(&mut read));
         ok.expect("all data arrives");
         assert!(read == written, "the data must arrive intact and in order");
+
         reader.unsplit(writer)
     });
+
     let ends = futures::future::join_all(transfers).await;
 
     // Streams between the same nodes are independent: closing one affects only its other end.
@@ -63,12 +68,14 @@ async fn run_conformance_suite(
     drop(ends);
     client.write_all(b"here").await.expect("the stream is open");
     client.flush().await.expect("the stream is open");
+
     let mut read = [0; 4];
     server
         .read_exact(&mut read)
         .await
         .expect("the stream is open");
     assert_eq!(&read, b"here");
+
     drop(client);
     let closed = server.read(&mut read).await;
     assert!(matches!(closed, Ok(0) | Err(_)), "{closed:?}");
@@ -89,6 +96,7 @@ async fn tcp_passes_transport_conformance_with_and_without_tls() {
     for [local, remote] in [[None, None], [Some(issue("here")), Some(issue("there"))]] {
         let bound = TcpAcceptor::bind("127.0.0.1:0", remote).await;
         let (mut listener, address) = bound.expect("a port is available");
+
         let tcp = TcpTransport {
             identity: local,
             is_insecure: false,

@@ -145,6 +145,7 @@ async fn message_versions_interoperate_during_rolling_upgrade() {
     let new = pair.remote.system.spawn("new", || Tally(0)).await;
     let new = new.expect("the actor starts");
     pair.remote.node.publish("new", &new);
+
     let old = pair.remote.system.spawn("old", || OldTally(0)).await;
     pair.remote
         .node
@@ -155,17 +156,20 @@ async fn message_versions_interoperate_during_rolling_upgrade() {
         .lookup("new")
         .await
         .expect("the actor accepts V1 and V2");
+
     let from_v2: ActorRef<V2> = pair
         .peer
         .lookup("new")
         .await
         .expect("the actor accepts V1 and V2");
+
     for total in 1..=3 {
         let response = from_v1.ask(|reply| V1::Add(1, reply)).await;
         assert_eq!(response.expect("the ask succeeds"), 2 * total - 1);
         let response = from_v2.ask(|reply| V2::Add(1, reply)).await;
         assert_eq!(response.expect("the ask succeeds"), u64::from(2 * total));
     }
+
     let failed = from_v1.ask(|reply| V1::Add(0, reply)).await;
     let failed = failed.expect_err("the handler fails").to_string();
     assert_eq!(failed, "the handler failed: no such sum");
@@ -193,11 +197,13 @@ async fn message_versions_interoperate_during_rolling_upgrade() {
         .expect("the lookup falls back to V1");
     let response = to_v1.ask(|reply| V2::Add(7, reply)).await;
     assert_eq!(response.expect("the ask succeeds"), 7);
+
     let refused = to_v1.ask(V2::Fail).await;
     assert!(
         matches!(refused, Err(AskError::Unprocessable)),
         "{refused:?}"
     );
+
     let other = pair.peer.lookup::<Msg>("old").await;
     assert!(
         matches!(other, Err(RemoteLookupError::TypeMismatch { .. })),
@@ -213,6 +219,7 @@ async fn repeated_lookup_by_old_version_reuses_the_export() {
     pair.remote
         .node
         .publish_prefix("new", move |_| Some(new.clone()));
+
     let mut found: Vec<ActorRef<V1>> = Vec::new();
     for _ in 0..10 {
         found.push(
@@ -221,6 +228,7 @@ async fn repeated_lookup_by_old_version_reuses_the_export() {
                 .await
                 .expect("the actor accepts V1 and V2"),
         );
+
         let export_count = pair.reverse_peer().main.association.export_count();
         assert_eq!(export_count, 2, "expected the actor and the directory");
     }
@@ -265,12 +273,14 @@ async fn internal_message_encodings_match_golden_file() {
         association: &association,
         text: String::new(),
     };
+
     let lookup = DirectoryMsg::<u8>::Lookup {
         name: "it".to_owned(),
         type_name: type_name(),
         channel: Channel::Main,
         reply: Reply::detached(),
     };
+
     let spawn = DirectoryMsg::<u8>::Spawn {
         name: "it".to_owned(),
         type_name: type_name(),
@@ -279,12 +289,14 @@ async fn internal_message_encodings_match_golden_file() {
         reply: Reply::detached(),
     };
     bodies.add("question", [lookup, spawn]);
+
     let not_found = [
         LookupFailure::NotPublished,
         LookupFailure::TypeMismatch(vec![type_name()]),
         LookupFailure::ControlChannelOnly,
     ];
     bodies.add("not-found", not_found);
+
     let not_spawned = SpawnFailure::Failed(error_text());
     bodies.add(
         "not-spawned",
@@ -294,6 +306,7 @@ async fn internal_message_encodings_match_golden_file() {
             not_spawned,
         ],
     );
+
     add_replies(&mut bodies);
     add_stop_reasons(&mut bodies);
     let export_id = ExportId {
@@ -306,6 +319,7 @@ async fn internal_message_encodings_match_golden_file() {
         "reference",
         [sender_hosted, WireRef::ReceiverHosted(export_id)],
     );
+
     let receiver = system.spawn("sharer", || Sink::<SharingMsg<u64>>(PhantomData));
     let join = SharingMsg::Join(
         SenderName::default(),
@@ -315,6 +329,7 @@ async fn internal_message_encodings_match_golden_file() {
         "sharing",
         [join, SharingMsg::Update(SenderName::default(), 7)],
     );
+
     let path = "src/remote/tests/golden/nodes.txt";
     assert_eq!(bodies.text, std::fs::read_to_string(path).unwrap());
 }
@@ -334,6 +349,7 @@ fn add_replies(bodies: &mut GoldenBodies<'_>) {
         AskError::Unreachable,
         AskError::NodeLost,
     ];
+
     let replies = errors.map(|error| WireReply::from(Err(error)));
     bodies.add("answer", [WireReply::Value(7)].into_iter().chain(replies));
 }
@@ -347,6 +363,7 @@ fn add_stop_reasons(bodies: &mut GoldenBodies<'_>) {
         StopReason::Abandoned,
         StopReason::NodeLost,
     ];
+
     for reason in reasons {
         let bytes = postcard::to_stdvec(&WireStopReason::from(reason)).expect("encoding succeeds");
         bodies.text += &format!("end {bytes:02x?}\n");

@@ -55,6 +55,7 @@ fn verify_svid(leaf: &CertificateDer<'_>, expected: &str) -> io::Result<()> {
             "the certificate allows keyCertSign or cRLSign, which a leaf X.509-SVID must not",
         ));
     }
+
     let names = fields.get::<SubjectAltName>().map_err(io::Error::other)?;
     let names = names.iter().flat_map(|(_, names)| &names.0);
     let uris: Vec<&str> = names
@@ -63,9 +64,11 @@ fn verify_svid(leaf: &CertificateDer<'_>, expected: &str) -> io::Result<()> {
             _ => None,
         })
         .collect();
+
     if uris == [expected] {
         return Ok(());
     }
+
     Err(io::Error::other(format!(
         "the only URI in the certificate must be {expected}, but it has {uris:?}"
     )))
@@ -80,12 +83,15 @@ pub(super) fn validate_spiffe_template(template: &str) -> Result<(), &'static st
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
         !text.is_empty() && text.chars().all(is_allowed)
     };
+
     if !is_word(trust_domain) || trust_domain.contains(char::is_uppercase) {
         return Err("the trust domain must consist of lowercase letters, digits, '.', '-' and '_'");
     }
+
     if path.matches(PLACEHOLDER).count() != 1 {
         return Err("the path must contain {node} exactly once");
     }
+
     let is_segment = |segment: &str| is_word(segment) && !matches!(segment, "." | "..");
     match path.replace(PLACEHOLDER, "node").split('/').all(is_segment) {
         true => Ok(()),

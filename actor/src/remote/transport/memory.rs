@@ -130,6 +130,7 @@ impl MemoryNetwork {
             .lock()
             .listeners
             .insert(address.to_owned(), sender);
+
         MemoryListener(receiver)
     }
 
@@ -174,6 +175,7 @@ impl MemoryNetwork {
     fn open(&self, address: &str) -> io::Result<OpenedStream> {
         let state = &mut *self.state.lock();
         let (client, client_side) = duplex(BUFFER_SIZE);
+
         let (server_side, server) = duplex(BUFFER_SIZE);
         let accepted = state.listeners.get(address).map(|listener| {
             listener.send((
@@ -181,14 +183,17 @@ impl MemoryNetwork {
                 self.local_address.as_ref().to_owned(),
             ))
         });
+
         let Some(Ok(())) = accepted else {
             return Err(io::ErrorKind::ConnectionRefused.into());
         };
+
         while state.streams.try_join_next().is_some() {}
         let from = state.host(&self.local_address);
         let to = state.host(address);
         let relay = self.links.relay(&from, &to, [client_side, server_side]);
         state.streams.spawn(relay);
+
         Ok(unverified_stream(client))
     }
 }
@@ -239,9 +244,11 @@ impl Transport for MemoryNetwork {
                     state.dials_to_fail -= 1;
                     return Err(io::ErrorKind::TimedOut.into());
                 }
+
                 (state.host(&network.local_address), state.host(&address))
             };
             network.links.connect_delay(&from, &to).await;
+
             network.open(&address)
         })
     }

@@ -44,12 +44,14 @@ impl Transport for TcpTransport {
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
+
             let Some(identity) = identity else {
                 return match is_insecure || stream.peer_addr()?.ip().is_loopback() {
                     true => Ok(plaintext_stream(stream)),
                     false => Err(io::Error::other(TLS_REQUIRED)),
                 };
             };
+
             let stream = BufReader::with_capacity(READ_BUFFER_SIZE, stream);
             let connector = TlsConnector::from(identity.client_config());
             let stream = connector
@@ -91,6 +93,7 @@ impl Listener for TcpAcceptor {
                 let Some(identity) = identity else {
                     return Ok(plaintext_stream(stream));
                 };
+
                 let stream = BufReader::with_capacity(READ_BUFFER_SIZE, stream);
                 let stream = TlsAcceptor::from(identity.server_config())
                     .accept(stream)
@@ -101,6 +104,7 @@ impl Listener for TcpAcceptor {
                     stream: Box::new(stream),
                 })
             });
+
             Ok((handshake, remote.ip().to_string()))
         })
     }

@@ -65,6 +65,7 @@ impl TestCa {
     pub(crate) fn issue_until(&self, node: &str, year: i32) -> Result<IssuedCertificate, Error> {
         let mut params = CertificateParams::new([node.to_owned()])?;
         params.not_after = date_time_ymd(year, 1, 1);
+
         let key = KeyPair::generate()?;
         Ok(IssuedCertificate {
             certificate: params.signed_by(&key, &self.0)?.pem(),

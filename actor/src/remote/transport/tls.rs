@@ -139,11 +139,13 @@ impl TlsIdentity {
             input: "key",
             error: error.into(),
         })?;
+
         let invalid = |error: rustls::Error| IdentityError::InvalidCertificateOrKey(error.into());
         let mut roots = RootCertStore::empty();
         for root in parse_certificates("CA", ca_certificates.as_ref())? {
             roots.add(root).map_err(invalid)?;
         }
+
         let roots = Arc::new(roots);
         let provider = Arc::new(aws_lc_rs::default_provider());
         let verifier_builder =
@@ -157,12 +159,14 @@ impl TlsIdentity {
             .with_client_cert_verifier(Arc::clone(&client_verifier))
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(invalid)?;
+
         // Disable resumption, so that each reconnect rechecks a certificate that may have expired.
         server.send_tls13_tickets = 0;
         let server_verifier = Arc::new(ClusterCertVerifier {
             roots,
             provider: Arc::clone(&provider),
         });
+
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(invalid)?
@@ -171,6 +175,7 @@ impl TlsIdentity {
             .with_client_auth_cert(chain.clone(), key)
             .map_err(invalid)?;
         client.enable_sni = false;
+
         let configs = TlsConfigs {
             server: Arc::new(server),
             client: Arc::new(client),
@@ -178,6 +183,7 @@ impl TlsIdentity {
             server_verifier,
             client_verifier,
         };
+
         let names = BTreeSet::new();
         Ok(Self {
             state: Arc::new(Mutex::new(IdentityState { configs, names })),
@@ -237,15 +243,18 @@ impl TlsIdentity {
         let configs = replacement.state.lock().configs.clone();
         let unusable = IdentityError::UnusableReplacement;
         configs.verify_chain().map_err(unusable)?;
+
         let mut state = self.state.lock();
         for name in &state.names {
             name.verify(&configs.chain[0]).map_err(unusable)?;
         }
+
         let has_changed = configs.chain != state.configs.chain
             || configs.server_verifier.roots.roots != state.configs.server_verifier.roots.roots;
         if has_changed {
             state.configs = configs;
         }
+
         Ok(has_changed)
     }
 
@@ -267,6 +276,7 @@ impl TlsIdentity {
             let [start, end] = [validity.not_before, validity.not_after];
             Some((start.to_system_time(), end.to_system_time()))
         });
+
         let (starts, ends): (Vec<_>, Vec<_>) = periods.collect::<Option<_>>()?;
         Some(starts.into_iter().max()?..=ends.into_iter().min()?)
     }
@@ -279,6 +289,7 @@ impl TlsIdentity {
         state.configs.verify_chain()?;
         name.verify(&state.configs.chain[0])?;
         state.names.insert(name);
+
         Ok(())
     }
 
@@ -320,6 +331,7 @@ impl TlsConfigs {
         self.client_verifier
             .verify_client_cert(leaf, intermediates, now)
             .map_err(io::Error::other)?;
+
         Ok(())
     }
 }
@@ -371,6 +383,7 @@ impl ServerCertVerifier for ClusterCertVerifier {
             now,
             algorithms,
         )?;
+
         Ok(ServerCertVerified::assertion())
     }
 

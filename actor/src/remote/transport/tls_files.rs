@@ -74,6 +74,7 @@ impl TlsIdentity {
         let Some(files) = &self.files else {
             return pending().await;
         };
+
         let path = files[0].display();
         let mut has_failed = false;
         let mut warnings = WarningLimiter::default();
@@ -85,9 +86,11 @@ impl TlsIdentity {
                 // The runtime is shutting down.
                 continue;
             };
+
             // One failure is expected if the files are read while they are being replaced.
             let may_warn = has_failed;
             has_failed = result.is_err();
+
             match result {
                 Ok(true) => tracing::info!(%node, %path, "TLS credentials reloaded"),
                 Ok(false) => {}
@@ -118,6 +121,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
+
     let mut contents = Vec::new();
     let mut file = File::open(path)?.take(MAX_FILE_SIZE + 1);
     match file.read_to_end(&mut contents)? as u64 > MAX_FILE_SIZE {

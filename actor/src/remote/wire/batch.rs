@@ -21,6 +21,7 @@ impl BatchEntry<'_> {
         let entry_header = postcard::to_io(&(&self.metadata, self.body.len()), &mut *batch);
         entry_header.expect("writing to a `Vec` cannot fail");
         batch.extend_from_slice(self.body);
+
         (batch.len() - start) as u64
     }
 }
@@ -38,6 +39,7 @@ pub(in crate::remote) fn decode_batch(
         let (body, rest) = postcard::take_from_bytes(rest).ok()?;
         let size = batch.len() - rest.len();
         batch = rest;
+
         Some((BatchEntry { metadata, body }, size as u64))
     })
 }

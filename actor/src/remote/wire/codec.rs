@@ -73,6 +73,7 @@ pub(in crate::remote) fn encode(frame: &Frame<Packet>, dst: &mut BytesMut) {
         Frame::Goodbye => (WireFrame::Goodbye, None),
         Frame::IdleClose => (WireFrame::IdleClose, None),
     };
+
     // Encode on the stack: appending byte by byte to a growable buffer would dominate the cost.
     let mut stack_buf = [0; 64];
     match postcard::to_slice(&wire_frame, &mut stack_buf) {
@@ -82,6 +83,7 @@ pub(in crate::remote) fn encode(frame: &Frame<Packet>, dst: &mut BytesMut) {
             result.expect("every header is serializable, and writing to memory cannot fail");
         }
     }
+
     dst.extend_from_slice(body.map_or(&[], |body| body));
 }
 
@@ -113,6 +115,7 @@ impl<'a> From<&'a Hello> for WireHello<'a> {
             name,
             generation,
         } = &hello.identity;
+
         Self {
             versions: (*versions).into(),
             cluster,
@@ -141,6 +144,7 @@ impl TryFrom<WireHello<'_>> for Hello {
                 .map_err(FrameDecodeError::InvalidNodeName)?,
             generation: NodeGeneration::new(hello.generation, previous, hello.nonce),
         };
+
         let resume = hello.resume;
         Ok(Self {
             identity,

@@ -56,6 +56,7 @@ fn sample_frames() -> Vec<(&'static str, Frame<Packet>)> {
     };
     let packet =
         |header, body: &'static [u8]| Frame::Packet(Packet::new(header, Bytes::from_static(body)));
+
     let messages = |credit_state, queued_micros, metadata| {
         let header = Header::Messages {
             to,
@@ -64,11 +65,13 @@ fn sample_frames() -> Vec<(&'static str, Frame<Packet>)> {
         };
         Frame::Packet(Packet::new(header, sample_batch(metadata)))
     };
+
     let ask_metadata = MessageMetadata {
         reply_id: NonZeroU64::new(9),
         timeout_micros: NonZeroU64::new(5_000_000),
         criticality: packet::WireCriticality::Critical,
     };
+
     let grant = CreditGrant {
         limit: Credit {
             messages: 64,
@@ -76,6 +79,7 @@ fn sample_frames() -> Vec<(&'static str, Frame<Packet>)> {
         },
         handled: 5,
     };
+
     vec![
         ("hello", Frame::Hello(hello())),
         (
@@ -125,6 +129,7 @@ fn encoded_frames_match_wire_documentation() {
         let hex: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         format!("| {name} | `{}` |", hex.join(" "))
     });
+
     let missing: Vec<_> = rows.filter(|row| !WIRE_DOC.contains(row)).collect();
     let missing = missing.join("\n");
     assert_eq!(missing, "", "these rows are missing from docs/wire.md");

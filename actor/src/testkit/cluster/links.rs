@@ -84,6 +84,7 @@ impl SimLinks {
             trace_hasher: DefaultHasher::new(),
             observer: None,
         };
+
         Self(Arc::new(Shared {
             started_at: Instant::now(),
             state: Mutex::new(state),
@@ -170,6 +171,7 @@ impl SimLinks {
                 let mut bytes = Vec::with_capacity(CHUNK_SIZE);
                 // EOF and read errors leave the chunk empty.
                 let _ = reader.read_buf(&mut bytes).await;
+
                 let is_eof = bytes.is_empty();
                 let arrival = self.schedule_arrival(direction, stream_id, &mut delay_model, &bytes);
                 if sender.send((arrival, bytes)).await.is_err() || is_eof {
@@ -177,18 +179,22 @@ impl SimLinks {
                 }
             }
         };
+
         let deliver = async move {
             while let Some((arrival, bytes)) = in_flight.recv().await {
                 sleep_until(arrival).await;
                 self.wait_until(|state| !state.blocked.contains(direction))
                     .await;
+
                 // If the receiver has closed the stream, discard the remaining data.
                 if bytes.is_empty() || writer.write_all(&bytes).await.is_err() {
                     break;
                 }
             }
+
             let _ = writer.shutdown().await;
         };
+
         join(send, deliver).await;
     }
 
@@ -205,9 +211,11 @@ impl SimLinks {
         let now = self.0.started_at.elapsed();
         let arrival = delay_model.next_arrival(state.link(direction), now);
         (now, arrival, direction, stream_id, bytes).hash(&mut state.trace_hasher);
+
         if let Some(observer) = &state.observer {
             observer(&direction.0, &direction.1, bytes);
         }
+
         self.0.started_at + arrival
     }
 }
@@ -224,6 +232,7 @@ impl LinkModel for SimLinks {
                 &[],
             );
             sleep_until(arrival).await;
+
             let reverse = direction.reversed();
             let is_unblocked = |state: &State| {
                 ![&direction, &reverse]
@@ -244,12 +253,14 @@ impl LinkModel for SimLinks {
         let direction = Direction::new(from, to);
         let pair = direction.undirected();
         let reverse = direction.reversed();
+
         let reset_count = move |state: &State| state.reset_counts.get(&pair).copied();
         let (stream_id, initial_reset_count) = {
             let mut state = self.0.state.lock();
             state.last_stream_id += 1;
             (state.last_stream_id, reset_count(&state))
         };
+
         Box::pin(async move {
             let (client_reader, client_writer) = split(client);
             let (server_reader, server_writer) = split(server);

@@ -35,6 +35,7 @@ impl TestCluster {
             let others = names[..index].iter();
             others.map(move |other| self.inject_link_faults(other, name, deadline))
         });
+
         let nodes = killable
             .iter()
             .map(|name| self.inject_node_faults(name, deadline));
@@ -56,6 +57,7 @@ impl TestCluster {
                     self.set_link(b, a, slow);
                 }
             }
+
             self.sleep_random(deadline).await;
             self.heal(a, b);
         }

@@ -73,6 +73,7 @@ pub fn run_cluster<T>(seed: u64, test: impl AsyncFnOnce(&TestCluster) -> T) -> T
                 panic!("the test with seed {seed} did not finish within {limit:?} of virtual time")
             }
         };
+
         cluster.shutdown(seed).await;
         result
     })
@@ -202,6 +203,7 @@ impl TestCluster {
             let setup = Rc::clone(&setup);
             Box::pin(async move { drop(setup(system, node).await) })
         });
+
         let host = Host {
             node_name: node.to_owned(),
             address: name.to_owned(),
@@ -209,8 +211,10 @@ impl TestCluster {
             clock_offset: Arc::default(),
             running: None,
         };
+
         let previous = self.hosts.borrow_mut().insert(name.to_owned(), host);
         assert!(previous.is_none(), "node `{name}` already exists");
+
         let started = self.boot(name, async |system, node| initial_setup(system, node).await);
         match started.await {
             Some(started) => started,
@@ -356,6 +360,7 @@ impl TestCluster {
         let limit = &self.time_limit;
         limit.skipped.update(|total| total.saturating_add(duration));
         limit.changed.notify_one();
+
         let mut names = self.names();
         names.retain(|name| {
             let running = self.with_host(name, |host| host.running.clone());
@@ -493,10 +498,12 @@ impl TestCluster {
         for chunk in seed.chunks_mut(8) {
             chunk.copy_from_slice(&self.links.next_random().to_le_bytes());
         }
+
         let process = Arc::new(SimProcess::default());
         let runtime_process = TaskSpawner {
             simulated: Some(Arc::clone(&process)),
         };
+
         let offset = self.with_host(name, |host| Arc::clone(&host.clock_offset));
         let started_at = self.time_limit.started_at;
         let wall_clock = move || {
@@ -508,6 +515,7 @@ impl TestCluster {
                 false => now + Duration::from_millis(step),
             }
         };
+
         let system = System::builder(name)
             .seed(seed)
             .wall_clock(wall_clock)
@@ -517,6 +525,7 @@ impl TestCluster {
             process: Arc::clone(&process),
             system: system.clone(),
         };
+
         self.with_host(name, |host| host.running = Some(running));
         let node = self.with_host(name, |host| Node::builder(&host.node_name, &host.address));
         let node = node.with_network(&self.network);
@@ -533,6 +542,7 @@ impl TestCluster {
                 panic!("node `{name}` failed to shut down cleanly (seed {seed}): {error}");
             }
         });
+
         join_all(shutdowns).await;
     }
 }

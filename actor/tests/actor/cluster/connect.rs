@@ -28,12 +28,14 @@ async fn start_unconnected_nodes(cluster: &TestCluster, link: Link) -> [Node; 2]
         node.publish_control("echo", &echo.expect("actor starts"));
         node
     };
+
     let nodes = [
         cluster.start("one", setup).await,
         cluster.start("two", setup).await,
     ];
     cluster.set_link("one", "two", link.clone());
     cluster.set_link("two", "one", link);
+
     nodes
 }
 
@@ -61,12 +63,14 @@ fn simultaneous_connect_keeps_one_connection() {
             if is_mutual {
                 tokio::spawn(async move { two.connect("one").await });
             }
+
             let start = Instant::now();
             let mut peer = one.connect("two").await.expect("peer is reachable");
             let elapsed = start.elapsed();
             let changed = timeout(100 * LATENCY, peer.changed()).await;
             changed.expect_err("both nodes keep the same connection");
             assert_echoes(&peer).await;
+
             elapsed
         })
     };

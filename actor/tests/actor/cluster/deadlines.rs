@@ -26,6 +26,7 @@ fn task_deadline_reaches_a_remote_handler() {
             node.publish("clock", &clock.expect("actor starts"));
             node
         };
+
         let one = cluster.start("one", setup).await;
         let _two = cluster.start("two", setup).await;
         let peer = one.connect("two").await.expect("peer is reachable");

@@ -36,6 +36,7 @@ impl Clock {
                 counters.ticks.fetch_add(1, Ordering::Relaxed);
             }
         })?;
+
         Ok(())
     }
 
@@ -72,10 +73,12 @@ impl Pair {
             let clock = system.spawn("clock", move || clock.clone()).await;
             node.publish("clock", &clock.expect("actor starts"));
         };
+
         cluster.start("there", setup).await;
         let local = cluster.start("here", async |system, node| {
             node.start(&system).await.expect("node starts")
         });
+
         let local = local.await;
         let peer = local.connect("there").await.expect("peer is reachable");
         let clock = peer.lookup("clock").await.expect("actor is published");
@@ -97,9 +100,11 @@ fn killed_node_stops_running_and_restarts_as_new_generation() {
     run_cluster(1, async |cluster| {
         let mut pair = Pair::start(cluster).await;
         assert_eq!(pair.clock.increment().await.expect("ask succeeds"), 1);
+
         cluster.kill("there");
         let ticks = pair.ticks();
         assert_eq!(pair.peer.changed().await, PeerState::Disconnected);
+
         sleep(5 * SECOND).await;
         assert_eq!(pair.ticks(), ticks, "tasks of a killed node should stop");
         assert_eq!(
@@ -114,6 +119,7 @@ fn killed_node_stops_running_and_restarts_as_new_generation() {
             pair.clock.increment().await.is_err(),
             "old ref should be dead"
         );
+
         let peer = pair
             .local
             .connect("there")
@@ -129,6 +135,7 @@ fn paused_node_is_unresponsive_and_resumes_with_its_state() {
     run_cluster(1, async |cluster| {
         let pair = Pair::start(cluster).await;
         assert_eq!(pair.clock.increment().await.expect("ask succeeds"), 1);
+
         cluster.pause("there");
         let ticks = pair.ticks();
         let response = pair.clock.increment().timeout(3 * SECOND).await;
@@ -139,8 +146,10 @@ fn paused_node_is_unresponsive_and_resumes_with_its_state() {
             "a pause should not close the connection"
         );
         assert_eq!(pair.ticks(), ticks);
+
         cluster.resume("there");
         assert!(pair.clock.increment().await.expect("ask succeeds") > 1);
+
         sleep(2 * SECOND).await;
         assert!(pair.ticks() > ticks);
     });
@@ -155,6 +164,7 @@ fn node_killed_behind_partition_is_detected_only_by_timeout() {
         sleep(5 * SECOND).await;
         assert_eq!(pair.peer.state(), PeerState::Connected);
         assert_eq!(pair.peer.changed().await, PeerState::Disconnected);
+
         let start = Instant::now();
         assert_eq!(pair.peer.changed().await, PeerState::Lost);
         assert_eq!(start.elapsed().as_secs(), 10);
@@ -167,8 +177,10 @@ fn one_way_block_holds_outbound_traffic_and_passes_inbound() {
         let pair = Pair::start(cluster).await;
         let clock = pair.clock.clone();
         cluster.set_link("there", "here", Link::stream(SECOND..SECOND));
+
         let response = tokio::spawn(async move { clock.increment().await });
         sleep(SECOND / 2).await;
+
         // The request has arrived and the reply is in flight.
         cluster.block("here", "there");
         assert_eq!(response.await.expect("no panic").expect("ask succeeds"), 1);
@@ -177,6 +189,7 @@ fn one_way_block_holds_outbound_traffic_and_passes_inbound() {
         let response = tokio::spawn(async move { clock.increment().await });
         sleep(3 * SECOND).await;
         assert!(!response.is_finished());
+
         cluster.heal("here", "there");
         assert_eq!(response.await.expect("no panic").expect("ask succeeds"), 2);
     });
@@ -188,9 +201,11 @@ fn link_applies_latency_and_stalls() {
         let pair = Pair::start(cluster).await;
         let slow = Link::stream(SECOND..SECOND);
         cluster.set_link("here", "there", slow.clone());
+
         let start = Instant::now();
         pair.clock.increment().await.expect("ask succeeds");
         assert_eq!(start.elapsed().as_secs(), 1);
+
         cluster.set_link("here", "there", slow.stalls(1.0, 2 * SECOND..2 * SECOND));
         let start = Instant::now();
         pair.clock.increment().await.expect("ask succeeds");
@@ -208,6 +223,7 @@ fn node_that_connected_last_reconnects() {
         let local = cluster.start("here", setup).await;
         let remote = cluster.start("there", setup).await;
         remote.connect("here").await.expect("peer is reachable");
+
         // The new generation of "there" does not dial, so "here" has to reconnect.
         cluster.restart("there").await;
         let mut peer = local.connect("there").await.expect("peer is reachable");

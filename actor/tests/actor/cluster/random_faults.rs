@@ -22,8 +22,10 @@ fn delivery_guarantees_hold_under_random_faults() {
                 .inject_random_faults(Duration::from_secs(30), &NODES)
                 .await;
             sleep(SETTLE_TIME).await;
+
             let before = log.lock().flows.clone();
             sleep(Duration::from_secs(2)).await;
+
             let log = log.lock();
             for flow in &log.flows {
                 check_flow(flow, log.liveness(flow));
@@ -33,6 +35,7 @@ fn delivery_guarantees_hold_under_random_faults() {
                     .map_or(0, |last| last - flow.tells.len() as u64);
                 terminations += flow.terminations;
             }
+
             let active = active_links(&log, &before);
             assert_eq!(active.len(), NODES.len() * (NODES.len() - 1), "{active:?}");
         });
@@ -49,6 +52,7 @@ fn check_flow(flow: &Flow, (writer_alive, ledger_alive): (bool, bool)) {
             "expected in-order, at-most-once delivery: {flow:?}"
         );
     }
+
     if flow.is_reliable {
         let expected = 1..=flow.tells.len() as u64;
         assert!(
@@ -56,6 +60,7 @@ fn check_flow(flow: &Flow, (writer_alive, ledger_alive): (bool, bool)) {
             "a reliable flow should have no gaps: {flow:?}"
         );
     }
+
     // A ledger that is still alive may have been reported as terminated while its node was
     // unreachable.
     let expected_terminations = u32::from(!ledger_alive)..=1;

@@ -43,6 +43,7 @@ impl Feed {
                     if let Some(pause) = pause {
                         sleep(pause).await;
                     }
+
                     if n == ITEMS / 2 {
                         shared.reset.notify_one();
                     }
@@ -50,11 +51,13 @@ impl Feed {
                 }
             })
         };
+
         let (stream, source) = match pause {
             Some(_) => observed(numbers(ITEMS)),
             None => observed(numbers(4 * ITEMS).chain(stream::pending())),
         };
         self.0.sources.lock().push(source);
+
         // Only cancellation may drop the source.
         stream.subscribe_timeout(Duration::MAX)
     }
@@ -75,6 +78,7 @@ fn streams_deliver_a_prefix_under_random_faults() {
     for_seeds(0..6, |seed| {
         run_cluster(seed, async |cluster| run(cluster, &coverage).await);
     });
+
     let coverage = coverage.into_inner();
     let Coverage {
         completed,
@@ -98,8 +102,10 @@ async fn run(cluster: &TestCluster, coverage: &Mutex<Coverage>) {
         let node = node.start(&system).await.expect("the node starts");
         node.publish("feed", &feed);
     };
+
     cluster.start("source", start_source).await;
     let start_consumer = async |system: System, node: NodeBuilder| node.start(&system).await;
+
     let node = cluster.start("consumer", start_consumer).await;
     let node = node.expect("the node starts");
     let deadline = Instant::now() + FAULT_TIME;
@@ -111,6 +117,7 @@ async fn run(cluster: &TestCluster, coverage: &Mutex<Coverage>) {
             sleep(STEP).await;
         }
     };
+
     let reset_on_request = async {
         while timeout_at(deadline, shared.reset.notified()).await.is_ok() {
             // Long enough for the item to be written, and rarely for it to arrive.
@@ -118,6 +125,7 @@ async fn run(cluster: &TestCluster, coverage: &Mutex<Coverage>) {
             cluster.reset_connections("source", "consumer");
         }
     };
+
     // A stream that hangs makes the run exceed its time limit.
     tokio::join!(
         cluster.inject_random_faults(FAULT_TIME, &["source"]),
@@ -125,6 +133,7 @@ async fn run(cluster: &TestCluster, coverage: &Mutex<Coverage>) {
         consume_repeatedly(None),
         reset_on_request,
     );
+
     sleep(SETTLE_TIME).await;
     let sources = shared.sources.lock();
     let is_clean = sources.iter().all(|source| source.is_dropped());
@@ -153,6 +162,7 @@ async fn consume(
             }
             sleep(STEP).await;
         }
+
         let item = loop {
             tokio::select! {
                 biased;
@@ -160,6 +170,7 @@ async fn consume(
                 () = sleep(STEP / 4) => was_disconnected |= peer.state() == PeerState::Disconnected,
             }
         };
+
         let mut coverage = coverage.lock();
         match item {
             Some(Ok(item)) => {

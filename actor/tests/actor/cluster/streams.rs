@@ -96,12 +96,14 @@ impl<V: Value> Host<V> {
             let shelf = system.spawn("shelf", || Shelf::<V>(Vec::new())).await;
             let shelf = shelf.expect("the shelf starts");
             node.publish("shelf", &shelf);
+
             Self {
                 system,
                 node,
                 shelf,
             }
         };
+
         cluster.start(name, setup).await
     }
 
@@ -174,9 +176,11 @@ fn stream_in_a_message_can_be_partly_consumed_and_forwarded() {
         let shelf = a.shelf_on("b").await;
         shelf.tell(ShelfMsg::Put(numbers(200))).await.unwrap();
         sleep(SECOND).await;
+
         let stream = b.shelf.ask(ShelfMsg::Take).await.unwrap();
         let mut stream: RemoteStream<u64> = stream.unwrap();
         assert_eq!(stream.next().await, Some(Ok(0)));
+
         b.put(stream).await;
         assert_numbers(c.take_from("b").await, 1..200).await;
     });
@@ -199,6 +203,7 @@ fn source_is_ahead_of_a_slow_consumer_by_at_most_one_window() {
             let mut stream = transfer(cluster, stream).await;
             sleep(SECOND).await;
             assert_eq!(source.produced(), 0, "there is no demand yet");
+
             for consumed in 1..=3 {
                 assert_eq!(stream.next().await.unwrap().unwrap().len(), size);
                 sleep(SECOND).await;
@@ -218,8 +223,10 @@ fn dropping_the_stream_drops_its_source() {
             let (stream, source) = observed(stream::iter(0..available).chain(stream::pending()));
             let mut stream = transfer(cluster, stream).await;
             assert_eq!(stream.by_ref().take(consumed).count().await, consumed);
+
             sleep(SECOND).await;
             assert!(!source.is_dropped());
+
             drop(stream);
             sleep(SECOND / 10).await;
             assert!(source.is_dropped(), "{available} items were available");
@@ -234,8 +241,10 @@ fn source_is_dropped_if_nobody_polls_the_stream_in_time() {
         let stream = transfer(cluster, stream.subscribe_timeout(5 * SECOND)).await;
         sleep(4 * SECOND).await;
         assert!(!source.is_dropped());
+
         sleep(2 * SECOND).await;
         assert!(source.is_dropped());
+
         let expected = (vec![], StreamError::SubscribeTimeout);
         assert_eq!(until_error(stream).await, expected);
     });
@@ -260,8 +269,10 @@ fn partition_fails_the_stream_and_drops_its_source() {
         let (stream, source) = observed(stream::iter([0_u64]).chain(stream::pending()));
         let mut stream = transfer(cluster, stream).await;
         assert_eq!(stream.next().await, Some(Ok(0)));
+
         cluster.partition("a", "b");
         assert_eq!(until_error(stream).await, (vec![], StreamError::NodeLost));
+
         sleep(10 * SECOND).await;
         assert!(source.is_dropped());
     });
@@ -282,13 +293,16 @@ fn stream_fails_when_its_node_leaves_although_another_is_not_drained() {
         let a = Host::start(cluster, "a").await;
         let idle = RemoteStream::new(stream::iter([0]).chain(stream::pending()));
         a.put([idle, numbers(u64::MAX)]).await;
+
         let b = Host::<[RemoteStream<u64>; 2]>::start(cluster, "b").await;
         let [mut idle, mut busy] = b.take_from("a").await;
         assert_eq!(idle.next().await, Some(Ok(0)));
         assert_eq!(busy.next().await, Some(Ok(0)));
+
         sleep(SECOND).await;
         a.node.leave().await;
         assert_eq!(until_error(idle).await, (vec![], StreamError::NodeLost));
+
         let (items, error) = until_error(busy).await;
         assert!(items.iter().copied().eq(1..=items.len() as u64));
         assert_eq!(error, StreamError::NodeLost);
@@ -303,9 +317,11 @@ fn unpolled_source_is_dropped_when_its_consumer_leaves_although_a_stream_is_not_
         let (stream, source) = observed(stream::iter(0..3_u64));
         a.put(stream.subscribe_timeout(Duration::MAX)).await;
         b.put(numbers(u64::MAX)).await;
+
         let _unpolled = b.take_from("a").await;
         let mut stalled = a.take_from("b").await;
         assert_eq!(stalled.next().await, Some(Ok(0)));
+
         sleep(SECOND).await;
         b.node.leave().await;
         sleep(60 * SECOND).await;
@@ -321,8 +337,10 @@ fn stalled_stream_does_not_delay_the_shutdown_of_either_system() {
             let b = Host::<RemoteStream<u64>>::start(cluster, "b").await;
             let (stream, source) = observed(stream::iter(0_u64..));
             a.put(stream).await;
+
             let mut stream = b.take_from("a").await;
             assert_eq!(stream.next().await, Some(Ok(0)));
+
             sleep(SECOND).await;
             let system = if is_source_stopped {
                 a.system
@@ -346,6 +364,7 @@ fn stalled_streams_do_not_delay_concurrent_streams_of_fragmented_items() {
         for stalled in &mut streams[..4] {
             stalled.next().await.unwrap().unwrap();
         }
+
         let active = streams.drain(4..).map(|stream| stream.take(2));
         let items: Vec<_> = stream::select_all(active).try_collect().await.unwrap();
         assert_eq!(items.len(), 40);
@@ -361,14 +380,17 @@ fn cancellation_and_node_loss_pass_through_a_forwarding_node() {
             let b = Host::<RemoteStream<u64>>::start(cluster, "b").await;
             let c = Host::<RemoteStream<u64>>::start(cluster, "c").await;
             b.put(b.take_from("a").await).await;
+
             let mut stream = c.take_from("b").await;
             assert_eq!(stream.next().await, Some(Ok(0)));
+
             if let Some(name) = killed {
                 cluster.kill(name);
                 assert_eq!(until_error(stream).await.1, StreamError::NodeLost);
             } else {
                 drop(stream);
             }
+
             sleep(60 * SECOND).await;
             assert!(killed == Some("a") || source.is_dropped(), "{killed:?}");
         });
@@ -382,8 +404,10 @@ fn stream_that_returns_to_its_node_is_relayed() {
         let b = Host::<RemoteStream<u64>>::start(cluster, "b").await;
         a.put(numbers(u64::MAX)).await;
         b.put(b.take_from("a").await).await;
+
         let mut stream = a.take_from("b").await;
         assert_eq!(stream.next().await, Some(Ok(0)));
+
         cluster.kill("b");
         assert_eq!(until_error(stream).await.1, StreamError::NodeLost);
     });
@@ -399,6 +423,7 @@ fn subscribe_timeout_of_a_nested_stream_runs_while_it_is_buffered() {
         ];
         let mut outer = transfer(cluster, RemoteStream::new(stream::iter(inner))).await;
         assert_numbers(outer.next().await.unwrap().unwrap(), 0..1).await;
+
         sleep(60 * SECOND).await;
         let late = outer.next().await.unwrap().unwrap();
         assert_eq!(until_error(late).await.1, StreamError::SubscribeTimeout);
@@ -483,6 +508,7 @@ fn undecodable_item_fails_the_stream_and_drops_its_source() {
             let (items, error) = until_error(stream).await;
             assert_eq!(items, [1]);
             assert!(matches!(error, StreamError::Decode(_)), "{error}");
+
             sleep(SECOND).await;
             assert!(source.is_dropped());
         });
@@ -507,11 +533,13 @@ fn message_that_cannot_be_sent_returns_a_usable_stream() {
     run_cluster(0, async |cluster| {
         let a = Host::start(cluster, "a").await;
         Host::<(RemoteStream<u64>, ByteBuf)>::start(cluster, "b").await;
+
         let message = ShelfMsg::Put((numbers(3), blob(5 << 20)));
         let error = a.shelf_on("b").await.tell(message).await.unwrap_err();
         let Some(ShelfMsg::Put((stream, _))) = error.into_message() else {
             panic!("the message should be returned");
         };
+
         sleep(60 * SECOND).await;
         assert_numbers(stream, 0..3).await;
     });

@@ -31,11 +31,13 @@ fn trace_is_determined_by_the_seed() {
 #[test]
 fn another_process_gives_the_same_trace() {
     const CHILD_ENV_VAR: &str = "GREENROOM_TEST_TRACE";
+
     let own_hash = trace_hash(7);
     if env::var_os(CHILD_ENV_VAR).is_some() {
         eprintln!("trace {own_hash:x}");
         return;
     }
+
     let test = "cluster::traces::another_process_gives_the_same_trace";
     let child = Command::new(env::current_exe().expect("test binary has a path"))
         .args([test, "--exact", "--nocapture"])

@@ -128,6 +128,7 @@ impl Writer {
         let Some((flow, ledger)) = &self.target else {
             return self.find_target(ctx).await;
         };
+
         for _ in 0..2 {
             let sent = ledger
                 .write(*flow, self.tells_sent + 1)
@@ -135,6 +136,7 @@ impl Writer {
                 .await;
             self.tells_sent += u64::from(sent.is_ok());
         }
+
         self.asks_sent += 1;
         let doubled = ledger
             .double(*flow, self.asks_sent)
@@ -153,6 +155,7 @@ impl Writer {
         let Ok(to_generation) = ledger.generation().await else {
             return;
         };
+
         let flow = {
             let mut log = self.log.lock();
             let number = log.flows.len() as u64;
@@ -162,8 +165,10 @@ impl Writer {
                 is_reliable: number.is_multiple_of(2),
                 ..Flow::default()
             });
+
             number
         };
+
         ctx.watch_with(&ledger, WriterMsg::LedgerTerminated(flow));
         let is_reliable = flow.is_multiple_of(2);
         let ledger = if is_reliable {
@@ -173,6 +178,7 @@ impl Writer {
         };
         self.target = Some((flow, ledger));
         self.tells_sent = 0;
+
         self.asks_sent = 0;
     }
 
@@ -199,6 +205,7 @@ async fn setup_node(name: &'static str, log: SharedLog, system: System, node: No
         log.generations.insert(name, next_generation);
         next_generation
     };
+
     let node = node.start(&system).await.expect("node starts");
     let log_clone = Arc::clone(&log);
     let ledger = system.spawn("ledger", move || Ledger {
@@ -208,6 +215,7 @@ async fn setup_node(name: &'static str, log: SharedLog, system: System, node: No
     let ledger = ledger.await.expect("actor starts");
     node.publish("ledger", &ledger);
     assert!(system.receptionist().register(&LEDGERS, &ledger));
+
     node.share(&LEDGERS).await.expect("key can be shared");
     for number in 0..3 {
         let subscriber = system.spawn(format!("reader-{number}"), move || {
@@ -215,6 +223,7 @@ async fn setup_node(name: &'static str, log: SharedLog, system: System, node: No
         });
         subscriber.await.expect("actor starts");
     }
+
     for to in NODES.into_iter().filter(|to| *to != name) {
         let node = node.clone();
         let log = Arc::clone(&log);
@@ -227,6 +236,7 @@ async fn setup_node(name: &'static str, log: SharedLog, system: System, node: No
             tells_sent: 0,
             asks_sent: 0,
         });
+
         writer.await.expect("actor starts");
     }
 }
@@ -240,5 +250,6 @@ pub(crate) async fn start(cluster: &TestCluster) -> SharedLog {
             async move |system, node| setup_node(name, Arc::clone(&log), system, node).await;
         cluster.start(name, setup).await;
     }
+
     log
 }

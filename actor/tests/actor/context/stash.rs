@@ -65,6 +65,7 @@ impl Actor for Stasher {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -79,6 +80,7 @@ async fn spawn_stasher(system: &System, harness: &Harness, open_on_restart: bool
             harness: harness.clone(),
         }
     };
+
     system.spawn("door", factory).await.expect("actor starts")
 }
 
@@ -127,6 +129,7 @@ async fn repeated_restarts_neither_lose_nor_duplicate_stashed_messages() {
     for round in 0..4 {
         send(&stasher, [Msg::Number(round), Msg::Fail]);
     }
+
     send(&stasher, [Msg::Open]);
     settle().await;
     assert_eq!(harness.take_log(), ["0", "1", "2", "3"]);
@@ -142,9 +145,11 @@ async fn full_stash_returns_the_message() {
     send(&stasher, [Msg::Open]);
     settle().await;
     assert_eq!(harness.take_log(), ["full with 2", "1", "2"]);
+
     let big = spawn_overfilled_stasher(&system, &harness).await;
     settle().await;
     assert_eq!(harness.take_log(), ["full with 1024"]);
+
     big.kill();
 }
 
@@ -154,10 +159,12 @@ async fn spawn_overfilled_stasher(system: &System, harness: &Harness) -> ActorRe
         open: false,
         harness: harness_clone.clone(),
     };
+
     let big = system.spawn("big", factory).await.expect("actor starts");
     for number in 0..=1_024 {
         big.tell(Msg::Number(number)).await.expect("tell succeeds");
     }
+
     big
 }
 
@@ -170,12 +177,14 @@ async fn stash_becomes_dead_letters_in_order_on_termination() {
         let stasher = spawn_stasher(&system, &harness, false).await;
         send(&stasher, (1..=3).map(Msg::Number));
         settle().await;
+
         if kill {
             send(&stasher, [Msg::Number(4)]);
             stasher.kill();
         } else {
             stasher.stop();
         }
+
         stasher.terminated().await;
         let mut numbers = Vec::new();
         while let Some(dead_letter) = dead_letters.try_recv() {
@@ -184,6 +193,7 @@ async fn stash_becomes_dead_letters_in_order_on_termination() {
                 _ => panic!("expected a `Number`: {dead_letter:?}"),
             }
         }
+
         let expected: &[u32] = if kill { &[1, 2, 3, 4] } else { &[1, 2, 3] };
         assert_eq!(numbers, expected);
         assert_eq!(system.dead_letter_counts().stopped, expected.len() as u64);
@@ -218,6 +228,7 @@ async fn stashed_ask(
         send(&stasher, [Msg::Open]);
         settle().await;
     };
+
     let (response, ()) = tokio::join!(stasher.ask(ask).timeout(timeout), open);
     (response, system)
 }
@@ -232,6 +243,7 @@ async fn stashed_ask_fails_when_its_handler_fails() {
 async fn stashed_ask_keeps_its_deadline() {
     let (response, _system) = stashed_ask(Msg::GetRemainingSecs, ms(10_500)).await;
     assert!(matches!(response, Ok(9)), "{response:?}");
+
     let (response, system) = stashed_ask(Msg::GetRemainingSecs, ms(500)).await;
     assert!(matches!(response, Err(AskError::Timeout)), "{response:?}");
     assert_eq!(
@@ -248,6 +260,7 @@ async fn message_stashed_after_replying_is_independent_of_the_ask() {
     let stasher = spawn_stasher(&system, &harness, false).await;
     let response = stasher.ask(|reply| Msg::ReplyAndStash(1, reply)).await;
     assert!(matches!(response, Ok(1)));
+
     send(&stasher, [Msg::Open]);
     settle().await;
     assert_eq!(harness.take_log(), ["1"]);
@@ -263,12 +276,14 @@ async fn unstash_may_exceed_mailbox_capacity() {
             open: false,
             harness: harness_clone.clone(),
         };
+
         let stasher = system.spawn("door", factory).mailbox(move |m| match lanes {
             false => m.capacity(1),
             true => m
                 .capacity(1)
                 .priority(2, |m| usize::from(matches!(m, Msg::Number(_)))),
         });
+
         let stasher = stasher.await.expect("actor starts");
         for number in 1..=5 {
             stasher
@@ -276,6 +291,7 @@ async fn unstash_may_exceed_mailbox_capacity() {
                 .await
                 .expect("tell succeeds");
         }
+
         settle().await;
         stasher.tell(Msg::Open).await.expect("tell succeeds");
         stasher.tell(Msg::Number(6)).await.expect("tell succeeds");

@@ -23,6 +23,7 @@ async fn setup(capacity: usize) -> (System, Harness, ActorRef<Command>) {
     let a = a.mailbox(move |m| m.capacity(capacity)).await;
     let a = a.expect("actor starts");
     harness.take_log();
+
     (system, harness, a)
 }
 
@@ -113,6 +114,7 @@ async fn stream_panic_yields_failed_event_and_no_more_items() {
     a.tell(attach(stream)).await.expect("tell succeeds");
     sleep(secs(1)).await;
     assert_eq!(harness.take_log(), log_lines([0, 1, 2, FAILED]));
+
     let instance = a.ask(Command::GetInstance).await;
     assert!(matches!(instance, Ok(1)), "the actor should not restart");
 }
@@ -122,18 +124,22 @@ async fn map_panic_ends_the_stream_but_not_the_actor() {
     let (system, harness, a) = setup(8).await;
     let (stream, pulled) = counted(stream::iter(0..10_u32));
     let weak = Arc::downgrade(&pulled);
+
     let attach = exec(move |ctx| {
         let map = |event| match event {
             StreamEvent::Item(2) => panic!("injected map panic"),
             event => log_event(event),
         };
         ctx.attach_stream(stream, map).expect("stream attaches");
+
         Box::pin(async { Ok(()) })
     });
     a.tell(attach).await.expect("tell succeeds");
+
     sleep(secs(1)).await;
     assert_eq!(harness.take_log(), log_lines([0, 1]));
     assert_eq!(pulled.load(Ordering::SeqCst), 3);
+
     drop(pulled);
     assert!(weak.upgrade().is_none(), "the stream should be dropped");
     assert!(matches!(a.ask(Command::GetInstance).await, Ok(1)));
@@ -149,13 +155,16 @@ async fn stream_is_not_polled_while_mailbox_is_full() {
         .await
         .expect("tell succeeds");
     sleep(secs(9)).await;
+
     let prefetched = pulled.load(Ordering::SeqCst);
     assert!(
         prefetched <= 2,
         "{prefetched} items pulled for 2 mailbox slots"
     );
+
     sleep(secs(2)).await;
     assert_eq!(pulled.load(Ordering::SeqCst), 100);
+
     harness.take_matching(&["works", "worked"]);
     let (_system, harness, a) = setup(2).await;
     a.tell(attach(ticking(secs(1))))
@@ -165,6 +174,7 @@ async fn stream_is_not_polled_while_mailbox_is_full() {
         .await
         .expect("tell succeeds");
     sleep(ms(60_500)).await;
+
     // Only the items that fit in the mailbox and the next one have arrived. Later items are not due
     // yet, because the stream is not polled while the mailbox is full.
     let logged = harness.take_log();
@@ -186,9 +196,11 @@ async fn infinite_stream_does_not_starve_other_senders() {
         number % 10
     });
     a.tell(attach(endless)).await.expect("tell succeeds");
+
     for number in 100..200 {
         a.tell(Command::Log(number)).await.expect("tell succeeds");
     }
+
     let mut logged = harness.take_log();
     a.kill();
     a.terminated().await;
@@ -207,8 +219,10 @@ async fn restart_drops_stream_without_notifying_next_instance() {
         a.tell(failure).await.expect("tell succeeds");
         sleep(ms(100)).await;
         assert_eq!(pulled.load(Ordering::SeqCst), 2);
+
         drop(pulled);
         assert!(weak.upgrade().is_none(), "the stream should be dropped");
+
         sleep(secs(60)).await;
         assert_eq!(
             harness.take_matching(&["0", "1", "2", "1000"]),
@@ -224,6 +238,7 @@ async fn items_queued_for_previous_instance_become_stale_dead_letters() {
     a.tell(attach(stream::iter(0..10)))
         .await
         .expect("tell succeeds");
+
     a.tell(exec(|_| {
         Box::pin(async {
             sleep(secs(1)).await;
@@ -232,12 +247,14 @@ async fn items_queued_for_previous_instance_become_stale_dead_letters() {
     }))
     .await
     .expect("tell succeeds");
+
     a.tell(Command::Log(77)).await.expect("tell succeeds");
     sleep(secs(3)).await;
     assert_eq!(
         harness.take_matching(&["0", "1", "77", "1000"]),
         log_lines([77])
     );
+
     // Ten items plus the `Finished` event.
     assert_eq!(system.dead_letter_counts().stale, 11);
 }
@@ -250,13 +267,16 @@ async fn stream_is_dropped_on_stop_or_kill() {
         let weak = Arc::downgrade(&pulled);
         a.tell(attach(stream)).await.expect("tell succeeds");
         sleep(ms(35)).await;
+
         if kill {
             a.kill()
         } else {
             a.stop()
         }
+
         a.terminated().await;
         assert_eq!(pulled.load(Ordering::SeqCst), 3);
+
         drop(pulled);
         assert!(weak.upgrade().is_none(), "the stream should be dropped");
         assert_eq!(
@@ -273,12 +293,15 @@ async fn infinite_stream_does_not_prevent_stop() {
     a.tell(attach(stream::iter(0..)))
         .await
         .expect("tell succeeds");
+
     // Yield instead of sleeping: the paused clock does not advance while a task is runnable.
     for _ in 0..20 {
         tokio::task::yield_now().await;
     }
+
     a.stop();
     assert!(matches!(a.terminated().await, StopReason::Stopped));
+
     let logged = harness.take_matching(&["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"]);
     let count = u32::try_from(logged.len()).expect("count fits in u32");
     assert!(
@@ -286,6 +309,7 @@ async fn infinite_stream_does_not_prevent_stop() {
         "expected more than one mailbox of items: {count}"
     );
     assert_eq!(logged, log_lines(0..count), "no item should be skipped");
+
     // One item may already have been pulled when the mailbox closed.
     assert!(system.dead_letter_counts().total() <= 1);
 }
@@ -299,12 +323,14 @@ async fn aborting_one_stream_leaves_others_running() {
             .expect("stream attaches");
         ctx.attach_stream(ticking(secs(2)).map(|n| n + 100), log_event)
             .expect("stream attaches");
+
         Box::pin(async move {
             sleep(ms(1_500)).await;
             first.abort();
             Ok(())
         })
     });
+
     a.tell(attach).await.expect("tell succeeds");
     sleep(ms(4_500)).await;
     assert_eq!(harness.take_log(), log_lines([0, 100, 101]));
@@ -319,10 +345,12 @@ async fn streams_count_toward_the_task_limit() {
             ctx.attach_stream(stream::pending(), log_event)
                 .expect("stream attaches");
         }
+
         let excess = ctx.attach_stream(stream::pending(), log_event);
         harness_clone.log(format!("{}", matches!(excess, Err(TooManyTasks { .. }))));
         Box::pin(async { Ok(()) })
     });
+
     a.tell(attach).await.expect("tell succeeds");
     sleep(ms(1)).await;
     assert_eq!(harness.take_log(), ["true"]);
@@ -340,6 +368,7 @@ async fn spawn_with_stream(configure: Configure) -> (System, Harness, Arc<Atomic
     let harness = Harness::default();
     let spawn = system.spawn("a", harness.factory(&spec("a")));
     let a = spawn.mailbox(configure).await.expect("actor starts");
+
     let (items, pulled) = counted(stream::iter(0..ITEM_COUNT));
     let command = exec(move |ctx| {
         ctx.attach_stream(items, log_event)
@@ -349,6 +378,7 @@ async fn spawn_with_stream(configure: Configure) -> (System, Harness, Arc<Atomic
             Ok(())
         })
     });
+
     a.tell(command).await.expect("tell succeeds");
     harness.take_log();
     (system, harness, pulled)
@@ -362,10 +392,12 @@ async fn stream_loses_no_items_under_any_overflow_policy() {
         |m| m.capacity(4).overflow(Overflow::DropNewest),
         |m| m.capacity(4).overflow(Overflow::DropOldest),
     ];
+
     for configure in POLICIES {
         let (system, harness, pulled) = spawn_with_stream(configure).await;
         sleep(secs(5)).await;
         assert_eq!(pulled.load(Ordering::SeqCst), 4);
+
         sleep(secs(6)).await;
         assert!(
             harness
@@ -386,6 +418,7 @@ async fn stream_into_unbounded_mailbox_yields_to_other_tasks() {
         tokio::task::yield_now().await;
         max_per_turn = max_per_turn.max(pulled.load(Ordering::SeqCst) - before);
     }
+
     assert!(
         max_per_turn <= 256,
         "{max_per_turn} items pulled without yielding"

@@ -25,6 +25,7 @@ fn pipe(delay: std::time::Duration, number: u32) -> Command {
         };
         ctx.pipe_to_self(future, |result| Command::Log(result.unwrap_or(99)))
             .expect("task spawns");
+
         Box::pin(async { Ok(()) })
     })
 }
@@ -56,12 +57,15 @@ async fn tasks_are_aborted_with_their_instance() {
                     harness_clone.log("task finished");
                 };
                 ctx.spawn_task(task).expect("task spawns");
+
                 Box::pin(async { Ok(()) })
             }),
         );
+
         harness.tell("a", pipe(secs(1), 1));
         sleep(ms(1)).await;
         assert_eq!(Arc::strong_count(&alive), 2);
+
         harness.tell("a", command);
         sleep(secs(5)).await;
         assert_eq!(Arc::strong_count(&alive), 1);
@@ -74,6 +78,7 @@ async fn result_queued_for_previous_instance_becomes_stale_dead_letter() {
     let (system, harness) = setup().await;
     harness.tell("a", pipe(secs(1), 1));
     harness.tell("a", Command::Log(2));
+
     harness.tell(
         "a",
         exec(|_| {
@@ -83,9 +88,11 @@ async fn result_queued_for_previous_instance_becomes_stale_dead_letter() {
             })
         }),
     );
+
     sleep(secs(5)).await;
     assert_eq!(harness.instance("a").await, 2);
     assert_eq!(harness.take_matching(&["a 1", "a 2"]), ["a 2"]);
+
     let counts = system.dead_letter_counts();
     assert_eq!((counts.stale, counts.failed, counts.total()), (1, 1, 2));
 }
@@ -101,6 +108,7 @@ async fn results_and_items_awaiting_capacity_become_stale_on_restart() {
     let command = exec(|ctx| {
         ctx.pipe_to_self(tokio::time::sleep(ms(9)), |_| Command::Log(1))
             .expect("task spawns");
+
         // The mailbox has a free slot when the stream is first polled, but is full by the time the
         // item is ready.
         let delayed = futures::stream::once(tokio::time::sleep(ms(9)));
@@ -111,11 +119,13 @@ async fn results_and_items_awaiting_capacity_become_stale_on_restart() {
             Err(Failure::message("injected failure"))
         })
     });
+
     a.try_tell(command).expect("tell succeeds");
     sleep(ms(1)).await;
     a.try_tell(Command::Log(3)).expect("tell succeeds");
     sleep(secs(2)).await;
     assert_eq!(harness.take_matching(&["a 1", "a 2", "a 3"]), ["a 3"]);
+
     let counts = system.dead_letter_counts();
     assert_eq!((counts.stale, counts.failed, counts.total()), (2, 1, 3));
 }
@@ -146,6 +156,7 @@ async fn task_result_waits_for_mailbox_capacity() {
         a.tell(pipe(secs(1), number)).await.expect("tell succeeds");
         tokio::task::yield_now().await;
     }
+
     a.tell(Command::Work(secs(10)))
         .await
         .expect("tell succeeds");
@@ -153,8 +164,10 @@ async fn task_result_waits_for_mailbox_capacity() {
     a.try_tell(Command::Log(6)).expect("tell succeeds");
     sleep(secs(9)).await;
     assert_eq!(harness.take_matching(&["a 1"]), [""; 0]);
+
     sleep(secs(2)).await;
     let expected = ["a 6", "a 1", "a 2", "a 3", "a 4", "a 5"];
+
     let notes: Vec<_> = harness
         .take_log()
         .into_iter()
@@ -170,10 +183,12 @@ async fn task_result_for_stopping_actor_becomes_dead_letter() {
     harness.tell("a", pipe(secs(1), 1));
     harness.tell("a", Command::Work(secs(3)));
     sleep(ms(1)).await;
+
     let a = harness.actor("a");
     a.stop();
     a.terminated().await;
     assert_eq!(harness.take_matching(&["a 1", "worked"]), ["a worked"]);
+
     let counts = system.dead_letter_counts();
     assert_eq!((counts.stopped, counts.total()), (1, 1), "{counts:?}");
 }
@@ -190,6 +205,7 @@ async fn task_result_waits_for_capacity_under_any_overflow_policy() {
         a.tell(pipe(secs(1), 1)).await.expect("tell succeeds");
         sleep(ms(1)).await;
         a.tell(Command::Work(secs(3))).await.expect("tell succeeds");
+
         sleep(ms(1)).await;
         a.tell(Command::Log(2)).await.expect("tell succeeds");
         sleep(secs(5)).await;
@@ -211,6 +227,7 @@ async fn task_panic_does_not_fail_the_actor() {
             Box::pin(async { Ok(()) })
         }),
     );
+
     sleep(secs(1)).await;
     assert_eq!(harness.instance("a").await, 1);
 }
@@ -226,9 +243,11 @@ async fn aborting_one_task_leaves_others_running() {
                 .pipe_to_self(delayed, |_| Command::Log(1))
                 .expect("task spawns");
             task.abort();
+
             Box::pin(async { Ok(()) })
         }),
     );
+
     harness.tell("a", pipe(secs(1), 2));
     sleep(secs(2)).await;
     assert_eq!(harness.take_log(), ["a 2"]);
@@ -244,6 +263,7 @@ async fn task_limit_rejects_spawns_until_tasks_finish() {
                 for _ in 0..10_000 {
                     ctx.spawn_task(async { tokio::time::sleep(secs(1)).await })?;
                 }
+
                 assert!(ctx.spawn_task(async {}).is_err());
                 tokio::time::sleep(secs(2)).await;
                 ctx.spawn_task(async {})?;
@@ -251,6 +271,7 @@ async fn task_limit_rejects_spawns_until_tasks_finish() {
             })
         }),
     );
+
     sleep(secs(3)).await;
     assert_eq!(harness.instance("a").await, 1);
 }

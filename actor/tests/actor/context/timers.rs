@@ -42,12 +42,16 @@ async fn single_timer_fires_once_after_its_delay() {
         assert!(ctx.has_timer("t"));
     })
     .await;
+
     sleep(ms(1_990)).await;
     assert_eq!(harness.count("a 1"), 0);
+
     sleep(ms(20)).await;
     assert_eq!(harness.count("a 1"), 1);
+
     sleep(secs(60)).await;
     assert_eq!(harness.count("a 1"), 1);
+
     with_context(&harness, |ctx| {
         assert!(!ctx.has_timer("t"));
         assert!(
@@ -73,10 +77,12 @@ async fn setting_a_timer_replaces_only_the_timer_with_that_key() {
             .expect("timer is set");
         ctx.set_timer(7u64, secs(1), Command::Log(5))
             .expect("timer is set");
+
         ctx.set_timer(Key::from("7"), secs(1), Command::Log(6))
             .expect("timer is set");
     })
     .await;
+
     sleep(ms(4_500)).await;
     assert_eq!(harness.take_log(), ["a 5", "a 6", "a 4", "a 3", "a 4"]);
 }
@@ -90,10 +96,12 @@ async fn cancel_suppresses_tick_due_at_the_same_instant() {
                 ctx.cancel_timer("second"),
                 "a due but undelivered timer should be cancellable"
             );
+
             ctx.set_timer("third", secs(5), Command::Log(3))
                 .expect("timer is set");
             Box::pin(async { Ok(()) })
         });
+
         ctx.set_timer("first", secs(1), cancel)
             .expect("timer is set");
         ctx.set_timer("second", secs(1), Command::Log(2))
@@ -104,8 +112,10 @@ async fn cancel_suppresses_tick_due_at_the_same_instant() {
             .expect("timer is set");
     })
     .await;
+
     sleep(secs(2)).await;
     assert_eq!(harness.take_log(), ["a 4"]);
+
     sleep(secs(5)).await;
     assert_eq!(
         harness.take_log(),
@@ -126,10 +136,12 @@ async fn cancel_suppresses_tick_that_came_due_during_the_handler() {
                 tokio::time::sleep(secs(3)).await;
                 ctx.cancel_timer("t");
                 ctx.cancel_timer("u");
+
                 Ok(())
             })
         }),
     );
+
     harness.tell("a", Command::Log(3));
     sleep(secs(10)).await;
     assert_eq!(harness.take_log(), ["a 3"]);
@@ -149,9 +161,11 @@ async fn interval_keeps_its_schedule_and_coalesces_missed_ticks() {
             .expect("timer is set");
     })
     .await;
+
     sleep(ms(2_500)).await;
     harness.tell("a", Command::Work(ms(3_250)));
     sleep(secs(5)).await;
+
     let mut lines = harness.take_log();
     lines.retain(|line| line.starts_with("at"));
     assert_eq!(
@@ -168,6 +182,7 @@ async fn ticks_precede_queued_messages_and_use_no_mailbox_slot() {
         .spawn("a", harness.factory(&spec("a")))
         .mailbox(|m| m.capacity(2));
     let a = a.await.expect("actor starts");
+
     let busy = exec(|ctx| {
         Box::pin(async move {
             ctx.set_timer("t", secs(1), Command::Log(1))?;
@@ -177,6 +192,7 @@ async fn ticks_precede_queued_messages_and_use_no_mailbox_slot() {
     });
     a.tell(busy).await.expect("tell succeeds");
     sleep(ms(1)).await;
+
     a.try_tell(Command::Log(2)).expect("tell succeeds");
     a.try_tell(Command::Log(3)).expect("tell succeeds");
     sleep(secs(3)).await;
@@ -197,12 +213,15 @@ async fn shortest_interval_coalesces_ticks_missed_in_long_handler() {
             Ok(())
         })
     });
+
     harness.tell("a", busy);
     harness.tell("a", Command::Log(2));
     sleep(ms(5_001)).await;
     assert_eq!(harness.take_matching(&["a 1", "a 2"])[..2], ["a 1", "a 2"]);
+
     sleep(ms(10)).await;
     assert_eq!(harness.instance("a").await, 1);
+
     let ticks = harness.count("a 1");
     assert!(
         (5..=12).contains(&ticks),
@@ -225,6 +244,7 @@ async fn zero_delay_timer_does_not_starve_other_work() {
             Box::pin(async { Ok(()) })
         })
     }
+
     let ticks = Arc::new(AtomicU32::new(0));
     let first = reschedule(&ticks);
     with_context(&harness, |ctx| {
@@ -234,6 +254,7 @@ async fn zero_delay_timer_does_not_starve_other_work() {
     .await;
     sleep(secs(1)).await;
     assert_eq!(harness.instance("a").await, 1);
+
     let ticks = ticks.load(Ordering::Relaxed);
     assert!(
         (100..=1_001).contains(&ticks),
@@ -252,6 +273,7 @@ async fn timers_are_cancelled_with_their_instance() {
                 .expect("timer is set");
         })
         .await;
+
         harness.tell("a", command);
         sleep(secs(5)).await;
         assert_eq!(harness.take_matching(&["a 1", "a 2"]), [""; 0]);
@@ -271,6 +293,7 @@ async fn due_tick_is_discarded_with_its_instance() {
             })
         }),
     );
+
     sleep(secs(5)).await;
     assert_eq!(harness.instance("a").await, 2);
     assert_eq!(harness.count("a 1"), 0);
@@ -291,6 +314,7 @@ async fn timers_fire_while_stopping_actor_drains() {
     .await;
     harness.tell("a", Command::Work(ms(50)));
     harness.tell("a", Command::Log(2));
+
     let a = harness.actor("a");
     a.stop();
     a.terminated().await;
@@ -303,19 +327,24 @@ async fn zero_period_and_too_many_timers_are_errors() {
     with_context(&harness, |ctx| {
         let zero = ctx.set_interval("t", Duration::ZERO, || Command::Log(1));
         assert_eq!(zero, Err(TimerError::ZeroPeriod));
+
         for key in 0..1_024u64 {
             ctx.set_timer(key, Duration::MAX, Command::Log(1))
                 .expect("timer is set");
         }
+
         let excess = ctx.set_timer("t", secs(1), Command::Log(1));
         assert_eq!(excess, Err(TimerError::TooMany));
+
         ctx.set_timer(0u64, secs(1), Command::Log(7))
             .expect("replacing a timer is allowed at the limit");
         assert!(ctx.cancel_timer(1u64));
+
         ctx.set_timer("t", secs(2), Command::Log(8))
             .expect("cancelling freed a timer slot");
     })
     .await;
+
     sleep(secs(10)).await;
     assert_eq!(harness.take_matching(&["a 7", "a 8"]), ["a 7", "a 8"]);
     assert_eq!(harness.instance("a").await, 1);

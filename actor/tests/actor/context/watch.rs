@@ -36,6 +36,7 @@ async fn termination_is_signalled_exactly_once() {
     watch(&watcher, &a).await;
     sleep(secs(1)).await;
     assert_eq!(harness.count(TERMINATED_LINE), 0);
+
     a.stop();
     a.kill();
     sleep(secs(60)).await;
@@ -53,11 +54,13 @@ async fn each_watch_of_terminated_actor_signals_immediately() {
     let (watcher, a) = spawn_pair(&system, &harness).await;
     a.stop();
     a.terminated().await;
+
     for times in 1..=3 {
         watch(&watcher, &a).await;
         sleep(ms(1)).await;
         assert_eq!(harness.count(TERMINATED_LINE), times);
     }
+
     system.shutdown().await.expect("clean shutdown");
     drop(watcher);
 }
@@ -70,6 +73,7 @@ async fn watch_does_not_apply_to_later_actor_with_same_name() {
     watch(&watcher, &a).await;
     a.stop();
     a.terminated().await;
+
     let second = harness.spawn(&system, &spec("a")).await;
     sleep(ms(1)).await;
     second.stop();
@@ -85,6 +89,7 @@ async fn unwatch_cancels_only_that_watch() {
     let other = harness.spawn(&system, &spec("other")).await;
     watch(&watcher, &a).await;
     watch(&watcher, &other).await;
+
     let unwatched = a.clone();
     harness.tell(
         "watcher",
@@ -94,6 +99,7 @@ async fn unwatch_cancels_only_that_watch() {
             Box::pin(async { Ok(()) })
         }),
     );
+
     harness.instance("watcher").await;
     a.stop();
     other.stop();
@@ -120,6 +126,7 @@ async fn watch_with_delivers_the_latest_custom_message() {
             Box::pin(async { Ok(()) })
         }),
     );
+
     harness.instance("watcher").await;
     a.kill();
     sleep(secs(1)).await;
@@ -143,6 +150,7 @@ async fn watch_through_dropped_adapter_is_removed_when_watcher_stops() {
             Box::pin(async { Ok(()) })
         }),
     );
+
     let adapter = adapters.recv().await.expect("adapter was sent");
     let held = Arc::new(());
     let held_clone = Arc::clone(&held);
@@ -154,11 +162,14 @@ async fn watch_through_dropped_adapter_is_removed_when_watcher_stops() {
                 Box::pin(async { Ok(()) })
             });
             ctx.watch_with(&adapter, message);
+
             Box::pin(async { Ok(()) })
         }),
     );
+
     harness.instance("watcher").await;
     assert_eq!(Arc::strong_count(&held), 2);
+
     watcher.stop();
     watcher.terminated().await;
     assert_eq!(
@@ -174,28 +185,34 @@ async fn thousands_of_watched_actors_signal_once_each() {
     let system = System::new("watch");
     let harness = Harness::default();
     let watcher = harness.spawn(&system, &spec("watcher")).await;
+
     let mut targets = Vec::new();
     for number in 0..2_000 {
         let spawn = system.spawn(format!("a{number}"), harness.factory(&spec("a")));
         targets.push(spawn.await.expect("name is unused"));
     }
+
     let watched = targets.clone();
     let command = exec(move |ctx| {
         // Watch each target twice. The second watch replaces the first.
         for target in watched.iter().chain(&watched) {
             ctx.watch(target);
         }
+
         watched[0].stop();
         ctx.unwatch(&watched[1]);
         Box::pin(async { Ok(()) })
     });
+
     watcher.tell(command).await.expect("tell succeeds");
     harness.instance("watcher").await;
     targets.iter().for_each(|target| target.stop());
     sleep(secs(1)).await;
+
     let mut lines = harness.take_log();
     lines.retain(|line| line.starts_with("watcher observes"));
     assert_eq!(lines.len(), 1_999);
+
     lines.sort();
     lines.dedup();
     assert_eq!(lines.len(), 1_999, "each target should be signaled once");
@@ -207,11 +224,13 @@ async fn watch_survives_restarts_of_watcher_and_target() {
     let harness = Harness::default();
     let (watcher, a) = spawn_pair(&system, &harness).await;
     watch(&watcher, &a).await;
+
     for _ in 0..2 {
         a.tell(Command::Panic).await.expect("tell succeeds");
         watcher.tell(Command::Fail).await.expect("tell succeeds");
         sleep(secs(40)).await;
     }
+
     assert_eq!(
         (
             harness.instance("watcher").await,
@@ -224,6 +243,7 @@ async fn watch_survives_restarts_of_watcher_and_target() {
         0,
         "a restart should not signal"
     );
+
     a.stop();
     sleep(secs(1)).await;
     assert_eq!(harness.count(TERMINATED_LINE), 1);
@@ -240,6 +260,7 @@ async fn termination_during_watcher_backoff_reaches_next_instance() {
     a.stop();
     a.terminated().await;
     assert_eq!(harness.count(TERMINATED_LINE), 0);
+
     sleep(secs(1)).await;
     assert_eq!(harness.instance("watcher").await, 2);
     assert_eq!(harness.count(TERMINATED_LINE), 1);
@@ -257,6 +278,7 @@ async fn stopped_watcher_releases_its_watch_messages() {
         let _held = held;
         Box::pin(async { Ok(()) })
     });
+
     harness.tell(
         "watcher",
         exec(move |ctx| {
@@ -264,12 +286,14 @@ async fn stopped_watcher_releases_its_watch_messages() {
             Box::pin(async { Ok(()) })
         }),
     );
+
     harness.instance("watcher").await;
     assert_eq!(
         Arc::strong_count(&alive),
         2,
         "the watch should hold its message"
     );
+
     watcher.stop();
     watcher.terminated().await;
     assert_eq!(
@@ -277,6 +301,7 @@ async fn stopped_watcher_releases_its_watch_messages() {
         1,
         "the message should be released"
     );
+
     a.stop();
     a.terminated().await;
 }
@@ -316,6 +341,7 @@ async fn rewatch_before_pending_signal_does_not_duplicate_it() {
         .tell(Command::Work(secs(1)))
         .await
         .expect("tell succeeds");
+
     let other = a.clone();
     let rewatch = exec(move |ctx| {
         ctx.watch(&other);

@@ -31,11 +31,13 @@ impl Actor for Worker {
                 .await
                 .map_err(|error| Failure::message(error.to_string()))?;
         }
+
         match self.number % 3 {
             0 => ctx.stop(),
             1 => return Err(Failure::message("done")),
             _ => panic!("done"),
         }
+
         Ok(())
     }
 }
@@ -56,6 +58,7 @@ impl Collector {
             self.violations
                 .push(format!("{number} terminated after {received} results"));
         }
+
         self.terminated += 1;
         if self.terminated == WORKERS
             && let Some(reply) = self.pending_reply.take()
@@ -89,6 +92,7 @@ impl Actor for Collector {
             CollectorMsg::Terminated(number) => self.record_termination(number),
             CollectorMsg::GetViolations(reply) => self.pending_reply = Some(reply),
         }
+
         Ok(())
     }
 
@@ -123,6 +127,7 @@ async fn run(kind: MailboxKind) {
         })
         .await
         .expect("actor starts");
+
     let report = {
         let collector = collector.clone();
         tokio::spawn(async move {
@@ -130,6 +135,7 @@ async fn run(kind: MailboxKind) {
             ask.timeout(std::time::Duration::from_secs(60)).await
         })
     };
+
     for number in 0..WORKERS {
         let collector = collector.clone();
         let factory = {
@@ -139,6 +145,7 @@ async fn run(kind: MailboxKind) {
                 collector: collector.clone(),
             }
         };
+
         let worker = system
             .spawn(format!("w{number}"), factory)
             .restart(RestartType::Temporary);
@@ -148,11 +155,13 @@ async fn run(kind: MailboxKind) {
             .await
             .expect("tell succeeds");
     }
+
     let violations = report
         .await
         .expect("no panic")
         .expect("all workers terminate");
     assert_eq!(violations, [""; 0], "{kind:?}");
+
     system.shutdown().await.expect("clean shutdown");
 }
 

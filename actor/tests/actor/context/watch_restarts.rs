@@ -48,6 +48,7 @@ async fn new_instance_is_not_told_of_the_old_descendants() {
             Box::pin(async { Ok(()) })
         })
     };
+
     let endings: [fn() -> Command; 3] = [|| Command::Fail, || Command::Panic, passivate];
     for end_instance in endings {
         for watch in WATCHES {
@@ -58,6 +59,7 @@ async fn new_instance_is_not_told_of_the_old_descendants() {
                 sleep(secs(1)).await;
                 assert_eq!(harness.instance("boss").await, 2);
                 assert_eq!(notifications(&harness), 0, "{target}");
+
                 // Watches of the new instance work as usual.
                 run(&harness, "boss", watch, target).await;
                 harness.actor(target).stop();
@@ -76,10 +78,12 @@ async fn restart_discards_the_queued_signal_of_a_child() {
             run(&harness, "boss", watch, "child").await;
             let child = harness.actor("child");
             harness.tell("boss", Command::Work(secs(1)));
+
             if unwatches {
                 let unwatch: Watch = |ctx, target| ctx.unwatch(target);
                 harness.tell("boss", command(unwatch, child.clone()));
             }
+
             harness.tell("boss", Command::Fail);
             child.stop();
             sleep(secs(2)).await;
@@ -104,6 +108,7 @@ async fn restart_discards_the_signals_of_many_children_that_are_gone() {
             Err(Failure::message("injected failure"))
         })
     });
+
     harness.tell("boss", churn);
     sleep(secs(1)).await;
     assert_eq!(harness.instance("boss").await, 2);
@@ -123,6 +128,7 @@ async fn group_restart_hides_only_the_actors_that_it_terminates() {
         for watch in WATCHES {
             let system = System::new("watch");
             let harness = Harness::default();
+
             let parent = spec("boss")
                 .strategy(rest_for_one())
                 .child(spec("a").child(spec("a's child")))
@@ -131,8 +137,10 @@ async fn group_restart_hides_only_the_actors_that_it_terminates() {
                 .child(spec("c"));
             harness.spawn(&system, &parent).await;
             run(&harness, "c", watch, target).await;
+
             let target_ref = harness.actor(target);
             harness.tell("b", Command::Fail);
+
             // During the backoff.
             sleep(ms(5)).await;
             target_ref.stop();

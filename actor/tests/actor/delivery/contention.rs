@@ -49,6 +49,7 @@ async fn flood(overflow: Overflow) -> FloodReport {
         handled: Arc::clone(&count),
         last: [None; SENDERS as usize],
     };
+
     let actor = system.spawn("counter", factory);
     let actor = actor.mailbox(move |m| m.capacity(4).overflow(overflow));
     let actor = actor.await.expect("actor starts");
@@ -66,17 +67,21 @@ async fn flood(overflow: Overflow) -> FloodReport {
                     };
                     refused += u64::from(!sent);
                 }
+
                 refused
             })
         })
         .collect();
+
     let mut refused = 0;
     for sender in senders {
         refused += sender.await.expect("no sender panics");
     }
+
     actor.stop();
     let reason = actor.terminated().await;
     assert!(matches!(reason, StopReason::Stopped), "{reason}");
+
     FloodReport {
         handled: handled.load(Ordering::Relaxed),
         refused,

@@ -20,6 +20,7 @@ async fn spawn_busy() -> (System, Harness, ActorRef<Msg>, DeadLetters) {
         let blocking_ask = actor_clone.ask(|reply| Msg::Block(0, HandlerAction::Reply, reply));
         blocking_ask.timeout(Duration::from_secs(100)).await
     });
+
     settle().await;
     (system, harness, actor, dead_letters)
 }
@@ -34,9 +35,11 @@ async fn ask_that_expires_while_queued_is_never_handled() {
         .unwrap_err();
     assert!(matches!(error, AskError::Expired), "{error:?}");
     assert_eq!(error.outcome(), Outcome::Refused);
+
     harness.release();
     settle().await;
     assert_eq!(harness.handled(), [0]);
+
     let dead_letter = dead_letters.try_recv().unwrap();
     assert!(matches!(dead_letter.reason, DeadLetterReason::Expired));
     assert_eq!(dead_letter.variant, "Get");
@@ -55,8 +58,10 @@ async fn ask_after_task_deadline_is_not_sent() {
         tokio::time::sleep(Duration::from_millis(50)).await;
         actor.ask(|reply| Msg::Get(2, reply)).await.unwrap_err()
     });
+
     let error = late.await;
     assert!(matches!(error, AskError::Expired), "{error:?}");
+
     settle().await;
     assert_eq!(harness.handled(), [1]);
     assert_eq!(
@@ -71,6 +76,7 @@ async fn ask_that_times_out_in_handler_has_unknown_outcome() {
     let (_system, harness, actor, _) = spawn_busy().await;
     harness.release();
     settle().await;
+
     let error = actor
         .ask(|reply| Msg::Block(1, HandlerAction::Reply, reply))
         .timeout(Duration::from_millis(50))
@@ -78,6 +84,7 @@ async fn ask_that_times_out_in_handler_has_unknown_outcome() {
         .unwrap_err();
     assert!(matches!(error, AskError::Timeout), "{error:?}");
     assert_eq!(error.outcome(), Outcome::Unknown);
+
     harness.release();
     settle().await;
     assert_eq!(harness.handled(), [0, 1], "a started handler should finish");
@@ -110,6 +117,7 @@ async fn tell_that_expires_while_queued_is_dropped_and_counted() {
         [0, 2],
         "a tell without a deadline should not expire"
     );
+
     let dead_letter = dead_letters.try_recv().unwrap();
     assert!(matches!(dead_letter.reason, DeadLetterReason::Expired));
     assert!(matches!(dead_letter.take_message(), Some(Msg::Record(1))));

@@ -66,6 +66,7 @@ impl Actor for Handler {
             }
             Msg::PanicOnDrop(_) | Msg::SendOnDrop(_) | Msg::PanicInDescribe(_) => {}
         }
+
         Ok(())
     }
 
@@ -119,13 +120,16 @@ async fn message_drop_panics_do_not_prevent_termination() {
         async move { actor.ask(|reply| Msg::Hang(PanicOnDrop(true), reply)).await }
     });
     settle().await;
+
     for _ in 0..3 {
         actor.try_tell(Msg::PanicOnDrop(PanicOnDrop(true))).unwrap();
     }
+
     actor.kill();
     assert!(matches!(actor.terminated().await, StopReason::Killed));
     assert!(response.await.unwrap().is_err());
     assert_eq!(system.dead_letter_counts().stopped, 3);
+
     system.shutdown().await.unwrap();
 }
 
@@ -138,11 +142,13 @@ async fn watch_message_drop_panic_does_not_prevent_termination() {
     watcher.try_tell(Msg::Watch(third)).unwrap();
     settle().await;
     watcher.stop();
+
     let terminated = tokio::time::timeout(Duration::from_secs(60), watcher.terminated()).await;
     assert!(
         matches!(terminated, Ok(StopReason::Stopped)),
         "{terminated:?}"
     );
+
     system.shutdown().await.unwrap();
 }
 
@@ -152,6 +158,7 @@ async fn watch_message_queued_for_killed_watcher_is_dropped_safely() {
     let other = system.spawn("other", || Handler).await.unwrap();
     watcher.try_tell(Msg::Watch(other.clone())).unwrap();
     settle().await;
+
     let watcher_clone = watcher.clone();
     let blocking_ask = tokio::spawn(async move {
         watcher_clone
@@ -161,6 +168,7 @@ async fn watch_message_queued_for_killed_watcher_is_dropped_safely() {
     settle().await;
     other.kill();
     settle().await;
+
     watcher.kill();
     let terminated = tokio::time::timeout(Duration::from_secs(60), watcher.terminated()).await;
     assert!(
@@ -179,6 +187,7 @@ async fn watch_message_queued_for_killed_watcher_is_dropped_safely() {
 async fn message_drop_may_send_to_same_mailbox_without_deadlock() {
     let (system, actor) = setup(2).await;
     let dead_letters = system.dead_letters(1);
+
     let accepted = Arc::new(AtomicU64::new(0));
     let send_one = || {
         accepted.fetch_add(1, Relaxed);
@@ -187,6 +196,7 @@ async fn message_drop_may_send_to_same_mailbox_without_deadlock() {
     };
     (0..4).for_each(|_| send_one());
     settle().await;
+
     let handled = system.inspect().find("/user/actor").unwrap().handled;
     let displaced = system.dead_letter_counts().displaced;
     assert!(handled > 0 && displaced > 0, "{handled}, {displaced}");
@@ -195,12 +205,14 @@ async fn message_drop_may_send_to_same_mailbox_without_deadlock() {
     (0..4).for_each(|_| send_one());
     actor.kill();
     assert!(matches!(actor.terminated().await, StopReason::Killed));
+
     let lost = system.dead_letter_counts().total();
     assert_eq!(
         handled + lost,
         accepted.load(Relaxed),
         "each message counts once"
     );
+
     drop(dead_letters);
     drop(actor.try_tell(Msg::SendOnDrop(SendOnDrop(actor.clone(), accepted))));
 }
@@ -245,6 +257,7 @@ impl Actor for PanicsWithPayload {
 async fn panic_payload_that_panics_on_drop_is_an_ordinary_failure() {
     let system = System::new("throws");
     let stops = Arc::default();
+
     let stops_clone = Arc::clone(&stops);
     let actor = system.spawn("actor", move || PanicsWithPayload(Arc::clone(&stops_clone)));
     let actor = actor.await.unwrap();
@@ -255,12 +268,14 @@ async fn panic_payload_that_panics_on_drop_is_an_ordinary_failure() {
         assert!(failure.is_panic());
         assert!(failure.to_string().contains("not a string"), "{failure}");
     }
+
     // Wait for the restart.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(
         stops.lock().unwrap().is_empty(),
         "`stopped` should not run after a panic"
     );
+
     actor.stop();
     actor.terminated().await;
     assert_eq!(stops.lock().unwrap().len(), 1);

@@ -19,40 +19,49 @@ async fn stop_or_kill_during_backoff_dead_letters_queued_messages() {
         let strategy = Strategy::one_for_one().backoff(backoff);
         let system = System::builder("waiting").supervision(strategy).build();
         let mut dead_letters = system.dead_letters(10);
+
         let harness = Harness::new();
         let actor = system.spawn("actor", harness.factory()).await.unwrap();
         for message in [Msg::Fail, Msg::Record(1), Msg::Record(2)] {
             actor.try_tell(message).unwrap();
         }
+
         let response = spawn_ask(&actor, |reply| Msg::Get(3, reply));
         settle().await;
         assert!(
             !response.is_finished(),
             "the ask should wait for the restart"
         );
+
         let start = Instant::now();
         if kill {
             actor.kill()
         } else {
             actor.stop()
         }
+
         let later = actor.try_tell(Msg::Record(4));
         assert!(matches!(later, Err(TrySendError::Stopped(Msg::Record(4)))));
+
         let (result, finished_at) = response.await.unwrap();
         assert!(matches!(result, Err(AskError::Stopped)), "{result:?}");
         assert!(
             finished_at - start < Duration::from_millis(5),
             "should fail at once"
         );
+
         let reason = actor.terminated().await;
         assert_eq!(matches!(reason, StopReason::Killed), kill, "{reason}");
+
         let dead_letter = dead_letters.try_recv().unwrap();
         assert!(matches!(dead_letter.reason, DeadLetterReason::Failed(_)));
+
         for number in 1..4 {
             let dead_letter = dead_letters.try_recv().unwrap();
             assert!(matches!(dead_letter.reason, DeadLetterReason::Stopped));
             assert_eq!(dead_letter.take_message::<Msg>().unwrap().number(), number);
         }
+
         assert!(dead_letters.try_recv().is_none());
         assert!(harness.handled().is_empty());
     }

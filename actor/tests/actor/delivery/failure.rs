@@ -17,12 +17,14 @@ fn assert_current_message_failed(report: &Report) {
     let DeadLetterReason::Failed(failure) = report.current_dead_letter() else {
         panic!("{:?}", report.dead_letters)
     };
+
     assert_eq!(failure.to_string(), "failed after release");
     assert!(!report.handled.contains(&0));
 
     let Err(error @ AskError::Failed(failure)) = &report.current_ask else {
         panic!("{:?}", report.current_ask)
     };
+
     assert_eq!(failure.to_string(), "failed after release");
     assert_eq!(error.outcome(), Outcome::Unknown);
 }
@@ -47,9 +49,11 @@ fn assert_mailbox_kept(report: &Report) {
 pub(crate) fn assert_mailbox_dropped(report: &Report) {
     assert_eq!(report.stopped_dead_letters(), [1, 2, 3, 4]);
     assert_eq!(report.handled, [0; 0]);
+
     for result in &report.queued_asks {
         assert!(matches!(result, Err(AskError::Stopped)), "{result:?}");
     }
+
     let elapsed = report.asks_elapsed;
     assert!(elapsed.as_millis() <= 1, "{elapsed:?}");
     assert_eq!(report.late_tell, Err("stopped, message returned"));

@@ -21,6 +21,7 @@ struct FullMailbox {
 async fn full_mailbox(overflow: Overflow) -> FullMailbox {
     let system = System::new("overflow");
     let dead_letters = system.dead_letters(10);
+
     let harness = Harness::new();
     let actor = system
         .spawn("full", harness.factory())
@@ -30,9 +31,11 @@ async fn full_mailbox(overflow: Overflow) -> FullMailbox {
     drop(spawn_ask(&actor, |reply| {
         Msg::Block(0, HandlerAction::Reply, reply)
     }));
+
     settle().await;
     let queued = spawn_ask(&actor, |reply| Msg::Get(1, reply));
     settle().await;
+
     FullMailbox {
         system,
         harness,
@@ -74,6 +77,7 @@ async fn waiting_tell_and_ask_proceed_when_capacity_frees_up() {
     let asker = full.actor.clone();
     let sent = tokio::spawn(async move { actor.tell(Msg::Record(2)).await.is_ok() });
     settle().await;
+
     let response = tokio::spawn(async move { asker.ask(|reply| Msg::Get(3, reply)).await });
     settle().await;
     assert_eq!(full.drain().await, [0, 1, 2, 3]);
@@ -103,8 +107,10 @@ async fn reject_returns_full_immediately_for_tell_and_ask() {
     let start = tokio::time::Instant::now();
     let sent = full.actor.tell(Msg::Record(2)).await;
     assert!(matches!(sent, Err(SendError::Full(Msg::Record(2)))));
+
     let sent = full.actor.try_tell(Msg::Record(2));
     assert!(matches!(sent, Err(TrySendError::Full(Msg::Record(2)))));
+
     let response = full.actor.ask(|reply| Msg::Get(2, reply)).await;
     assert!(matches!(response, Err(AskError::Full)));
     assert!(start.elapsed().is_zero());
@@ -117,14 +123,17 @@ async fn drop_newest_drops_the_new_tell_or_ask() {
     let mut full = full_mailbox(Overflow::DropNewest).await;
     assert!(full.actor.tell(Msg::Record(2)).await.is_ok());
     assert!(full.actor.try_tell(Msg::Record(3)).is_ok());
+
     let response = full.actor.ask(|reply| Msg::Get(4, reply)).await;
     assert!(matches!(response, Err(AskError::Full)), "{response:?}");
     assert_eq!(full.drain().await, [0, 1]);
+
     for number in [2, 3, 4] {
         let dead_letter = full.dead_letters.try_recv().unwrap();
         assert!(matches!(dead_letter.reason, DeadLetterReason::Overflow));
         assert_eq!(dead_letter.take_message::<Msg>().unwrap().number(), number);
     }
+
     assert_eq!(full.system.dead_letter_counts().overflow, 3);
 }
 
@@ -132,14 +141,17 @@ async fn drop_newest_drops_the_new_tell_or_ask() {
 async fn drop_oldest_fails_the_displaced_ask() {
     let mut full = full_mailbox(Overflow::DropOldest).await;
     assert!(full.actor.tell(Msg::Record(2)).await.is_ok());
+
     let displaced = full.queued.await.unwrap().0;
     assert!(
         matches!(displaced, Err(AskError::Displaced)),
         "{displaced:?}"
     );
+
     let dead_letter = full.dead_letters.try_recv().unwrap();
     assert!(matches!(dead_letter.reason, DeadLetterReason::Displaced));
     assert_eq!(dead_letter.variant, "Get");
+
     full.harness.release();
     settle().await;
     assert_eq!(full.harness.handled(), [0, 2]);
@@ -167,12 +179,15 @@ async fn coalesced_ask_is_displaced() {
     drop(spawn_ask(&actor, |reply| {
         Msg::Block(0, HandlerAction::Reply, reply)
     }));
+
     settle().await;
     let first = spawn_ask(&actor, |reply| Msg::Get(1, reply));
     settle().await;
+
     let second = spawn_ask(&actor, |reply| Msg::Get(2, reply));
     settle().await;
     assert!(matches!(first.await.unwrap().0, Err(AskError::Displaced)));
+
     harness.release();
     assert!(matches!(second.await.unwrap().0, Ok(2)));
     assert_eq!(system.dead_letter_counts().displaced, 1);

@@ -36,15 +36,18 @@ async fn policy_panic_returns_policy_error_for_tell_and_ask() {
             matches!(sent, Err(SendError::Unprocessable(Msg::Record(POISON)))),
             "{name}"
         );
+
         let sent = actor.try_tell(Msg::Record(POISON));
         assert!(
             matches!(sent, Err(TrySendError::Unprocessable(Msg::Record(POISON)))),
             "{name}"
         );
+
         let response = actor.ask(|reply| Msg::Get(POISON, reply)).await;
         let Err(error @ AskError::Unprocessable) = response else {
             panic!("{name}: {response:?}")
         };
+
         assert_eq!(error.outcome(), Outcome::Refused);
         assert!(
             matches!(actor.ask(|reply| Msg::Get(1, reply)).await, Ok(1)),
@@ -72,12 +75,14 @@ async fn policy_panic_returns_waiting_message_and_frees_the_slot() {
         drop(spawn_ask(&actor, |reply| {
             Msg::Block(0, HandlerAction::Reply, reply)
         }));
+
         settle().await;
         actor.try_tell(Msg::Record(1)).unwrap();
         let bad = actor.clone();
         let good = actor.clone();
         let bad = tokio::spawn(async move { bad.tell(Msg::Record(POISON)).await });
         settle().await;
+
         let good = tokio::spawn(async move { good.tell(Msg::Record(2)).await });
         settle().await;
         harness.release();
@@ -86,6 +91,7 @@ async fn policy_panic_returns_waiting_message_and_frees_the_slot() {
             "{name}"
         );
         assert!(good.await.unwrap().is_ok(), "{name}");
+
         settle().await;
         assert_eq!(harness.handled(), [0, 1, 2], "{name}");
     }
@@ -98,6 +104,7 @@ async fn panic_in_mailbox_config_fails_the_spawn() {
     let spawn = system.spawn("actor", harness.factory());
     let refused = spawn.mailbox(|_| panic!("injected config panic")).await;
     assert!(matches!(refused, Err(SpawnError::Failed(_))), "{refused:?}");
+
     let spawned = system.spawn("actor", harness.factory()).await;
     assert!(spawned.is_ok(), "the name should have been released");
 }

@@ -102,6 +102,7 @@ impl Actor for Recorder {
                     ctx.stop();
                     tokio::task::yield_now().await;
                 }
+
                 match action {
                     HandlerAction::Reply | HandlerAction::Finish => {
                         self.harness.record(number);
@@ -115,6 +116,7 @@ impl Actor for Recorder {
             }
             Msg::Fail => return Err(Failure::message("failed")),
         }
+
         Ok(())
     }
 

@@ -22,6 +22,7 @@ impl Actor for FlakyStarter {
         if (1..=self.failed_starts).contains(&before) {
             return Err(Failure::message("injected start failure"));
         }
+
         self.is_up = true;
         Ok(())
     }
@@ -64,6 +65,7 @@ async fn instance_that_failed_to_start_is_not_resumed() {
     let (_, factory) = flaky_factory(1);
     let actor = system.spawn("actor", factory).await.unwrap();
     actor.try_tell(None).unwrap();
+
     let is_up = actor.ask(Some).await;
     assert!(matches!(is_up, Ok(true)), "{is_up:?}");
 }
@@ -75,6 +77,7 @@ async fn repeated_start_failures_exhaust_restart_intensity() {
     let (starts, factory) = flaky_factory(u32::MAX);
     let actor = system.spawn("actor", factory).await.unwrap();
     actor.try_tell(None).unwrap();
+
     let terminated = tokio::time::timeout(Duration::from_secs(100), actor.terminated()).await;
     assert!(
         terminated.is_ok(),

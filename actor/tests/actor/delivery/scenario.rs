@@ -57,6 +57,7 @@ impl Report {
             .next()
             .expect("the current message is a dead letter");
         assert!(matching.next().is_none(), "expected a single dead letter");
+
         &dead_letter.reason
     }
 
@@ -121,8 +122,10 @@ pub(crate) async fn run_scenario(scenario: Scenario) -> Report {
         Scenario::HandlerEnds(action, _) | Scenario::Stop(Some(action)) => action,
         _ => HandlerAction::Reply,
     };
+
     let current = spawn_ask(&actor, move |reply| Msg::Block(0, action, reply));
     settle().await;
+
     let mut queued_asks = Vec::new();
     for (tell, number) in TELLS.into_iter().zip(ASKS) {
         actor.try_tell(Msg::Record(tell)).unwrap();
@@ -133,12 +136,14 @@ pub(crate) async fn run_scenario(scenario: Scenario) -> Report {
     let start = Instant::now();
     trigger(scenario, &harness, &actor, &sibling).await;
     settle().await;
+
     let late_tell = actor
         .try_tell(Msg::Record(LATE_TELL))
         .map_err(|error| match error {
             TrySendError::Stopped(Msg::Record(LATE_TELL)) => "stopped, message returned",
             _ => "unexpected error",
         });
+
     let (current_ask, _) = current.await.unwrap();
     let mut report = Report {
         handled: Vec::new(),
@@ -148,11 +153,13 @@ pub(crate) async fn run_scenario(scenario: Scenario) -> Report {
         late_tell,
         dead_letters: Vec::new(),
     };
+
     for ask in queued_asks {
         let (result, finished_at) = ask.await.unwrap();
         report.queued_asks.push(result);
         report.asks_elapsed = finished_at - start;
     }
+
     tokio::time::sleep(Duration::from_secs(10)).await;
     report.handled = harness.handled();
     report.dead_letters = std::iter::from_fn(|| dead_letters.try_recv()).collect();
@@ -182,9 +189,11 @@ async fn trigger(
             false
         }
     };
+
     if !matches!(scenario, Scenario::HandlerEnds(..)) {
         settle().await;
     }
+
     if within_grace {
         harness.release();
     }

@@ -22,6 +22,7 @@ async fn stop_handles_queued_messages_and_refuses_later_ones() {
         let report = run_scenario(scenario).await;
         assert_eq!(report.handled.first(), Some(&0));
         assert!(matches!(report.current_ask, Ok(0)), "{report:?}");
+
         report.assert_handled(TELLS);
         assert_asks_answered(&report);
         assert!(report.dead_letters.is_empty(), "{:?}", report.dead_letters);
@@ -42,9 +43,11 @@ async fn kill_loses_all_messages() {
     let report = run_scenario(Scenario::Kill).await;
     let reason = report.current_dead_letter();
     assert!(matches!(reason, DeadLetterReason::Killed), "{reason:?}");
+
     let Err(error @ AskError::Killed) = &report.current_ask else {
         panic!("{:?}", report.current_ask)
     };
+
     assert_eq!(error.outcome(), Outcome::Unknown);
     assert_mailbox_dropped(&report);
 }
@@ -111,10 +114,12 @@ async fn killed_parent_fails_queued_asks_before_children_terminate() {
         Msg::Block(0, HandlerAction::Reply, reply)
     }));
     settle().await;
+
     let queued = spawn_ask(&parent, |reply| Msg::Get(1, reply));
     settle().await;
     let start = Instant::now();
     parent.kill();
+
     let (result, finished_at) = queued.await.unwrap();
     assert!(matches!(result, Err(AskError::Stopped)), "{result:?}");
     assert!(
@@ -131,6 +136,7 @@ async fn failed_parent_fails_queued_asks_before_children_terminate() {
     let system = System::builder("fail").supervision(strategy).build();
     let parent = spawn_parent(&system, Duration::from_secs(3)).await;
     parent.try_tell(Msg::Fail).unwrap();
+
     let start = Instant::now();
     let result = parent.ask(|reply| Msg::Get(1, reply)).await;
     assert!(matches!(result, Err(AskError::Stopped)), "{result:?}");
@@ -144,6 +150,7 @@ async fn parent_killed_while_children_stop_is_not_abandoned() {
     parent.stop();
     settle().await;
     parent.kill();
+
     let start = Instant::now();
     let reason = parent.terminated().await;
     assert!(matches!(reason, StopReason::Stopped), "{reason:?}");
@@ -151,6 +158,7 @@ async fn parent_killed_while_children_stop_is_not_abandoned() {
         start.elapsed() < Duration::from_secs(1),
         "the kill should propagate to the children"
     );
+
     system.shutdown().await.unwrap();
 }
 
@@ -161,15 +169,18 @@ async fn stopping_a_terminated_actor_does_not_abandon_it() {
     let actor = system.spawn("actor", harness.factory()).await.unwrap();
     actor.kill();
     actor.terminated().await;
+
     let finished = system.spawn("finished", || SelfStopper).await.unwrap();
     finished.try_tell(()).unwrap();
     finished.terminated().await;
+
     for _ in 0..2 {
         actor.stop();
         finished.stop();
         finished.kill();
         tokio::time::sleep(Duration::from_secs(60)).await;
     }
+
     system.shutdown().await.unwrap();
 }
 
@@ -195,9 +206,11 @@ async fn pending_ask_still_times_out_after_shutdown() {
     let response = spawn_holder_ask(&holder);
     settle().await;
     system.shutdown().await.unwrap();
+
     let completed = tokio::time::timeout(Duration::from_secs(100), response).await;
     let result = completed.expect("the ask completes").unwrap();
     assert!(matches!(result, Err(AskError::Timeout)), "{result:?}");
+
     drop(retained);
 }
 

@@ -55,6 +55,7 @@ impl Actor for Worker {
         self.trace.record(ctx.path(), "started");
         let period = Duration::from_millis(7 + u64::from(self.number % 5));
         ctx.set_interval("tick", period, || Msg::Tick)?;
+
         if let Some(peer) = self.peers.first() {
             ctx.watch(peer);
         }
@@ -70,6 +71,7 @@ impl Actor for Worker {
                 if let Some(peer) = self.peer(self.handled) {
                     drop(peer.try_tell(Msg::Work(self.handled)));
                 }
+
                 if let Some(peer) = self.peer(1).cloned() {
                     let number = self.number;
                     let response = async move {
@@ -93,6 +95,7 @@ impl Actor for Worker {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -117,6 +120,7 @@ fn run(seed: u8) -> Vec<String> {
         .start_paused(true)
         .build()
         .unwrap();
+
     runtime.block_on(async {
         let backoff = Duration::from_millis(1)..=Duration::from_millis(20);
         let strategy = Strategy::rest_for_one()
@@ -130,6 +134,7 @@ fn run(seed: u8) -> Vec<String> {
             start: Instant::now(),
             lines: Arc::default(),
         };
+
         let failures = Arc::<Mutex<u32>>::default();
         let mut workers = Vec::new();
         for number in 0..24 {
@@ -143,6 +148,7 @@ fn run(seed: u8) -> Vec<String> {
                 handled: 0,
                 failures: Arc::clone(&failures),
             };
+
             workers.push(
                 system
                     .spawn(format!("worker-{number}"), factory)
@@ -150,13 +156,16 @@ fn run(seed: u8) -> Vec<String> {
                     .unwrap(),
             );
         }
+
         for worker in &workers {
             worker.tell(Msg::SetPeers(workers.clone())).await.unwrap();
         }
+
         tokio::time::sleep(Duration::from_secs(1)).await;
         workers[0].kill();
         tokio::time::sleep(Duration::from_secs(1)).await;
         system.shutdown().await.unwrap();
+
         let counts = system.dead_letter_counts();
         trace.record("end", &format!("{counts:?}"));
         trace.lines.lock().unwrap().clone()
@@ -168,15 +177,18 @@ fn same_seed_gives_identical_run() {
     let first = run(1);
     let second = run(1);
     assert!(first.len() > 2_000, "{} lines", first.len());
+
     let restarts = first
         .iter()
         .filter(|line| line.ends_with("started"))
         .count();
     assert!(restarts > 100, "{restarts} starts");
+
     let first_difference = first.iter().zip(&second).position(|(a, b)| a != b);
     if let Some(index) = first_difference {
         panic!("line {index}: {:?} != {:?}", first[index], second[index]);
     }
+
     assert_eq!(first.len(), second.len());
 }
 

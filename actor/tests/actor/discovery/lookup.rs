@@ -31,6 +31,7 @@ async fn lookup_distinguishes_not_found_from_type_mismatch() {
             ..
         })
     ));
+
     recorder.stop();
     recorder.terminated().await;
     assert!(matches!(
@@ -68,6 +69,7 @@ async fn lookup_finds_nested_actor_across_restart() {
         .lookup::<RecorderMsg>("/user/parent/recorder")
         .expect("actor is found");
     assert_eq!(parent.ask(|reply| reply).await.ok(), Some(found.clone()));
+
     found.tell(RecorderMsg::Fail).await.expect("tell succeeds");
     assert_eq!(
         system.lookup("parent/recorder"),
@@ -88,6 +90,7 @@ async fn lookup_finds_nested_actor_across_restart() {
 async fn invalid_paths_are_not_found() {
     let system = System::new("lookup");
     spawn_recorder(&system, "known").await;
+
     for path in [
         "",
         "/",
@@ -101,6 +104,7 @@ async fn invalid_paths_are_not_found() {
         let found = system.lookup::<RecorderMsg>(path);
         assert_eq!(found, Err(LookupError::NotFound(path.to_owned())), "{path}");
     }
+
     system.shutdown().await.expect("no actor is abandoned");
     assert!(system.lookup::<RecorderMsg>("known").is_err());
 }

@@ -51,6 +51,7 @@ impl Actor for PanickingAdapter {
                 })?)
             }
         }
+
         Ok(())
     }
 }
@@ -93,6 +94,7 @@ async fn registration_survives_restart_and_ends_on_termination() {
         "should be idempotent"
     );
     assert_eq!(receptionist.find(&RECORDERS), [a.clone(), b.clone()]);
+
     a.tell(RecorderMsg::Number(1)).await.expect("tell succeeds");
     a.tell(RecorderMsg::Fail).await.expect("tell succeeds");
     assert_eq!(
@@ -100,9 +102,11 @@ async fn registration_survives_restart_and_ends_on_termination() {
         [0u32; 0]
     );
     assert_eq!(receptionist.find(&RECORDERS), [a.clone(), b.clone()]);
+
     a.stop();
     a.terminated().await;
     assert_eq!(receptionist.find(&RECORDERS), std::slice::from_ref(&b));
+
     receptionist.deregister(&RECORDERS, &b);
     assert_eq!(receptionist.find(&RECORDERS), []);
 }
@@ -117,6 +121,7 @@ async fn termination_in_another_system_does_not_deregister_local_actor() {
     assert_eq!(ours.id(), theirs.id(), "ids are unique only per system");
     assert!(receptionist.register(&RECORDERS, &ours));
     assert!(receptionist.register(&RECORDERS, &theirs));
+
     theirs.stop();
     theirs.terminated().await;
     assert_eq!(receptionist.find(&RECORDERS), [ours]);
@@ -142,9 +147,11 @@ async fn subscriber_receives_current_listing_and_updates() {
         Some(0),
         "the current listing should arrive first"
     );
+
     let a = spawn_recorder(&system, "a").await;
     assert!(receptionist.register(&RECORDERS, &a));
     assert_eq!(counts.recv().await, Some(1));
+
     a.kill();
     let last = tokio::time::timeout(Duration::from_secs(1), counts.recv()).await;
     assert_eq!(last, Ok(Some(0)));
@@ -189,11 +196,13 @@ async fn restarted_subscriber_receives_later_listings() {
     let subscriber = subscriber.await.expect("name is unused");
     assert!(receptionist.subscribe(&RECORDERS, &subscriber));
     assert_eq!(counts.recv().await, Some(0));
+
     for (name, count) in [("a", 1), ("b", 2), ("c", 3)] {
         let recorder = spawn_recorder(&system, name).await;
         assert!(receptionist.register(&RECORDERS, &recorder));
         assert_eq!(counts.recv().await, Some(count));
     }
+
     assert_eq!(system.dead_letter_counts().failed, 1);
 }
 
@@ -204,17 +213,21 @@ async fn terminated_subscriber_is_removed_without_leaking_tasks() {
     let (subscriber, mut counts) = spawn_subscriber(&system).await;
     assert!(receptionist.subscribe(&RECORDERS, &subscriber));
     assert_eq!(counts.recv().await, Some(0));
+
     subscriber.kill();
     subscriber.terminated().await;
+
     let tasks = || {
         tokio::runtime::Handle::current()
             .metrics()
             .num_alive_tasks()
     };
     tokio::time::sleep(Duration::from_secs(1)).await;
+
     let a = spawn_recorder(&system, "a").await;
     let before = tasks();
     assert!(receptionist.register(&RECORDERS, &a));
+
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(counts.recv().await, None, "all senders should be dropped");
     assert_eq!(tasks(), before, "the registration should add no task");
@@ -232,9 +245,11 @@ async fn listing_lost_to_adapter_panic_is_not_resent() {
         .await
         .expect("actor replies");
     assert!(receptionist.subscribe(&RECORDERS, &adapter));
+
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(system.dead_letter_counts().lost, 1);
     assert!(receptionist.register(&RECORDERS, &spawn_recorder(&system, "a").await));
+
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(system.dead_letter_counts().lost, 2);
 }
@@ -252,6 +267,7 @@ async fn slow_subscriber_gets_latest_listing_under_any_overflow_policy() {
         let (sender, mut counts) = mpsc::channel(64);
         let gate = Arc::new(Notify::new());
         let gate_clone = Arc::clone(&gate);
+
         let slow = system
             .spawn("slow", move || {
                 GatedSubscriber(sender.clone(), Arc::clone(&gate))
@@ -260,15 +276,18 @@ async fn slow_subscriber_gets_latest_listing_under_any_overflow_policy() {
         let slow = slow.await.expect("name is unused");
         assert!(receptionist.subscribe(&RECORDERS, &slow));
         assert_eq!(counts.recv().await, Some(0));
+
         for name in ["a", "b", "c", "d"] {
             assert!(receptionist.register(&RECORDERS, &spawn_recorder(&system, name).await));
             // Sleep past every timeout while one listing is queued and the next waits for capacity.
             tokio::time::sleep(Duration::from_secs(60)).await;
         }
+
         for expected in [1, 4] {
             gate_clone.notify_one();
             assert_eq!(counts.recv().await, Some(expected), "{overflow:?}");
         }
+
         assert_eq!(system.dead_letter_counts().total(), 0, "{overflow:?}");
     }
 }
@@ -286,10 +305,13 @@ async fn resubscribe_replaces_and_unsubscribe_cancels_subscription() {
             "each call should send a listing"
         );
     }
+
     let a = spawn_recorder(&system, "a").await;
     assert!(receptionist.register(&RECORDERS, &a));
+
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!((counts.try_recv(), counts.is_empty()), (Ok(1), true));
+
     receptionist.unsubscribe(&RECORDERS, &subscriber);
     receptionist.deregister(&RECORDERS, &a);
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -307,9 +329,11 @@ async fn reregistered_actor_is_deregistered_on_termination() {
             receptionist.register(&RECORDERS, &a),
             "should be idempotent"
         );
+
         receptionist.deregister(&RECORDERS, &a);
         assert_eq!(receptionist.find(&RECORDERS), []);
     }
+
     assert!(receptionist.register(&RECORDERS, &a));
     a.stop();
     a.terminated().await;
@@ -320,6 +344,7 @@ async fn reregistered_actor_is_deregistered_on_termination() {
 async fn deregister_releases_the_reference() {
     let system = System::new("names");
     let receptionist = system.receptionist();
+
     let actor = system.spawn("adapter", || PanickingAdapter).await;
     let actor = actor.expect("name is unused");
     let held = Arc::new(());
@@ -328,6 +353,7 @@ async fn deregister_releases_the_reference() {
         let adapter = adapter.await.expect("actor replies");
         assert!(receptionist.register(&RECORDERS, &adapter));
         assert!(receptionist.register(&RECORDERS, &adapter));
+
         receptionist.deregister(&RECORDERS, &adapter);
         drop(adapter);
         assert_eq!(Arc::strong_count(&held), 1);

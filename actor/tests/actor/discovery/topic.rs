@@ -38,6 +38,7 @@ async fn spawn_blocked_subscriber(
         .await
         .expect("tell succeeds");
     tokio::task::yield_now().await;
+
     slow.tell(Event::Number(0)).await.expect("one slot is free");
     slow
 }
@@ -60,6 +61,7 @@ async fn slow_subscriber_is_skipped_removed_or_awaited_per_policy() {
         let fast = system.spawn("quick", || Subscriber(Vec::new())).await;
         topic.subscribe(&slow, policy);
         topic.subscribe(&fast.expect("name is unused"), SlowSubscriber::Miss);
+
         let publish = topic.publish(Event::Number(1));
         let open = async {
             tokio::task::yield_now().await;
@@ -67,8 +69,10 @@ async fn slow_subscriber_is_skipped_removed_or_awaited_per_policy() {
         };
         let (report, ()) = tokio::join!(publish, open);
         assert_eq!(counts(report), expected, "{policy:?}");
+
         let dead_letters = system.dead_letter_counts().subscriber_full;
         assert_eq!(dead_letters, (expected.1 + expected.2) as u64, "{policy:?}");
+
         let remaining = if policy == SlowSubscriber::Remove {
             1
         } else {
@@ -89,6 +93,7 @@ async fn topic_is_shared_by_name_and_drops_terminated_subscribers() {
         .expect("topic opens")
         .subscribe(&subscriber, SlowSubscriber::Wait);
     assert_eq!(topic.subscriber_count(), 1);
+
     subscriber.stop();
     subscriber.terminated().await;
     assert_eq!(topic.subscriber_count(), 0);
@@ -138,6 +143,7 @@ async fn subscription_survives_restart_and_preserves_order() {
         .await;
     let subscriber = subscriber.expect("name is unused");
     topic.subscribe(&subscriber, SlowSubscriber::Miss);
+
     for number in 0..100 {
         if number % 30 == 10 {
             assert_eq!(counts(topic.publish(ForwarderMsg::Fail).await), (1, 0, 0));
@@ -147,9 +153,11 @@ async fn subscription_survives_restart_and_preserves_order() {
             (1, 0, 0)
         );
     }
+
     for number in 0..100 {
         assert_eq!(receiver.recv().await, Some(number));
     }
+
     assert_eq!(
         system.dead_letter_counts().total(),
         3,
@@ -165,6 +173,7 @@ async fn subscriber_killed_while_awaited_unblocks_the_publisher() {
     let gate = std::sync::Arc::default();
     let slow = spawn_blocked_subscriber(&system, &gate).await;
     topic.subscribe(&slow, SlowSubscriber::Wait);
+
     let start = tokio::time::Instant::now();
     let publish = topic.publish(Event::Number(1));
     let kill = async {
@@ -188,6 +197,7 @@ async fn wait_for_full_subscriber_is_bounded_by_send_timeout() {
     let gate = std::sync::Arc::default();
     let slow = spawn_blocked_subscriber(&system, &gate).await;
     topic.subscribe(&slow, SlowSubscriber::Wait);
+
     let start = tokio::time::Instant::now();
     assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 1, 0));
     assert_eq!(start.elapsed().as_secs(), 5);
@@ -205,6 +215,7 @@ async fn resubscribe_replaces_and_unsubscribe_cancels_subscription() {
     topic.subscribe(&slow, SlowSubscriber::Miss);
     assert_eq!(topic.subscriber_count(), 1, "expected one subscription");
     assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 1, 0));
+
     topic.unsubscribe(&slow);
     assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 0, 0));
 }
@@ -216,6 +227,7 @@ fn topics_beyond_the_limit_are_refused() {
         let topic = system.topic::<u8>(&number.to_string());
         assert!(topic.is_ok(), "topic {number} should be within the limit");
     }
+
     let excess = system.topic::<u8>("one more");
     assert!(matches!(excess, Err(TopicError::TooManyNames)));
     assert!(
@@ -233,10 +245,12 @@ async fn publisher_yields_to_subscribers() {
         &subscriber.await.expect("actor starts"),
         SlowSubscriber::Miss,
     );
+
     let mut delivered = 0;
     for number in 0..20_000 {
         delivered += topic.publish(Event::Number(number)).await.delivered;
     }
+
     assert_eq!(
         delivered, 20_000,
         "the mailbox of 1,024 should never overflow"
@@ -277,6 +291,7 @@ async fn subscribing_on_every_start_delivers_each_message_once() {
     let trader = system.spawn("trader", Trader::default).await;
     let trader = trader.expect("name is unused");
     let quotes = system.topic::<u32>("quotes").expect("topic opens");
+
     for _ in 0..1_100 {
         trader
             .tell(TraderMsg::Fail)
@@ -284,6 +299,7 @@ async fn subscribing_on_every_start_delivers_each_message_once() {
             .expect("actor is running");
         tokio::time::sleep(std::time::Duration::from_secs(60)).await;
     }
+
     assert_eq!(counts(quotes.publish(7).await), (1, 0, 0));
     assert_eq!(
         trader.ask(TraderMsg::GetTotal).await.expect("ask succeeds"),

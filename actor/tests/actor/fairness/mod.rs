@@ -41,12 +41,14 @@ impl Actor for Busy {
                 std::hint::spin_loop();
             }
         }
+
         match message {
             Msg::Noop => {}
             Msg::Resend => drop(ctx.myself().try_tell(Msg::Resend)),
             Msg::Count(reply) => reply.send(count),
             Msg::Adapt(reply) => reply.send(ctx.adapt(|()| Msg::Noop)?),
         }
+
         Ok(())
     }
 
@@ -76,16 +78,20 @@ async fn flooded_actor_does_not_starve_another_actor() {
     let system = System::new("fairness");
     let (flooded, handled) = spawn_busy(&system, "loud", Duration::ZERO).await;
     let (quiet, _) = spawn_busy(&system, "quiet", Duration::ZERO).await;
+
     for _ in 0..50_000 {
         flooded.try_tell(Msg::Noop).expect("tell succeeds");
     }
+
     for _ in 0..1_000 {
         flooded.try_tell(Msg::Resend).expect("tell succeeds");
     }
+
     for round in 1..=50 {
         let before = handled.load(Ordering::Relaxed);
         quiet.ask(Msg::Count).await.expect("actor replies");
         let delta = handled.load(Ordering::Relaxed) - before;
+
         // An ask round trip takes a few scheduler turns, and the flooded actor gets a time slice in
         // each.
         assert!(
@@ -93,10 +99,12 @@ async fn flooded_actor_does_not_starve_another_actor() {
             "round {round}: the flooded actor handled {delta} messages during one ask"
         );
     }
+
     assert!(
         handled.load(Ordering::Relaxed) > 50,
         "the flooded actor should have kept running"
     );
+
     flooded.kill();
     system.shutdown().await.expect("clean shutdown");
 }
@@ -110,6 +118,7 @@ async fn cancelled_asks_do_not_starve_a_task() {
         let polled = ask.poll(&mut std::task::Context::from_waker(Waker::noop()));
         assert!(polled.is_pending());
     }
+
     let expired = || system.dead_letter_counts().expired;
     while expired() < 50_000 {
         let before = expired();
@@ -117,6 +126,7 @@ async fn cancelled_asks_do_not_starve_a_task() {
         let delta = expired() - before;
         assert!(delta <= SLICE, "{delta} messages in one scheduler turn");
     }
+
     system.shutdown().await.expect("clean shutdown");
 }
 
@@ -125,9 +135,11 @@ async fn actor_with_slow_handlers_yields_when_time_slice_expires() {
     let system = System::new("fairness");
     let (slow, handled) = spawn_busy(&system, "slow", Duration::from_millis(1)).await;
     let (quiet, _) = spawn_busy(&system, "quiet", Duration::ZERO).await;
+
     for _ in 0..400 {
         slow.try_tell(Msg::Noop).expect("tell succeeds");
     }
+
     for round in 1..=10 {
         let before = handled.load(Ordering::Relaxed);
         quiet.ask(Msg::Count).await.expect("actor replies");
@@ -137,10 +149,12 @@ async fn actor_with_slow_handlers_yields_when_time_slice_expires() {
             "round {round}: {delta} ms of slow handlers ran during one ask"
         );
     }
+
     assert!(
         handled.load(Ordering::Relaxed) < 400,
         "the slow actor should still have a backlog"
     );
+
     slow.kill();
     system.shutdown().await.expect("clean shutdown");
 }
@@ -152,12 +166,14 @@ async fn flooded_actor_does_not_starve_a_task() {
     for _ in 0..1_000 {
         flooded.try_tell(Msg::Resend).expect("tell succeeds");
     }
+
     for _ in 0..100 {
         let before = handled.load(Ordering::Relaxed);
         tokio::task::yield_now().await;
         let delta = handled.load(Ordering::Relaxed) - before;
         assert!(delta <= SLICE, "{delta} messages in one scheduler turn");
     }
+
     flooded.kill();
     system.shutdown().await.expect("clean shutdown");
 }
@@ -177,6 +193,7 @@ async fn burst_of_termination_signals_is_handled_over_several_slices() {
             Ok(())
         }
     }
+
     let system = System::new("fairness");
     let signals = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&signals);
@@ -186,6 +203,7 @@ async fn burst_of_termination_signals_is_handled_over_several_slices() {
         .mailbox(|m| m.capacity(3_000))
         .await
         .expect("actor starts");
+
     let mut targets = Vec::new();
     for number in 0..3_000 {
         let (stopped, _) = spawn_busy(&system, &format!("gone-{number}"), Duration::ZERO).await;
@@ -193,19 +211,23 @@ async fn burst_of_termination_signals_is_handled_over_several_slices() {
         stopped.terminated().await;
         targets.push(stopped);
     }
+
     for stopped in targets {
         watcher.try_tell(stopped).expect("tell succeeds");
     }
+
     let mut max_per_turn = 0;
     while signals.load(Ordering::Relaxed) < 3_000 {
         let before = signals.load(Ordering::Relaxed);
         tokio::task::yield_now().await;
         max_per_turn = max_per_turn.max(signals.load(Ordering::Relaxed) - before);
     }
+
     assert!(
         max_per_turn <= 512,
         "{max_per_turn} signals in one scheduler turn"
     );
+
     system.shutdown().await.expect("clean shutdown");
 }
 
@@ -231,12 +253,14 @@ async fn sender_that_never_blocks_does_not_starve_other_tasks() {
             count: Arc::default(),
             work_per_message: Duration::ZERO,
         };
+
         let actor = system.spawn(name, factory).mailbox(configure).await;
         let actor = actor.expect("actor starts");
         let sent = Arc::new(AtomicU64::new(0));
         for method in ["tell", "adapter", "sink"] {
             sent.store(0, Ordering::Relaxed);
             let adapter = actor.ask(Msg::Adapt).await.expect("actor replies");
+
             let actor = actor.clone();
             let count = Arc::clone(&sent);
             let should_send = move || count.fetch_add(1, Ordering::Relaxed) < MAX_SENDS;
@@ -251,15 +275,18 @@ async fn sender_that_never_blocks_does_not_starve_other_tasks() {
                     }
                 }
             });
+
             tokio::task::yield_now().await;
             let sent_in_turn = sent.load(Ordering::Relaxed);
             assert!(
                 (1..=1_024 + 256).contains(&sent_in_turn),
                 "{name}, {method}: {sent_in_turn}"
             );
+
             sender.abort();
         }
     }
+
     system.shutdown().await.expect("clean shutdown");
 }
 
@@ -269,6 +296,7 @@ async fn sender_retrying_refused_sends_does_not_starve_other_tasks() {
     let (stopped, _) = spawn_busy(&system, "gone", Duration::ZERO).await;
     stopped.stop();
     stopped.terminated().await;
+
     for method in ["tell", "ask"] {
         let stopped = stopped.clone();
         let sent = Arc::new(AtomicU64::new(0));
@@ -280,13 +308,16 @@ async fn sender_retrying_refused_sends_does_not_starve_other_tasks() {
                 _ => while should_send() && stopped.ask(Msg::Count).await.is_err() {},
             }
         });
+
         tokio::task::yield_now().await;
         let sent_in_turn = sent.load(Ordering::Relaxed);
         assert!(
             (1..=1_024).contains(&sent_in_turn),
             "{method}: {sent_in_turn}"
         );
+
         sender.abort();
     }
+
     system.shutdown().await.expect("clean shutdown");
 }

@@ -42,6 +42,7 @@ async fn workers<const N: usize>(system: &System) -> [ActorRef<Job>; N] {
     for _ in 0..N {
         workers.push(system.spawn_value(Worker(())).await.expect("spawn"));
     }
+
     tokio::time::sleep(Duration::from_millis(5)).await;
     workers.try_into().expect("there are N")
 }
@@ -68,11 +69,13 @@ async fn each_actor_keeps_one_task_and_a_shutdown_leaves_none() {
         let id = worker.ask(|reply| job(move || reply.send(tokio::task::id())));
         id.await.unwrap()
     };
+
     let mut ids = HashSet::new();
     for worker in &workers {
         assert!(ids.insert(id_of(worker).await));
         assert!(!ids.insert(id_of(worker).await));
     }
+
     system.shutdown().await.unwrap();
     drop((system, workers));
     tokio::time::sleep(PATIENCE).await;
@@ -118,6 +121,7 @@ fn dropped_runtime_kills_its_busy_actors() {
         for worker in &workers {
             send(worker, || std::thread::sleep(Duration::from_micros(100)));
         }
+
         drop(runtime);
         assert!(workers.iter().all(ActorRef::is_stopped), "round {round}");
     }
@@ -135,6 +139,7 @@ fn handler_can_block_in_place_until_the_actor_that_it_has_woken_has_run() {
                 has_run.recv_timeout(PATIENCE)
             }));
         };
+
         relay(&relays, 4, job(wait_for_third));
         assert_eq!(is_done.recv(), Ok(Ok(())));
     });
@@ -159,6 +164,7 @@ fn blocked_handler_does_not_hold_up_the_backlog_of_its_sender() {
                 send(&other, move || _ = (runs.send(()), blocks.1.recv()));
                 is_running.recv().unwrap();
             }
+
             let (result, is_done) = mpsc::channel();
             let block = move || {
                 drop(blocks.0);
@@ -168,6 +174,7 @@ fn blocked_handler_does_not_hold_up_the_backlog_of_its_sender() {
                 _ = queued.1.recv();
                 send(&blocker, block);
             });
+
             (0..backlog).for_each(|_| send(&sender, run));
             send(&sender, move || _ = done.0.send(()));
             drop(queued.0);
@@ -190,6 +197,7 @@ fn tell_times_out_while_the_actor_blocks_the_senders_worker() {
         let blocker = system.spawn_value(Worker(())).mailbox(|it| it.capacity(1));
         let blocker = blocker.start().unwrap();
         send(&blocker, move || _ = released.recv());
+
         let tell = || blocker.tell(job(|| ())).timeout(Duration::from_millis(30));
         while tell().await.is_ok() {}
         _ = result.send(());
@@ -212,14 +220,17 @@ fn saturated_actor_lets_its_worker_poll_sockets_and_timers() {
     let count = Arc::default();
     let [actor] = runtime.block_on(workers(&System::new("test")));
     (0..100).for_each(|_| repeat(&actor, Arc::clone(&count)));
+
     runtime.spawn(async move {
         // Tokio resumes a task that yields after it has polled them.
         while sender.send(count.swap(0, Ordering::Relaxed)).is_ok() {
             tokio::task::yield_now().await;
         }
     });
+
     let mut gaps = Vec::from_iter((0..21).map(|_| gaps.recv_timeout(PATIENCE).unwrap()));
     gaps.sort_unstable();
+
     // A time slice has 4 of these messages. Tokio alone would wait for 61 time slices.
     assert!(gaps[10] <= 16, "{gaps:?}");
 }

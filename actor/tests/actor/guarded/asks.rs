@@ -27,6 +27,7 @@ async fn ask_refused_by_full_mailbox_is_retried_with_same_message() {
         ShopMsg::Count(reply)
     });
     let start = Instant::now();
+
     let open_gate = async {
         tokio::time::sleep(ms(15)).await;
         gate.open(2);
@@ -41,6 +42,7 @@ async fn message_is_returned_when_all_attempts_are_refused() {
     let system = System::new("asks");
     let (shop, _gate) = spawn_full_shop(&system).await;
     let start = Instant::now();
+
     let error = shop
         .guarded(&retry_pipeline())
         .ask(ShopMsg::Count)
@@ -60,6 +62,7 @@ async fn message_rejected_by_policy_is_returned_unsent() {
     let guarded = shop.guarded(&pipeline);
     drop(guarded.ask(ShopMsg::Count).await.unwrap_err());
     gate.open(2);
+
     let error = guarded.ask(ShopMsg::Count).await.unwrap_err();
     assert_eq!(
         reject_reason(&error),
@@ -67,9 +70,11 @@ async fn message_rejected_by_policy_is_returned_unsent() {
     );
     assert_eq!(error.outcome(), Outcome::Refused);
     assert_eq!(gate.handled(), 1);
+
     let Some(ShopMsg::Count(reply)) = error.into_message() else {
         panic!("the unsent message should be returned");
     };
+
     assert!(!reply.is_awaited(), "the ask should have completed");
 }
 
@@ -86,6 +91,7 @@ async fn unknown_outcome_is_retried_only_if_message_can_be_rebuilt() {
     assert!(matches!(ask_error(&error), AskError::NoReply));
     assert_eq!((error.outcome(), gate.handled()), (Outcome::Unknown, 1));
     assert!(error.into_message().is_none());
+
     let answer = guarded
         .ask_retryable(|reply| ShopMsg::Flaky(3, reply))
         .await;
@@ -101,6 +107,7 @@ async fn failed_ask_is_hedged_at_once_only_if_its_message_can_be_rebuilt() {
     let start = Instant::now();
     let answer = guarded.ask_retryable(|reply| ShopMsg::Flaky(1, reply));
     assert_eq!((answer.await.unwrap(), start.elapsed()), (2, ms(0)));
+
     let once = guarded.ask(|reply| ShopMsg::Flaky(9, reply)).await;
     assert_eq!(
         (once.unwrap_err().outcome(), gate.handled()),
@@ -125,6 +132,7 @@ async fn ask_expired_in_mailbox_is_rebuilt_and_retried() {
     let system = System::new("asks");
     let (shop, gate) = spawn_busy_shop(&system).await;
     let guarded = shop.guarded(&retry_pipeline());
+
     // The first attempt expires in the mailbox, so its outcome is `Refused`.
     let request = guarded.ask_retryable(ShopMsg::Count).timeout(ms(5));
     let start = Instant::now();
@@ -147,6 +155,7 @@ async fn ask_to_stopped_actor_is_not_retried() {
     let (shop, _gate) = spawn_shop(&system, 8).await;
     shop.stop();
     shop.terminated().await;
+
     let start = Instant::now();
     let error = shop
         .guarded(&retry_pipeline())
@@ -169,10 +178,12 @@ async fn classifier_decides_whether_a_reply_is_retried() {
         (Err("busy"), 1),
         "by default, every reply should count as a success"
     );
+
     let classify_busy = |answer: &Result<u32, &str>| match answer {
         Ok(_) => Classification::Success,
         Err(_) => Classification::Refused,
     };
+
     let answer = guarded
         .ask_retryable(echo)
         .classify(classify_busy)
@@ -189,11 +200,13 @@ async fn classifier_decides_whether_a_reply_is_retried() {
 async fn caller_errors_do_not_trip_the_circuit_breaker() {
     let system = System::new("asks");
     let (shop, gate) = spawn_shop(&system, 8).await;
+
     let pipeline = build(
         pipeline_builder()
             .retry(retry_config())
             .circuit_breaker(trip_on_first_failure()),
     );
+
     let guarded = shop.guarded(&pipeline);
     let error = guarded
         .ask_retryable(ShopMsg::Count)
@@ -217,12 +230,14 @@ async fn dropped_ask_releases_its_permit_and_is_not_handled() {
     ));
     tokio::spawn(async move { shop.ask(ShopMsg::Block).await });
     tokio::time::sleep(ms(1)).await;
+
     {
         let mut request = std::pin::pin!(guarded.ask(ShopMsg::Count));
         assert!(request.as_mut().now_or_never().is_none());
         let second = guarded.ask(ShopMsg::Count).await.unwrap_err();
         assert_eq!(reject_reason(&second).policy(), "bulkhead");
     }
+
     gate.open(1);
     let answer = guarded.ask(ShopMsg::Count).await;
     assert_eq!(answer.unwrap(), 2, "the dropped ask should not be handled");

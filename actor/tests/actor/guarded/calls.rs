@@ -47,6 +47,7 @@ async fn generated_methods_work_on_guarded_reference() {
     let system = System::new("calls");
     let (stock, count) = spawn_stock(&system).await;
     stock.guarded(&retry_pipeline()).add(7).await.unwrap();
+
     let found = stock
         .guarded(&retry_pipeline())
         .find("a".into())
@@ -68,6 +69,7 @@ async fn only_idempotent_messages_are_retried_after_timeout() {
         .retry(retry_config())
         .attempt_timeout(ms(50))
         .idempotent();
+
     let guarded = pool.guarded(&build(builder));
     let error = guarded.take("a".into()).await.unwrap_err();
     assert_eq!(reject_reason(&error).policy(), "attempt_timeout");
@@ -77,6 +79,7 @@ async fn only_idempotent_messages_are_retried_after_timeout() {
         1,
         "a non-idempotent message should not be retried"
     );
+
     let found = guarded.find("a".into()).await.unwrap();
     assert_eq!(found.unwrap(), 3);
 }

@@ -57,6 +57,7 @@ impl Actor for Proxy {
                 drop(reply);
             }
         }
+
         Ok(())
     }
 }
@@ -80,8 +81,10 @@ async fn handler_runs_under_the_deadline_of_its_ask() {
         .await
         .unwrap();
     assert_eq!(remaining, (Some(ms(100)), Some(ms(90))));
+
     let scoped = Deadline::after(ms(70)).scope(proxy.ask(ProxyMsg::GetRemaining).timeout(ms(100)));
     assert_eq!(scoped.await.unwrap(), (Some(ms(70)), Some(ms(60))));
+
     let guarded = proxy.guarded(&build(
         pipeline_builder().timeout(ms(40)).attempt_timeout(ms(30)),
     ));
@@ -89,6 +92,7 @@ async fn handler_runs_under_the_deadline_of_its_ask() {
         guarded.ask(ProxyMsg::GetRemaining).await.unwrap(),
         (Some(ms(30)), Some(ms(20)))
     );
+
     let (_, after_await) = proxy.ask(ProxyMsg::GetRemaining).await.unwrap();
     assert_eq!(
         after_await,
@@ -105,6 +109,7 @@ async fn handler_has_deadline_before_caller_polls_again() {
     let proxy = spawn_proxy(&system, &shop).await;
     let mut request = std::pin::pin!(proxy.ask(ProxyMsg::GetRemaining));
     assert!(request.as_mut().now_or_never().is_none());
+
     tokio::time::sleep(ms(20)).await;
     let full_timeout = Some(ms(5_000));
     assert_eq!(
@@ -121,6 +126,7 @@ async fn nested_ask_expires_with_outer_ask_and_is_never_handled() {
     let (shop, gate) = spawn_busy_shop(&system).await;
     let proxy = spawn_proxy(&system, &shop).await;
     let start = Instant::now();
+
     let request = proxy.ask(ProxyMsg::AskShop).timeout(ms(100));
     let (error, _) = tokio::join!(request, async {
         // By now the nested ask is queued in the shop's mailbox.
@@ -129,8 +135,10 @@ async fn nested_ask_expires_with_outer_ask_and_is_never_handled() {
     });
     assert!(matches!(error.unwrap_err(), AskError::Timeout));
     assert_eq!(start.elapsed(), ms(150));
+
     tokio::time::sleep(ms(1)).await;
     assert_eq!(gate.handled(), 2, "the expired ask should not be handled");
+
     let dead_letter = dead_letters.try_recv().unwrap();
     assert!(matches!(dead_letter.reason, DeadLetterReason::Expired));
     assert_eq!(dead_letter.target, shop.path());
@@ -147,8 +155,10 @@ async fn nested_ask_inherits_default_timeout_of_outer_ask() {
         async move { shop.ask(ShopMsg::Block).timeout(ms(60_000)).await }
     });
     tokio::time::sleep(ms(1)).await;
+
     let outer = proxy.ask(ProxyMsg::AskShop).await;
     assert!(matches!(outer.unwrap_err(), AskError::Timeout));
+
     gate.open(1);
     tokio::time::sleep(ms(1)).await;
     assert_eq!(gate.handled(), 1, "the nested ask should expire too");
@@ -176,6 +186,7 @@ async fn tell_ignores_expired_task_deadline() {
         .ask(|reply| ProxyMsg::TellLater(ms(200), reply))
         .timeout(ms(100));
     assert!(matches!(request.await.unwrap_err(), AskError::Timeout));
+
     tokio::time::sleep(ms(200)).await;
     assert_eq!(gate.handled(), 1);
 }
@@ -187,11 +198,13 @@ async fn attempt_that_times_out_before_handler_starts_is_refused() {
     let asker = shop.clone();
     tokio::spawn(async move { asker.ask(ShopMsg::Block).timeout(ms(60_000)).await });
     tokio::time::sleep(ms(1)).await;
+
     let guarded = shop.guarded(&build(pipeline_builder().attempt_timeout(ms(50))));
     // This ask times out at the same instant as the pipeline's attempt, but its timer fires first.
     let asker = shop.clone();
     tokio::spawn(async move { asker.ask(ShopMsg::Count).timeout(ms(51)).await });
     tokio::time::sleep(ms(1)).await;
+
     let request = tokio::spawn(async move { guarded.ask(ShopMsg::Count).await });
     let error = request.await.unwrap().unwrap_err();
     assert_eq!(reject_reason(&error), RejectReason::AttemptTimeout(ms(50)));
@@ -200,6 +213,7 @@ async fn attempt_that_times_out_before_handler_starts_is_refused() {
         Outcome::Refused,
         "the handler never started"
     );
+
     gate.open(1);
     tokio::time::sleep(ms(1)).await;
     assert_eq!(gate.handled(), 1);
@@ -233,11 +247,13 @@ async fn ask_timed_out_waiting_for_capacity_is_retried() {
         tokio::spawn(async move { small_shop.ask(ShopMsg::Block).timeout(ms(60_000)).await });
         tokio::time::sleep(ms(1)).await;
     }
+
     for timeout in [None, Some(ms(50))] {
         let builder = pipeline_builder()
             .retry(retry_config())
             .attempt_timeout(ms(100))
             .non_idempotent();
+
         let guarded = small_shop.guarded(&build(builder));
         let ask = guarded.ask(ShopMsg::Count);
         let ask = match timeout {
@@ -250,12 +266,14 @@ async fn ask_timed_out_waiting_for_capacity_is_retried() {
             gate.open(2);
         });
         assert!(answer.unwrap() > 2);
+
         for _ in 0..2 {
             let small_shop = small_shop.clone();
             tokio::spawn(async move { small_shop.ask(ShopMsg::Block).timeout(ms(60_000)).await });
             tokio::time::sleep(ms(1)).await;
         }
     }
+
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
 
@@ -272,6 +290,7 @@ async fn task_deadline_bounds_guarded_ask_without_timeouts() {
         .unwrap_err();
     assert_eq!(start.elapsed(), ms(70));
     assert!(matches!(ask_error(&error), AskError::Expired));
+
     let expired = deadline
         .scope(guarded.ask_retryable(ShopMsg::Count))
         .await

@@ -14,6 +14,7 @@ use crate::support::ms;
 async fn pipeline_is_shared_by_closure_tower_layer_and_guarded_ref() {
     let system = System::new("one");
     let (shop, gate) = spawn_shop(&system, 8).await;
+
     let shared = build(
         pipeline_builder()
             .timeout(ms(100))
@@ -25,17 +26,21 @@ async fn pipeline_is_shared_by_closure_tower_layer_and_guarded_ref() {
     assert_eq!(guarded.ask(ShopMsg::Count).await.unwrap(), 1);
     assert_eq!(shared.call(|| async { Ok::<_, ()>(7) }).await, Ok(7));
     assert_eq!(service.ready().await.unwrap().call(4).await.unwrap(), 8);
+
     // A failure through the closure opens the circuit breaker for all three.
     let failed = shared.call(|| async { Err::<(), _>("down") }).await;
     assert!(matches!(failed, Err(CallError::Inner("down", _))));
+
     let error = guarded.ask(ShopMsg::Count).await.unwrap_err();
     assert_eq!(
         reject_reason(&error),
         RejectReason::Breaker(BreakerState::Open)
     );
+
     let Err(CallError::Rejected(rejected, _)) = service.ready().await.unwrap().call(4).await else {
         panic!("the open breaker should reject the call");
     };
+
     assert_eq!(rejected.reason, RejectReason::Breaker(BreakerState::Open));
     assert_eq!(gate.handled(), 1);
 }

@@ -36,6 +36,7 @@ async fn overload(actor: &ActorRef<ShopMsg>, gate: &Gate) {
             blocking_ask.timeout(ms(60_000)).await
         });
     }
+
     tokio::time::sleep(ms(30)).await;
     gate.open(1);
     tokio::time::sleep(ms(9)).await;
@@ -47,6 +48,7 @@ async fn shed_ask_is_refused_and_never_handled() {
     let mut dead_letters = system.dead_letters(8);
     let (shop, gate) = spawn_shedding_shop(&system).await;
     overload(&shop, &gate).await;
+
     let asker = shop.clone();
     let start = Instant::now();
     let ask = tokio::spawn(async move { asker.ask(ShopMsg::Count).await });
@@ -55,12 +57,14 @@ async fn shed_ask_is_refused_and_never_handled() {
         .criticality(Criticality::Sheddable);
     tell.await.unwrap();
     tokio::time::sleep(ms(60)).await;
+
     let handled = gate.handled();
     gate.open(2);
     let error = ask.await.unwrap().unwrap_err();
     assert!(matches!(error, AskError::Shed), "{error:?}");
     assert_eq!(error.outcome(), Outcome::Refused);
     assert!(start.elapsed() < ms(70), "should fail before its timeout");
+
     tokio::time::sleep(ms(1)).await;
     let received: Vec<_> = std::iter::from_fn(|| dead_letters.try_recv()).collect();
     assert!(
@@ -68,10 +72,12 @@ async fn shed_ask_is_refused_and_never_handled() {
             .iter()
             .all(|dead_letter| matches!(dead_letter.reason, DeadLetterReason::Shed))
     );
+
     let mut messages = received
         .iter()
         .map(|dead_letter| dead_letter.take_message());
     assert!(messages.any(|message| matches!(message, Some(ShopMsg::Record(7)))));
+
     let shed = system.inspect().find("/user/shedding").unwrap().shed;
     assert_eq!(shed, received.len() as u64);
     assert_eq!(system.dead_letter_counts().shed, shed);
@@ -86,6 +92,7 @@ async fn shed_ask_is_retried_if_message_can_be_rebuilt() {
     let system = System::new("shedding");
     let (shop, gate) = spawn_shedding_shop(&system).await;
     overload(&shop, &gate).await;
+
     let guarded = shop.guarded(&build(pipeline_builder().retry(retry_config())));
     let (answer, ()) = tokio::join!(guarded.ask_retryable(ShopMsg::Count), async {
         tokio::time::sleep(ms(60)).await;
@@ -101,18 +108,22 @@ async fn criticality_decides_shedding_for_plain_and_guarded_sends() {
     let (shop, gate) = spawn_shedding_shop(&system).await;
     overload(&shop, &gate).await;
     tokio::time::sleep(ms(40)).await;
+
     let guarded = shop.guarded(&build(pipeline_builder()));
     let low = Criticality::Sheddable;
     let high = Criticality::CriticalPlus;
     let handled = gate.handled();
+
     for criticality in [low, high] {
         shop.tell(ShopMsg::Record(1))
             .criticality(criticality)
             .await
             .unwrap();
+
         let sent = guarded.tell(ShopMsg::Record(2)).criticality(criticality);
         sent.await.unwrap();
     }
+
     let (a, b, c, d, ()) = tokio::join!(
         shop.ask(ShopMsg::Count).criticality(low),
         shop.ask(ShopMsg::Count).criticality(high),
@@ -149,12 +160,14 @@ async fn mailbox_fill_signal_sheds_before_mailbox_is_full() {
     let system = System::new("shedding");
     let (shop, gate) = spawn_shop(&system, 20).await;
     assert!(shop.mailbox_utilization() == 0.0);
+
     let shop_clone = shop.clone();
     let by_fill = LoadShedderConfig::signal(move || shop_clone.mailbox_utilization());
     let guarded = shop.guarded(&build(pipeline_builder().load_shed(by_fill)));
     let blocker = shop.clone();
     tokio::spawn(async move { blocker.ask(ShopMsg::Block).timeout(ms(60_000)).await });
     tokio::time::sleep(ms(1)).await;
+
     let mut queued = 0;
     let error = loop {
         match guarded.tell(ShopMsg::Record(queued)).await {
@@ -165,6 +178,7 @@ async fn mailbox_fill_signal_sheds_before_mailbox_is_full() {
     assert_eq!(reject_reason(&error).policy(), "load_shed");
     assert!((17..20).contains(&queued), "{queued}");
     assert!(shop.mailbox_utilization() >= 0.8);
+
     gate.open(1);
     tokio::time::sleep(ms(1)).await;
     guarded.tell(ShopMsg::Record(0)).await.unwrap();
@@ -183,6 +197,7 @@ async fn mailbox_fill_lowers_the_adaptive_limit() {
         .await
         .unwrap();
     assert_eq!(limit(), 20, "a nearly empty mailbox should keep the limit");
+
     let blocker = shop.clone();
     tokio::spawn(async move { blocker.ask(ShopMsg::Block).timeout(ms(60_000)).await });
     tokio::time::sleep(ms(200)).await;
@@ -192,6 +207,7 @@ async fn mailbox_fill_lowers_the_adaptive_limit() {
         .await
         .unwrap();
     assert_eq!(limit(), 18, "the limit should drop by 10%");
+
     gate.open(1);
 }
 
@@ -223,9 +239,11 @@ async fn fill_before_and_after(
         .mailbox(configure);
     let actor = actor.await.unwrap();
     let before = actor.mailbox_utilization();
+
     for number in 0..4 {
         actor.try_tell(ShopMsg::Record(number)).unwrap();
     }
+
     (before, actor.mailbox_utilization())
 }
 
@@ -235,6 +253,7 @@ async fn mailbox_fill_is_the_larger_of_message_and_byte_ratios() {
         fill_before_and_after(|mailbox| mailbox.capacity(16)).await,
         (0.0, 0.25)
     );
+
     let with_byte_limit =
         |max| move |mailbox: MailboxConfig<ShopMsg>| mailbox.capacity(16).max_bytes(max, |_| 10);
     assert_eq!(fill_before_and_after(with_byte_limit(50)).await, (0.0, 0.8));

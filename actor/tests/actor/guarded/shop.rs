@@ -68,6 +68,7 @@ impl Actor for Shop {
                 reply.send(result);
             }
         }
+
         Ok(())
     }
 }
@@ -93,6 +94,7 @@ pub(crate) async fn spawn_full_shop(system: &System) -> (ActorRef<ShopMsg>, Gate
         tokio::spawn(async move { shop.ask(ShopMsg::Block).timeout(ms(60_000)).await });
         tokio::time::sleep(ms(1)).await;
     }
+
     assert_eq!(gate.handled(), 1);
     (shop, gate)
 }

@@ -22,9 +22,11 @@ async fn tell_refused_by_full_mailbox_is_retried() {
         tokio::time::sleep(ms(15)).await;
         gate.open(2);
     };
+
     let (sent, ()) = tokio::join!(guarded.tell(ShopMsg::Record(1)), open_gate);
     sent.unwrap();
     assert_eq!(start.elapsed(), ms(20));
+
     tokio::time::sleep(ms(1)).await;
     assert_eq!(gate.handled(), 3);
 }
@@ -42,6 +44,7 @@ async fn message_is_returned_when_refused_by_mailbox_or_policy() {
     ));
     assert_eq!(error.outcome(), Outcome::Refused);
     assert!(matches!(error.into_message(), Some(ShopMsg::Record(1))));
+
     gate.open(2);
     let error = guarded.tell(ShopMsg::Record(2)).await.unwrap_err();
     assert!(matches!(reject_reason(&error), RejectReason::Breaker(_)));
@@ -59,10 +62,12 @@ async fn timeout_bounds_wait_for_capacity_but_not_queued_tells() {
     let slow = slow.await.unwrap();
     let guarded = slow.guarded(&build(pipeline_builder().timeout(ms(50))));
     guarded.tell(ShopMsg::Record(0)).await.unwrap();
+
     let blocker = slow.clone();
     tokio::spawn(async move { blocker.ask(ShopMsg::Block).timeout(ms(60_000)).await });
     tokio::time::sleep(ms(1)).await;
     guarded.tell(ShopMsg::Record(1)).await.unwrap();
+
     let start = Instant::now();
     let error = guarded.tell(ShopMsg::Record(2)).await.unwrap_err();
     assert_eq!(start.elapsed(), ms(50));
@@ -73,6 +78,7 @@ async fn timeout_bounds_wait_for_capacity_but_not_queued_tells() {
         "the tell was never queued"
     );
     assert!(matches!(error.into_message(), Some(ShopMsg::Record(2))));
+
     tokio::time::sleep(ms(1_000)).await;
     gate.open(1);
     tokio::time::sleep(ms(1)).await;
@@ -88,17 +94,20 @@ fn try_tell_needs_no_runtime_and_never_waits() {
         .build()
         .unwrap();
     let system = System::new("tells");
+
     let (shop, gate) = runtime.block_on(spawn_shop(&system, 2));
     let rate_limit = RateLimiterConfig::per_second(1).burst(1);
     let limited = build(pipeline_builder().rate_limit(rate_limit.max_wait(ms(5_000))));
     let limited = shop.guarded(&limited);
     limited.try_tell(ShopMsg::Record(1)).unwrap();
+
     let error = limited.try_tell(ShopMsg::Record(2)).unwrap_err();
     assert!(
         matches!(error.cause(), GuardedCause::WouldWait),
         "{error:?}"
     );
     assert!(matches!(error.into_message(), Some(ShopMsg::Record(2))));
+
     let retrying = shop.guarded(&build(
         pipeline_builder()
             .timeout(ms(100))
@@ -106,6 +115,7 @@ fn try_tell_needs_no_runtime_and_never_waits() {
             .bulkhead(BulkheadConfig::max_concurrent_calls(1)),
     ));
     retrying.try_tell(ShopMsg::Record(3)).unwrap();
+
     let error = retrying.try_tell(ShopMsg::Record(4)).unwrap_err();
     assert!(matches!(
         error.cause(),
@@ -113,7 +123,9 @@ fn try_tell_needs_no_runtime_and_never_waits() {
     ));
     assert_eq!(error.outcome(), Outcome::Refused);
     assert!(matches!(error.into_message(), Some(ShopMsg::Record(4))));
+
     runtime.block_on(async { tokio::time::sleep(ms(1)).await });
     assert_eq!(gate.handled(), 2);
+
     retrying.try_tell(ShopMsg::Record(5)).unwrap();
 }

@@ -23,6 +23,7 @@ async fn concurrent_lookups_of_a_key_get_the_same_actor() {
     );
     assert_eq!(bank.balance("ann"), 100);
     assert_eq!(bank.log(), ["ann started"]);
+
     let one = accounts.get(&"ann".to_owned());
     let other = accounts.get(&"bob".to_owned());
     assert_ne!(one.unwrap(), other.unwrap());
@@ -53,6 +54,7 @@ async fn keys_allow_any_characters_within_length_limits() {
             .unwrap();
         assert_eq!(bank.balance(key), 1, "{key:?} should be a distinct actor");
     }
+
     accounts.get(&"k".repeat(1_024)).unwrap();
     for length in [0, 1_025] {
         let refused = accounts.get(&"k".repeat(length));
@@ -87,9 +89,11 @@ async fn actor_that_fails_to_start_does_not_affect_others() {
     let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     ann.deposit(1).await.unwrap();
+
     let broken = accounts.get(&"broken".to_owned()).unwrap();
     let refused = broken.deposit(1).await;
     assert!(matches!(refused, Err(AskError::Stopped)), "{refused:?}");
+
     let reason = broken.terminated().await;
     assert!(matches!(reason, StopReason::Failed(_)), "{reason}");
     assert_eq!(ann.deposit(1).await.unwrap(), 2);
@@ -123,6 +127,7 @@ async fn stop_drains_all_actors_and_refuses_new_ones() {
     accounts.stop();
     assert!(matches!(accounts.terminated().await, StopReason::Stopped));
     assert_eq!(bank.log(), ["ann started", "ann stopped: finished"]);
+
     let refused = accounts.get(&"ann".to_owned());
     assert!(matches!(
         refused,

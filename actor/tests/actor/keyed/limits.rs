@@ -29,10 +29,12 @@ async fn idle_actor_is_passivated_and_busy_actor_stays_active() {
     let accounts = spawn_accounts(&system, &bank).await;
     let [ann, bob] = ["ann", "bob"].map(|key| accounts.get(&key.to_owned()).unwrap());
     ann.deposit(1).await.unwrap();
+
     for _ in 0..10 {
         bob.deposit(1).await.unwrap();
         tokio::time::sleep(MINUTE).await;
     }
+
     assert_eq!(
         bank.log(),
         ["ann started", "bob started", "ann stopped: finished"]
@@ -52,16 +54,20 @@ async fn passivated_actor_without_references_is_removed() {
     let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     ann.deposit(1).await.unwrap();
+
     accounts
         .get(&"bob".to_owned())
         .unwrap()
         .deposit(1)
         .await
         .unwrap();
+
     tokio::time::sleep(5 * MINUTE).await;
     assert!(actor_info(&system, "/user/accounts/bob").is_none());
+
     let ann_info = actor_info(&system, "/user/accounts/ann").expect("a ref to ann is still held");
     assert_eq!(ann_info.state, ActorState::Passivated);
+
     drop(ann);
     tokio::time::sleep(MINUTE).await;
     assert!(actor_info(&system, "/user/accounts/ann").is_none());
@@ -83,12 +89,14 @@ async fn watched_actor_is_not_removed_after_passivation() {
     let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     let terminated = tokio::spawn(async move { ann.terminated().await });
+
     accounts
         .get(&"ann".to_owned())
         .unwrap()
         .deposit(1)
         .await
         .unwrap();
+
     tokio::time::sleep(10 * MINUTE).await;
     assert!(
         !terminated.is_finished(),
@@ -110,6 +118,7 @@ async fn least_recently_used_actors_are_passivated_above_limit() {
             accounts.active_count()
         );
     }
+
     let activations = bank
         .log()
         .iter()
@@ -148,15 +157,18 @@ async fn idle_timeout_mailbox_and_supervision_config_is_applied() {
         .supervision(Strategy::one_for_one().on_failure(|_| OnFailure::Stop))
         .await
         .unwrap();
+
     let account = accounts.get(&1).unwrap();
     account.try_tell(AccountMsg::Passivate).unwrap();
     assert!(matches!(
         account.try_tell(AccountMsg::Passivate),
         Err(TrySendError::Full(_))
     ));
+
     accounts.get(&2).unwrap().deposit(1).await.unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(accounts.active_count(), 0);
+
     account.fail().await.unwrap();
     assert!(matches!(account.terminated().await, StopReason::Failed(_)));
 }
@@ -184,6 +196,7 @@ async fn actors_stop_concurrently() {
         for key in 0..1_000 {
             slow.get(&key).unwrap().activate().await.unwrap();
         }
+
         let start = tokio::time::Instant::now();
         slow.stop();
         slow.terminated().await;
@@ -208,6 +221,7 @@ async fn random_access_to_100k_actors_loses_no_state() {
         let other = rng.next_u32() % (key + 1);
         accounts.get(&other).unwrap().deposit(1).await.unwrap();
     }
+
     assert!(
         accounts.active_count() <= 1_100,
         "{}",

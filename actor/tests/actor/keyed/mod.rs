@@ -56,6 +56,7 @@ impl Account {
         if self.owner == "broken" {
             return Err(Failure::message("injected start failure"));
         }
+
         self.balance = self.bank.balance(&self.owner);
         Ok(())
     }
@@ -163,6 +164,7 @@ fn actors_are_killed_in_start_order() {
         for key in 0..20 {
             actors.get(&key).unwrap().ping().await.unwrap();
         }
+
         actors.kill_all();
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(*dropped.lock(), Vec::from_iter(0..20));

@@ -21,12 +21,14 @@ async fn next_message_reactivates_passivated_actor() {
     let bank = Bank::default();
     let ann = spawn_ann(&system, &bank).await;
     assert_eq!(ann.deposit(3).await.unwrap(), 3);
+
     ann.passivate().await.unwrap();
     wait_until_passivated(&system, "/user/ann").await;
     assert_eq!(bank.log(), ["ann started", "ann stopped: finished"]);
     assert!(!ann.is_stopped());
     assert_eq!(ann.deposit(4).await.unwrap(), 7);
     assert_eq!(bank.log().len(), 3);
+
     let ann = actor_info(&system, "/user/ann").unwrap();
     assert_eq!((ann.restarts, ann.failed), (0, 0), "expected no restart");
 }
@@ -37,9 +39,11 @@ async fn queued_messages_are_handled_before_passivation() {
     let bank = Bank::default();
     let ann = spawn_ann(&system, &bank).await;
     ann.passivate().await.unwrap();
+
     for _ in 0..10 {
         ann.try_tell(crate::keyed::AccountMsg::Passivate).unwrap();
     }
+
     assert_eq!(ann.deposit(1).await.unwrap(), 1);
     wait_until_passivated(&system, "/user/ann").await;
     assert_eq!(bank.log(), ["ann started", "ann stopped: finished"]);
@@ -51,6 +55,7 @@ async fn passivation_waits_for_tasks() {
     let bank = Bank::default();
     let ann = spawn_ann(&system, &bank).await;
     assert_eq!(ann.deposit_later(5).await.unwrap(), 5);
+
     wait_until_passivated(&system, "/user/ann").await;
     assert_eq!(bank.log(), ["ann started", "ann stopped: finished"]);
 }
@@ -80,6 +85,7 @@ async fn message_sent_before_stop_reactivates_and_is_handled() {
     let ann = spawn_ann(&system, &bank).await;
     ann.passivate().await.unwrap();
     wait_until_passivated(&system, "/user/ann").await;
+
     let deposit = ann.deposit(2);
     let stop = async { ann.stop() };
     let (deposited, ()) = tokio::join!(biased; deposit, stop);
@@ -99,6 +105,7 @@ async fn passivated_sibling_does_not_block_one_for_all_restart() {
         .spawn("bob", move || bank_clone.account("bob"))
         .await
         .unwrap();
+
     ann.passivate().await.unwrap();
     wait_until_passivated(&system, "/user/ann").await;
     bob.fail().await.unwrap();
@@ -110,6 +117,7 @@ async fn passivated_sibling_does_not_block_one_for_all_restart() {
             .count(),
         1
     );
+
     let limit = Duration::from_secs(60);
     let both = async { (ann.deposit(1).await, bob.deposit(1).await) };
     let both = tokio::time::timeout(limit, both)
@@ -140,6 +148,7 @@ async fn no_message_is_lost_during_passivation_or_reactivation() {
         .spawn("eager", move || EagerPassivator(Arc::clone(&counter)))
         .await
         .unwrap();
+
     let senders = (0..4).map(|_| {
         let actor = actor.clone();
         tokio::spawn(async move {
@@ -151,9 +160,11 @@ async fn no_message_is_lost_during_passivation_or_reactivation() {
             }
         })
     });
+
     for sender in senders.collect::<Vec<_>>() {
         sender.await.unwrap();
     }
+
     actor.stop();
     actor.terminated().await;
     assert_eq!(sum.load(Ordering::Relaxed), 20_000);
@@ -170,10 +181,12 @@ impl SlowPassivator {
         let instance = self.0.fetch_add(1, Ordering::Relaxed);
         ctx.spawn("child", || EagerPassivator(Arc::default()))
             .await?;
+
         if instance > 0 {
             // A reactivated instance never finishes starting.
             std::future::pending::<()>().await;
         }
+
         Ok(ctx.set_interval("tick", Duration::from_secs(1), || SlowPassivatorMsg::Tick)?)
     }
 
@@ -208,6 +221,7 @@ async fn stop_during_passivation_is_bounded_by_the_grace_period() {
         actor_info(&system, "/user/slow/child").is_none(),
         "the child should stop on passivation"
     );
+
     actor.try_tell(SlowPassivatorMsg::Passivate).unwrap();
     actor.stop();
     let terminated = tokio::time::timeout(Duration::from_secs(60), actor.terminated());

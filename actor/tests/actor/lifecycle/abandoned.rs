@@ -32,6 +32,7 @@ pub(crate) fn blocking_command(
         after(ctx);
         Box::pin(async { Ok(()) })
     });
+
     (command, entered)
 }
 
@@ -88,6 +89,7 @@ async fn stuck_actor_is_abandoned_and_reported_at_shutdown() {
             flag,
         } = &fixture;
         let watcher = harness.spawn(system, &spec("watcher")).await;
+
         let parent = spec("boss").child(spec("child").child(spec("deep")));
         let parent = harness.spawn(system, &parent).await;
         let watched = parent.clone();
@@ -98,21 +100,26 @@ async fn stuck_actor_is_abandoned_and_reported_at_shutdown() {
             }))
             .await
             .expect("tell succeeds");
+
         harness.instance("watcher").await;
         block_actor(&parent, flag).await;
         parent.tell(Command::Log(1)).await.expect("tell succeeds");
+
         if kill {
             parent.kill();
         } else {
             parent.stop();
         }
+
         let reason = parent.terminated().await;
         assert!(matches!(reason, StopReason::Abandoned), "{reason}");
+
         let expected_line = "watcher observes boss ended: abandoned: its handler does not yield";
         wait_until(|| harness.count(expected_line) == 1).await;
         wait_until(|| harness.count("deep dropped") == 1 && harness.count("child dropped") == 1)
             .await;
         harness.spawn(system, &spec("boss")).await;
+
         let error = system.shutdown().await.expect_err("an actor is stuck");
         assert_eq!(
             error
@@ -123,6 +130,7 @@ async fn stuck_actor_is_abandoned_and_reported_at_shutdown() {
             ["/user/boss"]
         );
         assert!(error.to_string().contains("/user/boss"), "{error}");
+
         flag.store(false, Ordering::SeqCst);
         wait_until(|| harness.count("boss dropped") == 2).await;
         wait_until(|| system.dead_letter_counts().stopped == 1).await;
@@ -145,11 +153,14 @@ async fn stuck_child_only_delays_parent_termination() {
     let parent = spec("boss").child(spec("a")).child(spec("b"));
     let parent = harness.spawn(system, &parent).await;
     block_actor(&harness.actor("b"), flag).await;
+
     parent.stop();
     let reason = parent.terminated().await;
     assert!(matches!(reason, StopReason::Stopped), "{reason}");
+
     let lines = harness.take_matching(&["ended"]);
     assert_eq!(lines, ["a ended", "boss ended"]);
+
     let error = system.shutdown().await.expect_err("an actor is stuck");
     assert!(error.to_string().contains("/user/boss/b"), "{error}");
 }
@@ -166,13 +177,16 @@ async fn stuck_sibling_does_not_block_group_restart() {
         .strategy(one_for_all())
         .child(spec("a"))
         .child(spec("b"));
+
     harness.spawn(system, &parent).await;
     let b = harness.actor("b");
     block_actor(&b, flag).await;
     harness.tell("a", Command::Fail);
     assert_eq!(harness.instance("a").await, 2);
+
     let reason = b.terminated().await;
     assert!(matches!(reason, StopReason::Abandoned), "{reason}");
+
     let expected_line = "boss observes b stopped: abandoned: its handler does not yield";
     wait_until(|| harness.count(expected_line) == 1).await;
 }
@@ -188,6 +202,7 @@ async fn actor_that_yields_within_kill_grace_is_not_abandoned() {
     let a = harness.spawn(&system, &spec("a")).await;
     block_actor(&a, &flag).await;
     a.stop();
+
     // The stop escalates to a kill after 5 ms, and the handler returns after that.
     let clear = tokio::spawn(async move {
         tokio::time::sleep(ms(20)).await;
@@ -195,6 +210,7 @@ async fn actor_that_yields_within_kill_grace_is_not_abandoned() {
     });
     let reason = a.terminated().await;
     assert!(matches!(reason, StopReason::Killed), "{reason}");
+
     clear.await.expect("no panic");
     system.shutdown().await.expect("no actor is abandoned");
 }
@@ -208,6 +224,7 @@ async fn watch_message_to_abandoned_actor_becomes_dead_letter() {
         flag,
     } = &fixture;
     let stuck = harness.spawn(system, &spec("stuck")).await;
+
     let other = harness.spawn(system, &spec("other")).await;
     let watched = other.clone();
     let watch = exec(move |ctx| {
@@ -217,6 +234,7 @@ async fn watch_message_to_abandoned_actor_becomes_dead_letter() {
     stuck.tell(watch).await.expect("tell succeeds");
     harness.instance("stuck").await;
     block_actor(&stuck, flag).await;
+
     stuck.kill();
     stuck.terminated().await;
     let before = system.dead_letter_counts().stopped;
@@ -249,6 +267,7 @@ async fn slow_message_drop_delays_only_its_own_actor() {
     let stuck = harness.spawn(system, &spec("stuck")).await;
     let other = harness.spawn(system, &spec("other")).await;
     block_actor(&stuck, flag).await;
+
     let slow_drop = SlowDrop {
         flag: Arc::clone(flag),
         entered: Arc::default(),
@@ -258,17 +277,21 @@ async fn slow_message_drop_delays_only_its_own_actor() {
         drop(slow_drop);
         Box::pin(async { Ok(()) })
     });
+
     stuck.tell(never_handled).await.expect("tell succeeds");
     stuck.kill();
     wait_until(|| entered.load(Ordering::SeqCst)).await;
+
     // The system's timers still fire while the drop is blocked.
     other
         .tell(Command::Work(secs(3_600)))
         .await
         .expect("tell succeeds");
+
     let answer = other.ask(Command::GetInstance).timeout(ms(20));
     let answer = tokio::time::timeout(secs(10), answer).await;
     assert!(matches!(answer, Ok(Err(AskError::Expired))), "{answer:?}");
+
     // Termination is not signaled until the drop finishes, so that an observer can reuse the name.
     assert!(stuck.terminated().now_or_never().is_none());
     flag.store(false, Ordering::SeqCst);
@@ -282,10 +305,13 @@ async fn abandoned_actor_that_finishes_is_no_longer_reported() {
     let actor = fixture.harness.spawn(&fixture.system, &spec("a")).await;
     block_actor(&actor, &fixture.flag).await;
     actor.kill();
+
     let reason = actor.terminated().await;
     assert!(matches!(reason, StopReason::Abandoned), "{reason}");
+
     fixture.flag.store(false, Ordering::SeqCst);
     wait_until(|| fixture.harness.count("a dropped") == 1).await;
+
     wait_until(|| {
         fixture
             .system
@@ -294,6 +320,7 @@ async fn abandoned_actor_that_finishes_is_no_longer_reported() {
             .is_none_or(|result| result.is_ok())
     })
     .await;
+
     fixture
         .system
         .shutdown()

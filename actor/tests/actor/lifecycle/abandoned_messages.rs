@@ -41,9 +41,11 @@ async fn block_with_batch(
 ) {
     let busy = Arc::new(AtomicBool::new(true));
     block_actor(actor, &busy).await;
+
     for message in std::iter::once(first).chain(others) {
         actor.try_tell(message).expect("tell succeeds");
     }
+
     busy.store(false, Ordering::SeqCst);
     wait_until(|| entered.load(Ordering::SeqCst)).await;
 }
@@ -80,6 +82,7 @@ async fn dequeued_messages_are_counted_on_abandon_and_dropped_later() {
     let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
     let mut dead_letters = fixture.system.dead_letters(512);
     let held = Arc::new(());
+
     // The batch is larger than one time slice, so some of these messages still count as queued.
     let batch = log_commands(299).chain([command_holding(Arc::clone(&held))]);
     block_with_batch(&a, fixture.blocking_command(), batch).await;
@@ -87,10 +90,12 @@ async fn dequeued_messages_are_counted_on_abandon_and_dropped_later() {
 
     fixture.abandon(&a).await;
     assert_eq!(fixture.stopped_count(), 301);
+
     let queued = dead_letters
         .try_recv()
         .expect("the queued message is reported first");
     assert!(queued.take_message::<Command>().is_some());
+
     let dead_letter = dead_letters
         .try_recv()
         .expect("dequeued messages are counted");
@@ -113,12 +118,15 @@ async fn dequeued_asks_fail_when_the_thread_unblocks() {
     let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
     let busy = Arc::new(AtomicBool::new(true));
     block_actor(&a, &busy).await;
+
     let (blocking, entered) = fixture.blocking_command();
     a.try_tell(blocking).expect("tell succeeds");
     a.try_tell(command_holding(OnDrop(|| panic!("dropped"))))
         .expect("tell succeeds");
+
     let mut ask = a.ask(Command::GetInstance).timeout(secs(60));
     assert!(is_pending(&mut ask).await, "the ask should be queued");
+
     busy.store(false, Ordering::SeqCst);
     wait_until(|| entered.load(Ordering::SeqCst)).await;
 
@@ -128,9 +136,11 @@ async fn dequeued_asks_fail_when_the_thread_unblocks() {
         is_pending(&mut ask).await,
         "the stuck task still holds the ask"
     );
+
     fixture.flag.store(false, Ordering::SeqCst);
     let response = ask.await;
     assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
+
     fixture.unblock("a").await;
     assert_eq!(fixture.stopped_count(), 2);
 }
@@ -140,6 +150,7 @@ async fn stashed_and_unstashed_messages_are_counted_on_abandon() {
     for unstashed in [0, 3, 5] {
         let fixture = setup();
         let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
+
         let stash = move |ctx: &mut Context<TestActor>| {
             for (index, log_command) in log_commands(5).enumerate() {
                 if index == unstashed {
@@ -147,15 +158,18 @@ async fn stashed_and_unstashed_messages_are_counted_on_abandon() {
                 }
                 ctx.stash(log_command).expect("stash succeeds");
             }
+
             if unstashed == 5 {
                 ctx.unstash_all();
             }
         };
+
         let (blocking, entered) = blocking_command(&fixture.flag, stash, |_| {});
         a.tell(blocking).await.expect("tell succeeds");
         wait_until(|| entered.load(Ordering::SeqCst)).await;
         fixture.abandon(&a).await;
         assert_eq!(fixture.stopped_count(), 5);
+
         fixture.unblock("a").await;
         assert_eq!(fixture.stopped_count(), 5, "none should be counted twice");
     }
@@ -165,6 +179,7 @@ async fn stashed_and_unstashed_messages_are_counted_on_abandon() {
 async fn messages_unstashed_by_restart_are_counted_on_abandon() {
     let fixture = setup();
     let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
+
     let (blocking, entered) = fixture.blocking_command();
     let stash = exec(|ctx| {
         for command in std::iter::once(blocking).chain(log_commands(2)) {
@@ -174,9 +189,11 @@ async fn messages_unstashed_by_restart_are_counted_on_abandon() {
     });
     a.tell(stash).await.expect("tell succeeds");
     wait_until(|| entered.load(Ordering::SeqCst)).await;
+
     fixture.abandon(&a).await;
     let counts = fixture.system.dead_letter_counts();
     assert_eq!((counts.stopped, counts.failed, counts.total()), (2, 1, 3));
+
     fixture.flag.store(false, Ordering::SeqCst);
     wait_until(|| fixture.harness.count("a dropped") == 2).await;
     assert_eq!(fixture.system.dead_letter_counts(), counts);
@@ -194,6 +211,7 @@ async fn messages_stashed_after_abandon_are_counted_on_exit() {
     wait_until(|| entered.load(Ordering::SeqCst)).await;
     fixture.abandon(&a).await;
     assert_eq!(fixture.stopped_count(), 2);
+
     fixture.unblock("a").await;
     assert_eq!(fixture.stopped_count(), 4);
 }
@@ -206,16 +224,20 @@ async fn remaining_messages_are_counted_when_a_drop_blocks() {
     block_actor(&a, &busy).await;
     a.try_tell(Command::Work(secs(3_600)))
         .expect("tell succeeds");
+
     let flag = Arc::clone(&fixture.flag);
     let blocks_on_drop = OnDrop(move || spin_while(&flag));
     for command in std::iter::once(command_holding(blocks_on_drop)).chain(log_commands(3)) {
         a.try_tell(command).expect("tell succeeds");
     }
+
     busy.store(false, Ordering::SeqCst);
     wait_until(|| fixture.harness.count("a works") == 1).await;
     fixture.abandon(&a).await;
+
     let counts = fixture.system.dead_letter_counts();
     assert_eq!((counts.stopped, counts.killed, counts.total()), (4, 1, 5));
+
     fixture.unblock("a").await;
     assert_eq!(fixture.system.dead_letter_counts(), counts);
 }
@@ -233,14 +255,17 @@ async fn blocked_timer_tick_does_not_change_dead_letter_counts() {
             entered_clone.store(true, Ordering::SeqCst);
             spin_while(&flag);
         });
+
         let make_tick = move || {
             if block_in_closure {
                 block();
                 return Command::Log(7);
             }
+
             let block = Arc::clone(&block);
             command_holding(OnDrop(move || block()))
         };
+
         let set = exec(move |ctx| {
             let set = ctx.set_interval("tick", ms(1), make_tick);
             Box::pin(async {
@@ -249,6 +274,7 @@ async fn blocked_timer_tick_does_not_change_dead_letter_counts() {
                 Ok(set?)
             })
         });
+
         let busy = Arc::new(AtomicBool::new(true));
         let (blocker, is_busy) = blocking_command(&busy, |_| {}, |_| {});
         block_with_batch(
@@ -257,6 +283,7 @@ async fn blocked_timer_tick_does_not_change_dead_letter_counts() {
             [blocker].into_iter().chain(log_commands(3)),
         )
         .await;
+
         // Timers fire in order, so once this one has fired, the earlier tick is due as well.
         let later = exec(|ctx| {
             let set = ctx.set_timer("later", ms(2), Command::Log(1));
@@ -269,6 +296,7 @@ async fn blocked_timer_tick_does_not_change_dead_letter_counts() {
 
         fixture.abandon(&a).await;
         assert_eq!(fixture.stopped_count(), 3);
+
         fixture.unblock("a").await;
         assert_eq!(fixture.stopped_count(), 3);
     }
@@ -286,6 +314,7 @@ async fn messages_are_counted_once_when_unblock_races_with_abandon() {
             .chain([command_holding(marker)])
             .chain(log_commands(299 - before));
         block_with_batch(&a, fixture.blocking_command(), batch).await;
+
         // Queued messages are dead-lettered first, so this drop runs after the actor is abandoned
         // but before the dequeued messages are counted.
         let flag = Arc::clone(&fixture.flag);
@@ -297,6 +326,7 @@ async fn messages_are_counted_once_when_unblock_races_with_abandon() {
             }
         });
         a.try_tell(command_holding(release)).expect("tell succeeds");
+
         fixture.abandon(&a).await;
         fixture.unblock("a").await;
         assert_eq!(fixture.stopped_count(), 301);
@@ -309,6 +339,7 @@ async fn actor_abandoned_in_group_restart_exits_when_unblocked() {
     let parent = spec("boss").strategy(one_for_all());
     let parent = parent.child(spec("a")).child(spec("b"));
     fixture.harness.spawn(&fixture.system, &parent).await;
+
     let b = fixture.harness.actor("b");
     let held = Arc::new(());
     block_with_batch(
@@ -317,10 +348,12 @@ async fn actor_abandoned_in_group_restart_exits_when_unblocked() {
         [command_holding(Arc::clone(&held))],
     )
     .await;
+
     fixture.harness.tell("a", Command::Fail);
     let reason = b.terminated().await;
     assert!(matches!(reason, StopReason::Abandoned), "{reason}");
     assert_eq!(fixture.system.dead_letter_counts().stopped, 1);
+
     fixture.unblock("b").await;
     wait_until(|| Arc::strong_count(&held) == 1).await;
     assert_eq!(

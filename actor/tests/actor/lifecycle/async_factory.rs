@@ -50,6 +50,7 @@ impl Script {
             (steps.0, steps.1.pop_front().unwrap_or(Step::Open))
         };
         sleep(ms(5)).await;
+
         match step {
             Step::Open => {}
             Step::Fail => Err(io::Error::other("disk full")).context("opening")?,
@@ -59,6 +60,7 @@ impl Script {
                 std::future::pending::<()>().await;
             }
         }
+
         let harness = self.harness;
         Ok(Store { attempt, harness })
     }
@@ -100,10 +102,13 @@ async fn first_failure_reaches_the_spawner_and_frees_the_name() {
     let Err(SpawnError::Failed(failure)) = script.spawn(&system).await else {
         panic!("the first attempt should fail")
     };
+
     assert_eq!(format!("{failure:#}"), "opening: disk full");
     assert!(failure.downcast_ref::<io::Error>().is_some());
+
     let panicked = script.spawn(&system).await;
     assert!(matches!(panicked, Err(SpawnError::Failed(failure)) if failure.is_panic()));
+
     let store = script.spawn(&system).await.unwrap();
     assert_eq!(script.harness.take_log(), ["3 started"]);
     assert_eq!(store.attempt().await.unwrap(), 3);
@@ -126,6 +131,7 @@ async fn failures_on_restart_count_toward_the_limit() {
     let system = System::builder("async").supervision(strategy).build();
     let store = script.spawn(&system).await.unwrap();
     store.crash().await.unwrap();
+
     let reason = timeout(secs(60), store.terminated()).await.unwrap();
     assert_eq!(reason.to_string(), "failed: opening: disk full");
 }
@@ -137,6 +143,7 @@ async fn timeout_around_spawn_cancels_the_constructor() {
     timeout(secs(1), script.spawn(&system)).await.unwrap_err();
     sleep(ms(1)).await;
     assert_eq!(script.harness.take_log(), ["canceled"]);
+
     script.spawn(&system).await.expect("the name is free");
 }
 
@@ -148,11 +155,13 @@ async fn kill_cancels_the_constructor_at_once_and_stop_after_the_grace_period() 
         let store = script.spawn(&system).await.unwrap();
         store.crash().await.unwrap();
         sleep(secs(1)).await;
+
         let start = Instant::now();
         match is_kill {
             true => store.kill(),
             false => store.stop(),
         }
+
         let reason = timeout(secs(60), store.terminated()).await.unwrap();
         assert!(matches!(reason, StopReason::Killed), "{reason}");
         assert_eq!(start.elapsed().as_secs(), expected_secs);
@@ -167,10 +176,12 @@ async fn group_restart_cancels_the_constructor_and_calls_it_again() {
     let harness = Harness::default();
     harness.spawn(&system, &spec("sibling")).await;
     script.spawn(&system).await.unwrap();
+
     for _ in 0..2 {
         harness.tell("sibling", Command::Panic);
         sleep(secs(10)).await;
     }
+
     // No message is sent, because it would also activate a store that was left passivated.
     assert_eq!(
         script.harness.take_log(),
@@ -189,6 +200,7 @@ impl Parent {
         let open = move || script.clone().open();
         ctx.spawn_async("child", open.clone()).await?;
         ctx.pool_async("pool", 1, open.clone()).await?;
+
         let actors = ctx.keyed_actors_async("keyed", move |_: u8| open()).await?;
         actors.get(&7)?.attempt().await?;
         Ok(())
@@ -200,10 +212,12 @@ async fn parent_receives_the_failure_of_a_child() {
     let system = System::new("async");
     let script = Script::new(&[Step::Fail]);
     let harness = script.harness.clone();
+
     let factory = move || Parent(script.clone());
     let Err(SpawnError::Failed(failure)) = system.spawn("parent", factory.clone()).await else {
         panic!("the first attempt should fail")
     };
+
     assert!(failure.downcast_ref::<io::Error>().is_some(), "{failure:?}");
     system.spawn("parent", factory).await.unwrap();
     assert_eq!(harness.take_log(), ["2 started", "3 started", "4 started"]);
@@ -219,6 +233,7 @@ async fn pool_fails_if_a_worker_cannot_be_created() {
         .await
         .unwrap_err();
     assert!(Failure::from(error).downcast_ref::<io::Error>().is_some());
+
     let pool = system.pool_async("pool", 2, open).await.unwrap();
     let first = pool.attempt().await.unwrap();
     assert_eq!(first + pool.attempt().await.unwrap(), 3 + 4);
@@ -236,6 +251,7 @@ async fn keyed_actor_keeps_its_first_message_while_the_constructor_is_retried() 
             Ok::<_, Failure>(store)
         }
     });
+
     let actor = actors.await.unwrap().get(&100).unwrap();
     assert_eq!(actor.attempt().await.unwrap(), 102);
 }

@@ -50,8 +50,10 @@ fn blocking_command() -> (Command, Receiver<()>, Sender<()>) {
             release_rx.recv().is_err(),
             "the sender should only be dropped"
         );
+
         Box::pin(async { Ok(()) })
     });
+
     (command, entered, release)
 }
 
@@ -109,6 +111,7 @@ fn all_hooks_run_on_one_thread_named_after_the_actor() {
             .spawn_blocking_actor("worker", move || ThreadReporter(sender.clone()))
             .await
     };
+
     let actor = runtime.block_on(spawn).expect("actor starts");
     actor.blocking_tell(()).expect("tell succeeds");
     let mut lines: Vec<_> = (0..4)
@@ -116,6 +119,7 @@ fn all_hooks_run_on_one_thread_named_after_the_actor() {
         .collect();
     actor.stop();
     lines.extend(receiver.iter());
+
     let hooks: Vec<_> = lines.iter().map(|(hook, _)| *hook).collect();
     assert_eq!(
         hooks,
@@ -144,9 +148,11 @@ async fn blocking_handler_does_not_stall_single_threaded_runtime() {
     blocker.tell(Command::Log(1)).await.expect("tell succeeds");
     assert_eq!(other.ask(Command::GetInstance).await.ok(), Some(1));
     assert_eq!(harness.count("blocker 1"), 0);
+
     drop(release);
     assert_eq!(blocker.ask(Command::GetInstance).await.ok(), Some(1));
     assert_eq!(harness.count("blocker 1"), 1);
+
     system.shutdown().await.expect("clean shutdown");
 }
 
@@ -162,15 +168,18 @@ fn failure_restarts_blocking_actor_and_keeps_queued_messages() {
         let (command, entered, release) = blocking_command();
         a.blocking_tell(command).expect("tell succeeds");
         entered.recv_timeout(TEST_TIMEOUT).expect("handler starts");
+
         a.blocking_tell(fail()).expect("tell succeeds");
         a.blocking_tell(Command::Log(1)).expect("tell succeeds");
         drop(release);
         assert_eq!(a.blocking_ask(Command::GetInstance).ok(), Some(2));
         assert_eq!(harness.count("a 1"), 1);
         assert_eq!(system.dead_letter_counts().failed, 1);
+
         let failing = |reply: Reply<u8>| exec(move |_| panic!("with {reply:?}"));
         let response = a.blocking_ask(failing);
         assert!(matches!(response, Err(AskError::Failed(_))), "{response:?}");
+
         runtime.block_on(system.shutdown()).expect("clean shutdown");
     }
 }
@@ -186,6 +195,7 @@ fn failed_first_start_ends_the_thread() {
         let error = runtime.block_on(spawn).expect_err("the start fails");
         assert!(matches!(error, SpawnError::Failed(_)), "{error}");
     }
+
     runtime.block_on(spawn_blocking(&system, &harness, &a));
 }
 
@@ -204,9 +214,11 @@ fn stop_drains_queued_messages() {
         a.try_tell(Command::Log(2)),
         Err(TrySendError::Stopped(_))
     ));
+
     drop(release);
     let reason = runtime.block_on(a.terminated());
     assert!(matches!(reason, StopReason::Stopped), "{reason}");
+
     let lines = harness.take_matching(&["1", "2", "ended", "dropped"]);
     assert_eq!(lines, ["a 1", "a ended", "a dropped"]);
 }
@@ -221,8 +233,10 @@ fn kill_drops_awaiting_handler() {
         .expect("tell succeeds");
     wait_for_line(&harness, "a works");
     a.kill();
+
     let reason = runtime.block_on(a.terminated());
     assert!(matches!(reason, StopReason::Killed), "{reason}");
+
     wait_for_line(&harness, "a dropped");
     assert_eq!(harness.count("a worked"), 0);
 }
@@ -238,17 +252,21 @@ fn actor_blocked_past_grace_is_abandoned_and_exits_later() {
         a.blocking_tell(command).expect("tell succeeds");
         a.blocking_tell(Command::Log(1)).expect("tell succeeds");
         entered.recv_timeout(TEST_TIMEOUT).expect("handler starts");
+
         if kill {
             a.kill();
         } else {
             a.stop();
         }
+
         let reason = runtime.block_on(a.terminated());
         assert!(matches!(reason, StopReason::Abandoned), "{reason}");
+
         let error = runtime
             .block_on(system.shutdown())
             .expect_err("`a` is stuck");
         assert!(error.to_string().contains("/user/a"), "{error}");
+
         drop(release);
         wait_for_line(&harness, "a dropped");
         assert_eq!(
@@ -272,6 +290,7 @@ fn idle_blocking_actor_terminates_with_its_runtime() {
         a.blocking_ask(Command::GetInstance),
         Err(AskError::Stopped)
     ));
+
     let reason = multi_thread_runtime().block_on(a.terminated());
     assert!(matches!(reason, StopReason::Killed), "{reason}");
 }
@@ -287,6 +306,7 @@ fn blocking_actor_in_backoff_terminates_with_its_runtime() {
     a.blocking_tell(Command::Fail).expect("tell succeeds");
     wait_for_line(&harness, "a dropped");
     drop(runtime);
+
     let reason = multi_thread_runtime().block_on(a.terminated());
     assert!(matches!(reason, StopReason::Killed), "{reason}");
     assert_eq!(harness.count("a starts"), 1);
@@ -303,6 +323,7 @@ fn blocked_actor_exits_after_handler_when_runtime_is_dropped() {
     a.blocking_tell(Command::Log(1)).expect("tell succeeds");
     entered.recv_timeout(TEST_TIMEOUT).expect("handler starts");
     drop(runtime);
+
     drop(release);
     wait_for_line(&harness, "a dropped");
     assert_eq!(
@@ -342,12 +363,14 @@ async fn blocking_tell_and_ask_work_in_blocking_actor_hooks() {
     }));
     assert_eq!(response.await.ok(), Some(true));
     assert_eq!(harness.count("other 1"), 1);
+
     // A `blocking_tell` to the actor's own full mailbox fails instead of waiting.
     let spawn = system.spawn_blocking_actor("b", harness.factory(&spec("b")));
     let b = spawn
         .mailbox(|m| m.capacity(1))
         .await
         .expect("actor starts");
+
     let response = b.ask(check_in_handler(|ctx| {
         let myself = ctx.myself();
         let sent: Vec<_> = (0..1_000)
@@ -376,6 +399,7 @@ async fn blocking_actor_can_await_spawn_and_set_timers() {
         })
     });
     assert_eq!(response.await.ok(), Some(1));
+
     let harness = tokio::task::spawn_blocking(move || {
         wait_for_line(&harness, "a 1");
         wait_for_line(&harness, "a 2");
@@ -417,6 +441,7 @@ async fn blocking_child_stops_with_parent_instance() {
     let parent = spawn.await.expect("actor starts");
     parent.tell(Command::Fail).await.expect("tell succeeds");
     parent.stop();
+
     parent.terminated().await;
     let lines = harness.take_matching(&["starts", "dropped"]);
     let instance_lines = ["child starts", "child dropped"];
@@ -435,14 +460,17 @@ async fn default_stop_and_kill_grace_are_5s_each() {
         let (command, entered, release) = blocking_command();
         a.try_tell(command).expect("tell succeeds");
         assert_eq!(entered.recv_timeout(TEST_TIMEOUT), Ok(()));
+
         let start = Instant::now();
         match kill {
             true => a.kill(),
             false => a.stop(),
         }
+
         let reason = a.terminated().await;
         assert!(matches!(reason, StopReason::Abandoned), "{reason}");
         assert_eq!(start.elapsed().as_secs(), expected.as_secs());
+
         drop(release);
     }
 }
@@ -476,6 +504,7 @@ fn actor_blocked_in_its_destructor_is_abandoned() {
                 true => a.kill(),
                 false => a.stop(),
             }
+
             a.terminated().await
         });
         assert!(matches!(reason, StopReason::Abandoned), "{reason}");

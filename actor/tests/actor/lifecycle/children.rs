@@ -14,11 +14,13 @@ async fn killed_parent_terminates_its_children_first() {
     let parent = harness.spawn(&system, &parent).await;
     parent.kill();
     parent.terminated().await;
+
     let lines = harness.take_matching(&["dropped"]);
     assert_eq!(
         lines,
         ["b dropped", "deep dropped", "a dropped", "boss dropped"]
     );
+
     for name in ["a", "b", "deep"] {
         assert!(harness.actor(name).is_stopped());
     }
@@ -30,10 +32,12 @@ async fn panicked_parent_stops_its_children_before_restart() {
     let harness = Harness::default();
     let parent = spec("boss").child(spec("a").stop_delay(secs(2)));
     harness.spawn(&system, &parent).await;
+
     let first = harness.actor("a");
     harness.take_log();
     harness.tell("boss", Command::Panic);
     sleep(secs(4)).await;
+
     let lines = harness.take_matching(&["ended", "dropped", "starts"]);
     let expected = [
         "a ended",
@@ -69,6 +73,7 @@ impl Actor for SpawnsOnStop {
             Err(SpawnError::ShuttingDown) => "refused".to_owned(),
             other => format!("{other:?}"),
         });
+
         Ok(())
     }
 }
@@ -85,6 +90,7 @@ async fn stopping_instance_cannot_spawn_children() {
         sleep(secs(1)).await;
         parent.stop();
         parent.terminated().await;
+
         let mut lines = harness.take_log();
         lines.retain(|line| !line.starts_with("early"));
         assert_eq!(
@@ -92,6 +98,7 @@ async fn stopping_instance_cannot_spawn_children() {
             ["refused", "refused"],
             "the spawn should be refused on both restart and stop"
         );
+
         system.shutdown().await.expect("clean shutdown");
     }
 }
@@ -115,11 +122,14 @@ async fn actors_spawned_during_shutdown_do_not_outlive_the_system() {
                         Err(other) => panic!("{other}"),
                     }
                 }
+
                 spawned
             })
         };
+
         tokio::task::yield_now().await;
         system.shutdown().await.expect("clean shutdown");
+
         for actor in spawner.await.expect("no panic") {
             assert!(actor.is_stopped(), "{actor:?} outlived its system");
         }

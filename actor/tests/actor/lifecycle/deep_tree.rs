@@ -17,6 +17,7 @@ impl Actor for ChainActor {
             self.last.send(ctx.myself()).await?;
             return Ok(());
         }
+
         let remaining_depth = self.remaining_depth - 1;
         let last = self.last.clone();
         let factory = move || Self {
@@ -24,6 +25,7 @@ impl Actor for ChainActor {
             last: last.clone(),
         };
         ctx.spawn("c", factory).await?;
+
         Ok(())
     }
 
@@ -51,6 +53,7 @@ async fn deep_tree_stops_and_drops_without_stack_overflow() {
     first.stop();
     assert!(matches!(first.terminated().await, StopReason::Stopped));
     assert!(matches!(last.terminated().await, StopReason::Stopped));
+
     system.shutdown().await.expect("clean shutdown");
     drop((system, first));
     drop(last);
@@ -65,5 +68,6 @@ fn deep_tree_can_be_dropped_with_its_runtime() {
     let (_, last) = runtime.block_on(async { spawn_chain(&System::new("deep")).await });
     drop(runtime);
     assert!(last.is_stopped());
+
     drop(last);
 }

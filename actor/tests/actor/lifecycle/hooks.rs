@@ -30,18 +30,21 @@ async fn stopped_runs_after_stop_and_errors_not_after_panic_or_kill() {
         ),
         ("kill", |a| a.kill(), &[]),
     ];
+
     for (case, terminate, expected) in cases {
         let system = System::new("hooks");
         let harness = Harness::default();
         let a = harness.spawn(&system, &spec("a")).await;
         terminate(&a);
         sleep(ms(5)).await;
+
         let mut lines = harness.take_log();
         assert_eq!(
             lines.pop().as_deref(),
             Some("a dropped"),
             "{case}: the instance should be dropped"
         );
+
         lines.retain(|line| line.starts_with("a ends"));
         assert_eq!(lines, expected, "{case}");
     }
@@ -57,6 +60,7 @@ async fn stopped_hook_does_not_run_after_failed_start() {
             &spec("a").start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Fails]),
         )
         .await;
+
     harness.tell("a", Command::Panic);
     assert_eq!(harness.instance("a").await, 3);
     assert_eq!(
@@ -73,6 +77,7 @@ async fn hanging_stopped_hook_is_bounded_by_stop_grace() {
         let a = spec("a").stop_delay(secs(3_600)).stop_grace(secs(2));
         let a = harness.spawn(&system, &a).await;
         let start = Instant::now();
+
         if fails {
             harness.tell("a", Command::Fail);
             assert_eq!(harness.instance("a").await, 2);
@@ -80,9 +85,11 @@ async fn hanging_stopped_hook_is_bounded_by_stop_grace() {
             a.stop();
             a.terminated().await;
         }
+
         let elapsed = start.elapsed();
         assert!(elapsed >= secs(2) && elapsed < ms(2_100), "{elapsed:?}");
         assert_eq!(harness.count("a ended"), 0);
+
         system
             .shutdown()
             .await
@@ -153,6 +160,7 @@ async fn spawn_panicker(system: &System, panic_in: &'static str) -> ActorRef<Pan
             _drop: PanicOnDrop(panic_in == "drop"),
         }
     };
+
     system
         .spawn("brittle", factory)
         .await
@@ -165,20 +173,25 @@ async fn panics_in_stopped_or_drop_block_neither_restart_nor_stop() {
         let system = System::new("hooks");
         let a = spawn_panicker(&system, panic_in).await;
         a.tell(PanickerMsg::Fail).await.expect("tell succeeds");
+
         let instance = a
             .ask(PanickerMsg::GetInstance)
             .await
             .expect("actor restarts");
         assert_eq!(instance, 2, "{panic_in}");
+
         a.tell(PanickerMsg::Hang).await.expect("tell succeeds");
         sleep(Duration::from_millis(1)).await;
+
         if panic_in == "stopped" {
             a.stop();
         } else {
             a.kill();
         }
+
         let reason = a.terminated().await;
         assert!(matches!(reason, StopReason::Killed), "{panic_in}: {reason}");
+
         system.shutdown().await.expect("clean shutdown");
     }
 }
@@ -211,6 +224,7 @@ async fn panic_in_signal_hook_fails_the_actor() {
                 ctx.watch(&self.1);
                 self.1.kill();
             }
+
             Ok(())
         }
         async fn handle(&mut self, reply: Reply<u32>, _: &mut Context<Self>) -> ActorResult {
@@ -221,6 +235,7 @@ async fn panic_in_signal_hook_fails_the_actor() {
             panic!("injected signal panic")
         }
     }
+
     let system = System::new("hooks");
     let watched = Harness::default().spawn(&system, &spec("watched")).await;
     let mut instance = 0;
@@ -232,6 +247,7 @@ async fn panic_in_signal_hook_fails_the_actor() {
         .spawn("nervous", factory)
         .await
         .expect("actor starts");
+
     sleep(secs(1)).await;
     let instance = actor.ask(|reply| reply).await.expect("actor restarts");
     assert_eq!(

@@ -36,10 +36,12 @@ fn system_is_freed_when_runtime_drops_with_pending_timer() {
         .start_paused(true)
         .build()
         .expect("runtime builds");
+
     runtime.block_on(async {
         let system = system_holding(&held);
         let harness = Harness::default();
         let a = harness.spawn(&system, &spec("a")).await;
+
         let command = exec(|ctx| {
             ctx.set_timer("t", secs(100), Command::Log(1))
                 .expect("timer is set");
@@ -49,6 +51,7 @@ fn system_is_freed_when_runtime_drops_with_pending_timer() {
         assert_eq!(harness.instance("a").await, 1);
     });
     assert_eq!(Arc::strong_count(&held), 2);
+
     drop(runtime);
     assert_eq!(Arc::strong_count(&held), 1);
 }
@@ -63,11 +66,14 @@ async fn system_with_topics_and_subscribers_is_freed() {
         .spawn("one", || NoopActor)
         .await
         .expect("actor starts");
+
     let topic = system.topic::<u8>("news").expect("topic opens");
     topic.subscribe(&subscriber, SlowSubscriber::Miss);
     assert_eq!(topic.publish(1).await.delivered, 1);
+
     system.shutdown().await.expect("clean shutdown");
     assert_eq!(topic.subscriber_count(), 0);
+
     // This hook is registered too late to run. It is retained until the system's shared state is
     // freed.
     let ran = Arc::new(AtomicBool::new(false));
@@ -79,6 +85,7 @@ async fn system_with_topics_and_subscribers_is_freed() {
         std::future::ready(())
     });
     drop((system, topic, subscriber, harness));
+
     sleep(secs(1)).await;
     assert_eq!(Arc::strong_count(&held), 1);
     assert_eq!(Arc::strong_count(&held_by_hook), 1);

@@ -40,15 +40,18 @@ async fn invalid_name_or_mailbox_config_fails_the_spawn() {
             );
         }
     }
+
     let zero = system
         .spawn("a", harness.factory(&spec("a")))
         .mailbox(|m| m.capacity(0));
     assert!(matches!(zero.await, Err(SpawnError::Config(_))));
+
     let panics = system
         .spawn("a", harness.factory(&spec("a")))
         .mailbox(|_| panic!("injected config panic"));
     assert!(matches!(panics.await, Err(SpawnError::Failed(_))));
     assert_eq!(harness.take_log(), [""; 0], "no instance should be created");
+
     harness.spawn(&system, &spec("a")).await;
 }
 
@@ -59,14 +62,17 @@ async fn name_stays_reserved_while_actor_restarts_or_stops() {
     let a = harness.spawn(&system, &spec("a").stop_delay(secs(1))).await;
     a.try_tell(Command::Panic).expect("tell succeeds");
     sleep(ms(1)).await;
+
     let duplicate = system.spawn("a", harness.factory(&spec("a"))).await;
     assert!(
         matches!(duplicate, Err(SpawnError::NameTaken(_))),
         "{duplicate:?}"
     );
+
     sleep(secs(1)).await;
     a.stop();
     sleep(ms(1)).await;
+
     let duplicate = system.spawn("a", harness.factory(&spec("a"))).await;
     assert!(
         matches!(duplicate, Err(SpawnError::NameTaken(_))),
@@ -86,6 +92,7 @@ async fn name_is_free_once_termination_is_signalled() {
             1 => a.kill(),
             _ => a.try_tell(Command::Finish).expect("tell succeeds"),
         }
+
         a.terminated().await;
         assert!(
             last.replace(a.id()) < Some(a.id()),
@@ -101,16 +108,19 @@ async fn child_names_are_free_when_parent_restarts() {
         .supervision(strategy.clone())
         .build();
     let harness = Harness::default();
+
     let parent = ["a", "b", "c", "d", "e", "f"]
         .into_iter()
         .fold(spec("boss").strategy(strategy), |parent, name| {
             parent.child(spec(name))
         });
+
     let parent = harness.spawn(&system, &parent).await;
     for round in 1..60 {
         for name in ["a", "c", "e"] {
             let _ = harness.actor(name).try_tell(Command::Fail);
         }
+
         parent.tell(Command::Fail).await.expect("tell succeeds");
         let instance = parent
             .ask(Command::GetInstance)
@@ -118,5 +128,6 @@ async fn child_names_are_free_when_parent_restarts() {
             .expect("actor replies");
         assert_eq!(instance, round + 1, "every restart should succeed");
     }
+
     system.shutdown().await.expect("clean shutdown");
 }

@@ -23,6 +23,7 @@ async fn sends_after_shutdown_fail_with_stopped() {
         Err(AskError::Stopped)
     ));
     assert!(matches!(a.terminated().await, StopReason::Stopped));
+
     a.stop();
     a.kill();
     system.shutdown().await.expect("shutdown is idempotent");
@@ -36,16 +37,19 @@ async fn spawn_during_or_after_shutdown_is_refused() {
     harness
         .spawn(&system, &spec("slow").stop_delay(secs(2)))
         .await;
+
     let shutdown = tokio::spawn({
         let system = system.clone();
         async move { system.shutdown().await }
     });
     sleep(secs(1)).await;
+
     let refused = system.spawn("late", harness.factory(&spec("late"))).await;
     assert!(
         matches!(refused, Err(SpawnError::ShuttingDown)),
         "{refused:?}"
     );
+
     shutdown.await.expect("no panic").expect("clean shutdown");
     let refused = system.spawn("late", harness.factory(&spec("late"))).await;
     assert!(
@@ -92,6 +96,7 @@ async fn unused_system_shuts_down_and_refuses_spawns() {
     let system = System::new("shutdown");
     let harness = Harness::default();
     system.shutdown().await.expect("clean shutdown");
+
     let refused = system.spawn("late", harness.factory(&spec("late"))).await;
     assert!(
         matches!(refused, Err(SpawnError::ShuttingDown)),
@@ -116,13 +121,16 @@ async fn ask_with_retained_reply_times_out_after_shutdown() {
         };
         a.ask(forward_reply).timeout(secs(3)).await
     });
+
     sleep(ms(1)).await;
     let reply = reply_rx.recv().await.expect("the reply is forwarded");
     system.shutdown().await.expect("clean shutdown");
+
     let answer = tokio::time::timeout(secs(60), response)
         .await
         .expect("the ask completes");
     assert!(matches!(answer.expect("no panic"), Err(AskError::Timeout)));
+
     drop(reply);
 }
 
@@ -135,9 +143,11 @@ async fn systems_share_nothing() {
     let b = harness.spawn(&two, &spec("a")).await;
     assert_eq!((a.path(), a.id()), (b.path(), b.id()));
     assert_ne!(a, b, "actors of different systems should differ");
+
     one.shutdown().await.expect("clean shutdown");
     assert!(a.is_stopped());
     assert_eq!(b.ask(Command::GetInstance).await.expect("actor replies"), 1);
+
     b.tell(Command::Fail).await.expect("tell succeeds");
     sleep(secs(1)).await;
     assert_eq!(two.dead_letter_counts().failed, 1);
@@ -171,21 +181,26 @@ fn dropping_the_runtime_kills_live_actors() {
             harness.tell("a", Command::Log(1));
             harness.tell("b", Command::Fail);
             tokio::task::yield_now().await;
+
             harness.actor("a")
         });
+
         let response = std::thread::spawn({
             let a = a.clone();
             move || futures::executor::block_on(async { a.ask(Command::GetInstance).await })
         });
         drop(runtime);
+
         let answer = response.join().expect("no panic");
         assert!(matches!(answer, Err(AskError::Stopped)), "{answer:?}");
         assert!(matches!(
             a.try_tell(Command::Log(2)),
             Err(TrySendError::Stopped(_))
         ));
+
         let reason = futures::executor::block_on(a.terminated());
         assert!(matches!(reason, StopReason::Killed), "{reason}");
+
         let [other, _] = runtimes();
         other.block_on(async {
             let refused = system.spawn("late", harness.factory(&spec("late"))).await;
@@ -193,6 +208,7 @@ fn dropping_the_runtime_kills_live_actors() {
                 matches!(refused, Err(SpawnError::ShuttingDown)),
                 "{refused:?}"
             );
+
             let shutdown = tokio::time::timeout(Duration::from_secs(5), system.shutdown()).await;
             shutdown.expect("no timeout").expect("clean shutdown");
         });
@@ -206,10 +222,12 @@ async fn failed_system_reports_failure_on_every_shutdown() {
     let harness = Harness::default();
     harness.spawn(&system, &spec("a")).await;
     harness.tell("a", Command::Panic);
+
     let error = system.shutdown_on_signal().await;
     let error = error.expect_err("the system fails without a signal");
     assert!(error.failure.is_some());
     assert!(matches!(system.terminated().await, StopReason::Failed(_)));
+
     for _ in 0..2 {
         let error = system.shutdown().await.expect_err("the system failed");
         assert!(matches!(error.failure, Some(f) if f.is_panic()));

@@ -21,6 +21,7 @@ async fn failed_first_start_is_returned_to_spawner_and_frees_the_name() {
         let Err(SpawnError::Failed(failure)) = refused else {
             panic!("{bad:?}: {refused:?}")
         };
+
         let is_panic = matches!(bad, StartBehavior::Panics | StartBehavior::FactoryPanics);
         assert_eq!(failure.is_panic(), is_panic);
         assert!(
@@ -32,6 +33,7 @@ async fn failed_first_start_is_returned_to_spawner_and_frees_the_name() {
             [""; 0],
             "`started` should not complete and `stopped` should not run"
         );
+
         harness.spawn(&system, &fails_once).await;
         assert_eq!(
             harness.instance("a").await,
@@ -48,9 +50,11 @@ async fn spawn_returns_after_started_hook() {
     let slow = spec("a").start_behaviors(&[StartBehavior::Delayed(secs(2))]);
     let mut spawn = Box::pin(system.spawn("a", harness.factory(&slow)).into_future());
     assert!(is_pending(&mut spawn).await);
+
     sleep(secs(1)).await;
     assert!(is_pending(&mut spawn).await);
     assert_eq!(harness.count("a starts"), 1);
+
     spawn.await.expect("actor starts");
     assert_eq!(harness.count("a is up"), 1);
 }
@@ -62,20 +66,24 @@ async fn dropped_spawn_leaves_no_actor() {
     let slow = spec("a").child(spec("b").start_behaviors(&[StartBehavior::Delayed(secs(60))]));
     let mut spawn = Box::pin(system.spawn("a", harness.factory(&slow)).into_future());
     assert!(is_pending(&mut spawn).await);
+
     sleep(secs(1)).await;
     assert_eq!(harness.count("b starts"), 1);
+
     drop(spawn);
     sleep(ms(10)).await;
     assert_eq!(
         harness.take_matching(&["dropped"]),
         ["b dropped", "a dropped"]
     );
+
     harness.spawn(&system, &spec("a")).await;
     assert_eq!(
         harness.instance("a").await,
         1,
         "the name should be reusable"
     );
+
     system.shutdown().await.expect("no actor is abandoned");
 }
 
@@ -102,6 +110,7 @@ async fn kill_during_first_start_fails_the_spawn() {
             Ok(())
         }
     }
+
     let system = System::new("spawn");
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let mut sender = Some(sender);
@@ -111,6 +120,7 @@ async fn kill_during_first_start_fails_the_spawn() {
             .spawn("slow", move || HangsOnStart(sender.take()))
             .await
     });
+
     let slow = receiver.await.expect("actor sends its ref");
     slow.kill();
     let refused = spawn.await.expect("no panic");
@@ -131,6 +141,7 @@ async fn child_start_failure_is_returned_to_the_parent() {
         harness.actor("a").is_stopped(),
         "the child spawned earlier should be stopped"
     );
+
     let _boss = harness.spawn(&system, &bad).await;
     assert_eq!(harness.instance("b").await, 1);
 }
@@ -149,6 +160,7 @@ async fn message_sent_from_started_is_handled_first() {
             Ok(())
         }
     }
+
     let system = System::new("spawn");
     let harness = Harness::default();
     let harness_clone = harness.clone();
@@ -160,6 +172,7 @@ async fn message_sent_from_started_is_handled_first() {
         .tell(2)
         .await
         .expect("tell succeeds");
+
     sleep(ms(1)).await;
     assert_eq!(harness.take_log(), ["1", "2"]);
 }
@@ -190,6 +203,7 @@ async fn reference_and_mailbox_survive_a_restart() {
     let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     let id = a.id();
+
     for number in 0..3 {
         harness.tell("a", Command::Log(number));
         harness.tell(
@@ -201,6 +215,7 @@ async fn reference_and_mailbox_survive_a_restart() {
             },
         );
     }
+
     sleep(secs(3)).await;
     assert_eq!(a.ask(Command::GetInstance).await.expect("actor replies"), 4);
     assert_eq!(a.id(), id);
@@ -218,6 +233,7 @@ async fn factory_is_dropped_with_its_actor() {
             self.0.store(true, Ordering::SeqCst);
         }
     }
+
     let system = System::new("spawn");
     let harness = Harness::default();
     let dropped = Arc::new(AtomicBool::new(false));
@@ -227,6 +243,7 @@ async fn factory_is_dropped_with_its_actor() {
         let _ = &flag;
         inner_factory()
     };
+
     let a = system.spawn("a", factory).await.expect("actor starts");
     a.stop();
     a.terminated().await;
@@ -247,6 +264,7 @@ async fn start_returns_at_once_and_messages_outlast_failed_starts() {
         let factory = harness.factory(&spec("a").start_behaviors(failures));
         let actor = system.spawn("a", factory).start().unwrap();
         assert_eq!(harness.take_log(), [""; 0]);
+
         let taken = system.spawn("a", harness.factory(&spec("a"))).start();
         assert!(matches!(taken, Err(SpawnError::NameTaken(_))), "{taken:?}");
 
@@ -276,6 +294,7 @@ async fn start_works_on_any_thread_once_the_system_has_a_runtime() {
     let start = || system.spawn("a", harness.factory(&spec("a"))).start();
     let start_on_thread = || std::thread::scope(|scope| scope.spawn(start).join().unwrap());
     assert!(matches!(start_on_thread(), Err(SpawnError::NoRuntime)));
+
     harness.spawn(&system, &spec("first")).await;
     let actor = start_on_thread().unwrap();
     assert_eq!(actor.ask(Command::GetInstance).await.unwrap(), 1);

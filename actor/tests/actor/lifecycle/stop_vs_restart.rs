@@ -12,6 +12,7 @@ async fn setup(strategy: Strategy, a: TestActorSpec) -> (System, Harness, ActorR
     let harness = Harness::default();
     let parent = spec("boss").strategy(strategy).child(a);
     harness.spawn(&system, &parent).await;
+
     let a = harness.actor("a");
     (system, harness, a)
 }
@@ -35,8 +36,10 @@ async fn stop_during_backoff_dead_letters_queued_messages() {
     harness.tell("a", Command::Fail);
     sleep(ms(5)).await;
     harness.tell("a", Command::Log(1));
+
     let mut response = Box::pin(a.ask(Command::GetInstance).into_future());
     assert!(is_pending(&mut response).await);
+
     let start = Instant::now();
     a.stop();
     assert_failed(&a.terminated().await);
@@ -62,6 +65,7 @@ async fn failure_while_draining_dead_letters_remaining_messages() {
         a.stop();
         assert_failed(&a.terminated().await);
         assert_eq!(harness.instance("boss").await, 1, "should not escalate");
+
         let lines = harness.take_matching(&["a starts", "a 1", "injected failure"]);
         let expected = [
             "a starts",
@@ -69,6 +73,7 @@ async fn failure_while_draining_dead_letters_remaining_messages() {
             "boss observes a stopped: failed: injected failure",
         ];
         assert_eq!(lines, expected);
+
         let counts = system.dead_letter_counts();
         assert_eq!((counts.failed, counts.stopped), (1, 1));
     }
@@ -85,16 +90,19 @@ async fn resumed_failure_does_not_interrupt_draining() {
         } else {
             harness.tell("a", finish_and_fail());
         }
+
         harness.tell("a", Command::Log(1));
         if stops {
             sleep(ms(1)).await;
             a.stop();
         }
+
         let reason = a.terminated().await;
         assert_eq!(matches!(reason, StopReason::Stopped), stops, "{reason}");
         assert_eq!(matches!(reason, StopReason::Finished), !stops, "{reason}");
         assert_eq!((harness.count("a starts"), harness.count("a 1")), (1, 1));
         assert_eq!(system.dead_letter_counts().stopped, 0);
+
         // The same holds during system shutdown, which stays clean.
         harness.tell("boss", Command::Fail);
         harness.tell("boss", Command::Log(2));
@@ -112,6 +120,7 @@ async fn failure_after_self_stop_restarts_only_permanent_child() {
         assert_eq!(harness.count("a starts"), 1);
         assert_eq!(system.dead_letter_counts().stopped, 1);
     }
+
     let (_system, harness, _) =
         setup(one_for_one(), spec("a").restart(RestartType::Permanent)).await;
     harness.tell("a", finish_and_fail());
@@ -127,12 +136,14 @@ async fn self_stopping_actor_is_not_restarted_with_its_sibling() {
     let parent = spec("boss").strategy(one_for_all());
     let parent = parent.child(spec("a")).child(spec("b"));
     harness.spawn(&system, &parent).await;
+
     let a = harness.actor("a");
     harness.tell("a", Command::Finish);
     harness.tell("a", Command::Work(ms(5)));
     harness.tell("a", Command::Log(1));
     sleep(ms(1)).await;
     harness.tell("b", Command::Fail);
+
     let reason = a.terminated().await;
     assert!(matches!(reason, StopReason::Finished), "{reason}");
     assert_eq!(harness.instance("b").await, 2);
@@ -149,6 +160,7 @@ async fn failure_while_stopping_does_not_wait_for_group_restart() {
     let slow = spec("c").stop_delay(secs(3));
     let parent = parent.child(spec("a")).child(spec("b")).child(slow);
     harness.spawn(&system, &parent).await;
+
     for is_first in [true, false] {
         let name = if is_first { "a" } else { "b" };
         let actor = harness.actor(name);
@@ -156,15 +168,19 @@ async fn failure_while_stopping_does_not_wait_for_group_restart() {
         harness.tell(name, Command::Fail);
         actor.stop();
         harness.tell(if is_first { "b" } else { "c" }, Command::Fail);
+
         let start = Instant::now();
         assert_failed(&actor.terminated().await);
         assert!(start.elapsed() < ms(60), "{:?}", start.elapsed());
+
         sleep(secs(10)).await;
         assert_eq!(
             harness.count(&format!("{name} is up")),
             1 + usize::from(!is_first)
         );
+
         harness.instance("c").await;
     }
+
     system.shutdown().await.expect("clean shutdown");
 }

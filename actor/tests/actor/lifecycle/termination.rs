@@ -46,6 +46,7 @@ async fn no_queued_message_is_handled_after_kill() {
     let harness = Harness::default();
     let a = harness.spawn(&system, &spec("a")).await;
     sleep(ms(1)).await;
+
     // The actor is idle, so the message wakes it before the kill does.
     harness.tell("a", Command::Log(1));
     a.kill();
@@ -62,6 +63,7 @@ async fn kill_drops_the_handler_at_its_await() {
     harness.tell("a", Command::Work(secs(60)));
     harness.tell("a", Command::Log(1));
     sleep(ms(1)).await;
+
     let start = Instant::now();
     a.kill();
     assert!(matches!(a.terminated().await, StopReason::Killed));
@@ -70,6 +72,7 @@ async fn kill_drops_the_handler_at_its_await() {
         harness.take_matching(&["works", "worked", "1"]),
         ["a works"]
     );
+
     let counts = system.dead_letter_counts();
     assert_eq!((counts.killed, counts.stopped, counts.total()), (1, 1, 2));
 }
@@ -95,10 +98,12 @@ async fn stop_escalates_to_kill_after_grace_period() {
     harness.tell("a", Command::Work(secs(60)));
     harness.tell("a", Command::Log(1));
     sleep(ms(1)).await;
+
     let start = Instant::now();
     a.stop();
     a.stop();
     assert!(matches!(a.terminated().await, StopReason::Killed));
+
     let elapsed = start.elapsed();
     assert!(elapsed >= secs(2) && elapsed < ms(2_010), "{elapsed:?}");
     assert_eq!(harness.count("a 1"), 0);
@@ -129,12 +134,14 @@ async fn terminated_actor_is_never_reported_as_abandoned() {
         let a = harness.spawn(&system, &spec("a")).await;
         harness.tell("a", Command::Finish);
         assert!(matches!(a.terminated().await, StopReason::Finished));
+
         terminate(&a);
         sleep(secs(60)).await;
         assert!(
             matches!(a.terminated().await, StopReason::Finished),
             "the stop reason should not change"
         );
+
         system.shutdown().await.expect("no actor is abandoned");
     }
 }
@@ -148,6 +155,7 @@ async fn kill_while_children_stop_kills_them_without_abandoning() {
     parent.stop();
     sleep(secs(1)).await;
     parent.kill();
+
     let start = Instant::now();
     parent.terminated().await;
     assert!(start.elapsed() < secs(1), "{:?}", start.elapsed());
@@ -156,6 +164,7 @@ async fn kill_while_children_stop_kills_them_without_abandoning() {
         0,
         "the child should be killed too"
     );
+
     system.shutdown().await.expect("no actor is abandoned");
 }
 
@@ -169,9 +178,11 @@ async fn children_of_killed_actor_are_killed_concurrently() {
         .into_iter()
         .fold(spec("boss"), |parent, child| parent.child(child));
     let parent = harness.spawn(&system, &parent).await;
+
     for name in names {
         harness.tell(name, Command::Work(secs(3_600)));
     }
+
     sleep(ms(1)).await;
     let start = Instant::now();
     parent.kill();
@@ -190,6 +201,7 @@ async fn all_termination_waiters_are_notified() {
             tokio::spawn(async move { a.terminated().await })
         })
         .collect();
+
     let cancelled = tokio::spawn({
         let a = a.clone();
         async move { a.terminated().await }
@@ -197,6 +209,7 @@ async fn all_termination_waiters_are_notified() {
     sleep(ms(1)).await;
     cancelled.abort();
     a.kill();
+
     for waiter in waiters {
         assert!(matches!(
             waiter.await.expect("no panic"),
@@ -222,6 +235,7 @@ impl Actor for Counter {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_racing_with_mailbox_poll_reports_killed() {
     const MESSAGES: u32 = 3;
+
     let system = System::new("ends");
     for round in 0..20_000_u32 {
         let handled = Arc::new(AtomicU32::new(0));
@@ -231,9 +245,11 @@ async fn kill_racing_with_mailbox_poll_reports_killed() {
         for _ in 0..MESSAGES {
             actor.try_tell(()).expect("tell succeeds");
         }
+
         while handled.load(Ordering::SeqCst) < MESSAGES {
             tokio::task::yield_now().await;
         }
+
         actor.kill();
         let reason = actor.terminated().await;
         assert!(matches!(reason, StopReason::Killed), "{round}: {reason}");

@@ -19,6 +19,7 @@ async fn name_is_generated_unless_it_is_set() {
     let named = system.spawn_value(create()).name("x").await.unwrap();
     assert_eq!(named.path().as_str(), "/user/x");
     assert_eq!(named.ask(Command::GetInstance).await.unwrap(), 3);
+
     let taken = system.spawn_value(create()).name("x").await;
     assert!(matches!(taken, Err(SpawnError::NameTaken(_))), "{taken:?}");
 }
@@ -29,6 +30,7 @@ async fn actor_terminates_when_it_would_need_another_instance() {
         ctx.passivate();
         Box::pin(async { Ok(()) })
     });
+
     for (command, reason) in [(Command::Panic, "panic"), (passivate, "from a value")] {
         let system = System::new("values");
         let harness = Harness::default();
@@ -36,8 +38,10 @@ async fn actor_terminates_when_it_would_need_another_instance() {
         let value = harness.factory(&spec("a"))();
         let actor = system.spawn_value(value).await.unwrap();
         assert!(actor.tell(command).await.is_ok());
+
         sleep(secs(1)).await;
         assert!(actor.ask(Command::GetInstance).await.is_err());
+
         let stopped = format!("{:?}", actor.terminated().await).to_lowercase();
         assert!(stopped.contains(reason), "{stopped}");
         assert_eq!(sibling.ask(Command::GetInstance).await.unwrap(), 1);
@@ -79,6 +83,7 @@ async fn spawn_waits_only_for_a_started_hook() {
 
     let spawn = || system.spawn_value(Echo).into_future().now_or_never();
     let [asked, stopped, killed] = [(); 3].map(|()| spawn().expect("no wait").unwrap());
+
     // None of their tasks has run yet.
     stopped.stop();
     killed.kill();
@@ -91,9 +96,11 @@ async fn spawn_waits_only_for_a_started_hook() {
 async fn spawn_yields_before_it_takes_a_name() {
     let system = System::new("values");
     let spawn = || system.spawn_value(Echo).name("a").into_future();
+
     while coop::has_budget_remaining() {
         coop::consume_budget().await;
     }
+
     assert!(spawn().now_or_never().is_none());
     spawn().await.unwrap();
 }

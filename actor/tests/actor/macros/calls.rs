@@ -66,6 +66,7 @@ impl Counter {
             reply.send(self.count);
             return Ok(());
         }
+
         let myself = ctx.myself();
         Ok(myself.try_tell(CounterMsg::Reached(threshold, reply))?)
     }
@@ -102,6 +103,7 @@ async fn unit_method_is_a_tell_and_value_method_is_an_ask() {
     counter.add(3).await.unwrap();
     assert_eq!(counter.get().await.unwrap(), 3);
     assert!(counter.differs(1, 2).await.unwrap());
+
     counter.reset().await.unwrap();
     assert_eq!(counter.get().await.unwrap(), 0);
 }
@@ -112,6 +114,7 @@ async fn returned_error_is_a_reply_and_does_not_fail_the_actor() {
         assert_eq!(counter.subtract(1).await?, Ok(1));
         counter.get().await
     }
+
     let (system, counter) = spawn_counter().await;
     counter.add(2).await.unwrap();
     assert_eq!(subtract_then_get(&counter).await.unwrap(), 1);
@@ -150,7 +153,9 @@ async fn context_parameter_is_not_part_of_the_message() {
         counter.path_of("!".into(), 2).await.unwrap(),
         "/user/counter!!"
     );
+
     counter.add_later(5).await.unwrap();
+
     // `add_later` sends `Add` to the actor itself. The first `get` may overtake it, the second
     // cannot.
     counter.get().await.unwrap();
@@ -185,9 +190,11 @@ async fn calls_work_through_references_and_generic_targets() {
         target.add(1).await.expect("tell succeeds");
         target.get().await
     }
+
     let (_system, counter) = spawn_counter().await;
     assert_eq!(add_and_get(&counter).await.unwrap(), 1);
     assert_eq!(add_and_get(&&counter).await.unwrap(), 2);
+
     let borrowed: &ActorRef<CounterMsg> = &counter;
     assert_eq!(borrowed.get().await.unwrap(), 2);
 }
@@ -201,6 +208,7 @@ async fn calls_work_from_other_tasks_and_concurrently() {
         Ok::<_, SendError<CounterMsg>>(cloned.get().await)
     });
     assert_eq!(task.await.unwrap().unwrap().unwrap(), 1);
+
     let asks = (0..10).map(|n| counter.differs(1, n));
     let answers = join_all(asks).await;
     assert_eq!(
@@ -228,6 +236,7 @@ async fn calls_accept_a_timeout() {
         counter.get().timeout(Duration::from_secs(1)).await.unwrap(),
         1
     );
+
     let refused = counter.get().timeout(Duration::ZERO).await;
     assert!(matches!(refused, Err(AskError::ZeroTimeout)));
 }

@@ -45,17 +45,21 @@ async fn actor_result_error_fails_the_actor() {
     parser.parse("20".into()).await.unwrap();
     parser.parse_at_once("22".into()).await.unwrap();
     assert_eq!(parser.sum().await.unwrap(), 42);
+
     for variant in ["Parse", "ParseAtOnce"] {
         match variant {
             "Parse" => parser.parse("x".into()).await.unwrap(),
             _ => parser.parse_at_once("y".into()).await.unwrap(),
         }
+
         let dead_letter = timeout(Duration::from_secs(1), dead_letters.recv()).await;
         let dead_letter = dead_letter.expect("the message fails the actor").unwrap();
         assert_eq!(dead_letter.variant, variant);
+
         let DeadLetterReason::Failed(failure) = dead_letter.reason else {
             panic!("{dead_letter:?}")
         };
+
         assert!(failure.downcast_ref::<ParseIntError>().is_some());
         assert_eq!(parser.sum().await.unwrap(), 0, "expected a restart");
     }
@@ -124,13 +128,17 @@ async fn other_results_fail_the_actor_unless_they_are_the_reply() {
     let is_parse_error = |failure: &Failure| failure.downcast_ref::<ParseIntError>().is_some();
     let refused = system.spawn("loader", || Loader("x")).await;
     assert!(matches!(&refused, Err(SpawnError::Failed(failure)) if is_parse_error(failure)));
+
     let loader = system.spawn("loader", || Loader("1")).await.unwrap();
     loader.check().await.unwrap().unwrap_err();
     assert_eq!(loader.text().await.unwrap(), "kept");
+
     loader.load("x").await.unwrap();
     assert_eq!(loader.text().await.unwrap(), "1", "expected a restart");
+
     let failed = loader.load_and_reply().await;
     assert!(matches!(&failed, Err(AskError::Failed(failure)) if is_parse_error(failure)));
+
     loader.check().await.unwrap().unwrap_err();
     loader.stop();
     let reason = loader.terminated().await;

@@ -75,6 +75,7 @@ async fn self_type_in_signatures_refers_to_the_actor() {
     assert_eq!(old.unwrap().sides, [0, 0]);
     assert_eq!(shape.resize([3, 4]).await.unwrap()[0].sides, [3, 4]);
     assert_eq!(shape.name().await.unwrap(), "[3, 4]");
+
     shape.unit(()).await.unwrap();
 }
 
@@ -94,6 +95,7 @@ async fn enum_and_trait_names_can_be_overridden() {
     fn calls<T: Drawing>(target: &T) -> T::Ask<'_, (), u8> {
         target.kept()
     }
+
     let shape = System::new("forms")
         .spawn("shape", shapes::Shape::default)
         .await
@@ -173,17 +175,21 @@ mod bare {
 #[tokio::test]
 async fn generated_code_depends_on_no_imports() {
     use bare::{Bare, BareCalls, Context as Own, Option as Nothing, Reply as NoReply};
+
     let bare = System::new("forms")
         .spawn("bare", || Bare { sum: 1 })
         .await
         .unwrap();
     bare.add(2).await.unwrap();
     assert_eq!(bare.take(Own(3), NoReply, Nothing).await.unwrap(), 6);
+
     bare.nothing().await.unwrap();
+
     fn assert_impls_both<T: bare::Actor + bare::Target>() {}
     struct Both;
     impl bare::Actor for Both {}
     impl bare::Target for Both {}
+
     assert_impls_both::<Both>();
 }
 

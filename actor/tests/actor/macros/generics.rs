@@ -81,11 +81,13 @@ async fn unused_parameters_leave_the_enum_exhaustive() {
     let repeat = system.spawn("repeat", factory).await.unwrap();
     assert_eq!(repeat.show().await.unwrap(), ["7", "7"]);
     assert_eq!(Repeat::<u8, u8, 2>::LENGTH, 2);
+
     fn match_exhaustively(message: RepeatMsg<u8, u8, 3>) -> Reply<[String; 3]> {
         match message {
             RepeatMsg::Show(reply) => reply,
         }
     }
+
     let _: fn(RepeatMsg<u8, u8, 3>) -> _ = match_exhaustively;
 }
 

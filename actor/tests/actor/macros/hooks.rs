@@ -23,6 +23,7 @@ impl Parent {
             .await?;
         ctx.watch(&child);
         child.stop();
+
         Ok(())
     }
 
@@ -88,6 +89,7 @@ async fn hooks_run_according_to_their_attributes() {
     assert_eq!(next_line(&mut lines).await, "child started");
     assert_eq!(next_line(&mut lines).await, "child stopped");
     assert_eq!(next_line(&mut lines).await, "/user/parent/child stopped");
+
     parent.stop();
     assert_eq!(next_line(&mut lines).await, "stopped: stopped");
 }

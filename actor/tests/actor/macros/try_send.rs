@@ -31,11 +31,14 @@ async fn message_is_returned_if_the_mailbox_is_full_or_closed() {
     let guarded = gauge.guarded(&Pipeline::builder("gauge").build().unwrap());
     gauge.sample(1).try_send().unwrap();
     guarded.sample(2).try_send().unwrap();
+
     let full = gauge.sample(3).try_send();
     assert!(matches!(full, Err(TrySendError::Full(GaugeMsg::Sample(3)))));
+
     let full = guarded.sample(4).try_send().unwrap_err();
     assert!(matches!(full.into_message(), Some(GaugeMsg::Sample(4))));
     assert_eq!(gauge.try_send().await.unwrap(), [1, 2]);
+
     gauge.stop();
     let stopped = gauge.sample(5).try_send();
     assert!(matches!(

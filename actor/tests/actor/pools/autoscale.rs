@@ -33,6 +33,7 @@ async fn pool_grows_under_load_and_shrinks_when_idle() {
     let job_log = JobLog::default();
     let pool = spawn_pool(&system, &job_log, 2).await.expect("pool starts");
     assert!(pool.mailbox_utilization() == 0.0);
+
     // Each job takes 1 s, so 5 jobs per second overload two or three workers.
     let mut max_size = 0;
     let mut refused = 0;
@@ -41,8 +42,10 @@ async fn pool_grows_under_load_and_shrinks_when_idle() {
         tokio::time::sleep(Duration::from_millis(200)).await;
         max_size = max_size.max(pool.size());
     }
+
     assert!((5..=8).contains(&max_size), "{max_size}");
     assert_eq!(refused, 0, "the pool should grow before a mailbox fills");
+
     tokio::time::sleep(seconds(60)).await;
     assert_eq!(pool.size(), 2);
     assert_eq!(
@@ -60,6 +63,7 @@ async fn autoscaling_continues_from_manual_resize() {
     pool.resize(5).await.expect("resize succeeds");
     tokio::time::sleep(Duration::from_millis(3_500)).await;
     assert_eq!(pool.size(), 4, "should shrink after three samples");
+
     pool.resize(20).await.expect("resize succeeds");
     tokio::time::sleep(seconds(1)).await;
     assert_eq!(pool.size(), 8, "the next sample should enforce the maximum");
@@ -72,9 +76,11 @@ async fn initial_size_outside_bounds_fails_the_spawn() {
     let error = spawn_pool(&system, &job_log, 9)
         .await
         .expect_err("9 exceeds the maximum");
+
     let PoolError::Config(error) = error else {
         panic!("{error:?}");
     };
+
     assert_eq!(error.key(), "workers");
     assert!(system.inspect().find("/user/pool").is_none());
 }

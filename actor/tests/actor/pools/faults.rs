@@ -31,6 +31,7 @@ async fn failed_worker_restarts_and_preserves_per_key_order() {
             .routing(Routing::by_key(Job::key))
             .await
             .expect("pool starts");
+
         for number in 0..50 {
             for key in 0..8 {
                 if number == 20 && key == 3 {
@@ -41,18 +42,22 @@ async fn failed_worker_restarts_and_preserves_per_key_order() {
                     };
                     pool.tell(job).await.expect("tell succeeds");
                 }
+
                 pool.tell(Job::Record(key, number))
                     .await
                     .expect("tell succeeds");
             }
         }
+
         for key in 0..8 {
             worker_name(&pool, key).await;
         }
+
         for (key, numbers) in job_log.by_key() {
             assert_eq!(numbers, Vec::from_iter(0..50), "key {key}");
             assert_eq!(job_log.workers_for_key(key).len(), 1, "expected one worker");
         }
+
         let counts = system.dead_letter_counts();
         assert_eq!(
             (counts.failed, counts.total()),
@@ -85,6 +90,7 @@ async fn stopped_worker_is_removed_from_routing() {
         .routing(Routing::by_key(Job::key))
         .await
         .expect("pool starts");
+
     let before = worker_name(&pool, 7).await;
     let workers = pool.workers();
     let owner = workers.iter().find(|worker| worker.path().name() == before);
@@ -94,6 +100,7 @@ async fn stopped_worker_is_removed_from_routing() {
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(pool.size(), 2, "a stopped worker should not be restarted");
     assert_ne!(worker_name(&pool, 7).await, before, "its keys should move");
+
     pool.resize(3).await.expect("resize succeeds");
     assert_eq!(pool.size(), 3);
 }
@@ -111,6 +118,7 @@ async fn self_stopped_worker_restarts_if_permanent_not_if_temporary() {
         pool.tell(Job::Finish(0)).await.expect("tell succeeds");
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(pool.size(), remaining, "{kind:?}");
+
         for _ in 0..4 {
             worker_name(&pool, 0).await;
         }
@@ -127,13 +135,16 @@ async fn empty_pool_refuses_and_returns_messages() {
     pool.tell(Job::Fail(0)).await.expect("tell succeeds");
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(pool.size(), 0);
+
     let sent = pool.tell(Job::Record(1, 2)).await;
     assert!(
         matches!(sent, Err(SendError::Stopped(Job::Record(1, 2)))),
         "{sent:?}"
     );
+
     let response = pool.ask(|reply| Job::GetName(0, reply)).await;
     assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
+
     pool.resize(1).await.expect("resize succeeds");
     assert_eq!(worker_name(&pool, 0).await, "worker-1");
 }
@@ -142,6 +153,7 @@ async fn empty_pool_refuses_and_returns_messages() {
 async fn restarted_pool_keeps_its_last_size() {
     let system = System::new("pools");
     let job_log = JobLog::default();
+
     let pool = system.pool("pool", 2, job_log.factory());
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
     let pool = pool.supervision(strategy).await.expect("pool starts");
@@ -162,11 +174,14 @@ async fn senders_wait_while_pool_restarts() {
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
     let pool = pool.supervision(strategy).await.expect("pool starts");
     pool.tell(Job::Fail(0)).await.expect("tell succeeds");
+
     while pool.workers().iter().any(|worker| !worker.is_stopped()) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+
     let refused = pool.try_tell(Job::Record(1, 0));
     assert!(matches!(refused, Err(TrySendError::Full(_))), "{refused:?}");
+
     let noop = Arc::new(NoopWaker);
     for _ in 0..100 {
         let mut sent = pin!(pool.tell(Job::Record(1, 3)));
@@ -179,17 +194,21 @@ async fn senders_wait_while_pool_restarts() {
             );
         }
     }
+
     tokio::task::yield_now().await;
     assert_eq!(
         Arc::strong_count(&noop),
         1,
         "cancelled sends should release their wakers"
     );
+
     let (sent, response) = tokio::join!(pool.tell(Job::Record(1, 1)), worker_name(&pool, 2));
     sent.expect("the pool has restarted");
     assert!(response.starts_with("worker-"), "{response}");
+
     tokio::time::sleep(Duration::from_millis(5)).await;
     assert_eq!(job_log.by_key()[&1], [1]);
+
     // Once the pool has terminated, sends fail with `Stopped` instead of `Full`.
     pool.stop();
     pool.terminated().await;
@@ -205,6 +224,7 @@ async fn senders_wait_while_pool_restarts() {
 async fn sender_keeps_waiting_if_pool_restarts_again_during_routing() {
     let system = System::new("pools");
     let job_log = JobLog::default();
+
     let pool = Arc::new(OnceLock::<Pool<Job>>::new());
     let failures_left = AtomicUsize::new(3);
     let pool_cell = Arc::clone(&pool);
@@ -221,8 +241,10 @@ async fn sender_keeps_waiting_if_pool_restarts_again_during_routing() {
                 thread::yield_now();
             }
         }
+
         job.key()
     };
+
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
     let started = system
         .pool("pool", 1, job_log.factory())
@@ -232,6 +254,7 @@ async fn sender_keeps_waiting_if_pool_restarts_again_during_routing() {
     pool.tell(Job::Record(1, 1))
         .await
         .expect("the send survives three pool restarts");
+
     worker_name(pool, 1).await;
     assert_eq!(job_log.by_key()[&1], [1]);
 }
@@ -249,6 +272,7 @@ async fn key_closure_panic_propagates_to_the_sender() {
         .routing(Routing::by_key(key))
         .await
         .expect("pool starts");
+
     let sender = pool.clone();
     let sent = tokio::spawn(async move { sender.tell(Job::Record(13, 1)).await.is_ok() });
     assert!(sent.await.expect_err("the sender panics").is_panic());

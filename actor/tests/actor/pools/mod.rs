@@ -42,6 +42,7 @@ impl JobLog {
         let mut names: Vec<_> = matching.map(|(name, ..)| name.clone()).collect();
         names.sort();
         names.dedup();
+
         names
     }
 
@@ -94,6 +95,7 @@ impl Actor for Worker {
             Job::Finish(_) => ctx.stop(),
             Job::Work(_) => tokio::time::sleep(Duration::from_secs(1)).await,
         }
+
         Ok(())
     }
 }

@@ -31,21 +31,26 @@ async fn resize_under_load_loses_nothing() {
             })
         })
         .collect();
+
     for workers in [1, 6, 2, 8, 3, 1, 5] {
         tokio::time::sleep(Duration::from_millis(17)).await;
         pool.resize(workers).await.expect("resize succeeds");
         assert_eq!(pool.size(), workers);
         assert_eq!(pool.workers().len(), workers);
     }
+
     for sender in senders {
         sender.await.expect("no send is refused");
     }
+
     pool.stop();
     assert!(matches!(pool.terminated().await, StopReason::Stopped));
+
     for (key, mut numbers) in job_log.by_key() {
         numbers.sort_unstable();
         assert_eq!(numbers, Vec::from_iter(0..200), "key {key}");
     }
+
     assert_eq!(job_log.count(), 8 * 200);
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
@@ -58,6 +63,7 @@ async fn removed_worker_drains_its_mailbox() {
         .pool("pool", 2, job_log.factory())
         .await
         .expect("pool starts");
+
     let removed = pool.workers()[1].clone();
     for number in 0..10 {
         removed
@@ -65,9 +71,11 @@ async fn removed_worker_drains_its_mailbox() {
             .await
             .expect("tell succeeds");
     }
+
     pool.resize(1).await.expect("resize succeeds");
     assert_eq!(pool.size(), 1, "the worker should be removed from routing");
     assert!(removed.try_tell(Job::Record(0, 99)).is_err());
+
     removed.terminated().await;
     assert_eq!(job_log.by_key()[&0], Vec::from_iter(0..10));
 }
@@ -81,10 +89,12 @@ async fn resize_moves_only_keys_of_added_or_removed_workers() {
         .routing(Routing::by_key(Job::key))
         .await
         .expect("pool starts");
+
     let mut before = Vec::new();
     for key in 0..100 {
         before.push(worker_name(&pool, key).await);
     }
+
     pool.resize(5).await.expect("resize succeeds");
     let mut moved = 0;
     for (key, old) in (0..100).zip(&before) {
@@ -93,12 +103,15 @@ async fn resize_moves_only_keys_of_added_or_removed_workers() {
             new == *old || new == "worker-4",
             "{key} moved from {old} to {new}"
         );
+
         moved += usize::from(new != *old);
     }
+
     assert!(
         (1..50).contains(&moved),
         "the new worker should get a fair share, got {moved} keys"
     );
+
     pool.resize(4).await.expect("resize succeeds");
     for (key, old) in (0..100).zip(&before) {
         assert_eq!(worker_name(&pool, key).await, *old);
@@ -114,6 +127,7 @@ async fn invalid_spawn_or_resize_fails_and_changes_nothing() {
         matches!(none, Err(PoolError::Config(ref error)) if error.key() == "workers"),
         "{none:?}"
     );
+
     let pool = system
         .pool("pool", 2, job_log.factory())
         .await
@@ -123,9 +137,11 @@ async fn invalid_spawn_or_resize_fails_and_changes_nothing() {
         matches!(duplicate, Err(PoolError::Spawn(SpawnError::NameTaken(_)))),
         "{duplicate:?}"
     );
+
     let emptied = pool.resize(0).await;
     assert!(matches!(emptied, Err(PoolError::Config(ref error)) if error.key() == "workers"));
     assert_eq!(pool.size(), 2);
+
     pool.stop();
     pool.terminated().await;
     assert!(matches!(
@@ -147,6 +163,7 @@ async fn worker_start_failure_during_resize_keeps_started_workers() {
         assert!(decremented.is_ok(), "injected factory panic");
         worker()
     };
+
     let pool = system.pool("pool", 2, factory).await.expect("pool starts");
     let grown = pool.resize(5).await;
     assert!(
@@ -165,11 +182,13 @@ async fn stopped_pool_drains_queued_messages_and_refuses_new_ones() {
         .pool("pool", 3, job_log.factory())
         .await
         .expect("pool starts");
+
     for number in 0..30 {
         pool.tell(Job::Record(u64::from(number % 3), number))
             .await
             .expect("tell succeeds");
     }
+
     pool.stop();
     assert!(matches!(pool.terminated().await, StopReason::Stopped));
     assert_eq!(job_log.count(), 30);
@@ -181,8 +200,10 @@ async fn stopped_pool_drains_queued_messages_and_refuses_new_ones() {
         pool.try_tell(Job::Record(0, 0)),
         Err(TrySendError::Stopped(_))
     ));
+
     let response = pool.ask(|reply| Job::GetName(0, reply)).await;
     assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
+
     let counts = system.dead_letter_counts();
     assert_eq!(counts.total(), 0, "expected no dead letters: {counts:?}");
 }
@@ -212,12 +233,15 @@ async fn broadcast_reaches_each_worker_once_and_reports_refusals() {
     let pool = pool.await.expect("pool starts");
     let report = pool.broadcast(Ping).await;
     assert_eq!((report.delivered, report.refused), (5, 0));
+
     tokio::time::sleep(Duration::from_millis(1)).await;
     let killed = pool.workers()[2].clone();
     killed.kill();
+
     // The pool has not processed the worker's termination yet.
     let report = pool.broadcast(Ping).await;
     assert_eq!((report.delivered, report.refused), (4, 1));
+
     pool.stop();
     pool.terminated().await;
     assert_eq!(received.load(std::sync::atomic::Ordering::Relaxed), 9);
@@ -249,6 +273,7 @@ async fn removed_worker_is_dropped_outside_the_lock() {
         let probe = slot_clone.lock().take();
         m.priority(2, move |_: &Job| usize::from(probe.is_some()))
     });
+
     let pool = pool
         .supervision(Strategy::one_for_one())
         .await
@@ -273,13 +298,16 @@ async fn waiting_tell_is_rerouted_when_its_worker_stops() {
                 pool.tell(Job::Work(0)).await.expect("a worker is idle");
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
+
             for _ in 0..2 {
                 pool.tell(Job::Work(0)).await.expect("a mailbox is empty");
             }
+
             let mut sent = Box::pin(pool.tell(Job::Work(0)));
             for _ in 0..polls {
                 assert!((&mut sent).now_or_never().is_none(), "both should be full");
             }
+
             pool.workers()[stopped_index].stop();
             let response = pool.ask(|reply| Job::GetName(0, reply));
             let (sent, response) = tokio::join!(sent, response);

@@ -52,6 +52,7 @@ async fn least_loaded_counts_the_current_message() {
     for _ in 0..3 {
         names.insert(pool.ask(|reply| reply).await.unwrap());
     }
+
     assert_eq!(names.len(), 3, "{names:?}");
     gate.add_permits(3);
     system.shutdown().await.unwrap();
@@ -65,6 +66,7 @@ async fn least_loaded_counts_queued_messages() {
     for _ in 0..3 {
         pool.ask(|reply| reply).await.unwrap();
     }
+
     // All workers are busy, so six more asks should be spread two per worker.
     let asks: Vec<_> = (0..6).map(|_| pool.ask(|reply| reply)).collect();
     let (names, ()) = tokio::join!(join_all(asks), async { gate.add_permits(9) });
@@ -73,6 +75,7 @@ async fn least_loaded_counts_queued_messages() {
         let matching = names.iter().flatten().filter(|other| **other == name);
         assert_eq!(matching.count(), 2, "{names:?}");
     }
+
     system.shutdown().await.unwrap();
 }
 
@@ -85,6 +88,7 @@ async fn worker_is_chosen_when_ask_is_polled_not_when_created() {
     let names = join_all(asks).await;
     let names: BTreeSet<_> = names.into_iter().flatten().collect();
     assert_eq!(names.len(), 3, "{names:?}");
+
     system.shutdown().await.unwrap();
 }
 
@@ -96,6 +100,7 @@ async fn worker_names(system: &System, routing: Routing<NameRequest>, times: usi
     for _ in 0..times {
         names.push(pool.ask(|reply| reply).await.unwrap());
     }
+
     names
 }
 
@@ -117,6 +122,7 @@ async fn random_routing_is_uniform_and_not_cyclic() {
         let count = names.iter().filter(|other| **other == name).count();
         assert!((70..=130).contains(&count), "{name}: {count}");
     }
+
     assert_ne!(names[3..], names[..297]);
     system.shutdown().await.unwrap();
 }

@@ -53,12 +53,15 @@ async fn group_restart_stops_workers_concurrently() {
         let pool = system.pool("pool", 32, move || logged.factory(&worker)());
         let workers = pool.supervision(strategy).await.unwrap().workers();
         harness.take_log();
+
         // The second failure arrives while the restart is in progress.
         for (index, command) in [(8, Command::Fail), (20, Command::Panic)] {
             workers[index].try_tell(command).expect("tell succeeds");
         }
+
         sleep(ms(1_200)).await;
         assert_eq!(harness.count("worker is up"), 32 - first_restarted);
+
         for worker in &workers {
             worker.ask(Command::GetInstance).await.unwrap();
         }
@@ -71,9 +74,11 @@ async fn shrinking_stops_workers_concurrently() {
     let workers = pool.workers();
     let start = Instant::now();
     pool.resize(2).await.expect("resize succeeds");
+
     for worker in &workers[2..] {
         worker.terminated().await;
     }
+
     assert_eq!(start.elapsed().as_secs(), 1);
     sleep(ms(1)).await;
     assert_eq!(pool.workers(), workers[..2]);
@@ -87,11 +92,13 @@ async fn pool_serves_a_steady_load_again_after_it_has_restarted() {
     for _ in 0..2 {
         poisoned.try_tell(Command::Panic).expect("tell succeeds");
     }
+
     let mut failed = 0;
     for _ in 0..200 {
         failed += u32::from(pool.ask(Command::GetInstance).await.is_err());
         sleep(ms(10)).await;
     }
+
     assert!(poisoned.is_stopped(), "the pool should have restarted");
     assert!(failed <= 1, "only an ask at the failed worker may fail");
     assert_eq!(pool.size(), 8);
@@ -131,6 +138,7 @@ async fn keys_keep_their_workers_while_the_pool_restarts() {
         let names = (0..40).map(|key| pool.name(key).into_future());
         futures::future::try_join_all(names).await
     };
+
     let before = homes().await.expect("the workers reply");
     pool.fail().await.expect("tell succeeds");
     sleep(ms(250)).await;

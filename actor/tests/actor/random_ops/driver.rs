@@ -35,6 +35,7 @@ impl Driver {
             .stop_grace(Duration::from_millis(500))
             .kill_grace(Duration::from_millis(500))
             .build();
+
         let dead_letters = system.dead_letters(1 << 16);
         let mut driver = Self {
             rng: SplitMix64::new(seed),
@@ -47,9 +48,11 @@ impl Driver {
             in_flight: JoinSet::new(),
             spawned: 0,
         };
+
         for _ in 0..4 {
             driver.spawn().await;
         }
+
         driver
     }
 
@@ -82,6 +85,7 @@ impl Driver {
             66..72 => self.advance_time().await,
             _ => self.try_tell(Action::Noop),
         }
+
         self.drain_dead_letters();
     }
 
@@ -92,15 +96,19 @@ impl Driver {
         shutdown
             .expect("shutdown does not hang")
             .expect("clean shutdown");
+
         let drain = async { while self.in_flight.join_next().await.is_some() {} };
         tokio::time::timeout(timeout, drain)
             .await
             .expect("no ask or tell hangs");
+
         for actor in self.tree.actors.lock().iter() {
             assert!(actor.is_stopped(), "{actor:?} outlived its system");
         }
+
         self.drain_dead_letters();
         assert_eq!(self.dead_letters.missed(), 0);
+
         let outcomes = self.tree.tracker.verify(self.system.dead_letter_counts());
         for kind in ["handled", "interrupted", "returned", "dead", "refused"] {
             assert!(
@@ -126,6 +134,7 @@ impl Driver {
                 matches!(result, Ok(_) | Err(AskError::Stopped)),
                 "{actor:?} did not reply: {result:?}"
             );
+
             self.tree.tracker.ask_completed(id, result);
         }
     }
@@ -140,12 +149,14 @@ impl Driver {
                 return actor.clone();
             }
         }
+
         actors[0].clone()
     }
 
     async fn spawn(&mut self) {
         self.spawned += 1;
         let config = ActorConfig::sample(self.rng.next_u64(), 1);
+
         let factory = factory(&self.tree, config);
         let spawn = self.system.spawn(format!("top{}", self.spawned), factory);
         let started =
@@ -167,6 +178,7 @@ impl Driver {
             .iter()
             .filter(|actor| !actor.is_stopped() && parent(actor) == parent(&first))
             .collect();
+
         for _ in 0..self.rng.below(6) {
             let index = self.rng.below(siblings.len().max(1) as u64) as usize;
             let action = if self.rng.below(3) == 0 {
@@ -200,6 +212,7 @@ impl Driver {
     fn pipe(&mut self) {
         let inner = self.tree.tracker.new_token(false);
         let id = inner.id();
+
         let actor = self.random_actor();
         let token = self.tree.tracker.new_token(false);
         let action = Action::Pipe(inner);
@@ -210,6 +223,7 @@ impl Driver {
                 .token
                 .mark_returned();
         }
+
         self.tree.tracker.allow_loss(id);
     }
 
@@ -217,6 +231,7 @@ impl Driver {
         let actor = self.random_actor();
         let token = self.tree.tracker.new_token(false);
         let timeout = Duration::from_millis(1 + self.rng.below(200));
+
         let cancels = self.rng.below(5) == 0;
         let id = token.id();
         let tracker = Arc::clone(&self.tree.tracker);
@@ -241,6 +256,7 @@ impl Driver {
         let token = self.tree.tracker.new_token(true);
         let tracker = Arc::clone(&self.tree.tracker);
         let id = token.id();
+
         let reply_delay = self.rng.choose(&[1, 20, 400]);
         let choice = self.rng.below(6);
         let timeout = Duration::from_millis(self.rng.choose(&[10, 300, 5_000]));
@@ -254,6 +270,7 @@ impl Driver {
                 };
                 Op { action, token }
             };
+
             let result = actor.ask(make_op).timeout(timeout).await;
             tracker.ask_completed(id, result);
         });
@@ -275,6 +292,7 @@ impl Driver {
             dead_letter.reason,
             DeadLetterReason::Failed(_) | DeadLetterReason::Killed
         );
+
         match dead_letter.take_message::<Op>() {
             Some(op) if !is_interrupted => op.token.mark_dead_lettered(),
             None if is_interrupted => {}

@@ -31,6 +31,7 @@ fn run_seeds(seeds: std::ops::Range<u64>) {
             .start_paused(true)
             .build()
             .expect("runtime builds");
+
         let run = std::panic::AssertUnwindSafe(|| runtime.block_on(run(seed)));
         if let Err(panic) = std::panic::catch_unwind(run) {
             eprintln!("seed {seed} failed");

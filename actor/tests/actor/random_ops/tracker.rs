@@ -46,6 +46,7 @@ impl Tracker {
             is_ask,
             ..MessageRecord::default()
         });
+
         Token {
             id: records.len() - 1,
             tracker: Arc::clone(self),
@@ -60,8 +61,10 @@ impl Tracker {
         if parent != "/user" && !alive.contains_key(parent) {
             self.report_violation(format!("{path} started without a live parent"));
         }
+
         let count = alive.entry(path.to_owned()).or_default();
         *count += 1;
+
         if *count > 1 {
             self.report_violation(format!("{path} has {count} live instances"));
         }
@@ -76,6 +79,7 @@ impl Tracker {
         {
             self.report_violation(format!("{child} outlived its parent"));
         }
+
         match alive.get_mut(path) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(alive.remove(path)),
@@ -94,6 +98,7 @@ impl Tracker {
         let record = &mut self.records.lock()[id];
         record.completions += 1;
         record.outcome = result.as_ref().err().map(AskError::outcome);
+
         if result.is_ok_and(|answer| answer != id) {
             self.report_violation(format!("ask {id} got the reply to another ask"));
         }
@@ -114,6 +119,7 @@ impl Tracker {
                 Err(reason) => violations.push(format!("{id} {reason}: {record:?}")),
             }
         }
+
         let count_of = |kind: &str| outcomes.get(kind).copied().unwrap_or(0);
         let interrupted = counts.failed + counts.killed;
         if count_of("interrupted") != interrupted
@@ -121,15 +127,18 @@ impl Tracker {
         {
             violations.push(format!("{outcomes:?} does not match {counts:?}"));
         }
+
         if self.live_count() != 0 {
             violations.push(format!("still alive: {:?}", self.alive.lock()));
         }
+
         assert!(
             violations.is_empty(),
             "{} violations: {:#?}",
             violations.len(),
             &violations[..violations.len().min(9)]
         );
+
         outcomes
     }
 }
@@ -142,18 +151,23 @@ impl MessageRecord {
         if !self.dropped {
             return Err("was never dropped");
         }
+
         if self.started > 1 {
             return Err("was handled twice");
         }
+
         if self.is_ask && self.completions != 1 {
             return Err("did not complete exactly once");
         }
+
         if self.is_ask && self.outcome == Some(Outcome::Refused) && self.started > 0 {
             return Err("was refused although its handler started");
         }
+
         if self.is_ask && self.outcome.is_none() && self.started != 1 {
             return Err("got a reply without being handled");
         }
+
         match (
             self.started,
             self.finished,

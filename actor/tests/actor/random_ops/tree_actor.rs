@@ -64,6 +64,7 @@ impl ActorConfig {
             RestartType::Transient,
             RestartType::Temporary,
         ];
+
         let overflows = [
             Overflow::Wait,
             Overflow::Wait,
@@ -71,6 +72,7 @@ impl ActorConfig {
             Overflow::DropNewest,
             Overflow::DropOldest,
         ];
+
         Self {
             seed,
             depth,
@@ -89,6 +91,7 @@ impl ActorConfig {
             Scope::OneForAll => Strategy::one_for_all(),
             Scope::RestForOne => Strategy::rest_for_one(),
         };
+
         let backoff = rng.choose(&[0, 5, 50]);
         let intensity = rng.choose(&[0, 3, 20, 100]);
         let offset = rng.below(40);
@@ -132,6 +135,7 @@ pub(crate) fn factory(
         if rng.below(40) == 0 && instance > 1 {
             panic_silently("a broken factory");
         }
+
         TreeActor {
             tree: tree.clone(),
             config,
@@ -186,6 +190,7 @@ impl TreeActor {
             }
             Err(_) => {}
         }
+
         Ok(())
     }
 
@@ -193,6 +198,7 @@ impl TreeActor {
     async fn execute(&mut self, op: Op, ctx: &mut Context<Self>) -> ActorResult {
         let Op { action, token } = op;
         token.mark_started();
+
         match action {
             Action::Noop | Action::Stash => {}
             Action::Work(delay) => tokio::time::sleep(Duration::from_millis(delay)).await,
@@ -215,6 +221,7 @@ impl TreeActor {
                     action: Action::Noop,
                     token: result.expect("the task does not panic"),
                 };
+
                 let _ = ctx.pipe_to_self(future, map);
             }
             Action::Reply(reply) => reply.send(token.id()),
@@ -225,6 +232,7 @@ impl TreeActor {
             Action::RetainReply(reply) => self.retained_replies.push(reply),
             Action::FailWithoutReply(_reply) => return Err(Failure::message("no answer")),
         }
+
         token.mark_finished();
         Ok(())
     }
@@ -238,10 +246,12 @@ impl Actor for TreeActor {
         self.tree.tracker.instance_started(&path);
         self.path = Some(path);
         ctx.supervise(self.config.strategy());
+
         for number in 0..self.config.children {
             let seed = self.config.seed.wrapping_mul(31).wrapping_add(number);
             self.spawn_child(seed, format!("c{number}"), ctx).await?;
         }
+
         match self.rng.below(24) {
             0 if self.instance > 1 => Err(Failure::message("a bad start")),
             1 if self.instance > 1 => panic_silently("a bad start"),
@@ -262,6 +272,7 @@ impl Actor for TreeActor {
                 Err(full) => self.execute(full.message, ctx).await,
             };
         }
+
         self.execute(op, ctx).await
     }
 
@@ -280,6 +291,7 @@ impl Actor for TreeActor {
             }
             _ => {}
         }
+
         Ok(())
     }
 }

@@ -168,6 +168,7 @@ impl Actor for Leaf {
                 return Ok(());
             }
         }
+
         self.record_handled();
         Ok(())
     }

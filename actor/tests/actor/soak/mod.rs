@@ -39,6 +39,7 @@ async fn drive(leaves: Leaves) -> SendCounts {
             }
         }
     }
+
     for (leaf, number) in leaves.iter().zip(0..) {
         match Scenario::for_leaf(number) {
             Scenario::Survives | Scenario::FailsOnce => {
@@ -47,6 +48,7 @@ async fn drive(leaves: Leaves) -> SendCounts {
                     response.expect("actor replies"),
                     Scenario::for_leaf(number).final_count()
                 );
+
                 sent.answers += 1;
             }
             Scenario::Finishes => {
@@ -67,6 +69,7 @@ async fn drive(leaves: Leaves) -> SendCounts {
             }
         }
     }
+
     sent
 }
 
@@ -77,12 +80,14 @@ async fn soak() {
         .stop_grace(Duration::from_secs(600))
         .build();
     let total = branches * LEAVES;
+
     let mut roots = Vec::new();
     for number in 0..branches {
         let stats = stats.clone();
         let spawn = system.spawn(format!("branch-{number}"), move || Branch::new(&stats));
         roots.push(spawn.await.expect("branch and leaves start"));
     }
+
     assert_eq!(stats.alive(), total, "all leaves should be alive at once");
     assert_eq!(system.inspect().actors.len() as u64, 1 + branches + total);
 
@@ -96,16 +101,20 @@ async fn soak() {
                 let leaves = root.ask(tree::get_leaves).timeout(ASK_TIMEOUT).await;
                 sent += drive(leaves.expect("actor replies")).await;
             }
+
             sent
         }));
     }
+
     let mut sent = SendCounts::default();
     for driver in drivers {
         sent += driver.await.expect("every leaf follows its script");
     }
+
     for root in &roots {
         tree::wait_for_all_signals(root).await;
     }
+
     system.shutdown().await.expect("no actor is abandoned");
     drop(roots);
     verify_counts(&system, &stats, branches, sent);
@@ -117,23 +126,27 @@ fn verify_counts(system: &System, stats: &LeafStats, branches: u64, sent: SendCo
     let count_of = |scenario| branches * Scenario::count(scenario);
     assert_eq!(stats.alive(), 0, "every instance should be dropped");
     assert_eq!(stats.created(), total + count_of(Scenario::FailsOnce));
+
     let graceful = total - count_of(Scenario::Killed);
     assert_eq!(
         stats.stopped(),
         graceful + count_of(Scenario::FailsOnce),
         "`stopped` should run for every instance that was not killed"
     );
+
     let counts = system.dead_letter_counts();
     assert_eq!(
         counts.failed,
         count_of(Scenario::FailsOnce) + count_of(Scenario::FailsFatally)
     );
+
     let terminated = counts.stopped + counts.killed;
     assert_eq!(
         counts.total(),
         counts.failed + terminated,
         "expected no other dead-letter reasons"
     );
+
     let handled = stats.handled() + sent.answers;
     assert_eq!(
         sent.tells + sent.answers,

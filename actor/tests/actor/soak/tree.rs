@@ -87,6 +87,7 @@ impl Actor for Branch {
                     .await?,
             );
         }
+
         self.leaves = leaves.into();
         Ok(())
     }
@@ -108,6 +109,7 @@ impl Actor for Branch {
             Signal::ChildStopped { .. } => self.terminations += 1,
             other => return Err(Failure::message(format!("{other:?}"))),
         }
+
         self.reply_if_complete();
         Ok(())
     }

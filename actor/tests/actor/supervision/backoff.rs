@@ -18,6 +18,7 @@ async fn setup_exponential(reset_after: Duration) -> (System, Harness) {
     harness
         .spawn(&system, &spec("boss").strategy(strategy).child(spec("a")))
         .await;
+
     (system, harness)
 }
 
@@ -30,12 +31,14 @@ async fn restart_delay_secs(harness: &Harness) -> u64 {
 pub(crate) async fn restart_delay(harness: &Harness) -> Duration {
     let start = Instant::now();
     harness.tell("a", Command::Fail);
+
     let child = harness.actor("a");
     child
         .ask(Command::GetInstance)
         .timeout(secs(1_000))
         .await
         .expect("the child restarts");
+
     start.elapsed()
 }
 
@@ -54,12 +57,14 @@ async fn backoff_resets_after_healthy_period() {
     let (_system, harness) = setup_exponential(secs(20)).await;
     assert_eq!(restart_delay_secs(&harness).await, 1);
     assert_eq!(restart_delay_secs(&harness).await, 2);
+
     sleep(secs(15)).await;
     assert_eq!(
         restart_delay_secs(&harness).await,
         4,
         "15 s should not reset the backoff"
     );
+
     sleep(secs(21)).await;
     assert_eq!(restart_delay_secs(&harness).await, 1);
 }
@@ -81,6 +86,7 @@ async fn stop_and_kill_interrupt_backoff() {
         harness.tell("a", Command::Fail);
         harness.tell("a", Command::Log(1));
         sleep(ms(100)).await;
+
         let start = Instant::now();
         let a = harness.actor("a");
         if kill {
@@ -88,13 +94,16 @@ async fn stop_and_kill_interrupt_backoff() {
         } else {
             a.stop();
         }
+
         let reason = a.terminated().await;
         assert!(start.elapsed() < ms(10));
+
         if kill {
             assert!(matches!(reason, StopReason::Killed), "{reason}");
         } else {
             assert!(matches!(reason, StopReason::Failed(_)), "{reason}");
         }
+
         assert_eq!(system.dead_letter_counts().stopped, 1);
         assert_eq!(harness.count("a starts"), 1);
     }
@@ -125,6 +134,7 @@ async fn kill_during_restart_terminates_the_child() {
         2,
         "the restart should have started"
     );
+
     let start = Instant::now();
     harness.actor("a").kill();
     let reason = harness.actor("a").terminated().await;
@@ -144,12 +154,14 @@ async fn stop_during_restart_waits_for_start_up_to_the_grace() {
         harness.tell("a", Command::Fail);
         harness.tell("a", Command::Log(1));
         sleep(ms(100)).await;
+
         let start = Instant::now();
         harness.actor("a").stop();
         let reason = harness.actor("a").terminated().await;
         assert_eq!(matches!(reason, StopReason::Stopped), handled, "{reason}");
         assert_eq!(harness.count("a 1"), usize::from(handled));
         assert!(start.elapsed() < ms(5_010), "{:?}", start.elapsed());
+
         system.shutdown().await.expect("no actor is abandoned");
     }
 }
@@ -165,10 +177,12 @@ async fn stop_while_failed_instance_shuts_down_cancels_restart() {
     harness
         .spawn(&system, &spec("boss").strategy(strategy).child(slow))
         .await;
+
     harness.tell("a", Command::Fail);
     sleep(ms(100)).await;
     let start = Instant::now();
     harness.actor("a").stop();
+
     let reason = harness.actor("a").terminated().await;
     assert!(matches!(reason, StopReason::Failed(_)), "{reason}");
     assert!(start.elapsed() < secs(1), "{:?}", start.elapsed());
@@ -187,5 +201,6 @@ async fn maximum_backoff_delay_does_not_overflow() {
     sleep(secs(3_600)).await;
     assert_eq!(harness.count("a starts"), 1);
     assert!(!harness.actor("a").is_stopped());
+
     system.shutdown().await.expect("clean shutdown");
 }

@@ -28,6 +28,7 @@ async fn is_tolerated(failures: u32, interval: Duration) -> bool {
         harness.tell("a", Command::Fail);
         sleep(interval).await;
     }
+
     harness.instance("boss").await == 1
 }
 
@@ -46,13 +47,16 @@ async fn default_backoff_doubles_from_20ms_to_5s_with_equal_jitter() {
     for attempt in 0..12 {
         let max_delay = ms(20 << attempt).min(secs(5));
         let delay = restart_delay(&harness).await;
+
         // Timers have a resolution of 1 ms.
         assert!(
             (max_delay / 2..=max_delay + ms(1)).contains(&delay),
             "{attempt}: {delay:?}"
         );
+
         ratios.push(delay.div_duration_f64(max_delay));
     }
+
     let spread =
         ratios.iter().copied().fold(0.0, f64::max) - ratios.iter().copied().fold(1.0, f64::min);
     assert!(spread > 0.25, "{ratios:?}");
@@ -65,8 +69,10 @@ async fn default_backoff_resets_after_30s() {
         .backoff(Backoff::exponential(secs(1)..=secs(64)).jitter(Jitter::None));
     let (_system, harness) = setup(strategy).await;
     assert_eq!(restart_delay(&harness).await.as_secs(), 1);
+
     sleep(secs(29)).await;
     assert_eq!(restart_delay(&harness).await.as_secs(), 2);
+
     sleep(secs(31)).await;
     assert_eq!(restart_delay(&harness).await.as_secs(), 1);
 }
@@ -118,6 +124,7 @@ async fn child_that_cannot_restart_escalates_however_slowly_it_fails() {
         uplink.fail().await.unwrap();
         sleep(delay * 4).await;
         assert!(!uplink.is_stopped(), "five restarts are allowed");
+
         sleep(delay + secs(2)).await;
         assert!(uplink.is_stopped(), "a start of {delay:?} should escalate");
     }
@@ -128,6 +135,7 @@ async fn occasional_failures_to_reactivate_do_not_add_up() {
     let system = System::new("defaults");
     let (uplink, is_broken) = spawn_uplink(&system, secs(1)).await;
     uplink.unload().await.unwrap();
+
     for _ in 0..20 {
         sleep(secs(60)).await;
         is_broken.store(true, Ordering::Relaxed);
@@ -135,5 +143,6 @@ async fn occasional_failures_to_reactivate_do_not_add_up() {
         sleep(ms(1_500)).await;
         is_broken.store(false, Ordering::Relaxed);
     }
+
     assert!(!uplink.is_stopped());
 }

@@ -38,6 +38,7 @@ impl Consumer {
             ctx.spawn("child", move || child.clone()).await?;
             return Ok(());
         }
+
         let call = self.calls.lock().pop_front().unwrap_or(Call::Answers);
         match call {
             Call::Answers => {}
@@ -54,6 +55,7 @@ impl Consumer {
             }
             Call::FailsBefore => self.connection.try_tell(Command::Fail).expect("is open"),
         }
+
         self.connection.ask(Command::GetInstance).await?;
         Ok(())
     }
@@ -113,9 +115,11 @@ async fn first_start_that_awaits_a_failed_dependency_is_repeated() {
                 setup(strategy.clone(), depth, &[Call::FailsBefore]).await;
             assert!(start.elapsed() < ms(50), "{:?}", start.elapsed());
             assert_eq!(harness.instance("connection").await, 2);
+
             // The group restart has completed, so the next one works.
             harness.tell("connection", Command::Fail);
             assert_eq!(harness.instance("connection").await, 3);
+
             consumer.ping().await.expect("the consumer runs");
         }
     }

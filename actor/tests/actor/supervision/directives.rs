@@ -12,6 +12,7 @@ async fn setup(decision: OnFailure, kind: RestartType) -> (System, Harness) {
         .strategy(one_for_one().on_failure(move |_| decision))
         .child(spec("a").restart(kind));
     harness.spawn(&system, &parent).await;
+
     (system, harness)
 }
 
@@ -21,6 +22,7 @@ async fn resume_after_error_keeps_instance_and_queued_messages() {
     for _ in 0..100 {
         harness.tell("a", Command::Fail);
     }
+
     harness.tell("a", Command::Log(1));
     assert_eq!(harness.instance("a").await, 1);
     assert_eq!(harness.count("a 1"), 1);
@@ -60,6 +62,7 @@ async fn resume_keeps_timers_and_children() {
             })
         }),
     );
+
     sleep(secs(1)).await;
     assert_eq!(harness.count("a 5"), 1);
     assert_eq!(harness.count("child ended"), 0);
@@ -70,14 +73,17 @@ async fn stop_terminates_the_child_with_its_failure() {
     let (system, harness) = setup(OnFailure::Stop, RestartType::Permanent).await;
     harness.tell("a", Command::Fail);
     harness.tell("a", Command::Log(1));
+
     let response = harness.actor("a").ask(Command::GetInstance).await;
     assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
+
     let reason = harness.actor("a").terminated().await;
     assert_eq!(
         reason.failure().expect("reason is a failure").to_string(),
         "injected failure"
     );
     assert_eq!(harness.count("a ends, failed: injected failure"), 1);
+
     let counts = system.dead_letter_counts();
     assert_eq!((counts.failed, counts.stopped), (1, 2), "{counts:?}");
 }
@@ -99,6 +105,7 @@ async fn panicking_decider_falls_back_to_restart() {
 async fn failed_ask_returns_the_failure_and_becomes_a_dead_letter() {
     let (system, harness) = setup(OnFailure::Restart, RestartType::Transient).await;
     let mut dead_letters = system.dead_letters(8);
+
     let failing = |reply: Reply<()>| {
         exec(move |_| {
             Box::pin(async move {
@@ -107,8 +114,10 @@ async fn failed_ask_returns_the_failure_and_becomes_a_dead_letter() {
             })
         })
     };
+
     let answer = harness.actor("a").ask(failing).await;
     assert!(matches!(&answer, Err(AskError::Failed(f)) if f.to_string() == "injected failure"));
+
     let dead_letter = dead_letters.recv().await.expect("a dead letter arrives");
     assert_eq!(dead_letter.target.as_str(), "/user/boss/a");
     assert_eq!(
@@ -126,6 +135,7 @@ async fn strategy_set_at_runtime_applies_to_later_failures() {
     let (_system, harness) = setup(OnFailure::Resume, RestartType::Transient).await;
     harness.tell("a", Command::Fail);
     assert_eq!(harness.instance("a").await, 1);
+
     harness.tell(
         "boss",
         exec(|ctx| {
@@ -133,6 +143,7 @@ async fn strategy_set_at_runtime_applies_to_later_failures() {
             Box::pin(async { Ok(()) })
         }),
     );
+
     harness.instance("boss").await;
     harness.tell("a", Command::Fail);
     assert_eq!(harness.instance("a").await, 2);

@@ -25,6 +25,7 @@ impl Drop for LockProbe {
         std::thread::spawn(move || {
             let _ = sender.send(system.inspect().actors.len());
         });
+
         // The timeout elapses only if a lock is held, which fails the test.
         let unlocked = receiver.recv_timeout(secs(5)).is_ok();
         self.results.lock().push(unlocked);
@@ -105,6 +106,7 @@ impl Fixture {
             "{locked} of {} dropped under a lock",
             results.len()
         );
+
         results.len()
     }
 }
@@ -118,10 +120,12 @@ async fn coalesced_failures_are_dropped_outside_the_lock() {
     let fixture = Fixture::with_parent(parent_of_three()).await;
     fixture.harness.tell("p", Command::Work(secs(3)));
     sleep(ms(1)).await;
+
     for _ in 0..3 {
         fixture.fail("a");
         sleep(ms(500)).await;
     }
+
     assert_eq!(
         fixture.results.lock().len(),
         2,
@@ -142,6 +146,7 @@ async fn undelivered_signals_are_dropped_outside_the_lock() {
             })
         });
         fixture.harness.tell("p", fail_later);
+
         sleep(ms(1)).await;
         fixture.fail("a");
         sleep(ms(500)).await;
@@ -150,6 +155,7 @@ async fn undelivered_signals_are_dropped_outside_the_lock() {
             0,
             "the signal should be pending"
         );
+
         sleep(secs(1)).await;
         assert_eq!(fixture.results.lock().len(), 1);
         assert_eq!(fixture.harness.instance("p").await, 2);
@@ -166,6 +172,7 @@ async fn child_exits_during_parent_stop_are_dropped_outside_the_lock() {
             let child = ctx
                 .spawn("b", fixture_clone.harness.factory(&spec("b")))
                 .await?;
+
             let probe = fixture_clone.probe();
             let fail = exec(move |_| {
                 Box::pin(async {
@@ -174,9 +181,11 @@ async fn child_exits_during_parent_stop_are_dropped_outside_the_lock() {
                 })
             });
             child.try_tell(fail).expect("tell succeeds");
+
             panic!("injected failure")
         })
     });
+
     fixture.harness.tell("p", spawn_child);
     sleep(secs(2)).await;
     assert_eq!(fixture.harness.instance("p").await, 2);
@@ -194,6 +203,7 @@ async fn superseded_escalation_is_dropped_outside_the_lock() {
     sleep(ms(1)).await;
     fixture.harness.actor("a").kill();
     sleep(ms(1)).await;
+
     fixture.fail("b");
     sleep(secs(2)).await;
     assert_eq!(fixture.harness.instance("p").await, 2);
@@ -225,6 +235,7 @@ async fn pending_failures_drop_outside_the_lock_when_parent_stops() {
     });
     fixture.harness.tell("p", fail_later);
     fixture.harness.tell("c", Command::Work(secs(2)));
+
     sleep(ms(1)).await;
     fixture.fail("b");
     sleep(ms(1)).await;
@@ -237,7 +248,9 @@ async fn pending_failures_drop_outside_the_lock_when_parent_stops() {
         0,
         "failures should be pending"
     );
+
     sleep(secs(1)).await;
+
     // The other probe is a child's stop reason, which the child's reference still holds.
     assert_eq!(fixture.shutdown_and_count().await, 1);
 }
@@ -260,13 +273,16 @@ async fn member_leaving_group_restart_is_dropped_outside_the_lock() {
             child
                 .try_tell(Command::Work(secs(1)))
                 .expect("tell succeeds");
+
             ctx.spawn_task(async move {
                 sleep(ms(500)).await;
                 child.stop();
             })?;
+
             Ok(())
         })
     });
+
     fixture.harness.tell("p", spawn_child);
     sleep(ms(100)).await;
     fixture.fail("a");

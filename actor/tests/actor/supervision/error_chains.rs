@@ -44,6 +44,7 @@ impl Actor for Archive {
             7 => disk_full().context("writing").map_err(BoxError::from)?,
             _ => reply.send(self.0),
         }
+
         Ok(())
     }
 }
@@ -57,6 +58,7 @@ async fn supervisor_finds_the_cause_and_the_chain_is_printed() {
     let strategy = strategy.intensity(100, secs(1));
     let system = System::builder("chains").supervision(strategy).build();
     let archive = system.spawn("archive", || Archive(0)).await.unwrap();
+
     let chains = [
         "disk full",
         "disk full",
@@ -67,16 +69,19 @@ async fn supervisor_finds_the_cause_and_the_chain_is_printed() {
         "archiving: saving: disk full",
         "writing: disk full",
     ];
+
     for (way, chain) in chains.into_iter().enumerate() {
         let result = archive.ask(|reply| (way, reply)).await;
         let Err(AskError::Failed(failure)) = result else {
             panic!("way {way}: {result:?}")
         };
+
         assert_eq!(format!("{failure:#}"), chain);
         assert_eq!(format!("{failure:?}"), format!("Failure({chain})"));
         assert_eq!(Some(&*failure.to_string()), chain.split(':').next());
         assert!(failure.downcast_ref::<Fatal>().is_none());
     }
+
     assert_eq!(archive.ask(|reply| (8, reply)).await.unwrap(), 9);
 }
 
@@ -98,6 +103,7 @@ async fn fatal_error_of_a_critical_actor_keeps_the_cause() {
     let archive = archive.restart(RestartType::Temporary).await.unwrap();
     system.watch_critical(&archive);
     archive.ask(|reply| (4, reply)).await.unwrap_err();
+
     let failure = system.failed().await;
     let expected = "/user/archive: archiving: writing: disk full";
     assert_eq!(format!("{failure:#}"), expected);

@@ -43,10 +43,12 @@ async fn error_that_panics_on_drop_harms_neither_child_nor_parent() {
     let system = System::new("errors");
     let harness = Harness::default();
     harness.spawn(&system, &spec("p").child(spec("a"))).await;
+
     for instance in 2..5 {
         harness.tell("a", exec(|_| Box::pin(async { Err(PanicOnDrop.into()) })));
         assert_eq!(harness.instance("a").await, instance);
     }
+
     // The restart signals are coalesced: the hook receives the last failure and the parent drops
     // the others.
     harness.tell("p", Command::Work(secs(1)));
@@ -56,6 +58,7 @@ async fn error_that_panics_on_drop_harms_neither_child_nor_parent() {
     sleep(secs(2)).await;
     assert_eq!(harness.instance("a").await, 6);
     assert_eq!(harness.instance("p").await, 1);
+
     system.shutdown().await.expect("clean shutdown");
 }
 
@@ -67,6 +70,7 @@ fn error_that_panics_on_display_gets_placeholder_text() {
         "error whose `Display` implementation panicked"
     );
     assert!(failure.downcast_ref::<PanicOnDisplay>().is_some());
+
     let reason = StopReason::Failed(failure);
     assert_eq!(
         reason.to_string(),

@@ -17,10 +17,12 @@ async fn exceeding_intensity_restarts_parent_and_children() {
         .child(spec("a"))
         .child(spec("b"));
     harness.spawn(&system, &parent).await;
+
     let first = harness.actor("a");
     for _ in 0..3 {
         harness.tell("a", Command::Fail);
     }
+
     harness.tell("a", Command::Log(1));
     sleep(secs(1)).await;
     assert_eq!(harness.instance("boss").await, 2);
@@ -40,10 +42,12 @@ async fn failures_far_enough_apart_never_escalate() {
         .strategy(one_for_one().intensity(2, secs(10)))
         .child(spec("a"));
     harness.spawn(&system, &parent).await;
+
     for _ in 0..20 {
         harness.tell("a", Command::Panic);
         sleep(secs(6)).await;
     }
+
     assert_eq!(harness.instance("a").await, 21);
     assert_eq!(harness.instance("boss").await, 1);
 }
@@ -53,16 +57,19 @@ async fn group_intensity_counts_failures_of_all_children() {
     for (strategy, escalates) in [(one_for_one(), false), (one_for_all(), true)] {
         let system = System::new("escalation");
         let harness = Harness::default();
+
         let parent = spec("boss")
             .strategy(strategy.intensity(2, secs(60)))
             .child(spec("a"))
             .child(spec("b"))
             .child(spec("c"));
         harness.spawn(&system, &parent).await;
+
         for name in ["a", "b", "c"] {
             harness.tell(name, Command::Fail);
             sleep(secs(1)).await;
         }
+
         let expected = if escalates { 2 } else { 1 };
         assert_eq!(harness.instance("boss").await, expected);
     }
@@ -72,12 +79,14 @@ async fn group_intensity_counts_failures_of_all_children() {
 async fn failed_starts_count_and_escalate() {
     let system = System::new("escalation");
     let harness = Harness::default();
+
     let bad = [
         StartBehavior::Succeeds,
         StartBehavior::Fails,
         StartBehavior::Panics,
         StartBehavior::FactoryPanics,
     ];
+
     let parent = spec("boss")
         .strategy(one_for_one().intensity(3, secs(10)))
         .child(spec("a").start_behaviors(&bad));
@@ -102,20 +111,24 @@ async fn escalation_to_the_root_stops_the_system_with_the_failure() {
     harness
         .spawn(&system, &spec("outer").strategy(strategy()).child(inner))
         .await;
+
     harness.spawn(&system, &spec("bystander")).await;
     let watch = tokio::spawn({
         let system = system.clone();
         async move { system.terminated().await }
     });
+
     let mut failures = 0;
     while !watch.is_finished() {
         let leaf = harness.actor("leaf");
         if leaf.try_tell(Command::Fail).is_ok() {
             failures += 1;
         }
+
         sleep(secs(1)).await;
         assert!(failures < 20, "the system should have stopped");
     }
+
     assert_eq!(failures, 8, "expected two failures at each of three levels");
     let reason = watch.await.expect("no panic");
     assert_eq!(
@@ -123,13 +136,16 @@ async fn escalation_to_the_root_stops_the_system_with_the_failure() {
         "injected failure"
     );
     assert!(harness.actor("bystander").is_stopped());
+
     let bystander = harness.actor("bystander").terminated().await;
     assert!(matches!(bystander, StopReason::Stopped), "{bystander}");
+
     let error = system.shutdown().await.expect_err("the system failed");
     assert!(
         matches!(&error.failure, Some(f) if f.to_string() == "injected failure"),
         "{error}"
     );
+
     let refused = system.spawn("late", harness.factory(&spec("late"))).await;
     assert!(
         matches!(refused, Err(SpawnError::ShuttingDown)),
@@ -148,6 +164,7 @@ async fn escalate_passes_the_failure_to_the_grandparent() {
             OnFailure::Stop
         }))
         .build();
+
     let harness = Harness::default();
     let parent = spec("boss")
         .strategy(one_for_one().on_failure(|_| OnFailure::Escalate))
@@ -157,9 +174,11 @@ async fn escalate_passes_the_failure_to_the_grandparent() {
         "a",
         exec(|_| Box::pin(async { Err(std::fmt::Error.into()) })),
     );
+
     let reason = parent.terminated().await;
     assert!(reason.failure().is_some(), "{reason}");
     assert!(harness.actor("a").is_stopped());
+
     system
         .shutdown()
         .await
@@ -177,6 +196,7 @@ async fn escalation_restarts_parent_despite_resume() {
         .child(spec("a"));
     harness.spawn(&system, &parent).await;
     harness.tell("a", Command::Fail);
+
     sleep(secs(1)).await;
     assert_eq!(
         harness.instance("boss").await,
@@ -197,9 +217,11 @@ async fn escalation_waits_for_parent_handler_up_to_its_grace() {
     harness.spawn(&system, &parent).await;
     harness.tell("boss", Command::Work(secs(3_600)));
     sleep(ms(1)).await;
+
     let start = Instant::now();
     harness.tell("a", Command::Fail);
     assert_eq!(harness.instance("boss").await, 2);
+
     let elapsed = start.elapsed();
     assert!((secs(3)..secs(4)).contains(&elapsed), "{elapsed:?}");
     assert_eq!(harness.count("boss worked"), 0);
@@ -216,6 +238,7 @@ async fn escalation_waits_for_parent_to_finish_current_message() {
     harness.tell("boss", Command::Work(secs(1)));
     harness.tell("boss", Command::Log(2));
     sleep(ms(1)).await;
+
     harness.tell("a", Command::Fail);
     sleep(secs(5)).await;
     let lines = harness.take_matching(&["worked", "boss starts", "boss 2"]);
@@ -230,14 +253,17 @@ async fn escalation_during_started_fails_the_start() {
     for is_first_start in [true, false] {
         let system = System::new("escalation");
         let harness = Harness::default();
+
         let mut starts = vec![StartBehavior::Delayed(secs(3_600))];
         if !is_first_start {
             starts.insert(0, StartBehavior::Succeeds);
         }
+
         let parent = spec("boss")
             .strategy(one_for_one().on_failure(|_| OnFailure::Escalate))
             .child(spec("a"))
             .child(spec("slow").start_behaviors(&starts));
+
         let spawn = system.spawn("boss", harness.factory(&parent));
         let spawn = timeout(secs(600), spawn.into_future());
         let (boss, ()) = tokio::join!(spawn, async {
@@ -246,6 +272,7 @@ async fn escalation_during_started_fails_the_start() {
                 harness.tell("a", Command::Fail);
             }
         });
+
         let boss = boss.expect("the start should end");
         if is_first_start {
             assert!(matches!(boss, Err(SpawnError::Failed(_))), "{boss:?}");

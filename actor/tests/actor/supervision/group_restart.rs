@@ -36,6 +36,7 @@ async fn failed_start_restarts_the_group_again() {
     ] {
         let system = System::new("groups");
         let harness = Harness::default();
+
         let parent = spec("boss")
             .strategy(one_for_all())
             .child(spec("a"))
@@ -45,6 +46,7 @@ async fn failed_start_restarts_the_group_again() {
         harness.take_log();
         harness.tell("c", Command::Fail);
         sleep(secs(1)).await;
+
         let starts = harness.take_matching(&["is up"]);
         assert_eq!(
             starts,
@@ -64,12 +66,15 @@ async fn failure_right_after_start_restarts_the_group_again() {
         .spawn(&system, &parent_of_three(one_for_all()))
         .await;
     harness.take_log();
+
     // The new instance handles the second `Fail` before its siblings have restarted.
     harness.tell("a", Command::Fail);
     harness.tell("a", Command::Fail);
     sleep(secs(1)).await;
+
     let lines = harness.take_matching(&["is up"]);
     assert_eq!(lines, ["a is up", "a is up", "b is up", "c is up"]);
+
     harness.tell("b", Command::Fail);
     sleep(secs(1)).await;
     let lines = harness.take_matching(&["is up"]);
@@ -93,6 +98,7 @@ async fn top_level_group_restarts_once_its_temporary_member_has_terminated() {
     ] {
         harness.spawn(&system, &spec).await;
     }
+
     harness.tell("a", Command::Fail);
     sleep(secs(1)).await;
     assert_instances(&harness, [2, 2, 2]).await;
@@ -107,15 +113,18 @@ async fn group_survives_poison_messages_in_every_mailbox() {
         harness
             .spawn(&system, &parent_of_three(strategy.intensity(100, secs(1))))
             .await;
+
         for _ in 0..5 {
             for name in ["c", "a", "b"] {
                 harness.tell(name, Command::Fail);
             }
         }
+
         sleep(secs(30)).await;
         for name in ["a", "b", "c"] {
             harness.instance(name).await;
         }
+
         assert_eq!(system.dead_letter_counts().failed, 15);
         assert_eq!(system.dead_letter_counts().total(), 15);
     }
@@ -132,13 +141,16 @@ async fn earlier_sibling_failing_during_rest_for_one_is_restarted() {
     harness.tell("c", Command::Fail);
     sleep(ms(500)).await;
     harness.tell("b", Command::Fail);
+
     sleep(ms(100)).await;
     harness.tell("a", Command::Fail);
     sleep(secs(10)).await;
+
     for name in ["a", "b", "c"] {
         let answer = harness.actor(name).ask(Command::GetInstance).await;
         assert!(answer.is_ok(), "{name}: {answer:?}");
     }
+
     assert!(harness.instance("a").await > 1);
 }
 
@@ -146,6 +158,7 @@ async fn earlier_sibling_failing_during_rest_for_one_is_restarted() {
 async fn failed_start_under_rest_for_one_spares_earlier_members() {
     let system = System::new("groups");
     let harness = Harness::default();
+
     let parent = spec("boss")
         .strategy(rest_for_one())
         .child(spec("a"))
@@ -167,12 +180,15 @@ async fn member_that_was_just_resumed_restarts_in_order() {
     let harness = Harness::default();
     harness.spawn(&system, &parent_of_three(strategy)).await;
     harness.take_log();
+
     // The supervisor handles both failures before `c` receives the first decision.
     harness.tell("c", Command::Fail);
     harness.tell("a", Command::Panic);
     sleep(secs(1)).await;
+
     let lines = harness.take_matching(&["is up"]);
     assert_eq!(lines, ["a is up", "b is up", "c is up"]);
+
     harness.tell("a", Command::Panic);
     sleep(secs(1)).await;
     assert_instances(&harness, [3, 3, 3]).await;
@@ -190,12 +206,14 @@ async fn group_restart_continues_without_stopped_member() {
                 .await;
             harness.tell("b", Command::Fail);
             sleep(ms(500)).await;
+
             let victim_ref = harness.actor(victim);
             if kill {
                 victim_ref.kill();
             } else {
                 victim_ref.stop();
             }
+
             sleep(secs(5)).await;
             for name in ["a", "b", "c"] {
                 let answer = harness.actor(name).ask(Command::GetInstance).await;
@@ -220,6 +238,7 @@ async fn instance_that_failed_to_start_is_not_resumed() {
             }
         })
     };
+
     let system = System::new("groups");
     let harness = Harness::default();
     let parent = spec("boss")
@@ -229,8 +248,10 @@ async fn instance_that_failed_to_start_is_not_resumed() {
     harness.spawn(&system, &parent).await;
     harness.take_log();
     harness.tell("a", Command::Fail);
+
     sleep(secs(1)).await;
     assert_eq!(harness.instance("a").await, 3);
+
     let lines = harness.take_matching(&["is up"]);
     assert_eq!(lines, ["a is up", "b is up"]);
 }
@@ -239,6 +260,7 @@ async fn instance_that_failed_to_start_is_not_resumed() {
 async fn child_failure_during_parent_restart_spares_next_instance() {
     let system = System::new("groups");
     let harness = Harness::default();
+
     let parent = spec("boss")
         .strategy(one_for_all())
         .child(spec("a"))
@@ -248,8 +270,10 @@ async fn child_failure_during_parent_restart_spares_next_instance() {
     harness.tell("boss", Command::Fail);
     sleep(ms(100)).await;
     harness.tell("a", Command::Fail);
+
     sleep(secs(5)).await;
     assert_eq!(harness.instance("boss").await, 2);
+
     harness.tell("b", Command::Fail);
     sleep(secs(5)).await;
     assert_instances(&harness, [2, 2, 2]).await;
@@ -260,6 +284,7 @@ async fn parent_stop_during_group_restart_stops_all_children() {
     for delay_ms in [0, 5, 12, 40, 70, 100] {
         let system = System::new("groups");
         let harness = Harness::default();
+
         let slow = |name| {
             spec(name)
                 .start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Delayed(ms(20))])
@@ -269,16 +294,19 @@ async fn parent_stop_during_group_restart_stops_all_children() {
             .strategy(one_for_all())
             .child(slow("a"))
             .child(slow("b"));
+
         let parent = harness.spawn(&system, &parent).await;
         harness.tell("a", Command::Fail);
         sleep(ms(delay_ms)).await;
         parent.stop();
         parent.terminated().await;
+
         for name in ["a", "b"] {
             assert!(
                 harness.actor(name).is_stopped(),
                 "{name} after {delay_ms} ms"
             );
+
             let reason = harness.actor(name).terminated().await;
             // If it is stopped before the supervisor's decision, `a` terminates with its failure.
             let failed = name == "a" && reason.failure().is_some();
@@ -298,6 +326,7 @@ async fn child_spawned_during_group_restart_is_supervised() {
         .await;
     harness.tell("a", Command::Fail);
     sleep(ms(500)).await;
+
     let factory = harness.factory(&spec("d"));
     harness.tell(
         "boss",
@@ -309,7 +338,9 @@ async fn child_spawned_during_group_restart_is_supervised() {
             })
         }),
     );
+
     sleep(secs(10)).await;
+
     // The others were still in their backoff, so they restart once for both failures.
     assert_instances(&harness, [2, 2, 2]).await;
     assert_eq!(harness.count("d is up"), 2);
@@ -327,9 +358,11 @@ async fn concurrent_failures_never_stall_a_group() {
                 0 => OnFailure::Resume,
                 _ => OnFailure::Restart,
             });
+
         let system = System::new("groups");
         let harness = Harness::default();
         harness.spawn(&system, &parent_of_three(strategy)).await;
+
         for _ in 0..300 {
             for name in ["c", "a", "b", "c"] {
                 harness.tell(name, Command::Fail);
@@ -338,6 +371,7 @@ async fn concurrent_failures_never_stall_a_group() {
                 harness.instance(name).await;
             }
         }
+
         assert_eq!(harness.instance("boss").await, 1);
     }
 }
@@ -370,14 +404,17 @@ async fn member_awaiting_failed_sibling_does_not_delay_restart() {
         harness.spawn(&system, &parent).await;
         harness.tell("a", Command::Work(secs(1)));
         harness.tell("a", Command::Fail);
+
         harness.tell(asker, ask_from_handler(&harness, "a"));
         if asker != "b" {
             harness.tell("b", ask_from_handler(&harness, asker));
         }
+
         sleep(ms(1)).await;
         let start = Instant::now();
         assert_eq!(harness.instance("a").await, 2);
         assert_eq!(harness.instance("b").await, 2);
+
         let elapsed = start.elapsed();
         assert!((secs(1)..ms(1_100)).contains(&elapsed), "{elapsed:?}");
     }
@@ -392,14 +429,17 @@ async fn child_that_later_awaits_failed_member_does_not_delay_restart() {
         .child(spec("a"))
         .child(spec("b").child(spec("d")));
     harness.spawn(&system, &parent).await;
+
     // Delay the ask from `d` until `a` has failed. Otherwise `a` would still reply.
     harness.tell("d", Command::Work(ms(500)));
     harness.tell("d", ask_from_handler(&harness, "a"));
     harness.tell("b", ask_from_handler(&harness, "d"));
     sleep(ms(1)).await;
     harness.tell("a", Command::Fail);
+
     let start = Instant::now();
     assert_eq!(harness.instance("b").await, 2);
+
     let elapsed = start.elapsed();
     assert!((ms(490)..ms(600)).contains(&elapsed), "{elapsed:?}");
 }
@@ -416,8 +456,10 @@ async fn member_awaiting_sibling_that_fails_later_does_not_delay_restart() {
         harness.tell("c", ask_from_handler(&harness, "a"));
         sleep(ms(1)).await;
         harness.tell("b", Command::Fail);
+
         let start = Instant::now();
         assert_instances(&harness, [2, 2, 2]).await;
+
         let elapsed = start.elapsed();
         assert!((ms(490)..ms(600)).contains(&elapsed), "{elapsed:?}");
     }
@@ -430,6 +472,7 @@ async fn member_awaiting_unrelated_actor_gets_its_grace_period() {
     harness
         .spawn(&system, &parent_of_three(one_for_all()))
         .await;
+
     let other = harness.spawn(&system, &spec("other")).await;
     other
         .tell(Command::Work(secs(2)))
@@ -438,8 +481,10 @@ async fn member_awaiting_unrelated_actor_gets_its_grace_period() {
     harness.tell("b", ask_from_handler(&harness, "other"));
     sleep(ms(1)).await;
     harness.tell("a", Command::Fail);
+
     let start = Instant::now();
     assert_eq!(harness.instance("b").await, 2);
+
     let elapsed = start.elapsed();
     assert!((ms(1_900)..ms(2_100)).contains(&elapsed), "{elapsed:?}");
 }
@@ -467,6 +512,7 @@ impl Actor for HangingActor {
             let _guard = PanicOnDrop;
             std::future::pending::<()>().await;
         }
+
         Ok(())
     }
 
@@ -490,6 +536,7 @@ async fn panic_while_dropping_a_hook_does_not_terminate_the_member() {
         let strategy = one_for_all();
         let system = System::builder("groups").supervision(strategy).build();
         let failing = harness.spawn(&system, &spec("a")).await;
+
         let factory = {
             let harness = harness.clone();
             move || HangingActor {
@@ -497,12 +544,15 @@ async fn panic_while_dropping_a_hook_does_not_terminate_the_member() {
                 hang_in_started,
             }
         };
+
         let hanging = system.spawn("b", factory).stop_grace(ms(50));
         let hanging = hanging.await.expect("actor starts");
+
         for _ in 0..2 {
             failing.tell(Command::Fail).await.expect("tell succeeds");
             sleep(secs(60)).await;
         }
+
         assert!(!hanging.is_stopped(), "hang_in_started: {hang_in_started}");
         assert!(harness.count("starts") >= 3);
     }

@@ -17,6 +17,7 @@ fn parent_of_three(strategy: Strategy) -> TestActorSpec {
             ])
             .stop_delay(ms(20))
     };
+
     spec("boss")
         .strategy(strategy)
         .child(slow("a"))
@@ -34,6 +35,7 @@ async fn shutdown_stops_children_in_reverse_order_and_parent_last() {
     harness
         .spawn(&system, &spec("other").stop_delay(ms(20)))
         .await;
+
     let starts = harness.take_matching(&LIFECYCLE_EVENTS);
     let expected = [
         "boss starts",
@@ -48,6 +50,7 @@ async fn shutdown_stops_children_in_reverse_order_and_parent_last() {
         "other is up",
     ];
     assert_eq!(starts, expected);
+
     system.shutdown().await.expect("clean shutdown");
     let stops = harness.take_matching(&LIFECYCLE_EVENTS);
     assert_eq!(
@@ -66,6 +69,7 @@ async fn one_for_all_stops_in_reverse_and_starts_in_order() {
     harness.take_log();
     harness.tell("b", Command::Fail);
     sleep(secs(1)).await;
+
     let expected = [
         "c ended", "b ended", "a ended", "a starts", "a is up", "b starts", "b is up", "c starts",
         "c is up",
@@ -83,6 +87,7 @@ async fn rest_for_one_stops_in_reverse_and_starts_from_failed_child() {
     harness.take_log();
     harness.tell("b", Command::Panic);
     sleep(secs(1)).await;
+
     let expected = ["c ended", "b starts", "b is up", "c starts", "c is up"];
     assert_eq!(
         harness.take_matching(&LIFECYCLE_EVENTS),
@@ -101,6 +106,7 @@ async fn children_stop_before_their_parent_restarts() {
     harness.take_log();
     harness.tell("boss", Command::Fail);
     sleep(secs(1)).await;
+
     let expected = [
         "c ended",
         "b ended",
@@ -130,10 +136,12 @@ async fn sibling_finishes_current_message_within_its_grace() {
     harness.spawn(&system, &parent).await;
     harness.tell("b", Command::Work(ms(400)));
     harness.tell("b", Command::Log(7));
+
     sleep(ms(1)).await;
     harness.take_log();
     harness.tell("a", Command::Fail);
     sleep(secs(2)).await;
+
     let lines = harness.take_matching(&["worked", "ended", "starts", "7"]);
     let expected = [
         "b worked", "b ended", "a ended", "a starts", "b starts", "b 7",
@@ -150,6 +158,7 @@ async fn sibling_exceeding_its_grace_is_cancelled_at_its_await() {
         .child(spec("a"))
         .child(spec("b").stop_grace(ms(100)));
     harness.spawn(&system, &parent).await;
+
     let b = harness.actor("b");
     let response = tokio::spawn(async move {
         let slow_command = |reply: Reply<u32>| {
@@ -161,8 +170,10 @@ async fn sibling_exceeding_its_grace_is_cancelled_at_its_await() {
                 })
             })
         };
+
         b.ask(slow_command).await
     });
+
     sleep(ms(1)).await;
     harness.tell("b", Command::Log(7));
     harness.take_log();
@@ -173,8 +184,10 @@ async fn sibling_exceeding_its_grace_is_cancelled_at_its_await() {
         [""; 0],
         "b should still be within its grace period"
     );
+
     sleep(ms(200)).await;
     let lines = harness.take_matching(&["ended", "dropped", "starts", "7"]);
+
     let expected = [
         "b dropped",
         "a ended",
@@ -184,6 +197,7 @@ async fn sibling_exceeding_its_grace_is_cancelled_at_its_await() {
         "b 7",
     ];
     assert_eq!(lines, expected, "b should be dropped without `stopped`");
+
     let answer = response.await.expect("no panic");
     assert!(matches!(answer, Err(AskError::Killed)), "{answer:?}");
     assert_eq!(system.dead_letter_counts().killed, 1);
@@ -201,14 +215,17 @@ async fn each_child_has_its_own_grace_when_the_parent_stops() {
     harness.tell("a", Command::Work(secs(30)));
     harness.tell("b", Command::Work(secs(30)));
     sleep(ms(1)).await;
+
     parent.stop();
     let reason = parent.terminated().await;
     assert!(matches!(reason, StopReason::Stopped), "{reason}");
+
     let lines = harness.take_matching(&["worked", "ended"]);
     assert_eq!(
         lines,
         ["a worked", "a ended", "boss ended"],
         "only b should be killed"
     );
+
     system.shutdown().await.expect("no actor is abandoned");
 }

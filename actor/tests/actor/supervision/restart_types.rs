@@ -19,12 +19,14 @@ enum Exit {
 async fn instances_after(strategy: Strategy, kind: RestartType, exit: Exit) -> [Option<u32>; 3] {
     let system = System::new("kinds");
     let harness = Harness::default();
+
     let parent = spec("boss")
         .strategy(strategy)
         .child(spec("a"))
         .child(spec("b").restart(kind))
         .child(spec("c"));
     harness.spawn(&system, &parent).await;
+
     match exit {
         Exit::Error => harness.tell("b", Command::Fail),
         Exit::Panic => harness.tell("b", Command::Panic),
@@ -32,6 +34,7 @@ async fn instances_after(strategy: Strategy, kind: RestartType, exit: Exit) -> [
         Exit::Stop => harness.actor("b").stop(),
         Exit::Kill => harness.actor("b").kill(),
     }
+
     sleep(secs(1)).await;
     let mut instances = [None; 3];
     for (instance, name) in instances.iter_mut().zip(["a", "b", "c"]) {
@@ -40,6 +43,7 @@ async fn instances_after(strategy: Strategy, kind: RestartType, exit: Exit) -> [
             Err(error) => assert!(matches!(error, AskError::Stopped), "{name}: {error}"),
         }
     }
+
     assert_eq!(harness.instance("boss").await, 1, "boss should not restart");
     system.shutdown().await.expect("clean shutdown");
     instances
@@ -66,6 +70,7 @@ async fn check(strategy: fn() -> Strategy, restarted: [u32; 3]) {
                 RestartType::Transient => failed,
                 RestartType::Temporary => false,
             };
+
             let expected = if is_restarted {
                 restarted.map(Some)
             } else {
@@ -96,6 +101,7 @@ async fn rest_for_one_restarts_the_child_and_later_ones() {
 async fn group_restart_permanently_stops_temporary_sibling() {
     let system = System::new("kinds");
     let harness = Harness::default();
+
     let parent = spec("boss")
         .strategy(one_for_all())
         .child(spec("a"))
@@ -106,6 +112,7 @@ async fn group_restart_permanently_stops_temporary_sibling() {
     sleep(secs(1)).await;
     assert_eq!(harness.instance("a").await, 2);
     assert_eq!(harness.instance("c").await, 2);
+
     let reason = harness.actor("b").terminated().await;
     assert!(matches!(reason, StopReason::Stopped), "{reason}");
 }
@@ -130,6 +137,7 @@ async fn permanent_child_that_self_stops_in_started_is_restarted() {
             Ok(())
         }
     }
+
     let system = System::new("kinds");
     let harness = Harness::default();
     let mut instance = 0;
@@ -138,6 +146,7 @@ async fn permanent_child_that_self_stops_in_started_is_restarted() {
         instance += 1;
         StopsOnFirstStart(instance, harness_clone.clone())
     };
+
     let actor = system
         .spawn("brief", factory)
         .restart(RestartType::Permanent);

@@ -15,6 +15,7 @@ async fn supervisor_is_signalled_on_child_restart_and_stop() {
     sleep(ms(50)).await;
     harness.actor("a").stop();
     sleep(ms(50)).await;
+
     let mut lines = harness.take_log();
     lines.retain(|line| line.starts_with("boss"));
     assert_eq!(
@@ -34,9 +35,11 @@ async fn restart_signals_are_coalesced_while_supervisor_is_busy() {
     harness.tell("boss", Command::Work(secs(1)));
     sleep(ms(1)).await;
     harness.take_log();
+
     for _ in 0..3 {
         harness.tell("a", Command::Fail);
     }
+
     sleep(ms(500)).await;
     assert_eq!(
         harness.instance("a").await,
@@ -44,6 +47,7 @@ async fn restart_signals_are_coalesced_while_supervisor_is_busy() {
         "the child should restart while the parent's handler awaits"
     );
     assert_eq!(harness.count("boss worked"), 0);
+
     sleep(secs(1)).await;
     let mut lines = harness.take_log();
     lines.retain(|line| line.starts_with("boss"));
@@ -61,6 +65,7 @@ async fn group_restarts_while_supervisor_handler_awaits() {
     harness.spawn(&system, &parent).await;
     harness.tell("boss", Command::Work(secs(1)));
     sleep(ms(1)).await;
+
     harness.tell("a", Command::Panic);
     sleep(ms(500)).await;
     assert_eq!(harness.instance("a").await, 2);
@@ -74,6 +79,7 @@ async fn group_restarts_while_supervisor_awaits_a_slow_spawn() {
     let harness = Harness::default();
     let parent = spec("boss").strategy(one_for_all()).child(spec("a"));
     harness.spawn(&system, &parent).await;
+
     let late = spec("late").start_behaviors(&[StartBehavior::Delayed(secs(1))]);
     let factory = harness.factory(&late);
     harness.tell(
@@ -85,6 +91,7 @@ async fn group_restarts_while_supervisor_awaits_a_slow_spawn() {
             })
         }),
     );
+
     sleep(ms(1)).await;
     harness.tell("a", Command::Fail);
     sleep(secs(5)).await;
@@ -101,6 +108,7 @@ async fn signals_of_children_with_the_same_name_stay_in_order() {
     let system = System::new("signals");
     let harness = Harness::default();
     harness.spawn(&system, &spec("boss").child(spec("a"))).await;
+
     let replacement = spec("a");
     let factory = harness.factory(&replacement);
     let harness_clone = harness.clone();
@@ -113,14 +121,17 @@ async fn signals_of_children_with_the_same_name_stay_in_order() {
                 tokio::time::sleep(ms(100)).await;
                 first.stop();
                 first.terminated().await;
+
                 let second = ctx.spawn("a", factory).await?;
                 second.try_tell(Command::Fail).expect("tell succeeds");
                 tokio::time::sleep(ms(100)).await;
                 harness_clone.take_log();
+
                 Ok(())
             })
         }),
     );
+
     sleep(secs(1)).await;
     let expected = [
         "boss observes a restarted: 1",
@@ -133,9 +144,11 @@ async fn signals_of_children_with_the_same_name_stay_in_order() {
 #[tokio::test(start_paused = true)]
 async fn busy_supervisor_receives_every_child_stop_signal() {
     const CHILDREN: usize = 5_000;
+
     let system = System::new("signals");
     let harness = Harness::default();
     harness.spawn(&system, &spec("boss")).await;
+
     let harness_clone = harness.clone();
     let busy = exec(move |ctx| {
         Box::pin(async move {
@@ -143,10 +156,12 @@ async fn busy_supervisor_receives_every_child_stop_signal() {
                 let child = ctx.spawn(format!("c{number}"), harness_clone.factory(&spec("c")));
                 child.await?.stop();
             }
+
             tokio::time::sleep(secs(1)).await;
             Ok(())
         })
     });
+
     harness.tell("boss", busy);
     sleep(secs(2)).await;
     let lines = harness.take_log();
@@ -165,6 +180,7 @@ async fn new_instance_gets_no_signals_from_previous_children() {
         .await;
     harness.tell("boss", Command::Fail);
     sleep(secs(1)).await;
+
     let mut lines = harness.take_log();
     lines.retain(|line| line.starts_with("boss observes"));
     assert_eq!(lines, [""; 0]);

@@ -42,6 +42,7 @@ impl Actor for Recorder {
                 reply.send(adapters.collect::<Result<_, _>>().ok());
             }
         }
+
         Ok(())
     }
 }
@@ -92,8 +93,10 @@ async fn full_mailbox_returns_the_unconverted_message() {
     let adapter = adapter(&actor, text).await;
     fill(&actor).await;
     assert!(matches!(adapter.try_tell(7), Err(TrySendError::Full(7))));
+
     let sent = adapter.tell(8).timeout(Duration::from_millis(10)).await;
     assert!(matches!(sent, Err(SendError::Timeout(8))));
+
     let (sent, ()) = tokio::join!(adapter.tell(9), async { settle().await });
     assert!(sent.is_ok());
     assert_eq!(actor.ask(Msg::GetTexts).await.unwrap(), ["fill", "n9"]);
@@ -118,12 +121,14 @@ async fn panicking_conversion_loses_the_message_and_frees_the_slot() {
     assert!(matches!(adapter.tell(13).await, Err(SendError::Lost)));
     assert!(matches!(adapter.try_tell(13), Err(TrySendError::Lost)));
     assert_eq!(system.dead_letter_counts().lost, 2);
+
     let dead_letter = dead_letters.try_recv().unwrap();
     assert!(matches!(dead_letter.reason, DeadLetterReason::Lost));
     assert_eq!(
         (dead_letter.variant, &dead_letter.target),
         ("u32", &actor.path())
     );
+
     adapter.try_tell(1).unwrap();
     assert_eq!(actor.ask(Msg::GetTexts).await.unwrap(), ["n1"]);
 }
@@ -135,6 +140,7 @@ async fn drop_newest_dead_letters_the_unconverted_message() {
     let adapter = adapter(&actor, text).await;
     fill(&actor).await;
     assert!(adapter.tell(7).await.is_ok());
+
     let dead_letter = dead_letters.try_recv().unwrap();
     assert!(matches!(dead_letter.reason, DeadLetterReason::Overflow));
     assert!(matches!(dead_letter.take_message(), Some(Msg::Text(text)) if text == "n7"));
@@ -168,6 +174,7 @@ async fn adapter_forwards_asks_and_their_errors() {
     let (_system, actor) = spawn_recorder(Overflow::Wait).await;
     let adapter = actor.ask(Msg::AskAdapter).await.unwrap();
     assert!(matches!(adapter.ask(|reply| reply).await, Ok(0)));
+
     actor.kill();
     actor.terminated().await;
     let response = adapter.ask(|reply| reply).await;
@@ -216,11 +223,13 @@ async fn adapters_are_bounded_and_freed_with_their_last_reference() {
     let ask = |count| actor.ask(move |reply| Msg::Adapters(count, reply));
     let adapters = ask(1_024).await.unwrap().expect("1,024 is the limit");
     assert!(ask(1).await.unwrap().is_none());
+
     let clone = adapters[0].clone();
     drop(adapters);
     let again = ask(1_023).await.unwrap();
     assert!(again.is_some());
     assert!(ask(1).await.unwrap().is_none(), "the clone holds one slot");
+
     drop(clone);
     assert!(ask(1).await.unwrap().is_some());
 }
@@ -261,18 +270,21 @@ async fn reference_adapted_from_outside_sends_asks_and_watches() {
     let numbers = texts.adapt(|number: u32| number.to_string());
     texts.tell("a".to_owned()).await.unwrap();
     numbers.tell(1).await.unwrap();
+
     let count = recorder.adapt(Msg::Count);
     assert_eq!(count.ask(|reply| reply).await.unwrap(), 2);
 
     assert!(recorder.tell(Msg::Block).await.is_ok());
     settle().await;
     numbers.try_tell(2).unwrap();
+
     let refused = numbers.try_tell(3);
     assert!(matches!(refused, Err(TrySendError::Full(3))), "{refused:?}");
     assert_eq!(recorder.ask(Msg::GetTexts).await.unwrap(), ["a", "1", "2"]);
 
     assert_eq!(numbers, numbers.clone());
     assert_ne!(texts, recorder.adapt(Msg::Text));
+
     recorder.stop();
     assert!(matches!(numbers.terminated().await, StopReason::Stopped));
 }

@@ -25,12 +25,14 @@ impl Actor for SelfFiller {
 
     async fn handle(&mut self, msg: Self::Msg, ctx: &mut greenroom::Context<Self>) -> ActorResult {
         let Some(reply) = msg else { return Ok(()) };
+
         let myself = ctx.myself();
         let start = Instant::now();
         while myself.try_tell(None).is_ok() {}
         let sent = matches!(myself.tell(None).await, Err(SendError::SelfFull(None)));
         let response = matches!(myself.ask(Some).await, Err(AskError::SelfFull));
         reply.send((sent, response, start.elapsed()));
+
         Ok(())
     }
 }
@@ -80,6 +82,7 @@ async fn two_actors_filling_each_others_mailboxes_time_out() {
     let left = spawn("left").await.unwrap();
     let right = spawn("right").await.unwrap();
     let start = Instant::now();
+
     let ask = |from: &ActorRef<FlooderMsg>, to: &ActorRef<FlooderMsg>| {
         let from = from.clone();
         let to = to.clone();
@@ -88,9 +91,11 @@ async fn two_actors_filling_each_others_mailboxes_time_out() {
             response.timeout(Duration::from_secs(60)).await
         }
     };
+
     let (one, other) = tokio::join!(ask(&left, &right), ask(&right, &left));
     // The first actor to time out may free capacity for the other.
     assert!(one.unwrap() || other.unwrap());
+
     let elapsed = start.elapsed();
     assert!((5_000..5_010).contains(&elapsed.as_millis()), "{elapsed:?}");
 }
@@ -106,8 +111,10 @@ async fn waiting_tells_are_admitted_in_order() {
         settle().await;
         harness.release();
     };
+
     let (sent, ()) = tokio::join!(joined, release);
     assert!(sent.iter().all(Result::is_ok));
+
     settle().await;
     assert_eq!(harness.log(), ["1", "2", "3", "4", "5"]);
 }
@@ -119,10 +126,12 @@ async fn cancelled_tell_leaves_nothing_behind() {
     let actor = spawn_full(&system, &harness, 1).await;
     let mut tell = actor.tell(Msg::Record(2));
     assert!(poll_once(&mut tell).is_pending());
+
     drop(tell);
     harness.release();
     settle().await;
     assert_eq!(harness.log(), ["1"]);
+
     actor.try_tell(Msg::Record(3)).unwrap();
 }
 
@@ -133,14 +142,17 @@ async fn cancelled_tell_passes_its_permit_to_the_next_waiter() {
     let actor = spawn_full(&system, &harness, 1).await;
     let mut first = actor.tell(Msg::Record(2));
     assert!(poll_once(&mut first).is_pending());
+
     let mut second = actor.ask(|reply| Msg::Get(3, reply));
     assert!(poll_once(&mut second).is_pending());
+
     harness.release();
     settle().await;
     assert!(
         actor.try_tell(Msg::Record(9)).is_err(),
         "the free slot should be reserved for the first waiter"
     );
+
     drop(first);
     assert!(matches!(second.await, Ok(3)));
     assert_eq!(harness.log(), ["1", "3"]);
@@ -153,10 +165,12 @@ async fn cancelled_ask_leaves_nothing_behind() {
     let actor = spawn_full(&system, &harness, 1).await;
     let mut ask = actor.ask(|reply| Msg::Get(2, reply));
     assert!(poll_once(&mut ask).is_pending());
+
     drop(ask);
     harness.release();
     settle().await;
     assert_eq!(harness.log(), ["1"]);
+
     actor.try_tell(Msg::Record(3)).unwrap();
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
@@ -171,9 +185,11 @@ async fn timed_out_tell_and_ask_hold_no_permit_before_drop() {
     let mut ask = pin!(actor.ask(|reply| Msg::Get(3, reply)).timeout(timeout));
     assert!(matches!(tell.as_mut().await, Err(SendError::Timeout(_))));
     assert!(matches!(ask.as_mut().await, Err(AskError::Full)));
+
     harness.release();
     settle().await;
     assert!(actor.try_tell(Msg::Record(4)).is_ok());
+
     settle().await;
     assert_eq!(harness.log(), ["1", "4"]);
 }
@@ -187,6 +203,7 @@ async fn waiting_senders_fail_when_the_actor_is_killed() {
     let mut ask = actor.ask(|reply| Msg::Get(3, reply));
     assert!(poll_once(&mut tell).is_pending());
     assert!(poll_once(&mut ask).is_pending());
+
     let start = Instant::now();
     actor.kill();
     assert!(matches!(
@@ -204,9 +221,11 @@ async fn zero_timeouts_are_errors_that_send_nothing() {
     let actor = spawn(&system, "actor", &harness, 1).await;
     let sent = actor.tell(Msg::Record(1)).timeout(Duration::ZERO).await;
     assert!(matches!(sent, Err(SendError::ZeroTimeout(Msg::Record(1)))));
+
     let response = actor.ask(|reply| Msg::Get(2, reply));
     let response = response.timeout(Duration::ZERO).await;
     assert!(matches!(response, Err(AskError::ZeroTimeout)));
+
     settle().await;
     assert!(harness.log().is_empty());
 }
@@ -222,6 +241,7 @@ async fn maximum_timeout_does_not_overflow() {
         settle().await;
         harness.release();
     };
+
     let (sent, response, ()) = tokio::join!(tell, ask, release);
     assert!(sent.is_ok() && response.is_ok());
 }
@@ -238,14 +258,17 @@ async fn sink_waits_for_capacity_and_releases_its_permit_on_drop() {
     };
     let (result, ()) = tokio::join!(sink.send(Msg::Record(2)), release);
     assert!(result.is_ok());
+
     settle().await;
     poll_fn(|cx| sink.poll_ready_unpin(cx)).await.unwrap();
     assert!(
         actor.try_tell(Msg::Record(3)).is_err(),
         "the sink should hold the only slot"
     );
+
     drop(sink);
     assert!(actor.try_tell(Msg::Record(3)).is_ok());
+
     settle().await;
     assert_eq!(harness.log(), ["1", "2", "3"]);
 }
@@ -261,13 +284,16 @@ async fn sink_displaces_a_message_only_when_it_sends_one() {
         .unwrap();
     actor.tell(Msg::Block).await.unwrap();
     settle().await;
+
     let mut sink = actor.sink();
     poll_fn(|cx| sink.poll_ready_unpin(cx)).await.unwrap();
     actor.tell(Msg::Record(1)).await.unwrap();
     poll_fn(|cx| sink.poll_ready_unpin(cx)).await.unwrap();
     assert_eq!(system.dead_letter_counts().total(), 0);
+
     sink.start_send_unpin(Msg::Record(2)).unwrap();
     assert_eq!(system.dead_letter_counts().displaced, 1);
+
     harness.release();
     settle().await;
     assert_eq!(harness.log(), ["2"]);

@@ -56,8 +56,10 @@ fn ask_times_out_while_its_handler_blocks_the_thread() {
         let answer = blocker.ask(Block).timeout(Duration::from_millis(30)).await;
         result_tx.send(answer).unwrap();
     });
+
     let answer = result_rx.recv_timeout(TEST_TIMEOUT);
     assert!(matches!(answer, Ok(Err(AskError::Timeout))), "{answer:?}");
+
     drop(release);
 }
 
@@ -87,15 +89,18 @@ fn asker_is_polled_again_while_its_thread_is_blocked() {
         let asker = system.spawn("asker", factory).await.unwrap();
         asker.tell(Start).await.unwrap();
     });
+
     // The ask sets its timer and shows up in `waits_for` only once it is polled again.
     let start = Instant::now();
     let is_waiting = || {
         let mut actors = system.inspect().actors.into_iter();
         actors.any(|actor| actor.waits_for == Some(blocker.path()))
     };
+
     while !is_waiting() {
         assert!(start.elapsed() < TEST_TIMEOUT, "{}", system.inspect());
         std::thread::yield_now();
     }
+
     drop(release);
 }

@@ -24,6 +24,7 @@ async fn blocking_tell_and_ask_work_from_a_thread() {
         .unwrap();
     assert!(sent);
     assert!(matches!(response, Ok(100)));
+
     let numbers: Vec<u32> = harness.log().iter().map(|n| n.parse().unwrap()).collect();
     assert!(numbers.into_iter().eq(0..=100u32));
 }
@@ -35,6 +36,7 @@ async fn blocking_tell_and_ask_report_stopped_actor() {
     let actor = spawn(&system, "actor", &harness, 1).await;
     actor.kill();
     actor.terminated().await;
+
     let results = tokio::task::spawn_blocking(move || {
         let sent = actor.blocking_tell(Msg::Record(1));
         (sent, actor.blocking_ask(|reply| Msg::Get(2, reply)))
@@ -51,6 +53,7 @@ fn blocking_ask_times_out_when_runtime_is_not_driven() {
         .build()
         .unwrap();
     let system = System::new("blocking");
+
     let harness = Harness::default();
     let actor = runtime.block_on(spawn(&system, "actor", &harness, 1));
     let (result_tx, result_rx) = mpsc::channel();
@@ -59,11 +62,13 @@ fn blocking_ask_times_out_when_runtime_is_not_driven() {
         let response = deadline.sync_scope(|| actor.blocking_ask(|reply| Msg::Get(1, reply)));
         result_tx.send(response).unwrap();
     });
+
     let response = result_rx.recv_timeout(Duration::from_secs(20));
     assert!(
         matches!(response, Ok(Err(AskError::Expired))),
         "{response:?}"
     );
+
     runtime.block_on(tokio::task::yield_now());
     assert_eq!(harness.log(), [""; 0]);
 }

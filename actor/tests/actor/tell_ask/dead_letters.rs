@@ -34,17 +34,20 @@ async fn all_subscribers_see_a_dead_letter_but_one_takes_its_message() {
     let mut one = system.dead_letters(10);
     let mut two = system.dead_letters(10);
     kill_with_queued(&system, "actor", 1).await;
+
     let killed = one.next().await.unwrap();
     assert!(matches!(killed.reason, DeadLetterReason::Killed));
     assert!(
         killed.take_message::<Msg>().is_none(),
         "the message should be dropped with its handler"
     );
+
     let dead_letter = one.recv().await.unwrap();
     assert_eq!(dead_letter.target.as_str(), "/user/actor");
     assert!(dead_letter.message_type.ends_with("worker::Msg"));
     assert!(dead_letter.take_message::<u8>().is_none(), "wrong type");
     assert!(matches!(dead_letter.take_message(), Some(Msg::Record(0))));
+
     drop(two.recv().await.unwrap());
     let same = two.recv().await.unwrap();
     assert!(same.take_message::<Msg>().is_none(), "already taken");
@@ -60,6 +63,7 @@ async fn full_subscription_counts_missed_dead_letters() {
     assert!(dead_letters.try_recv().is_some() && dead_letters.try_recv().is_some());
     assert!(dead_letters.try_recv().is_none());
     assert_eq!(system.dead_letter_counts().total(), 6);
+
     kill_with_queued(&system, "second", 0).await;
     assert!(
         dead_letters.try_recv().is_some(),

@@ -44,6 +44,7 @@ impl Actor for Counter {
             Msg::WaitFor(signal) => signal.await.expect("the test sends the signal"),
             Msg::Last(handled) => drop(handled.send(self.handled)),
         }
+
         Ok(())
     }
 }
@@ -68,10 +69,12 @@ async fn message_sent_while_draining_over_several_slices_is_handled() {
     for _ in 0..MORE_THAN_ONE_SLICE {
         counter.tell(Msg::Stash).await.unwrap();
     }
+
     settle().await;
     let (last, handled) = oneshot::channel();
     counter.tell(Msg::Open(last)).await.unwrap();
     assert_eq!(handled.await.unwrap(), MORE_THAN_ONE_SLICE);
+
     system.shutdown().await.unwrap();
 }
 
@@ -80,14 +83,17 @@ async fn message_arriving_while_handler_awaits_is_handled() {
     let system = System::new("test");
     let counter = spawn_counter(&system).await;
     settle().await;
+
     let (release, wait) = oneshot::channel();
     counter.tell(Msg::WaitFor(wait)).await.unwrap();
     settle().await;
+
     let (last, handled) = oneshot::channel();
     counter.tell(Msg::Last(last)).await.unwrap();
     settle().await;
     release.send(()).unwrap();
     assert_eq!(handled.await.unwrap(), 0);
+
     system.shutdown().await.unwrap();
 }
 

@@ -17,6 +17,7 @@ async fn send_to_same_id_in_another_system_waits_for_capacity() {
     let sender = spawn(&local, "sender", &ours, 4).await;
     assert_eq!(sender.id(), target.id(), "the test requires equal ids");
     assert_ne!(sender, target);
+
     sender.try_tell(Msg::TellTo(target, 2)).unwrap();
     settle().await;
     theirs.release();
@@ -66,9 +67,11 @@ async fn watchers_with_same_id_in_different_systems_are_distinct() {
     let first = spawn_watcher(&one, &target, &harness).await;
     let second = spawn_watcher(&two, &target, &harness).await;
     assert_eq!(first.id(), second.id(), "the test requires equal ids");
+
     target.kill();
     target.terminated().await;
     settle().await;
+
     let mut lines = harness.log();
     lines.sort();
     assert_eq!(lines, ["one", "two"]);
@@ -85,6 +88,7 @@ async fn unwatch_in_one_system_does_not_affect_the_other() {
     spawn_watcher(&two, &target, &harness).await;
     first.try_tell(()).unwrap();
     settle().await;
+
     target.kill();
     target.terminated().await;
     settle().await;
@@ -100,6 +104,7 @@ async fn shutdown_of_one_system_does_not_affect_the_other() {
     let second = spawn(&two, "actor", &harness, 4).await;
     one.shutdown().await.unwrap();
     assert!(first.is_stopped());
+
     let response: JoinHandle<_> = tokio::spawn(async move {
         let response = second
             .ask(Msg::RetainReply)

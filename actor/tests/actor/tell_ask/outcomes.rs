@@ -13,6 +13,7 @@ fn send_errors_are_refused_and_return_the_message_unless_lost() {
         SendError::ZeroTimeout(7),
         SendError::Lost,
     ];
+
     for error in errors {
         let is_lost = error == SendError::Lost;
         assert_eq!(error.outcome(), Outcome::Refused);
@@ -36,6 +37,7 @@ fn try_send_errors_are_refused_and_return_the_message_unless_lost() {
         TrySendError::Unprocessable(7),
         TrySendError::Lost,
     ];
+
     for error in errors {
         let is_lost = error == TrySendError::Lost;
         assert_eq!(error.outcome(), Outcome::Refused);
@@ -56,15 +58,18 @@ fn ask_errors_are_refused_unless_the_handler_may_have_started() {
         AskError::Unprocessable,
         AskError::ZeroTimeout,
     ];
+
     for error in refused {
         assert_eq!(error.outcome(), Outcome::Refused, "{error:?}");
     }
+
     let unknown = [
         AskError::Timeout,
         AskError::NoReply,
         AskError::Failed(Failure::message("broken")),
         AskError::Killed,
     ];
+
     for error in unknown {
         assert_eq!(error.outcome(), Outcome::Unknown, "{error:?}");
     }

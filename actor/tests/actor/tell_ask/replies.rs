@@ -29,6 +29,7 @@ async fn retained_reply_can_be_answered_later() {
     let response = spawn_ask(&actor, Msg::RetainReply);
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!response.is_finished());
+
     actor.try_tell(Msg::SendRetained(5)).unwrap();
     assert!(matches!(response.await.unwrap(), Ok(5)));
 }
@@ -47,6 +48,7 @@ async fn retained_reply_is_dropped_with_its_instance() {
     let (_system, _, actor) = setup().await;
     let retained = spawn_ask(&actor, Msg::RetainReply);
     settle().await;
+
     let start = Instant::now();
     assert!(matches!(
         spawn_ask(&actor, Msg::Panic).await.unwrap(),
@@ -70,6 +72,7 @@ async fn forwarding_reply_to_stopped_actor_fails_the_ask() {
     let other = spawn(&system, "other", &harness, 8).await;
     other.kill();
     other.terminated().await;
+
     let response = spawn_ask(&actor, move |reply| Msg::Forward(other, reply));
     assert!(matches!(response.await.unwrap(), Err(AskError::Failed(_))));
 }
@@ -81,6 +84,7 @@ async fn dropped_reply_fails_ask_immediately_and_handler_continues() {
     let response = spawn_ask(&actor, Msg::DropReply).await.unwrap();
     assert!(matches!(response, Err(AskError::NoReply)), "{response:?}");
     assert!(start.elapsed().is_zero());
+
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(harness.log(), ["continued"]);
 }
@@ -90,6 +94,7 @@ async fn reply_dropped_by_failing_handler_reports_the_failure() {
     let (_system, _, actor) = setup().await;
     let response = spawn_ask(&actor, Msg::Fail).await.unwrap();
     assert!(matches!(&response, Err(AskError::Failed(f)) if f.to_string() == "handler error"));
+
     let response = spawn_ask(&actor, Msg::Panic).await.unwrap();
     assert!(
         matches!(&response, Err(AskError::Failed(f)) if f.to_string().contains("handler panic"))
@@ -107,6 +112,7 @@ async fn try_send_returns_the_value_after_ask_timed_out() {
         .ask(|reply| reply)
         .timeout(Duration::from_millis(10));
     assert!(matches!(response.await, Err(AskError::Timeout)));
+
     let reply: Reply<u32> = reply_rx.await.unwrap();
     assert!(!reply.is_awaited());
     assert_eq!(reply.try_send(9), Err(9));
@@ -138,6 +144,7 @@ async fn reply_is_closed_when_the_ask_is_cancelled() {
     let response = tokio::spawn(async move { forwarder.ask(|reply| reply).await });
     let reply: Reply<u32> = reply_rx.await.unwrap();
     assert!(reply.is_awaited());
+
     response.abort();
     settle().await;
     assert!(!reply.is_awaited());

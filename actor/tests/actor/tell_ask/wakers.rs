@@ -27,13 +27,16 @@ async fn waker_panic_on_timeout_does_not_break_other_timeouts() {
     let actor = spawn(&system, "actor", &harness, 8).await;
     let mut ask = pin!(actor.ask(Msg::RetainReply).timeout(Duration::from_secs(1)));
     let panicking = Waker::from(Arc::new(PanickingWaker));
+
     // The ask sets its timer on the second poll, if there is still no reply.
     for waker in [Waker::noop(), &panicking] {
         let polled = ask.as_mut().poll(&mut Context::from_waker(waker));
         assert!(polled.is_pending());
     }
+
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(matches!(ask.await, Err(AskError::Timeout)));
+
     let next = actor.ask(Msg::RetainReply).timeout(Duration::from_secs(1));
     let next = tokio::time::timeout(Duration::from_secs(60), next.into_future()).await;
     assert!(
@@ -60,6 +63,7 @@ impl Drop for LockProbe {
             take_lock.into_iter().for_each(|take_lock| take_lock());
             sender.send(()).is_ok()
         });
+
         // The timeout elapses only if the lock is held, which fails the test.
         let unlocked = receiver.recv_timeout(Duration::from_secs(5)).is_ok();
         self.result_tx
@@ -102,6 +106,7 @@ async fn ask_waker_is_replaced_outside_the_lock() {
             sent.map_err(|_| Failure::message("receiver dropped"))
         }
     }
+
     let system = System::new("wakers");
     let (sender, replies) = mpsc::channel();
     let actor = system
@@ -111,6 +116,7 @@ async fn ask_waker_is_replaced_outside_the_lock() {
     let mut ask = actor.ask(|reply| reply);
     poll_with(&mut ask, Waker::noop().clone());
     settle().await;
+
     let reply = Arc::new(replies.try_recv().unwrap());
     let (waker, result_rx) = probe_waker(move || assert!(reply.is_awaited()));
     poll_with(&mut ask, waker);
@@ -129,11 +135,13 @@ async fn waiting_sender_waker_is_replaced_and_dropped_outside_the_lock() {
         let (waker, result_rx) = probe_waker(move || assert!(!actor_clone.is_stopped()));
         let mut ready = poll_fn(|cx| sink.poll_ready_unpin(cx));
         poll_with(&mut ready, waker);
+
         if cancel {
             drop(sink);
         } else {
             poll_with(&mut ready, Waker::noop().clone());
         }
+
         assert_eq!(result_rx.try_recv(), Ok(true), "cancelled: {cancel}");
     }
 }

@@ -94,6 +94,7 @@ impl Actor for Worker {
             Msg::Fail(_reply) => return Err(Failure::message("handler error")),
             Msg::Panic(_reply) => panic!("handler panic"),
         }
+
         Ok(())
     }
 }

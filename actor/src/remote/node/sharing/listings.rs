@@ -29,9 +29,11 @@ impl Node {
     pub async fn share<M: RemoteMessage>(&self, key: &ServiceKey<M>) -> Result<(), ShareError> {
         #[cfg(feature = "testkit")]
         self.note_message_type(MessageType::of::<M>());
+
         // A peer that returns gets the whole listing again.
         self.shared.system.tolerate_loss::<SharingMsg<Actors<M>>>();
         let name = format!("greenroom/service/{}", key.name());
+
         let resource = SharedListing {
             key: ServiceKey::<M>::new(key.name()),
             receptionist: self.shared.system.receptionist(),
@@ -88,6 +90,7 @@ impl<M: RemoteMessage> SharedResource for SharedListing<M> {
             if last_sent.as_ref() == Some(&local) {
                 return;
             }
+
             // A new peer still has all its credit.
             let _ = peer.try_tell(SharingMsg::Update(SenderName::default(), local.clone()));
             last_sent = Some(local);
@@ -100,6 +103,7 @@ impl<M: RemoteMessage> SharedResource for SharedListing<M> {
             .lock()
             .remote
             .insert(node, actors.clone());
+
         for removed in previous
             .iter()
             .flatten()
@@ -107,6 +111,7 @@ impl<M: RemoteMessage> SharedResource for SharedListing<M> {
         {
             self.receptionist.deregister(&self.key, removed);
         }
+
         for actor in actors {
             // The key already exists, so this cannot hit the name limit.
             let _ = self.receptionist.register(&self.key, &actor);

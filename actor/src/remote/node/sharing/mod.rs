@@ -132,6 +132,7 @@ impl Node {
         if self.shared.registry.lock().published.contains_key(&name) {
             return Ok(());
         }
+
         let system = &self.shared.system;
         let peer_set = Arc::new(PeerSet {
             node: self.clone(),
@@ -141,6 +142,7 @@ impl Node {
             updates: system.topic(&format!("{name}/outbound-updates"))?,
             slow_subscriber,
         });
+
         let [receiver_peers, publisher_peers, watcher_peers] =
             [(); 3].map(|()| Arc::clone(&peer_set));
         let id = system.environment().next_id().as_u64();
@@ -149,15 +151,18 @@ impl Node {
         });
         let receiver = spawn_receiver.await?;
         self.publish(name, &receiver);
+
         let publisher = system.spawn(format!("sharing-{id}-publisher"), move || {
             UpdatePublisher(Arc::clone(&publisher_peers))
         });
         publisher.await?;
+
         let watcher = system.spawn(format!("sharing-{id}-watcher"), move || PeerWatcher {
             peer_set: Arc::clone(&watcher_peers),
             receiver: receiver.clone(),
         });
         watcher.await?;
+
         Ok(())
     }
 }

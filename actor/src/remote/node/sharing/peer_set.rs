@@ -36,6 +36,7 @@ impl<C: SharedResource> PeerSet<C> {
                 return tracing::error!(%error, "failed to share {:?} with a peer", self.name);
             }
         };
+
         let _ = remote_receiver
             .tell(SharingMsg::Join(SenderName::default(), receiver))
             .await;
@@ -47,13 +48,16 @@ impl<C: SharedResource> PeerSet<C> {
             // The reference comes from an earlier generation of the peer.
             return;
         }
+
         let previous = self.members.lock().insert(node, remote_receiver.clone());
         if previous.as_ref() == Some(remote_receiver) {
             return;
         }
+
         if let Some(previous) = previous {
             self.updates.unsubscribe(&previous);
         }
+
         // Subscribe before sending the initial state, so that the peer misses no update.
         self.updates
             .subscribe(remote_receiver, self.slow_subscriber);
@@ -67,6 +71,7 @@ impl<C: SharedResource> PeerSet<C> {
         if self.node.peers().iter().any(is_reconnected) {
             return;
         }
+
         let removed = self.members.lock().remove(node);
         if let Some(removed) = removed {
             self.updates.unsubscribe(&removed);

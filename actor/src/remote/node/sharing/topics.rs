@@ -40,6 +40,7 @@ impl Node {
             let name = format!("topic {}", topic.name());
             self.note_message_type(MessageType::new(&name, StoredType::of::<M>()));
         }
+
         let name = format!("greenroom/topic/{}", topic.name());
         let resource = SharedTopic {
             topic: topic.clone(),
@@ -68,6 +69,7 @@ impl<M: Message + Clone> SharedResource for SharedTopic<M> {
         *self.publisher_id.lock() = Some(publisher_id);
         self.topic
             .subscribe_as(ctx, self.slow_subscriber, |message| message)?;
+
         Ok(())
     }
 

@@ -42,6 +42,7 @@ impl Outcomes {
                 Observed::Event(event) => panic!("{event:?}"),
             }
         }
+
         outcomes
     }
 
@@ -63,9 +64,11 @@ impl Outcomes {
 fn run(seed: u64) -> (Outcomes, u64) {
     let link = Link::stream(ms(1)..ms(20)).stalls(0.05, ms(50)..ms(500));
     let mut pair = SessionPair::new(seed, link);
+
     // Connect before injecting faults: an accepting side that is never dialed closes its session.
     pair.run(ms(2_000));
     let mut rng = ChaCha8Rng::seed_from_u64(!seed);
+
     let a = pair.a;
     let b = pair.b;
     let mut blocked_steps = 0;
@@ -82,18 +85,23 @@ fn run(seed: u64) -> (Outcomes, u64) {
                 pair.send(from, random & 128 == 0);
             }
         }
+
         pair.run(ms(u64::from(random >> 16) % 500));
         blocked_steps = u32::saturating_sub(blocked_steps, 1);
+
         if blocked_steps == 0 {
             pair.world.heal();
         }
     }
+
     pair.world.heal();
     pair.run(ms(60_000));
     let outcomes = Outcomes::collect(&mut pair);
     outcomes.check(pair.sent);
+
     let final_packets = [pair.send(a, false), pair.send(b, false)];
     pair.run(ms(1_000));
+
     let received = Outcomes::collect(&mut pair).received;
     for packet in final_packets {
         assert_eq!(
@@ -102,6 +110,7 @@ fn run(seed: u64) -> (Outcomes, u64) {
             "the nodes must reconnect after the faults end"
         );
     }
+
     (outcomes, pair.world.trace_hash())
 }
 
@@ -116,10 +125,12 @@ fn each_packet_is_delivered_once_or_reported_undelivered() {
         received += run.received.len();
         resumed += run.resumed;
         fresh_sessions += run.fresh_sessions;
+
         for outcome in run.lost.values() {
             *outcomes.entry(format!("{outcome:?}")).or_insert(0) += 1;
         }
     });
+
     // Check that the faults exercised every outcome; otherwise the test proves nothing.
     let observed = format!(
         "{received} received, {resumed} resumed, {fresh_sessions} fresh, lost: {outcomes:?}"

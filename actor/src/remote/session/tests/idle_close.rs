@@ -9,6 +9,7 @@ fn idle_closing_pair(seed: u64) -> SessionPair {
     let mut pair = SessionPair::with_config(&config, seed, Link::stream(ms(5)..ms(10)), identities);
     pair.run(ms(100));
     pair.input(pair.b, Input::EnableDialing);
+
     pair
 }
 
@@ -29,9 +30,11 @@ fn idle_connection_closes_and_reopens_on_send() {
                 before,
                 "an idle pair must not send heartbeats"
             );
+
             pair.world.take_events();
             let packet = pair.send(from, true);
             pair.run(ms(200));
+
             let events = pair.world.take_events();
             let received = events
                 .iter()
@@ -48,6 +51,7 @@ fn idle_connection_stays_open_without_dialing_or_with_down_timeout() {
     let mut with_down_timeout = SessionPair::new(1, link.clone());
     with_down_timeout.run(ms(100));
     with_down_timeout.input(with_down_timeout.b, Input::EnableDialing);
+
     let config = SessionConfig::default().with_down_after(Duration::MAX);
     let cannot_dial = SessionPair::with_config(&config, 1, link, identities);
     for mut pair in [with_down_timeout, cannot_dial] {
@@ -78,6 +82,7 @@ fn packet_sent_during_idle_close_is_delivered() {
         let mut pair = idle_closing_pair(delay_ms);
         pair.world.take_events();
         pair.run(ms(delay_ms));
+
         let packet = pair.send(pair.b, false);
         pair.run(ms(1_000));
         let observed = pair.take_observed(pair.a);
@@ -94,9 +99,11 @@ fn leaving_during_idle_close_delivers_pending_packets() {
         let mut pair = idle_closing_pair(delay_ms);
         pair.run(ms(delay_ms));
         pair.world.take_events();
+
         let packet = pair.send(pair.b, false);
         pair.input(pair.b, Input::Leave);
         pair.run(ms(1_000));
+
         let expected = [Observed::Received(packet), Observed::Event(Event::Closed)];
         let observed = pair.take_observed(pair.a);
         assert!(

@@ -17,6 +17,7 @@ fn leaving_node_delivers_all_sent_packets_first() {
     let packets = [pair.send(pair.a, false), pair.send(pair.a, true)];
     pair.input(pair.a, Input::Leave);
     pair.run(ms(200));
+
     let observed = pair.take_observed(pair.b);
     let received = packets.map(Observed::Received);
     assert!(
@@ -28,6 +29,7 @@ fn leaving_node_delivers_all_sent_packets_first() {
     pair.run(ms(100));
     pair.input(pair.b, Input::Leave);
     pair.run(ms(200));
+
     let observed = pair.take_observed(pair.a);
     assert_eq!(observed.last(), Some(&Observed::Event(Event::Closed)));
 }
@@ -41,10 +43,12 @@ fn leave_timeout_is_extended_while_acks_arrive() {
     let slow = Link::stream(ms(2_200)..ms(2_201));
     let mut pair = SessionPair::with_config(&config, 1, slow, [identity("a"), identity("b-1")]);
     pair.run(ms(10_000));
+
     for _ in 0..3 {
         pair.run(ms(2_000));
         pair.send(pair.a, false);
     }
+
     pair.input(pair.a, Input::Leave);
     pair.run(ms(20_000));
     let observed = pair.take_observed(pair.a);
@@ -61,6 +65,7 @@ fn packet_sent_after_leave_fails_as_unreachable() {
     pair.take_observed(pair.a);
     pair.send(pair.a, false);
     pair.input(pair.a, Input::Leave);
+
     let late = pair.send(pair.a, true);
     assert_eq!(
         pair.take_observed(pair.a),
@@ -76,6 +81,7 @@ fn incompatible_nodes_both_report_the_refusal_reason() {
         oldest: 3,
         newest: 4,
     };
+
     let others = [
         NodeIdentity {
             versions: newer,
@@ -87,14 +93,17 @@ fn incompatible_nodes_both_report_the_refusal_reason() {
         },
         a.clone(),
     ];
+
     let expected = [
         "incompatible protocol versions (1 to 2 and 3 to 4): upgrade the older node",
         "cluster names differ (\"shop\" and \"bank\")",
         "both nodes are named a: give each its own name",
     ];
+
     for (other, expected) in others.into_iter().zip(expected) {
         let mut pair = SessionPair::with_identities(1, link(), [a.clone(), other]);
         pair.run(ms(20_000));
+
         let events = pair.world.take_events();
         for node in [pair.a, pair.b] {
             let node_events = events.iter().filter(|(_, source, _)| *source == node);
@@ -106,6 +115,7 @@ fn incompatible_nodes_both_report_the_refusal_reason() {
             else {
                 panic!("{node}: {node_events:?}");
             };
+
             if node == pair.a {
                 assert_eq!(reason.to_string(), expected);
             }
@@ -123,6 +133,7 @@ fn protocol_violation_closes_the_session() {
         pair.run(ms(100));
         pair.take_observed(pair.a);
         pair.input(pair.a, Input::Frame(frame));
+
         let observed = pair.take_observed(pair.a);
         assert!(
             matches!(
@@ -140,12 +151,14 @@ fn protocol_violation_closes_the_session() {
 #[test]
 fn heartbeat_timeout_below_two_intervals_is_rejected() {
     assert_eq!(SessionConfig::default().validate(), Ok(()));
+
     let config = SessionConfig {
         heartbeat_timeout: ms(4_000),
         ..SessionConfig::default()
     };
     let error = config.validate().expect_err("the timeout is too short");
     assert_eq!(error.key(), "heartbeat_timeout");
+
     let error = error.reason();
     assert!(
         error.contains("4s") && error.contains("every 3s"),
@@ -159,9 +172,11 @@ fn peer_with_older_generation_is_treated_as_restarted() {
         let rng = ChaCha8Rng::seed_from_u64(1);
         Session::<TestPacket>::new(SessionConfig::default(), identity("a"), false, rng)
     };
+
     let mut connect = |generation, nonce| {
         let mut peer = identity("b");
         peer.generation = NodeGeneration::new(generation, 0, nonce);
+
         let hello = Hello {
             identity: peer,
             association_id: 1,
@@ -169,6 +184,7 @@ fn peer_with_older_generation_is_treated_as_restarted() {
         };
         session.handle(ms(0), Input::Connected);
         session.handle(ms(0), Input::Frame(Frame::Hello(hello)));
+
         let events = std::iter::from_fn(|| session.poll_output());
         let events = events.filter_map(|output| match output {
             Output::Event(Event::PeerLost) => Some("lost"),
@@ -189,6 +205,7 @@ fn peer_with_older_generation_is_treated_as_restarted() {
 fn established_session(config: SessionConfig) -> Session<Packet> {
     let rng = ChaCha8Rng::seed_from_u64(1);
     let mut session = Session::new(config, identity("a"), false, rng);
+
     let hello = Hello {
         identity: identity("b"),
         association_id: 1,
@@ -197,6 +214,7 @@ fn established_session(config: SessionConfig) -> Session<Packet> {
     session.handle(ms(0), Input::Connected);
     session.handle(ms(0), Input::Frame(Frame::Hello(hello)));
     while session.poll_output().is_some() {}
+
     session
 }
 
@@ -223,6 +241,7 @@ fn quiet_control_connection_sends_acknowledgments_with_its_packets() {
         ),
         (502, Some(Input::Leave), vec![Frame::Heartbeat]),
     ];
+
     for (at, input, expected) in steps {
         session.handle_timeout(ms(at));
         input.into_iter().for_each(|it| session.handle(ms(at), it));
@@ -241,6 +260,7 @@ fn every_fourth_full_fragment_is_acknowledged_without_delay() {
     for _ in 0..10 {
         session.handle(ms(0), Input::Frame(Frame::Packet(packet.clone())));
     }
+
     // The remainder is acknowledged after the delay.
     session.handle_timeout(ms(20));
     let acks = std::iter::from_fn(|| session.poll_output()).filter_map(|output| match output {
@@ -256,6 +276,7 @@ fn peer_lost_during_handshake_restarts_with_new_association() {
         let rng = ChaCha8Rng::seed_from_u64(name.len() as u64);
         Session::<TestPacket>::new(SessionConfig::default(), identity(name), false, rng)
     });
+
     let hello = |session: &mut Session<TestPacket>, now| {
         session.handle(now, Input::Connected);
         let written =
@@ -265,12 +286,14 @@ fn peer_lost_during_handshake_restarts_with_new_association() {
             });
         written.expect("the session sends `Hello`")
     };
+
     let mut a = a;
     let mut b = b;
     let peer_hello = hello(&mut b, ms(0));
     let first = hello(&mut a, ms(0));
     a.handle(ms(0), Input::Frame(Frame::Hello(peer_hello.clone())));
     a.handle(ms(1_000), Input::Disconnected);
+
     let second = hello(&mut a, ms(7_000));
     assert_eq!(second.association_id, first.association_id);
     assert!(second.resume.is_some());
@@ -286,6 +309,7 @@ fn peer_lost_during_handshake_restarts_with_new_association() {
         outputs.last(),
         Some(Output::Event(Event::Established { .. }))
     ));
+
     let third = hello(&mut a, ms(12_000));
     assert_ne!(third.association_id, first.association_id);
     assert_eq!(third.resume, None);
@@ -298,11 +322,13 @@ fn mark_down_starts_a_fresh_session_on_both_sides() {
     let unacked = pair.send(pair.a, false);
     pair.take_observed(pair.b);
     pair.input(pair.a, Input::MarkDown);
+
     let lost = [
         Observed::Undelivered(unacked, DeliveryOutcome::Unknown),
         Observed::Event(Event::PeerLost),
     ];
     assert!(pair.take_observed(pair.a).ends_with(&lost));
+
     pair.run(ms(5_000));
     let events = pair.world.take_events();
     let fresh_sessions = events
@@ -328,14 +354,17 @@ fn reconnect_attempts_back_off_with_jitter() {
         while gaps.len() < 12 {
             let now = session.poll_timeout().expect("a redial is scheduled");
             session.handle_timeout(now);
+
             while let Some(output) = session.poll_output() {
                 assert_eq!(output, Output::Dial);
                 gaps.extend(last.replace(now).map(|last| now - last));
                 session.handle(now, Input::Disconnected);
             }
         }
+
         gaps
     };
+
     let delays = gaps(1);
     assert!(
         delays[0] <= ms(100) && delays[11] >= ms(1_000),

@@ -70,6 +70,7 @@ impl Machine for Endpoint {
             EndpointInput::Received(Received::Closed(_)) => Input::Disconnected,
             EndpointInput::Received(_) => unreachable!("a session persists nothing"),
         };
+
         self.session.handle(now, input);
     }
 
@@ -161,6 +162,7 @@ impl SessionPair {
                 }
             })
         };
+
         let b = add(b, None);
         let a = add(a, Some(b));
         Self {
@@ -178,6 +180,7 @@ impl SessionPair {
             is_reliable,
         };
         self.input(from, Input::Send(packet));
+
         packet
     }
 

@@ -93,10 +93,12 @@ fn factory(world: &Arc<Mutex<World>>, id: Id) -> impl FnMut() -> Member + Send +
     move || {
         let mut locked = world.lock();
         locked.record(id, Event::Created);
+
         if locked.should_fail(id, 20) {
             locked.record(id, Event::FactoryFailed);
             resume_unwind(Box::new(failure_text(id)));
         }
+
         Member {
             id,
             node: locked.tree[locked.nodes[id]].clone(),
@@ -126,12 +128,15 @@ impl Member {
         if self.id == 0 {
             return Ok(());
         }
+
         let is_panic = self.world.lock().rng.below(3) == 0;
         self.record(Event::Failed { is_panic });
+
         if is_panic {
             // Unlike `panic!`, this prints nothing.
             resume_unwind(Box::new(failure_text(self.id)));
         }
+
         Err(Failure::message(failure_text(self.id)))
     }
 
@@ -142,6 +147,7 @@ impl Member {
             let mut world = self.world.lock();
             world.rng.choose(&delays) * u64::from(world.is_faulty)
         };
+
         if delay > 0 {
             sleep(ms(delay)).await;
         }
@@ -158,10 +164,12 @@ impl Member {
         let Some((_, target)) = self.world.lock().choose_actor(filter) else {
             return Ok(());
         };
+
         if self.world.lock().should_fail(self.id, 4) {
             // The call then stays queued at a failed actor.
             target.try_tell(Msg::Fail).expect("the mailbox is open");
         }
+
         match target.ask(Msg::Ping).await {
             Ok(()) | Err(AskError::Stopped) => Ok(()),
             Err(_) => self.fail(),
@@ -174,6 +182,7 @@ impl Member {
         let Some((id, target)) = world.choose_actor(filter) else {
             return;
         };
+
         world.record(self.id, Event::Watched(id));
         match world.rng.below(2) {
             0 => ctx.watch(&target),
@@ -193,6 +202,7 @@ impl Member {
             Kind::OneForAll => Strategy::one_for_all(),
             Kind::RestForOne => Strategy::rest_for_one(),
         };
+
         let id = self.id;
         let world = Arc::clone(&self.world);
         strategy
@@ -203,6 +213,7 @@ impl Member {
                 let text = failure.to_string();
                 let origin = text.split('#').nth(1).and_then(|id| id.parse().ok());
                 let origin = origin.expect("the failure names its origin");
+
                 let mut world = world.lock();
                 let action = match world.rng.below(16) {
                     0 | 1 => OnFailure::Resume,
@@ -211,6 +222,7 @@ impl Member {
                     _ => OnFailure::Restart,
                 };
                 world.record(id, Event::Decided { origin, action });
+
                 action
             })
     }
@@ -221,11 +233,13 @@ impl Member {
             true => RestartType::Temporary,
             false => RestartType::Transient,
         };
+
         let spawn = ctx.spawn(id.to_string(), factory(&self.world, id));
         let Ok(child) = spawn.restart(restart).await else {
             self.world.lock().record(id, Event::SpawnFailed);
             return self.fail();
         };
+
         self.world.lock().actors.insert(id, child);
         self.watch(ctx, |other| other == node);
         Ok(())
@@ -238,9 +252,11 @@ impl Actor for Member {
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         ctx.supervise(self.strategy());
         self.call(|node| Some(node) == self.node.dependency).await?;
+
         for node in &self.node.children {
             self.spawn_child(*node, ctx).await?;
         }
+
         self.watch(ctx, |_| true);
         self.misbehave(10).await?;
         self.record(Event::Started);
@@ -269,6 +285,7 @@ impl Actor for Member {
 
     async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
         self.delay().await;
+
         // Neither failure reaches the supervisor, so the model is not told.
         let outcome = self.world.lock().rng.below(8);
         match outcome {

@@ -21,6 +21,7 @@ const BURSTS: usize = 4;
 fn every_actor_recovers_or_escalates_under_random_failures() {
     let mut coverage = Coverage::default();
     for_seeds(0..100, |seed| coverage += run(seed));
+
     coverage.require([
         ("restart", 1),
         ("resume", 1),
@@ -39,12 +40,15 @@ fn run(seed: u64) -> Coverage {
         let world = Arc::new(Mutex::new(World::new(seed)));
         let mut model = Model::new(world.lock().tree.clone());
         spawn_root(&system, &world).await;
+
         for _ in 0..BURSTS {
             inject_burst(&world).await;
+
             // Longer than any chain of grace periods, backoffs and timeouts in these trees.
             sleep(secs(3_600)).await;
             let events = std::mem::take(&mut world.lock().events);
             model.check(events);
+
             let actors = world.lock().actors.clone();
             for (id, actor) in actors {
                 // Only an actor that is idle and running answers without delay.
@@ -52,6 +56,7 @@ fn run(seed: u64) -> Coverage {
                 model.check_liveness(id, answer.is_ok(), actor.is_stopped());
             }
         }
+
         // Each actor's factory holds the world.
         world.lock().actors.clear();
         model.coverage
@@ -62,6 +67,7 @@ fn run(seed: u64) -> Coverage {
 async fn inject_burst(world: &Mutex<World>) {
     world.lock().is_faulty = true;
     world.lock().hook_failures_left = 6;
+
     for _ in 0..6 {
         let pause = {
             let mut world = world.lock();
@@ -69,15 +75,19 @@ async fn inject_burst(world: &Mutex<World>) {
                 0 => Msg::Fail,
                 _ => Msg::Work,
             };
+
             if let Some((_, actor)) = world.choose_actor(|_| true) {
                 actor.try_tell(message).expect("the mailbox is open");
             }
+
             world.rng.choose(&[0, 0, 1, 10, 500, 6_000])
         };
+
         if pause > 0 {
             sleep(ms(pause)).await;
         }
     }
+
     sleep(secs(60)).await;
     world.lock().is_faulty = false;
 }

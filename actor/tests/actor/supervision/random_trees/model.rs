@@ -82,13 +82,16 @@ impl Model {
             }
             self.apply(now, id, event);
         }
+
         for (id, actor) in self.actors.iter().enumerate() {
             if actor.state == State::Terminated {
                 continue;
             }
+
             let is_settled = actor.fate.is_none() && actor.failure.is_none();
             let runs = actor.state == State::Running && is_settled && !actor.has_escalated;
             self.require(id, runs, "each actor finally runs or has terminated");
+
             let is_notified = actor.watches.iter().all(|(target, watch)| {
                 watch.is_optional || self.actors[*target].state != State::Terminated
             });
@@ -139,6 +142,7 @@ impl Model {
                 let Some(watch) = self.actors[id].watches.remove(&target) else {
                     return self.require(id, false, "a restart hides the actors that it stops");
                 };
+
                 if watch.instance < self.actors[id].instances {
                     self.coverage
                         .add("termination reported to a later instance", 1);
@@ -152,12 +156,14 @@ impl Model {
         if actor.instances > 0 {
             let is_named = actor.fate == Some(Fate::Restart) && actor.state == State::NoInstance;
             self.require(id, is_named, "only the named actors restart");
+
             let is_in_order = actor.group.range(..id).all(|earlier| {
                 let earlier = &self.actors[*earlier];
                 let is_waiting = earlier.fate == Some(Fate::Restart);
                 !is_waiting && (earlier.state != State::Starting || earlier.fate.is_some())
             });
             self.require(id, is_in_order, "a group starts in order");
+
             let is_first_start = !actor.has_started;
             self.coverage
                 .add("interrupted first start", is_first_start.into());
@@ -165,6 +171,7 @@ impl Model {
             self.actors[id].fate = None;
             self.actors[id].group.clear();
         }
+
         let actor = &mut self.actors[id];
         actor.state = State::Starting;
         actor.failure = None;
@@ -184,6 +191,7 @@ impl Model {
             else {
                 return true;
             };
+
             if sibling == id || group.contains(&sibling) {
                 let counter = match sibling == id {
                     true => "watch canceled by a restart",
@@ -192,10 +200,12 @@ impl Model {
                 self.coverage.add(counter, 1);
                 return false;
             }
+
             let is_ending = self.actors[*target].fate == Some(Fate::Terminate);
             watch.is_optional |= !group.is_empty() && (is_ending || self.is_orphaned(*target));
             true
         });
+
         self.actors[id].watches = watches;
     }
 
@@ -212,12 +222,14 @@ impl Model {
         // An escalation during the first start fails the spawn.
         let is_named = actor.fate.is_some() || (actor.has_escalated && !actor.has_started);
         self.require(id, is_named, "only the named actors stop");
+
         for child in self.children(id) {
             if self.actors[child].state != State::NoInstance {
                 self.fail(child, "children stop before their parent");
             }
             self.terminate(child);
         }
+
         self.actors[id].state = State::NoInstance;
         if self.actors[id].fate == Some(Fate::Terminate) {
             self.terminate(id);
@@ -234,9 +246,11 @@ impl Model {
         };
         let holds = has_failed && self.actors[child].fate.is_none();
         self.require(child, holds, "each decision is for a new failure");
+
         let is_resumable = failure.is_some_and(|(_, is_resumable)| is_resumable);
         let kind = self.node(supervisor).kind;
         let max_restarts = self.node(supervisor).max_restarts;
+
         let is_group = matches!(kind, Kind::OneForAll | Kind::RestForOne);
         let restarts = &mut self.actors[supervisor].restarts;
         let restarts = restarts.entry((!is_group).then_some(child)).or_default();
@@ -248,8 +262,10 @@ impl Model {
             _ if kind == Kind::Independent => "stop",
             _ => "escalation",
         };
+
         *restarts += u32::from(outcome == "restart");
         self.coverage.add(outcome, 1);
+
         match outcome {
             "restart" if is_group => self.restart_group(supervisor, child),
             "restart" => self.set_fate(child, Fate::Restart),
@@ -270,9 +286,11 @@ impl Model {
         let is_widened = named.iter().any(is_restarting);
         self.coverage
             .add("widened group restart", is_widened.into());
+
         if self.node(supervisor).kind == Kind::RestForOne {
             named.retain(|child| *child >= failed);
         }
+
         for child in &named {
             self.actors[*child].group.extend(&named);
             match self.node(*child).is_temporary {
@@ -287,6 +305,7 @@ impl Model {
         if actor.fate != Some(Fate::Terminate) {
             actor.fate = Some(fate);
         }
+
         if fate == Fate::Terminate && actor.state == State::NoInstance && actor.instances > 0 {
             self.terminate(id);
         }
@@ -334,6 +353,7 @@ impl Model {
         for (index, node) in self.tree.iter().enumerate() {
             eprintln!("node {index}: {node:?}");
         }
+
         for (time, id, event) in &self.history {
             eprintln!("{:?} actor {id}: {event:?}", *time - self.history[0].0);
         }

@@ -52,11 +52,13 @@ fn add_subtree(
         max_restarts: rng.choose(&[0, 1, 3, 8]),
         backoff: ms(rng.choose(&[0, 10, 1_000])),
     });
+
     let child_counts: [&[usize]; 4] = [&[2, 3, 4], &[0, 2, 3], &[0, 0, 0, 2], &[0]];
     for _ in 0..rng.choose(child_counts[depth]) {
         let child = add_subtree(nodes, rng, depth + 1, previous);
         nodes[index].children.push(child);
         previous = Some(child);
     }
+
     index
 }
