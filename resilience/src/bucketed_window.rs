@@ -42,6 +42,7 @@ impl<C: Copy + Default> BucketedWindow<C> {
     fn advance_slow(&mut self, now: Duration, mut on_expired: impl FnMut(C)) {
         let width = self.bucket_width.as_nanos();
         let target = u64::try_from(now.as_nanos() / width).unwrap_or(u64::MAX);
+
         // A caller with an older timestamp may arrive late. It counts toward the current bucket.
         let elapsed_buckets = target.saturating_sub(self.current);
         for step in 1..=elapsed_buckets.min(BUCKETS as u64) {
@@ -49,6 +50,7 @@ impl<C: Copy + Default> BucketedWindow<C> {
                 &mut self.buckets[slot(self.current.wrapping_add(step))],
             ));
         }
+
         self.current += elapsed_buckets;
         let end = width * (u128::from(self.current) + 1);
         self.current_end = Duration::from_nanos_u128(end.min(Duration::MAX.as_nanos()));
@@ -86,6 +88,7 @@ impl<C: Copy + Default> BucketedWindow<C> {
     ) -> Self {
         let mut resized = Self::new(period);
         resized.advance(now, |_| {});
+
         for index in self.current.saturating_sub(BUCKETS as u64 - 1)..=self.current {
             // Use the end time of the old bucket, so that no count expires early.
             let end = self.bucket_width.as_nanos() * (u128::from(index) + 1) - 1;
@@ -93,10 +96,12 @@ impl<C: Copy + Default> BucketedWindow<C> {
             let target_index = u64::try_from(target)
                 .unwrap_or(u64::MAX)
                 .min(resized.current);
+
             if let Some(bucket) = resized.get_mut(target_index) {
                 add(bucket, self.buckets[slot(index)]);
             }
         }
+
         resized
     }
 

@@ -85,6 +85,7 @@ mod tests {
             Classification::from_result(&Ok::<_, ()>(1)),
             Classification::Success
         );
+
         let classification = Classification::from_result(&Err::<(), _>("no answer"));
         assert_eq!(classification, Classification::Unknown);
         assert_eq!(classification.outcome(), Outcome::Unknown);

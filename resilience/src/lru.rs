@@ -91,13 +91,16 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
         for slot in self.oldest_first().take(MAX_EVICTION_SCAN) {
             let cost = cost(self.value(slot));
             let is_zero_cost = cost == L::default();
+
             if best.as_ref().is_none_or(|(_, lowest)| cost < *lowest) {
                 best = Some((slot, cost));
             }
+
             if is_zero_cost {
                 break;
             }
         }
+
         best
     }
 
@@ -134,14 +137,17 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
     /// Inserts `key`, which must not be present, as the most recently used.
     pub(crate) fn insert(&mut self, key: K, value: V) {
         debug_assert!(self.find(&key).is_none(), "key must not be present");
+
         let slot = u32::try_from(self.slots.len()).expect("capacity is less than u32::MAX");
         let hash = self.hasher.hash_one(&key);
+
         self.slots.push(Slot {
             key,
             value,
             newer: NIL,
             older: NIL,
         });
+
         let slots = &self.slots;
         let hasher = &self.hasher;
         let rehash = |&slot: &u32| hasher.hash_one(&slots[slot as usize].key);
@@ -153,6 +159,7 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
     pub(crate) fn remove(&mut self, slot: u32) -> (K, V) {
         self.unlink(slot);
         self.table_entry(slot).remove();
+
         let last = u32::try_from(self.slots.len() - 1).expect("capacity is less than u32::MAX");
         if slot != last {
             *self.table_entry(last).get_mut() = slot;
@@ -160,6 +167,7 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
             *self.older_link_mut(newer) = slot;
             *self.newer_link_mut(older) = slot;
         }
+
         let Slot { key, value, .. } = self.slots.swap_remove(slot as usize);
         (key, value)
     }

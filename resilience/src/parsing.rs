@@ -44,6 +44,7 @@ pub fn duration(text: &str) -> Option<Duration> {
     if text.len() > MAX_DURATION_LENGTH || most_digits > MAX_DURATION_DIGITS {
         return None;
     }
+
     humantime::parse_duration(text).ok()
 }
 
@@ -58,10 +59,12 @@ pub fn excessive_nesting(text: &str) -> Option<usize> {
             offset.get_or_insert_with(|| error.unexpected().map_or(0, |span| span.start()));
         }
     };
+
     parse_document(
         &tokens,
         &mut RecursionGuard::new(&mut (), MAX_NESTING),
         &mut on_error,
     );
+
     offset
 }

@@ -60,6 +60,7 @@ async fn calls_rejected_by_open_breaker_allocate_nothing() {
     let pipeline = five_policies();
     let failed = pipeline.call(|| async { Err::<u32, _>("down") }).await;
     failed.expect_err("the service is down");
+
     let calls = || {
         for value in 0..CALLS {
             let call = pipeline.call(|| async { Ok::<_, &str>(value) });
@@ -77,6 +78,7 @@ async fn event_delivery_allocates_nothing() {
     let mut events = pipeline.subscribe();
     let breaker = pipeline.breaker().expect("the policy is configured");
     breaker.set_control(ManualControl::ForceOpen);
+
     let mut received = 0;
     let mut calls = || {
         for value in 0..CALLS {
@@ -86,9 +88,11 @@ async fn event_delivery_allocates_nothing() {
                     .expect("a rejection is immediate")
                     .is_err()
             );
+
             received += std::iter::from_fn(|| events.try_recv()).count();
         }
     };
+
     calls();
     assert_eq!(measure(calls).count_total, 0);
     assert!(received > 2 * CALLS as usize);
@@ -108,6 +112,7 @@ fn keyed_rate_limiter_memory_is_bounded_by_capacity() {
         });
         allocated.bytes_max
     };
+
     // Peak usage can double while the hash table is rehashed.
     assert!(peak_memory(100_000) <= 2 * peak_memory(capacity as u64));
 }
@@ -122,6 +127,7 @@ async fn breaker_state_transitions_allocate_nothing() {
         let permit = breaker.try_acquire().expect("the call is admitted");
         breaker.record(permit, classification, None);
     };
+
     for _ in 0..100 {
         let opens = measure(|| call(Classification::Unknown));
         tokio::time::advance(Duration::from_secs(6)).await;
@@ -142,9 +148,11 @@ async fn keyed_pipeline_memory_is_bounded_by_capacity() {
         let result = pipeline.call(|| async { Ok::<_, &str>(key) });
         assert_eq!(result.now_or_never(), Some(Ok(key)));
     };
+
     (0..keys).for_each(call);
     let later = measure(|| (keys..10 * keys).for_each(call));
     assert_eq!(pipelines.len(), capacity);
+
     let bytes_per_key = later.bytes_total / (9 * keys);
     assert!(
         later.bytes_current.unsigned_abs() <= bytes_per_key,
@@ -162,6 +170,7 @@ async fn calls_through_a_tower_layer_allocate_nothing() {
         .retry(RetryConfig::constant(Duration::from_millis(50)))
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
         .idempotent();
+
     let layer = pipeline.build().expect("the config is valid").layer();
     let mut service = layer.layer(service_fn(async |value: u32| Ok::<_, &str>(value)));
     let allocated = measure(|| {

@@ -89,6 +89,7 @@ impl LimitEstimator {
             _ => latency,
         };
         self.base_latency = Some(base_latency);
+
         let queued = limit * (1.0 - latency_ratio(base_latency, latency));
         let step = limit.log10().max(1.0);
         let alpha = 3.0 * step;
@@ -114,6 +115,7 @@ impl LimitEstimator {
             Some(base_latency) if sample.saturated && latency > base_latency => base_latency,
             Some(base_latency) => base_latency + LONG_RTT_WEIGHT * (latency - base_latency),
         };
+
         self.base_latency = Some(base_latency);
         let gradient = (RTT_TOLERANCE * latency_ratio(base_latency, latency)).clamp(0.5, 1.0);
         let target = limit * gradient + QUEUE_SIZE;

@@ -163,30 +163,35 @@ impl AdaptiveLimiterConfig {
             initial_limit: initial,
             ..
         } = self;
+
         if min == 0 {
             return Err(ConfigError::new(
                 "adaptive_concurrency.min_limit",
                 "the start of the limit range must be at least 1",
             ));
         }
+
         if min > max {
             return Err(ConfigError::new(
                 "adaptive_concurrency.max_limit",
                 &format!("the limit range {min}..={max} is empty"),
             ));
         }
+
         if !(min..=max).contains(&initial) {
             return Err(ConfigError::new(
                 "adaptive_concurrency.initial_limit",
                 &format!("must be between {min} and {max}, but is {initial}"),
             ));
         }
+
         if self.window.is_zero() {
             return Err(ConfigError::new(
                 "adaptive_concurrency.window",
                 "must be greater than zero",
             ));
         }
+
         let rate = self.failure_rate;
         if !(rate > 0.0 && rate <= 1.0) {
             return Err(ConfigError::new(
@@ -194,6 +199,7 @@ impl AdaptiveLimiterConfig {
                 &format!("must be greater than 0 and at most 1, but is {rate}"),
             ));
         }
+
         match (self.latency_threshold, self.algorithm) {
             (Some(threshold), Algorithm::Aimd) if threshold.is_zero() => Err(ConfigError::new(
                 "adaptive_concurrency.latency_threshold",

@@ -77,6 +77,7 @@ impl AdaptiveLimiterCore {
     #[must_use]
     pub(super) fn new(config: AdaptiveLimiterConfig) -> Self {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
+
         Self {
             config,
             estimator: LimitEstimator::new(config),
@@ -96,6 +97,7 @@ impl AdaptiveLimiterCore {
     /// flight.
     pub(super) fn reconfigure(&mut self, config: AdaptiveLimiterConfig) {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
+
         self.estimator.reconfigure(config);
         self.config = config;
         self.limit = (self.limit_before_probe.take().unwrap_or(self.limit))
@@ -114,6 +116,7 @@ impl AdaptiveLimiterCore {
         if self.in_flight >= limit {
             return Err(LimitExceeded { limit });
         }
+
         let permit = self.force_acquire(now);
         self.peak_in_flight = self.peak_in_flight.max(self.in_flight);
         Ok(permit)
@@ -198,6 +201,7 @@ impl AdaptiveLimiterCore {
         window.calls = window.calls.saturating_add(1);
         window.failed += u32::from(failed);
         window.total_latency = window.total_latency.saturating_add(latency);
+
         let window = *window;
         if window.calls >= MIN_CALLS && now - window.started_at >= self.config.window {
             self.update_limit(window);
@@ -209,6 +213,7 @@ impl AdaptiveLimiterCore {
         let is_utilized = self.peak_in_flight * 2 >= self.limit();
         let is_probe = self.limit_before_probe.is_some();
         self.end_probe();
+
         let calls = f64::from(window.calls);
         let next = if f64::from(window.failed) / calls > self.config.failure_rate {
             self.limit * BACKOFF_RATIO
@@ -220,6 +225,7 @@ impl AdaptiveLimiterCore {
             };
             self.estimator.next_limit(self.limit, sample)
         };
+
         // Do not raise the limit after a probe, or if less than half of it was in use: good latency
         // at low concurrency predicts nothing about higher concurrency.
         let next = if is_utilized && !is_probe {
@@ -254,9 +260,11 @@ impl AdaptiveLimiterCore {
         let min = self.config.min_limit as f64;
         let max = self.config.max_limit as f64;
         self.limit = limit.clamp(min, max);
+
         if self.limit < previous {
             self.generation += 1;
         }
+
         self.window = None;
         self.peak_in_flight = self.in_flight;
     }

@@ -236,18 +236,21 @@ impl Backoff {
             factor,
             jitter,
         } = *self;
+
         if min > max {
             return Err(ConfigError::new(
                 "max",
                 &format!("the backoff's minimum {min:?} exceeds its maximum {max:?}"),
             ));
         }
+
         if min.is_zero() && schedule != Schedule::Constant {
             return Err(ConfigError::new(
                 "min",
                 "must be greater than zero for an exponential or Fibonacci backoff",
             ));
         }
+
         if let Some(factor) = factor {
             if !(factor >= 1.0 && factor.is_finite()) {
                 return Err(ConfigError::new(
@@ -255,6 +258,7 @@ impl Backoff {
                     &format!("must be finite and at least 1, but is {factor}"),
                 ));
             }
+
             if schedule != Schedule::Exponential || jitter == Jitter::Decorrelated {
                 return Err(ConfigError::new(
                     "factor",
@@ -262,6 +266,7 @@ impl Backoff {
                 ));
             }
         }
+
         if jitter == Jitter::Decorrelated && min == max {
             return Err(ConfigError::new(
                 "jitter",
@@ -271,6 +276,7 @@ impl Backoff {
                 ),
             ));
         }
+
         Ok(())
     }
 }
@@ -293,6 +299,7 @@ mod tests {
         assert_eq!(Backoff::constant(ms(1)).jitter, Jitter::Full);
         assert_eq!(Backoff::fibonacci(ms(1)..=ms(2)).jitter, Jitter::Full);
         assert_eq!(exponential().jitter, Jitter::default());
+
         let implied = exponential();
         let explicit = exponential().factor(2.0);
         assert_eq!(implied.delay(3, None, 0.5), explicit.delay(3, None, 0.5));
@@ -359,6 +366,7 @@ mod tests {
     fn invalid_backoff_is_clamped_as_documented() {
         let inverted = Backoff::exponential(ms(1000)..=ms(50)).jitter(Jitter::None);
         assert_eq!(inverted.delay(4, None, 0.0), ms(50));
+
         let plain = exponential().jitter(Jitter::None);
         for factor in [f64::NAN, 0.5, -2.0, f64::NEG_INFINITY] {
             assert_eq!(
@@ -367,6 +375,7 @@ mod tests {
                 "factor {factor}"
             );
         }
+
         assert_eq!(plain.factor(f64::INFINITY).delay(1, None, 0.0), ms(1000));
     }
 
@@ -382,10 +391,12 @@ mod tests {
             let _ = exponential()
                 .jitter(jitter)
                 .delay_with_rng(0, None, &mut rng);
+
             let mut expected = ChaCha8Rng::seed_from_u64(3);
             if jitter != Jitter::None {
                 expected.next_u64();
             }
+
             assert_eq!(rng.next_u64(), expected.next_u64(), "{jitter:?}");
         }
     }
@@ -399,6 +410,7 @@ mod tests {
             let delay = backoff.delay_with_rng(0, None, &mut rng);
             buckets[usize::try_from(delay.as_millis() / 100).unwrap()] += 1;
         }
+
         // The seed is fixed. A tolerance of four standard deviations (30 each) lets the test pass
         // with a different generator.
         assert!(
@@ -419,6 +431,7 @@ mod tests {
             Backoff::constant(ms(50)).jitter(Jitter::None),
             Backoff::constant(Duration::ZERO),
         ];
+
         for backoff in valid {
             assert_eq!(backoff.validate(), Ok(()), "{backoff:?}");
         }
@@ -493,6 +506,7 @@ mod tests {
                 .key(),
             "jitter"
         );
+
         let single = Backoff::exponential(ms(5)..=ms(5)).jitter(Jitter::Decorrelated);
         assert_eq!(single.validate().unwrap_err().key(), "jitter");
     }

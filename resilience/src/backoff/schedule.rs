@@ -37,6 +37,7 @@ impl Schedule {
             factor >= 1.0 && factor.is_finite(),
             "factor must be finite and at least 1, but is {factor}"
         );
+
         let steps = attempt.min(MAX_GROWTH_STEPS);
         match self {
             Self::Constant => min,
@@ -60,14 +61,18 @@ fn exponential(min: Duration, max: Duration, factor: f64, steps: u32) -> Duratio
         if next >= limit {
             return max;
         }
+
         if next == ceiling {
             break; // The factor is 1 or the minimum is zero.
         }
+
         ceiling = next;
     }
+
     if ceiling == start {
         return min; // Avoids the rounding error of converting back from `f64`.
     }
+
     // The conversions round, so clamp the result to keep it within the range.
     Duration::try_from_secs_f64(ceiling).map_or(max, |ceiling| ceiling.clamp(min, max))
 }
@@ -81,6 +86,7 @@ fn fibonacci(min: Duration, max: Duration, steps: u32) -> Duration {
         }
         (ceiling, next) = (next, ceiling.saturating_add(next));
     }
+
     ceiling.min(max)
 }
 
@@ -148,6 +154,7 @@ mod tests {
             let ceiling = Schedule::Exponential.ceiling(min, Duration::MAX, factor, u32::MAX);
             assert_eq!(ceiling, Duration::MAX, "factor {factor}");
         }
+
         let ceiling = Schedule::Fibonacci.ceiling(min, Duration::MAX, 2.0, u32::MAX);
         assert_eq!(ceiling, Duration::MAX);
     }

@@ -131,6 +131,7 @@ impl CircuitBreaker {
         if let Some(permit) = self.try_acquire_fast(now) {
             return Ok(permit);
         }
+
         self.check_not_open(now)?;
         self.try_acquire_locked(now)
     }
@@ -143,6 +144,7 @@ impl CircuitBreaker {
         if state_word & NEEDS_LOCK != 0 {
             return None;
         }
+
         Some(CallPermit {
             permit: Permit::new(state_word >> 3),
             started_at: (state_word & NEEDS_CLOCK != 0).then(|| now.since_origin(&self.clock)),
@@ -237,6 +239,7 @@ impl CircuitBreaker {
     ) {
         let permit = Permit::new(call_permit.permit.generation());
         let is_success = classification == Some(Classification::Success);
+
         // Reading the clock is the most expensive step. Skip it for a success that has no start
         // time, because such a success rarely needs the current time.
         let now = (!is_success || call_permit.started_at.is_some()).then(|| self.clock.now());
@@ -244,10 +247,12 @@ impl CircuitBreaker {
         let elapsed = elapsed.map_or(Duration::ZERO, |(now, started_at)| {
             now.saturating_sub(started_at)
         });
+
         if is_success && now.is_some_and(|now| self.fast_path.try_increment(&permit, elapsed, now))
         {
             return;
         }
+
         self.with_core(|core, rng| {
             let now = match now {
                 Some(now) => now,
@@ -257,6 +262,7 @@ impl CircuitBreaker {
             let Some(classification) = classification else {
                 return core.cancel(permit, elapsed, now, rng);
             };
+
             let result = CallResult {
                 classification,
                 elapsed,
@@ -339,6 +345,7 @@ impl CircuitBreaker {
         let mut inner = lock_with_backoff(&self.inner);
         let Inner { core, rng } = &mut *inner;
         core.add_successes(self.fast_path.disable_and_take());
+
         let result = f(core, rng);
         // Publish the state word under the lock, so that it never reverts to an earlier state.
         // Write it only when it changes, because every caller reads it.
@@ -349,14 +356,17 @@ impl CircuitBreaker {
             let open_until = saturating_nanos(core.open_until().unwrap_or_default());
             self.open_until.store(open_until, Ordering::Release);
         }
+
         if let Some(bounds) = core.fast_path_bounds() {
             self.fast_path.enable(core.generation(), bounds);
         }
+
         // A new generation indicates a state transition.
         if previous >> 3 != state_word >> 3 {
             drop(inner);
             self.notify_listener();
         }
+
         result
     }
 
@@ -371,9 +381,11 @@ impl CircuitBreaker {
         let Some(listener) = &self.listener else {
             return;
         };
+
         if self.pending_notifications.fetch_add(1, Ordering::AcqRel) > 0 {
             return;
         }
+
         loop {
             if let Some(transition) = self.take_transition() {
                 let _ = catch_unwind(AssertUnwindSafe(|| listener(transition)));

@@ -285,11 +285,13 @@ impl CircuitBreakerConfig {
         if let Some(rate) = self.failure_rate {
             validate_rate("circuit_breaker.failure_rate", rate)?;
         }
+
         if let Some(slow) = self.slow_calls {
             validate_rate(
                 "circuit_breaker.slow_calls.rate_threshold",
                 slow.rate_threshold,
             )?;
+
             if slow.duration_threshold.is_zero() {
                 return Err(ConfigError::new(
                     "circuit_breaker.slow_calls.duration_threshold",
@@ -297,6 +299,7 @@ impl CircuitBreakerConfig {
                 ));
             }
         }
+
         if !self.has_rate_threshold() && self.consecutive_failures.is_none() {
             return Err(ConfigError::new(
                 "circuit_breaker.failure_rate",
@@ -304,22 +307,26 @@ impl CircuitBreakerConfig {
                  `consecutive_failures`",
             ));
         }
+
         if self.consecutive_failures == Some(0) {
             return Err(ConfigError::new(
                 "circuit_breaker.consecutive_failures",
                 "must be at least 1",
             ));
         }
+
         self.validate_window()?;
         self.open_backoff
             .validate()
             .map_err(|error| error.within("circuit_breaker.open_duration"))?;
+
         if self.open_backoff.delay(0, None, 0.0).is_zero() {
             return Err(ConfigError::new(
                 "circuit_breaker.open_duration",
                 "must be greater than zero and must not use full jitter",
             ));
         }
+
         match self.half_open {
             HalfOpen::Calls(0) | HalfOpen::Ramp(Duration::ZERO) => Err(ConfigError::new(
                 "circuit_breaker.half_open",

@@ -65,11 +65,13 @@ impl FastPathCounter {
         // Load `packed` first, so that the bounds come from the same update or a later one. If they
         // come from a later update, the call is counted as if it had completed then.
         let mut packed = self.packed.load(Ordering::Acquire);
+
         if saturating_nanos(now) >= self.valid_until.load(Ordering::Relaxed)
             || saturating_nanos(elapsed) > self.max_elapsed.load(Ordering::Relaxed)
         {
             return false;
         }
+
         while packed & !MAX_COUNT == tag && packed & MAX_COUNT < MAX_COUNT {
             let exchanged = self.packed.compare_exchange(
                 packed,
@@ -77,11 +79,13 @@ impl FastPathCounter {
                 Ordering::AcqRel,
                 Ordering::Acquire,
             );
+
             match exchanged {
                 Ok(_) => return true,
                 Err(actual) => packed = actual,
             }
         }
+
         false
     }
 

@@ -46,6 +46,7 @@ impl HalfOpenTrial {
                 step: 0,
             },
         };
+
         Self {
             started_at: now,
             in_flight: 0,
@@ -68,6 +69,7 @@ impl HalfOpenTrial {
         {
             self.next_step(step_duration, step, now);
         }
+
         let admitted = match self.kind {
             TrialKind::Calls(max_calls) => {
                 let has_capacity = self.in_flight + self.completed.calls < max_calls;
@@ -88,9 +90,11 @@ impl HalfOpenTrial {
                 if needs_probe && is_stalled {
                     self.started_at = now;
                 }
+
                 needs_probe || random_fraction(rng) < RAMP_FRACTIONS[step]
             }
         };
+
         self.in_flight = self.in_flight.saturating_add(admitted.into());
         admitted
     }
@@ -111,11 +115,13 @@ impl HalfOpenTrial {
     ) -> Option<bool> {
         self.release();
         self.completed.add(sample);
+
         self.consecutive_failures = if sample.failed {
             self.consecutive_failures + 1
         } else {
             0
         };
+
         match self.kind {
             TrialKind::Calls(max_calls) => self.evaluate_calls(max_calls, config),
             TrialKind::Ramp {
@@ -154,12 +160,15 @@ impl HalfOpenTrial {
         if self.exceeds_thresholds(self.completed.calls, config) {
             return Some(false);
         }
+
         if now.saturating_sub(self.started_at) < step_duration {
             return None;
         }
+
         if step + 1 == RAMP_FRACTIONS.len() {
             return Some(true);
         }
+
         self.next_step(step_duration, step, now);
         None
     }

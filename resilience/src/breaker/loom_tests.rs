@@ -51,9 +51,11 @@ fn concurrent_failures_open_breaker() {
             let breaker = Arc::clone(&breaker);
             thread::spawn(move || fail(&breaker, call.expect("the breaker is closed")))
         });
+
         for thread in threads {
             thread.join().expect("the worker does not panic");
         }
+
         assert_eq!(breaker.state(), BreakerState::Open);
         assert!(!admits_call(&breaker), "an open breaker must reject calls");
     });
@@ -71,9 +73,11 @@ fn thread_that_observed_open_state_is_rejected() {
                 "an open breaker must stay open"
             );
         });
+
         let call = breaker.try_acquire().expect("the breaker is closed");
         fail(&breaker, call);
         assert!(!admits_call(&breaker), "the failure must open the breaker");
+
         observer.join().expect("the worker does not panic");
     });
 }
@@ -91,19 +95,24 @@ fn call_counts_only_in_generation_that_admitted_it() {
                 other.try_acquire().expect("the breaker is not open"),
             );
         });
+
         breaker.set_control(ManualControl::Disable);
         breaker.set_control(ManualControl::Automatic);
         failing_thread.join().expect("the worker does not panic");
+
         // At most one of the two failures belongs to the current generation.
         assert!(admits_call(&breaker));
         let call = breaker.try_acquire().expect("the breaker is closed");
         fail(&breaker, call);
+
         let call = breaker.try_acquire();
         let is_open = breaker.state() == BreakerState::Open;
         assert_eq!(call.is_err(), is_open, "state word must match the state");
+
         if let Ok(call) = call {
             fail(&breaker, call);
         }
+
         assert_eq!(
             breaker.state(),
             BreakerState::Open,
@@ -125,8 +134,10 @@ fn success_after_concurrent_failure_is_counted() {
             let call = breaker.try_acquire().expect("the breaker is closed");
             breaker.record(call, Classification::Success, None);
         };
+
         succeed();
         succeed();
+
         // The window is full of successes, so further successes are no-ops until a call fails.
         let other = Arc::clone(&breaker);
         let failing_thread = thread::spawn(move || {
@@ -139,6 +150,7 @@ fn success_after_concurrent_failure_is_counted() {
             &breaker,
             breaker.try_acquire().expect("the breaker is closed"),
         );
+
         let state = breaker.state();
         assert_eq!(state, BreakerState::Closed, "failures were not consecutive");
     });
@@ -157,6 +169,7 @@ fn fast_path_successes_count_like_locked_ones() {
             let call = breaker.try_acquire().expect("the breaker is closed");
             breaker.record(call, classification, None);
         };
+
         // The first success enables the lock-free counter.
         call(&breaker, Classification::Success);
         let other = Arc::clone(&breaker);
@@ -164,6 +177,7 @@ fn fast_path_successes_count_like_locked_ones() {
         call(&breaker, Classification::Unknown);
         call(&breaker, Classification::Unknown);
         succeeding_thread.join().expect("the worker does not panic");
+
         // Losing a success would leave the window below `min_calls`, and counting one twice would
         // lower the failure rate below the threshold.
         let state = breaker.state();
@@ -177,6 +191,7 @@ fn fast_path_success_is_not_counted_in_later_generation() {
         let config = CircuitBreakerConfig::failure_rate(0.5)
             .window(Window::time(HOUR))
             .min_calls(2);
+
         let breaker =
             CircuitBreaker::new(config.open_duration(HOUR), 1).expect("the config is valid");
         let breaker = Arc::new(breaker);
@@ -187,6 +202,7 @@ fn fast_path_success_is_not_counted_in_later_generation() {
             &breaker,
             breaker.try_acquire().expect("the breaker is closed"),
         );
+
         let stale_permit = breaker.try_acquire().expect("the breaker is closed");
         let other = Arc::clone(&breaker);
         let succeeding_thread = thread::spawn(move || succeed(&other, stale_permit));
@@ -197,6 +213,7 @@ fn fast_path_success_is_not_counted_in_later_generation() {
             breaker.try_acquire().expect("the breaker is closed"),
         );
         assert_eq!(breaker.state(), BreakerState::Closed, "below `min_calls`");
+
         fail(
             &breaker,
             breaker.try_acquire().expect("the breaker is closed"),
@@ -213,12 +230,14 @@ fn state_word_never_regresses() {
         let opening_thread = thread::spawn(move || other.set_control(ManualControl::ForceOpen));
         breaker.set_control(ManualControl::Automatic);
         opening_thread.join().expect("the worker does not panic");
+
         let is_closed = breaker.state() == BreakerState::Closed;
         assert_eq!(
             admits_call(&breaker),
             is_closed,
             "the state word must match the last manual control"
         );
+
         if is_closed {
             let call = breaker.try_acquire().expect("the breaker is closed");
             fail(&breaker, call);
@@ -233,6 +252,7 @@ fn half_open_admits_one_of_two_racing_callers() {
         let breaker = breaker(1, Duration::from_nanos(1));
         let call = breaker.try_acquire().expect("the breaker is closed");
         fail(&breaker, call);
+
         let threads = [(); 2].map(|()| {
             let breaker = Arc::clone(&breaker);
             thread::spawn(move || breaker.try_acquire().ok())
@@ -241,6 +261,7 @@ fn half_open_admits_one_of_two_racing_callers() {
         let mut permits = permits.into_iter().flatten();
         let trial = permits.next().expect("the open duration has elapsed");
         assert!(permits.next().is_none(), "only one trial call is permitted");
+
         breaker.record(trial, Classification::Success, None);
         assert!(
             admits_call(&breaker) && admits_call(&breaker),
@@ -256,6 +277,7 @@ fn listener_sees_final_transition_last() {
         let last = std::sync::Arc::new(std::sync::Mutex::new(BreakerState::Closed));
         let listener_state = std::sync::Arc::clone(&last);
         let breaker = CircuitBreaker::new(config, 1).expect("the config is valid");
+
         let breaker = breaker.on_transition(move |transition| {
             *listener_state.lock().expect("the lock is not poisoned") = transition.to;
         });
@@ -265,9 +287,11 @@ fn listener_sees_final_transition_last() {
             let breaker = Arc::clone(&breaker);
             thread::spawn(move || breaker.set_control(control))
         });
+
         for thread in threads {
             thread.join().expect("the worker does not panic");
         }
+
         assert_eq!(
             *last.lock().expect("the lock is not poisoned"),
             breaker.state()

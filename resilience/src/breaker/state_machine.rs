@@ -49,6 +49,7 @@ impl BreakerCore {
     #[must_use]
     pub(super) fn new(config: CircuitBreakerConfig) -> Self {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
+
         Self {
             control: ManualControl::Automatic,
             state: State::Closed,
@@ -80,19 +81,23 @@ impl BreakerCore {
             ManualControl::Disable | ManualControl::MetricsOnly => return Ok(self.permit()),
             ManualControl::Automatic => {}
         }
+
         let now = self.advance_clock(now);
         self.reopen_if_trial_timed_out(now, rng);
+
         if let State::Open { until } = self.state {
             if now < until {
                 return Err(self.reject(Some(until - now)));
             }
             self.transition_to(State::HalfOpen(HalfOpenTrial::new(&self.config, now)), None);
         }
+
         if let State::HalfOpen(trial) = &mut self.state
             && !trial.try_admit(now, rng)
         {
             return Err(self.reject(None));
         }
+
         Ok(self.permit())
     }
 
@@ -113,6 +118,7 @@ impl BreakerCore {
         if generation != self.generation || self.control == ManualControl::Disable {
             return;
         }
+
         let now = self.advance_clock(now);
         if !result.classification.is_counted() {
             if let State::HalfOpen(trial) = &mut self.state {
@@ -120,6 +126,7 @@ impl BreakerCore {
             }
             return;
         }
+
         let failed = result.classification.is_failure();
         let slow = self
             .config
@@ -130,6 +137,7 @@ impl BreakerCore {
             true => self.consecutive_failures.saturating_add(1),
             false => 0,
         };
+
         match &mut self.state {
             State::Closed => {
                 let counts = self.add_sample(sample, now);
@@ -160,6 +168,7 @@ impl BreakerCore {
             OnCancel::Success => Classification::Success,
             OnCancel::Failure => Classification::Unknown,
         };
+
         let result = CallResult {
             classification,
             elapsed,
@@ -183,10 +192,12 @@ impl BreakerCore {
     /// state.
     pub(super) fn reconfigure(&mut self, config: CircuitBreakerConfig, now: Duration) {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
+
         let now = self.advance_clock(now);
         if config.effective_window() != self.config.effective_window() {
             self.window = self.window.resized(config.effective_window(), now);
         }
+
         let previous = self.fallback_window.take();
         self.fallback_window = config.fallback_window().map(|window| match previous {
             Some(mut previous) => previous.resized(window, now),
@@ -260,6 +271,7 @@ impl BreakerCore {
         if self.state != State::Closed || !is_recording || self.success_may_trip() {
             return None;
         }
+
         Some(FastPathBounds {
             valid_until: self.window.current_bucket_end()?,
             max_elapsed: (self.config.slow_calls)
@@ -326,6 +338,7 @@ impl BreakerCore {
         let Some(fallback) = &mut self.fallback_window else {
             return counts;
         };
+
         let last_calls = fallback.add(sample, now);
         match counts.calls < self.config.min_calls && (sample.failed || sample.slow) {
             true => last_calls,
@@ -337,11 +350,13 @@ impl BreakerCore {
         if counts.failed == 0 && counts.slow == 0 {
             return false;
         }
+
         let config = &self.config;
         let reached = |rate: f64, count: u32| ratio::reaches(count, counts.calls, rate);
         let too_many_consecutive = config
             .consecutive_failures
             .is_some_and(|limit| self.consecutive_failures >= limit);
+
         let rate_exceeded = counts.calls >= config.min_calls
             && (config
                 .failure_rate
@@ -377,6 +392,7 @@ impl BreakerCore {
         let requested_delay = retry_after.unwrap_or_default().min(config.max_retry_after);
         let open_duration = backoff_delay.max(requested_delay);
         self.consecutive_opens = self.consecutive_opens.saturating_add(1);
+
         self.last_open_duration = Some(backoff_delay);
         let until = now.saturating_add(open_duration);
         self.transition_to(State::Open { until }, Some(open_duration));
@@ -392,6 +408,7 @@ impl BreakerCore {
         if let Some(fallback) = &mut self.fallback_window {
             fallback.clear();
         }
+
         self.consecutive_failures = 0;
         self.consecutive_opens = 0;
         self.last_open_duration = None;
@@ -412,6 +429,7 @@ impl BreakerCore {
             .pending_transition
             .take()
             .map_or(from, |pending| pending.from);
+
         let to = self.state();
         if from != to {
             self.pending_transition = Some(StateTransition {

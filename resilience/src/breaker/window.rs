@@ -120,6 +120,7 @@ impl SlidingWindow {
             },
             Window::Time(period) => WindowStorage::Time(BucketedWindow::new(period)),
         };
+
         Self {
             counts: Counts::default(),
             storage,
@@ -135,6 +136,7 @@ impl SlidingWindow {
                 if self.counts.calls as usize == samples.len() {
                     self.counts.remove(samples[*next]);
                 }
+
                 samples[*next] = sample;
                 *next = if *next + 1 == samples.len() {
                     0
@@ -144,6 +146,7 @@ impl SlidingWindow {
             }
             WindowStorage::Time(buckets) => buckets.current_mut().add(sample),
         }
+
         self.counts.add(sample);
         self.counts
     }
@@ -154,6 +157,7 @@ impl SlidingWindow {
             calls,
             ..Counts::default()
         };
+
         match &mut self.storage {
             WindowStorage::Time(buckets) => {
                 buckets.current_mut().add_all(counts);
@@ -190,6 +194,7 @@ impl SlidingWindow {
             WindowStorage::Calls { samples, .. } => calls as usize == samples.len(),
             WindowStorage::Time(_) => false,
         };
+
         is_full && failed == 0 && slow == 0
     }
 
@@ -231,6 +236,7 @@ impl SlidingWindow {
             }
             _ => {}
         }
+
         resized
     }
 
@@ -255,6 +261,7 @@ impl SlidingWindow {
                 u32::MAX => is_saturated = true,
                 _ => self.counts.remove_all(older),
             });
+
             if is_saturated {
                 self.counts = buckets.sum(Counts::add_all);
             }
@@ -282,6 +289,7 @@ mod tests {
         for _ in 0..10 {
             window.add(CallSample::default(), ms(0));
         }
+
         let failed: Vec<_> = (0..4).map(|_| window.add(FAILED, ms(0)).failed).collect();
         assert_eq!(failed, [1, 2, 3, 3]);
         assert_eq!(window.counts(ms(0)).calls, 3);

@@ -64,9 +64,11 @@ impl Future for Acquire {
                 Err(error) => return Poll::Ready(Err(error)),
             }
         }
+
         let Stage::Waiting(waiter) = this.stage else {
             panic!("`Acquire` polled after completion");
         };
+
         let result = match waiter.poll_acquire(cx) {
             Poll::Ready(result) => result,
             Poll::Pending => {
@@ -75,6 +77,7 @@ impl Future for Acquire {
                 waiter.expire()
             }
         };
+
         *this.stage = Stage::Done;
         this.timer.set(None);
         Poll::Ready(result.map(|permit| BulkheadPermit::new(this.bulkhead.clone(), permit)))

@@ -137,12 +137,14 @@ impl BulkheadConfig {
             order,
         } = *self;
         validate_max_concurrent(max_concurrent)?;
+
         if max_queued > MAX_QUEUE_LEN {
             return Err(ConfigError::new(
                 "bulkhead.max_queued",
                 &format!("{max_queued} exceeds the maximum of {MAX_QUEUE_LEN}"),
             ));
         }
+
         if max_queued > 0 {
             return match max_wait {
                 None | Some(Duration::ZERO) => Err(ConfigError::new(
@@ -152,18 +154,21 @@ impl BulkheadConfig {
                 Some(_) => Ok(()),
             };
         }
+
         if let Some(max_wait) = max_wait {
             return Err(ConfigError::new(
                 "bulkhead.max_wait",
                 &format!("a wait of {max_wait:?} requires a nonzero `max_queued`"),
             ));
         }
+
         if order == QueueOrder::Lifo {
             return Err(ConfigError::new(
                 "bulkhead.order",
                 "`lifo` requires a nonzero `max_queued`",
             ));
         }
+
         Ok(())
     }
 }
@@ -246,6 +251,7 @@ mod tests {
                 .key(),
             "bulkhead.max_wait"
         );
+
         let emptied = BulkheadConfig::max_concurrent_calls(1)
             .max_queued(5)
             .max_wait(WAIT)
@@ -273,6 +279,7 @@ mod tests {
             .unwrap_err();
         let expected = "a queue of 3 requires a nonzero `max_wait`";
         assert_eq!(error.reason(), expected);
+
         let error = BulkheadConfig::max_concurrent_calls(1)
             .max_wait(WAIT)
             .validate()

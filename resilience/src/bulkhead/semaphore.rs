@@ -110,6 +110,7 @@ impl Bulkhead {
             clock: Clock::new(),
             state: Mutex::new(state),
         };
+
         Ok(Self {
             shared: Arc::new(shared),
         })
@@ -217,10 +218,12 @@ impl Bulkhead {
         if let Some(permit) = state.core.try_acquire() {
             return Ok(Admission::Acquired(permit));
         }
+
         // Check for a full queue before reading the clock, so that a rejection costs only the lock.
         if !state.core.can_enqueue(priority) {
             return Err(full_error(&state.core));
         }
+
         let now = self.now();
         match state.core.acquire_or_enqueue(priority, now) {
             AcquireOutcome::Acquired(permit) => Ok(Admission::Acquired(permit)),
@@ -231,9 +234,11 @@ impl Bulkhead {
             } => {
                 let waker = displaced.and_then(|slot| state.take_waker(slot));
                 drop(state);
+
                 if let Some(waker) = waker {
                     waker.wake();
                 }
+
                 let max_wait = deadline.saturating_sub(now);
                 Ok(Admission::Queued(Waiter::new(
                     self.clone(),
@@ -256,6 +261,7 @@ impl Bulkhead {
         let mut state = self.lock();
         let slot = ticket.slot();
         let (status, next) = state.core.cancel_wait(ticket);
+
         // A displaced waiter's slot may have been reused, so its waker may belong to another
         // waiter.
         let own_waker = match status {
@@ -265,6 +271,7 @@ impl Bulkhead {
         let next = next.and_then(|slot| state.take_waker(slot));
         drop(state);
         drop(own_waker);
+
         if let Some(waker) = next {
             waker.wake();
         }
@@ -284,6 +291,7 @@ impl Bulkhead {
         let granted = update(&mut state.core);
         let waker = granted.and_then(|slot| state.take_waker(slot));
         drop(state);
+
         if let Some(waker) = waker {
             waker.wake();
         }

@@ -104,6 +104,7 @@ impl BulkheadCore {
         if !self.has_free_permit() {
             return None;
         }
+
         self.in_use += 1;
         self.assert_invariants();
         Some(RawPermit(()))
@@ -131,9 +132,11 @@ impl BulkheadCore {
         if let Some(permit) = self.try_acquire() {
             return AcquireOutcome::Acquired(permit);
         }
+
         if !self.can_enqueue(priority) {
             return AcquireOutcome::Rejected;
         }
+
         let full = self.waiters.queued() >= self.max_queued;
         let displaced = if full { self.waiters.displace() } else { None };
         let queued_before = self.waiters.queued();
@@ -143,6 +146,7 @@ impl BulkheadCore {
             queued_before < self.max_queued || displaced.is_some(),
             "cannot add a waiter to a full queue of {queued_before} without displacing one"
         );
+
         self.assert_invariants();
         AcquireOutcome::Queued {
             ticket,
@@ -181,6 +185,7 @@ impl BulkheadCore {
     pub(super) fn release(&mut self, permit: RawPermit) -> Option<Slot> {
         let RawPermit(()) = permit;
         assert!(self.in_use > 0, "released a permit that was not acquired");
+
         self.in_use -= 1;
         let next = self.grant();
         self.assert_invariants();
@@ -198,6 +203,7 @@ impl BulkheadCore {
                 self.grant()
             }
         };
+
         self.assert_invariants();
         (status, next)
     }
@@ -225,6 +231,7 @@ impl BulkheadCore {
         if !self.has_free_permit() {
             return None;
         }
+
         let next = self.waiters.grant(self.order)?;
         self.granted += 1;
         assert!(
@@ -232,6 +239,7 @@ impl BulkheadCore {
             "granted permits must not exceed the limit of {}",
             self.limit
         );
+
         Some(next)
     }
 

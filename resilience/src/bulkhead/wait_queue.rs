@@ -90,6 +90,7 @@ impl WaitQueue {
             oldest: None,
             newest: None,
         };
+
         Self {
             slots: Vec::new(),
             lists: [EMPTY; PRIORITY_LEVELS],
@@ -114,16 +115,19 @@ impl WaitQueue {
             older,
             newer: None,
         };
+
         let id = self.next_id;
         self.next_id += 1;
         let entry = Entry {
             id,
             state: State::Queued(link),
         };
+
         let index = if let Some(index) = self.free_head {
             let State::Free { next } = self.slots[index].state else {
                 unreachable!("slot {index} is on the free list but is in use");
             };
+
             self.free_head = next;
             self.slots[index] = entry;
             index
@@ -131,10 +135,12 @@ impl WaitQueue {
             self.slots.push(entry);
             self.slots.len() - 1
         };
+
         match older {
             Some(older) => self.link_mut(older).newer = Some(index),
             None => self.lists[level].oldest = Some(index),
         }
+
         self.lists[level].newest = Some(index);
         self.queued += 1;
         Ticket {
@@ -153,6 +159,7 @@ impl WaitQueue {
         let index = candidates.find_map(|end| end)?;
         self.unlink(index);
         self.slots[index].state = State::Granted;
+
         Some(Slot(index))
     }
 
@@ -182,6 +189,7 @@ impl WaitQueue {
         if entry.id != ticket.id {
             return WaiterStatus::Displaced;
         }
+
         match entry.state {
             State::Queued(link) => WaiterStatus::Queued(link.deadline),
             State::Granted => WaiterStatus::Granted,
@@ -205,6 +213,7 @@ impl WaitQueue {
             WaiterStatus::Granted => self.release(ticket.slot.0),
             WaiterStatus::Displaced => {}
         }
+
         status
     }
 
@@ -215,14 +224,17 @@ impl WaitQueue {
             newer,
             ..
         } = *self.link_mut(index);
+
         match older {
             Some(older) => self.link_mut(older).newer = newer,
             None => self.lists[level].oldest = newer,
         }
+
         match newer {
             Some(newer) => self.link_mut(newer).older = older,
             None => self.lists[level].newest = older,
         }
+
         self.queued -= 1;
         let list = self.lists[level];
         assert_eq!(

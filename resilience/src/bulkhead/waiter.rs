@@ -74,6 +74,7 @@ impl Waiter {
             // The slot may have been reused, so its waker may belong to another waiter.
             PollOutcome::Displaced => (Poll::Ready(Err(AcquireError::Displaced)), None),
         };
+
         drop(state);
         drop(old_waker);
         poll

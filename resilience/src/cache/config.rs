@@ -73,18 +73,21 @@ impl CacheConfig {
         if self.capacity == 0 {
             return Err(ConfigError::new("cache.capacity", "must be at least 1"));
         }
+
         if matches!(self.ttl, None | Some(Duration::ZERO)) {
             return Err(ConfigError::new(
                 "cache.ttl",
                 "must be set and greater than zero",
             ));
         }
+
         if self.max_join_age == Some(Duration::ZERO) {
             return Err(ConfigError::new(
                 "cache.max_join_age",
                 "must be greater than zero",
             ));
         }
+
         Ok(())
     }
 
@@ -108,6 +111,7 @@ mod tests {
     fn validate_rejects_zero_capacity_ttl_or_join_age() {
         let config = CacheConfig::new(1).ttl(SECOND);
         assert_eq!(config.validate(), Ok(()));
+
         let longest = CacheConfig::new(usize::MAX).ttl(Duration::MAX);
         assert_eq!(longest.stale_if_error(Duration::MAX).validate(), Ok(()));
         assert_eq!(
@@ -126,6 +130,7 @@ mod tests {
             config.ttl(Duration::ZERO).validate().unwrap_err().key(),
             "cache.ttl"
         );
+
         let zero_join_age = config.max_join_age(Duration::ZERO);
         assert_eq!(
             zero_join_age.validate().unwrap_err().key(),

@@ -239,6 +239,7 @@ where
         if let Some(result) = self.hit_or_miss(key) {
             return result;
         }
+
         let is_loading = Arc::<AtomicBool>::default();
         let cache = Arc::clone(self);
         let key = key.to_owned();
@@ -250,10 +251,12 @@ where
             };
             cache.load::<K, _, _>(&key, make_call).await
         };
+
         let mut task = LoadTask {
             handle: tokio::spawn(load.in_current_span()),
             is_loading,
         };
+
         match (&mut task.handle).await {
             Ok(result) => result,
             Err(error) => match error.try_into_panic() {
@@ -275,6 +278,7 @@ where
             None => &self.misses,
         };
         counter.fetch_add(1, Ordering::Relaxed);
+
         result
     }
 
@@ -291,10 +295,12 @@ where
             if let Some(result) = self.get(key) {
                 return result;
             }
+
             let load = self.loads.fetch_add(1, Ordering::Relaxed);
             let result = make_call(token.is_some()).await;
             self.store_or_stale(key, result, load, token)
         });
+
         call.await
     }
 
@@ -389,6 +395,7 @@ where
         if result.as_ref().is_err_and(|error| !is_cacheable(error)) {
             return self.get_stale(key).map_or(result, Ok);
         }
+
         // A call that bypassed single flight has no token, so an invalidation could go unnoticed.
         // An invalidated or older result must not overwrite a newer entry.
         if let Some(token) = token
@@ -402,6 +409,7 @@ where
             };
             self.entries.insert(key.to_owned(), entry);
         }
+
         result
     }
 
@@ -414,9 +422,11 @@ where
     {
         let entry = self.lookup(key)?;
         let value = entry.result.ok()?;
+
         if entry.stored_at.elapsed() >= self.ttl.saturating_add(self.stale_if_error) {
             return None;
         }
+
         self.stale.fetch_add(1, Ordering::Relaxed);
         Some(value)
     }

@@ -94,6 +94,7 @@ impl ChaosConfig {
             latency_rate,
             ..
         } = *self;
+
         for (key, rate) in [
             ("chaos.refused_rate", refused),
             ("chaos.unknown_rate", unknown),
@@ -106,12 +107,14 @@ impl ChaosConfig {
                 ));
             }
         }
+
         if refused + unknown > 1.0 {
             return Err(ConfigError::new(
                 "chaos.unknown_rate",
                 &format!("{unknown} plus `refused_rate` ({refused}) must not exceed 1"),
             ));
         }
+
         let min = *self.latency.start();
         let max = *self.latency.end();
         if min > max {
@@ -120,12 +123,14 @@ impl ChaosConfig {
                 &format!("the minimum ({min:?}) must not exceed the maximum ({max:?})"),
             ));
         }
+
         if latency_rate > 0.0 && max.is_zero() {
             return Err(ConfigError::new(
                 "chaos.latency",
                 "the maximum must be greater than zero if the rate is positive",
             ));
         }
+
         Ok(())
     }
 }

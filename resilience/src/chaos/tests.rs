@@ -69,11 +69,13 @@ fn invalid_config_is_rejected() {
             "chaos.latency"
         );
     }
+
     assert!(chaos().refused_rate(f64::NAN).validate().is_err());
     let refused = 0.6;
     let unknown = 0.5;
     let both = chaos().refused_rate(refused).unknown_rate(unknown);
     assert_eq!(both.validate().unwrap_err().key(), "chaos.unknown_rate");
+
     let min = ms(2);
     let max = ms(1);
     assert_eq!(
@@ -84,6 +86,7 @@ fn invalid_config_is_rejected() {
             .key(),
         "chaos.latency"
     );
+
     let zero_latency = chaos().latency(0.1, ms(0)..=ms(0));
     assert_eq!(zero_latency.validate().unwrap_err().key(), "chaos.latency");
     assert_eq!(chaos().validate(), Ok(()));
@@ -99,6 +102,7 @@ fn fault_rates_match_config_and_are_deterministic_per_seed() {
             .map(|_| chaos.sample(&mut rng))
             .collect::<Vec<_>>()
     };
+
     let faults = sample(1);
     let count_where = |predicate: fn(&InjectedFault) -> bool| {
         faults.iter().filter(|fault| predicate(fault)).count()
@@ -117,6 +121,7 @@ fn fault_rates_match_config_and_are_deterministic_per_seed() {
         3_000
     ));
     assert!(near(count_where(|fault| fault.latency > ms(15)), 1_500));
+
     let in_range = |fault: &InjectedFault| {
         fault.latency.is_zero() || (ms(10)..=ms(20)).contains(&fault.latency)
     };
@@ -149,6 +154,7 @@ async fn injected_failure_rejects_without_calling_service() {
         (ChaosConfig::new().refused_rate(1.0), Outcome::Refused),
         (ChaosConfig::new().unknown_rate(1.0), Outcome::Unknown),
     ];
+
     for (chaos, outcome) in cases {
         let (result, calls, elapsed) = call(&build(builder().chaos(chaos))).await;
         let rejected = rejected(result);
@@ -156,6 +162,7 @@ async fn injected_failure_rejects_without_calling_service() {
         assert_eq!(rejected.reason.policy(), "chaos");
         assert_eq!((rejected.outcome(), rejected.attempts), (outcome, 1));
         assert_eq!((calls, elapsed), (0, ms(0)));
+
         let text = format!(
             "call through pipeline \"wild\" failed: injected fault with outcome {outcome} \
              (attempts: 1)"
@@ -172,10 +179,12 @@ async fn outer_policies_treat_injected_failure_as_service_failure() {
             .circuit_breaker(breaker)
             .chaos(ChaosConfig::new().refused_rate(1.0)),
     );
+
     for _ in 0..2 {
         let reason = rejected(call(&pipeline).await.0).reason;
         assert_eq!(reason, RejectReason::Chaos(Outcome::Refused));
     }
+
     let reason = rejected(call(&pipeline).await.0).reason;
     assert_eq!(reason, RejectReason::Breaker(BreakerState::Open));
 
@@ -188,6 +197,7 @@ async fn outer_policies_treat_injected_failure_as_service_failure() {
         let pipeline = build(builder.retry(retry()).chaos(chaos));
         rejected(call(&pipeline).await.0).attempts
     };
+
     let chaos = ChaosConfig::new();
     assert_eq!(
         attempts(builder(), chaos.clone().refused_rate(1.0)).await,
@@ -197,6 +207,7 @@ async fn outer_policies_treat_injected_failure_as_service_failure() {
         attempts(builder(), chaos.clone().unknown_rate(1.0)).await,
         1
     );
+
     let idempotent = builder().idempotent();
     assert_eq!(attempts(idempotent, chaos.unknown_rate(1.0)).await, 3);
 }
@@ -206,11 +217,13 @@ async fn injected_latency_delays_call_and_counts_toward_timeout() {
     let with_latency = ChaosConfig::new().latency(1.0, ms(30)..=ms(30));
     let pipeline = build(builder().chaos(with_latency.clone()));
     assert_eq!(call(&pipeline).await, (Ok(7), 1, ms(30)));
+
     let faulty = build(builder().chaos(with_latency.clone().unknown_rate(1.0)));
     let (result, calls, elapsed) = call(&faulty).await;
     let reason = rejected(result).reason;
     assert_eq!(reason, RejectReason::Chaos(Outcome::Unknown));
     assert_eq!((calls, elapsed), (0, ms(30)));
+
     let breaker = CircuitBreakerConfig::consecutive_failures(1).open_duration(ms(1_000));
     let with_timeout = build(
         builder()
@@ -218,6 +231,7 @@ async fn injected_latency_delays_call_and_counts_toward_timeout() {
             .attempt_timeout(ms(20))
             .chaos(with_latency),
     );
+
     let (result, calls, elapsed) = call(&with_timeout).await;
     let rejected = rejected(result);
     assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(20)));
@@ -226,6 +240,7 @@ async fn injected_latency_delays_call_and_counts_toward_timeout() {
         (Outcome::Unknown, 1)
     );
     assert_eq!((calls, elapsed), (0, ms(20)));
+
     let reason = self::rejected(call(&with_timeout).await.0).reason;
     assert_eq!(
         reason,
@@ -242,6 +257,7 @@ async fn call_dropped_during_injected_latency_counts_as_started() {
     let pipeline = build(builder().circuit_breaker(breaker).chaos(with_latency));
     let mut dropped = Box::pin(call(&pipeline));
     assert!(poll!(&mut dropped).is_pending());
+
     drop(dropped);
     let reason = rejected(call(&pipeline).await.0).reason;
     assert_eq!(reason, RejectReason::Breaker(BreakerState::Open));
@@ -258,11 +274,13 @@ fn chaos_must_be_innermost_policy_except_for_hedge() {
     let error = outside.expect_err("chaos must be inside the attempt timeout");
     assert_eq!(error.key(), "chaos");
     assert!(error.reason().contains(inner), "{error}");
+
     let hedged = builder().idempotent().attempt_timeout(limit);
     let hedged = hedged
         .chaos(ChaosConfig::new())
         .hedge(HedgeConfig::delay(ms(10)));
     assert!(hedged.build().is_ok());
+
     let invalid = builder()
         .chaos(ChaosConfig::new().refused_rate(2.0))
         .build();

@@ -87,6 +87,7 @@ mod tests {
             SingleFlightConfig::new(0).validate().unwrap_err().key(),
             "single_flight.capacity"
         );
+
         let zero_join_age = config.max_join_age(Duration::ZERO);
         assert_eq!(
             zero_join_age.validate().unwrap_err().key(),

@@ -128,6 +128,7 @@ where
     ) -> Option<Self> {
         let now = config.max_join_age.map(|_| Instant::now());
         let owned = key.to_owned();
+
         let mut flights = lock_with_backoff(table);
         if let Some(entry) = flights.get_mut(key) {
             let replaced = (!entry.is_joinable(config, now)).then(|| {
@@ -136,6 +137,7 @@ where
                 std::mem::replace(&mut entry.flight, flight)
             });
             entry.waiters += 1;
+
             let waiter = Self {
                 table,
                 key,
@@ -145,9 +147,11 @@ where
             drop(replaced);
             return Some(waiter);
         }
+
         if flights.len() >= config.capacity {
             return None;
         }
+
         let flight = Flight::new(ValidityToken::default());
         let entry = Entry {
             flight: Arc::clone(&flight),
@@ -155,6 +159,7 @@ where
             started_at: now,
         };
         flights.insert(owned, entry);
+
         Some(Self { table, key, flight })
     }
 }
@@ -186,6 +191,7 @@ where
         if !Arc::ptr_eq(&entry.flight.token.0, &self.flight.token.0) {
             return;
         }
+
         entry.waiters -= 1;
         let removed = match entry.waiters {
             0 => flights.remove_entry(self.key),

@@ -22,6 +22,7 @@ fn caller_after_forget_starts_new_flight() {
         let was_invalidated = token.is_invalidated();
         forgetting_thread.join().expect("no panic");
         assert!(!was_invalidated || token.is_invalidated(), "stays invalid");
+
         let second = Waiter::join(&table, &config, &7).expect("below capacity");
         let is_same = std::sync::Arc::ptr_eq(&first.flight, &second.flight);
         assert_eq!(is_same, !token.is_invalidated());

@@ -145,10 +145,12 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
             self.executed.fetch_add(1, Ordering::Relaxed);
             return make_call(None).await;
         };
+
         let mut is_leader = false;
         let shared_call = waiter.flight.cell.get_or_try_init(|| {
             is_leader = true;
             self.executed.fetch_add(1, Ordering::Relaxed);
+
             let call = make_call(Some(waiter.flight.token.clone()));
             async {
                 let value = call.await;
@@ -159,6 +161,7 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
                 }
             }
         });
+
         match shared_call.await {
             Ok(value) => {
                 let value = value.clone();

@@ -116,8 +116,10 @@ mod tests {
     async fn remaining_decreases_and_saturates_at_zero() {
         let deadline = Deadline::after(2 * SECOND);
         assert_eq!(deadline.remaining(), 2 * SECOND);
+
         advance(SECOND).await;
         assert_eq!(deadline.remaining(), SECOND);
+
         advance(5 * SECOND).await;
         assert_eq!(deadline.remaining(), Duration::ZERO);
     }
@@ -127,8 +129,10 @@ mod tests {
         let deadline = Deadline::after(SECOND);
         advance(SECOND - Duration::from_millis(1)).await;
         assert!(!deadline.is_expired());
+
         advance(Duration::from_millis(1)).await;
         assert!(deadline.is_expired());
+
         advance(SECOND).await;
         assert!(deadline.is_expired());
     }
@@ -173,6 +177,7 @@ mod tests {
         let never = Deadline::after(Duration::MAX);
         let ready = std::future::ready(7);
         assert_eq!(tokio::time::timeout_at(never.instant(), ready).await, Ok(7));
+
         tokio::select! {
             biased;
             () = tokio::time::sleep_until(never.instant()) => panic!("the timer must not fire"),

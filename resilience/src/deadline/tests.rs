@@ -55,6 +55,7 @@ async fn nested_scope_shrinks_and_never_extends() {
         assert_eq!(Deadline::current(), Some(far));
     })
     .await;
+
     near.scope(async {
         far.scope(async { assert_eq!(Deadline::current(), Some(near)) })
             .await;
@@ -69,6 +70,7 @@ async fn outer_deadline_applies_at_poll_not_at_creation() {
     let far = secs(2);
     let created_inside = near.sync_scope(|| far.scope(async { Deadline::current() }));
     assert_eq!(created_inside.await, Some(far));
+
     let created_outside = far.scope(async { Deadline::current() });
     assert_eq!(near.scope(created_outside).await, Some(near));
 }
@@ -112,12 +114,14 @@ async fn spawned_task_inherits_no_deadline() {
 async fn interleaved_scopes_are_isolated() {
     let one = secs(1);
     let two = secs(2);
+
     let body = |expected| async move {
         for _ in 0..5 {
             assert_eq!(Deadline::current(), Some(expected));
             yield_now().await;
         }
     };
+
     let plain = async {
         for _ in 0..5 {
             assert_eq!(Deadline::current(), None);
@@ -164,6 +168,7 @@ async fn deadline_follows_a_future_to_another_thread() {
         (first, Deadline::current())
     }));
     assert!(poll_once(scoped.as_mut()).is_pending());
+
     let moved = std::thread::spawn(move || (poll_once(scoped.as_mut()), Deadline::current()));
     let expected = Poll::Ready((Some(deadline), Some(deadline)));
     assert_eq!(moved.join().unwrap(), (expected, None));
@@ -177,11 +182,13 @@ async fn destructors_of_a_cancelled_scope_run_outside_of_it() {
             assert_eq!(Deadline::current(), None);
         }
     }
+
     let mut scoped = Box::pin(secs(1).scope(async {
         let _check = AssertNoDeadlineOnDrop;
         std::future::pending::<()>().await;
     }));
     assert!(poll_once(scoped.as_mut()).is_pending());
+
     drop(scoped);
 }
 
@@ -209,6 +216,7 @@ fn scoped_future_adds_only_size_of_deadline() {
 async fn nest(start: Instant, scopes: &[Option<u64>], expected: Option<u64>) {
     let at = |offset| Deadline::at(start + Duration::from_millis(offset));
     assert_eq!(Deadline::current(), expected.map(at));
+
     yield_now().await;
     if let [scope, deeper @ ..] = scopes {
         match *scope {
@@ -220,6 +228,7 @@ async fn nest(start: Instant, scopes: &[Option<u64>], expected: Option<u64>) {
             None => Box::pin(none(nest(start, deeper, None))).await,
         }
     }
+
     assert_eq!(Deadline::current(), expected.map(at));
 }
 

@@ -77,6 +77,7 @@ where
                 StageProjection::FallingBack(fallback) => ready!(fallback.poll(cx)),
                 StageProjection::Done => panic!("`FallbackCall` polled after completion"),
             };
+
             this.stage.set(Stage::Done);
             return Poll::Ready(result);
         }

@@ -57,6 +57,7 @@ async fn fallback_receives_error_and_can_propagate_it() {
             })
     };
     assert_eq!(call_builder().call(pending::<TestResult>).await, Ok(100));
+
     let error = CallError::Inner("down", Outcome::Unknown);
     let result = call_builder().call_with(|_| async { TestResult::Err("down") });
     assert_eq!(result.await, Err(error));
@@ -73,6 +74,7 @@ async fn fallback_is_skipped_for_non_failures_and_ok_results() {
         let result = result.call(|| async { TestResult::Err("not found") }).await;
         assert_eq!(result, Err(CallError::Inner("not found", Outcome::Done)));
     }
+
     let call_builder = pipeline
         .call_builder()
         .classify(|_: &TestResult| Classification::Refused);
@@ -95,15 +97,19 @@ async fn another_pipeline_can_be_the_fallback() {
                 pending().await
             }
         };
+
         let call_builder = primary.call_builder().fallback(|_| secondary.call(work));
         call_builder.call(pending::<TestResult>).await
     };
+
     let started_at = Instant::now();
     assert_eq!(call(true).await, Ok(7));
     assert_eq!(started_at.elapsed(), ms(250), "timeouts are independent");
+
     let Err(CallError::Rejected(rejected, _)) = call(false).await else {
         panic!("expected both pipelines to time out");
     };
+
     assert_eq!(rejected.pipeline(), "far");
 }
 
@@ -129,8 +135,10 @@ async fn dropping_fallback_releases_its_permits() {
     let call_builder = call_builder.fallback(|_: TestError| pipeline.call(pending::<TestResult>));
     let mut call = Box::pin(call_builder.call(|| async { TestResult::Err("down") }));
     assert!(poll!(&mut call).is_pending());
+
     let full = pipeline.call(|| async { TestResult::Ok(7) }).await;
     assert!(full.is_err(), "the fallback holds the only permit");
+
     drop(call);
     let free = pipeline.call(|| async { TestResult::Ok(7) }).await;
     assert_eq!(free, Ok(7));
@@ -149,11 +157,13 @@ fn fallback_adds_little_to_future_size() {
 async fn fallback_emits_event() {
     let pipeline = build(builder());
     let mut events = pipeline.subscribe();
+
     for result in [TestResult::Ok(7), TestResult::Err("down")] {
         let call_builder = pipeline.call_builder().fallback_value(9);
         let result = call_builder.call(|| async { result }).await;
         assert!(result.is_ok());
     }
+
     let event = events.try_recv().expect("the failed call emits an event");
     assert_eq!(
         event.to_string(),

@@ -95,6 +95,7 @@ impl From<Rejected> for Status {
             | RejectReason::Adaptive(_) => Self::resource_exhausted("service overloaded"),
             _ => Self::unavailable("service unavailable"),
         };
+
         status.set_source(Arc::new(rejected));
         status
     }
@@ -113,9 +114,11 @@ impl From<CallError<Self>> for Status {
             CallError::Rejected(rejected, Some(last)) if !is_timeout(rejected.reason) => last,
             CallError::Rejected(rejected, _) => rejected.into(),
         };
+
         if outcome != Outcome::Refused {
             Pushback::remove_delay(status.metadata_mut().as_mut());
         }
+
         status
     }
 }

@@ -64,14 +64,17 @@ pub fn parse_timeout(headers: &HeaderMap) -> Result<Option<Duration>, InvalidTim
     let parse = |value: &HeaderValue| {
         let (unit, digits) = value.as_bytes().split_last()?;
         let (_, length) = UNITS.iter().find(|(known, _)| known == unit)?;
+
         if !(1..=MAX_DIGITS).contains(&digits.len()) {
             return None;
         }
+
         let count = digits.iter().try_fold(0, |count, digit| {
             Some(count * 10 + char::from(*digit).to_digit(10)?)
         })?;
         Some(*length * count)
     };
+
     let value = headers.get(GRPC_TIMEOUT);
     value
         .map(|value| parse(value).ok_or(InvalidTimeout))
@@ -102,6 +105,7 @@ mod tests {
         ] {
             assert_eq!(parse(value.as_bytes()), Ok(Some(expected)), "{value}");
         }
+
         assert_eq!(parse_timeout(&HeaderMap::new()), Ok(None));
     }
 

@@ -191,6 +191,7 @@ impl HedgeConfig {
             }
             HedgeDelay::Fixed(_) | HedgeDelay::Quantile { .. } => {}
         }
+
         let attempts = self.max_attempts;
         if !(2..=MAX_ATTEMPTS).contains(&attempts) {
             return Err(ConfigError::new(
@@ -198,6 +199,7 @@ impl HedgeConfig {
                 &format!("must be between 2 and {MAX_ATTEMPTS}, but is {attempts}"),
             ));
         }
+
         if let HedgeBudget::Custom(budget) = self.budget {
             if let Some(ratio) = budget.invalid_ratio() {
                 return Err(ConfigError::new(
@@ -205,6 +207,7 @@ impl HedgeConfig {
                     &format!("must be between 0 and 1, but is {ratio}"),
                 ));
             }
+
             if budget.is_empty() {
                 return Err(ConfigError::new(
                     "hedge.budget",
@@ -212,6 +215,7 @@ impl HedgeConfig {
                 ));
             }
         }
+
         Ok(())
     }
 }

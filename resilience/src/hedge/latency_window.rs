@@ -44,6 +44,7 @@ impl LatencyWindow {
             let index = self.sorted.partition_point(|other| *other < evicted);
             self.sorted.remove(index);
         }
+
         let index = self.sorted.partition_point(|other| *other < latency);
         self.sorted.insert(index, latency);
         debug_assert_eq!(self.recent.len(), self.sorted.len());
@@ -57,6 +58,7 @@ impl LatencyWindow {
         if samples < MIN_SAMPLES || rank >= samples {
             return None;
         }
+
         Some(Duration::from_nanos(self.sorted[rank - 1]))
     }
 }

@@ -18,15 +18,18 @@ fn delay_reflects_all_concurrently_recorded_latencies() {
             let schedule = hedger.start_call(true, &mut CachedNow::default());
             hedger.finish_call(&schedule, Some(Classification::Success));
         };
+
         for _ in 0..MIN_SAMPLES - 2 {
             call(&hedger);
         }
+
         assert_eq!(hedger.delay(), None);
         let other = Arc::clone(&hedger);
         let second = thread::spawn(move || call(&other));
         call(&hedger);
         second.join().expect("no panic");
         assert!(hedger.delay().is_some());
+
         let recomputed = hedger.reconfigured(config).expect("valid config");
         assert_eq!(hedger.delay(), recomputed.delay());
     });

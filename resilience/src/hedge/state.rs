@@ -63,6 +63,7 @@ impl Hedger {
                 delay: AtomicU64::new(UNKNOWN_DELAY),
             }),
         };
+
         Ok(Self {
             config,
             clock: Clock::new(),
@@ -76,15 +77,18 @@ impl Hedger {
     pub(crate) fn reconfigured(&self, config: HedgeConfig) -> Result<Self, ConfigError> {
         let mut hedger = Self::new(config)?;
         hedger.clock = self.clock;
+
         if let (Some(from), Some(budget_config)) = (&self.budget, config.budget_config()) {
             let mut budget = lock_with_backoff(from).clone();
             budget.reconfigure(budget_config);
             hedger.budget = Some(Mutex::new(budget.with_reserve_for(config.max_attempts)));
         }
+
         if let (Some(from), Some(to)) = (&self.adaptive_delay, &mut hedger.adaptive_delay) {
             *to.latencies.get_mut() = lock_with_backoff(&from.latencies).clone();
             to.update(&lock_with_backoff(&to.latencies));
         }
+
         Ok(hedger)
     }
 
@@ -96,6 +100,7 @@ impl Hedger {
         if let Some(budget) = &self.budget {
             lock_with_backoff(budget).deposit(now.since_origin(&self.clock));
         }
+
         let started_at = now.instant();
         let delay = self.delay().filter(|_| idempotent);
         HedgeSchedule {
@@ -132,6 +137,7 @@ impl Hedger {
         let Some(adaptive_delay) = &self.adaptive_delay else {
             return;
         };
+
         let elapsed = schedule.started_at.elapsed();
         // For a failed or dropped call, the elapsed time is only a lower bound on the latency. It
         // is informative only if it exceeds the hedge delay.

@@ -36,6 +36,7 @@ pub fn rejection_response<B: Default>(rejected: Rejected) -> Response<B> {
         }
         (Outcome::Refused, _) => StatusCode::SERVICE_UNAVAILABLE,
     };
+
     if matches!(
         response.status(),
         StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
@@ -44,6 +45,7 @@ pub fn rejection_response<B: Default>(rejected: Rejected) -> Response<B> {
         let retry_after = HeaderValue::from(retry_after);
         response.headers_mut().insert(RETRY_AFTER, retry_after);
     }
+
     response
 }
 

@@ -24,6 +24,7 @@ pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
         // A value that overflows `u64` is treated as malformed.
         return value.parse().ok().map(Duration::from_secs);
     }
+
     let retry_at = parse_http_date(value).ok()?;
     let sent_at = parse_http_date(header_str(DATE)?).ok()?;
     Some(retry_at.duration_since(sent_at).unwrap_or_default())

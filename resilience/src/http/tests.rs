@@ -27,6 +27,7 @@ fn headers(header: &str, date: Option<&str>) -> HeaderMap {
 fn retry_after_parses_seconds_and_date_relative_to_date_header() {
     const NOON: &str = "Fri, 13 Nov 2026 12:00:00 GMT";
     const SOON: &str = "Fri, 13 Nov 2026 12:00:09 GMT";
+
     let table = [
         ("120", None, Some(secs(120))),
         (" 0 ", None, Some(secs(0))),
@@ -44,10 +45,12 @@ fn retry_after_parses_seconds_and_date_relative_to_date_header() {
         (SOON, None, None),
         (SOON, Some("yesterday"), None),
     ];
+
     for (header, date, expected) in table {
         let found = retry_after(&headers(header, date));
         assert_eq!(found, expected, "{header:?} at {date:?}");
     }
+
     assert_eq!(retry_after(&HeaderMap::new()), None);
 }
 
@@ -98,6 +101,7 @@ fn status_code_determines_classification() {
         (response(504, None), Classification::Unknown, None),
         (Err("no answer"), Classification::Unknown, None),
     ];
+
     for (result, classification, delay) in table {
         assert_eq!(
             StatusClassifier.classify(&result),
@@ -120,6 +124,7 @@ fn error_predicate_classifies_unsent_request_as_refused() {
             Some(secs(9)),
         ),
     ];
+
     for (result, classification, delay) in table {
         assert_eq!(classifier.classify(&result), classification, "{result:?}");
         assert_eq!(classifier.retry_after(&result), delay, "{result:?}");
@@ -132,9 +137,11 @@ async fn reject_second_call(policies: PipelineBuilder) -> (Rejected, Response<St
     let call = || Box::pin(pipeline.call(std::future::pending::<Result<(), ()>>));
     let mut first = call();
     assert!(poll!(&mut first).is_pending());
+
     let Err(CallError::Rejected(rejected, _)) = call().await else {
         panic!("expected the second call to be rejected or time out");
     };
+
     (rejected.clone(), rejection_response(rejected))
 }
 
@@ -153,10 +160,12 @@ async fn rejection_maps_to_status_and_retry_after() {
         Some("1"),
         "no delay from a bulkhead"
     );
+
     let limit = RateLimiterConfig::per(1, Duration::from_millis(2_500)).burst(1);
     let (_, rate_limited) = reject_second_call(shop().rate_limit(limit)).await;
     assert_eq!(rate_limited.status(), StatusCode::TOO_MANY_REQUESTS);
     assert_eq!(retry_after_header(&rate_limited), Some("3"), "rounded up");
+
     let (rejected, timed_out) = reject_second_call(shop().timeout(secs(1))).await;
     assert_eq!(rejected.outcome(), Outcome::Unknown);
     assert_eq!(timed_out.status(), StatusCode::GATEWAY_TIMEOUT);
@@ -190,6 +199,7 @@ async fn expired_deadline_gives_504_without_retry_after() {
     let Err(CallError::Rejected(rejected, _)) = result else {
         panic!("expected a rejection, got {result:?}");
     };
+
     let response = rejection_response::<()>(rejected);
     assert_eq!(
         (response.status().as_u16(), response.headers().len()),

@@ -104,6 +104,7 @@ impl PolicySpec {
             #[cfg(feature = "chaos")]
             Self::Chaos(chaos) => chaos.validate()?,
         }
+
         Ok(())
     }
 }
@@ -307,6 +308,7 @@ impl PipelineBuilder {
             .iter()
             .map(make_policy)
             .collect::<Result<_, _>>()?;
+
         Ok(Shared {
             name: PipelineName::new(event_bus.pipeline_name()),
             event_bus: Arc::clone(event_bus),
@@ -366,6 +368,7 @@ impl PipelineBuilder {
                 _ => {}
             }
         }
+
         let waits = self.specs.iter().filter_map(PolicySpec::max_wait);
         let attempt = attempt_timeout.map(|limit| waits.fold(limit, Duration::saturating_add));
         let longest_call = timeout.or(attempt).unwrap_or_default();

@@ -84,10 +84,12 @@ impl<P: Borrow<Pipeline>, K, M, Fut, E> CallFuture<P, K, M, Fut, E> {
         let shared = this.policy_guard.load((*this.pipeline).borrow());
         let cx = &mut Context::from_waker(Waker::noop());
         let mut execution = this.execution;
+
         // Use the lowest priority, so that a call that will not wait cannot displace a queued one.
         let priority = execution.as_mut().replace_priority(0);
         let polled = execution.as_mut().poll(shared, cx, false);
         execution.replace_priority(priority);
+
         match polled {
             Poll::Ready(result) => Some(result),
             Poll::Pending => None,

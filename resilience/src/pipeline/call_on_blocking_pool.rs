@@ -112,6 +112,7 @@ impl<K> CallBuilder<'_, K> {
             call: Arc::clone(&blocking),
             operation: Arc::new(operation),
         };
+
         let pipeline = Pipeline { source };
         let mut call = pin!(CallFuture::new(
             pipeline,
@@ -119,6 +120,7 @@ impl<K> CallBuilder<'_, K> {
             self.classifier,
             factory
         ));
+
         let mut result = poll_fn(|cx| {
             let (mut execution, shared) = call.as_mut().execution();
             // Poll without a timer first, because timers panic once the runtime has shut down.
@@ -126,19 +128,23 @@ impl<K> CallBuilder<'_, K> {
                 if let Poll::Ready(result) = execution.as_mut().poll(shared, cx, may_wait) {
                     return Poll::Ready(result);
                 }
+
                 if blocking.is_shut_down.load(Ordering::Relaxed) {
                     return execution.resume(shared, |_| Err(RejectReason::RuntimeShutdown.into()));
                 }
             }
+
             Poll::Pending
         })
         .await;
+
         // After a shutdown, the policies do not know that another hedged attempt is still running.
         if let Err(CallError::Rejected(rejected, _)) = &mut result
             && blocking.has_abandoned_thread.load(Ordering::Relaxed)
         {
             rejected.outcome = Outcome::Unknown;
         }
+
         result
     }
 }
@@ -197,10 +203,12 @@ impl BlockingCall {
         if let Ok(guard) = self.call_permit.try_lock() {
             return Some(guard);
         }
+
         if let Some(permit) = bulkhead.try_acquire_raw() {
             task.permits.lock().bulkhead = Some(permit);
             return None;
         }
+
         Some(self.call_permit.lock().await)
     }
 
@@ -218,6 +226,7 @@ impl BlockingCall {
         };
         let joined = spawn_blocking(move || task.try_start().then(operation)).await;
         abandon.task = None;
+
         match joined.map_err(JoinError::try_into_panic) {
             Ok(Some(result)) => result,
             Err(Ok(payload)) => resume_unwind(payload),
@@ -237,6 +246,7 @@ impl BlockingCall {
         if !task.cancel() {
             self.has_abandoned_thread.store(true, Ordering::Relaxed);
         }
+
         let mut permits = task.permits.lock();
         for policy in &self.shared.policies {
             match policy {
@@ -352,6 +362,7 @@ where
             Some(deadline) => span.in_scope(|| deadline.sync_scope(&*operation)),
             None => span.in_scope(&*operation),
         };
+
         let call = Arc::clone(&self.call);
         BlockingAttempt {
             task: Arc::clone(&task),

@@ -89,6 +89,7 @@ impl<K> CallBuilder<'_, K> {
             let _scope = Deadline::enter_unenforced();
             ready(operation())
         }));
+
         let (mut execution, shared) = call.execution();
         let cx = &mut Context::from_waker(Waker::noop());
         let mut polled = execution.as_mut().poll(shared, cx, false);
@@ -111,6 +112,7 @@ fn block_on_wait(state: &mut CallState, shared: &Shared) -> Result<(), PolicyRej
     let Stage::Waiting(wake_at) = state.stage else {
         unreachable!("a call whose attempts are always ready is pending only while it waits");
     };
+
     let signal = Arc::new(Signal::default());
     let waker = Waker::from(Arc::clone(&signal));
     loop {
@@ -118,6 +120,7 @@ fn block_on_wait(state: &mut CallState, shared: &Shared) -> Result<(), PolicyRej
             acquired?;
             return state.finish_wait(shared, Instant::now());
         }
+
         // The wait is not repeated until tokio's clock reaches its end, because that clock may be
         // paused.
         let deadline = state.wait_deadline(wake_at);

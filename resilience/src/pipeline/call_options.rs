@@ -139,6 +139,7 @@ impl CallOptions {
         let Some(deadline) = crate::Deadline::current_unenforced() else {
             return self;
         };
+
         let mut guard = PolicyGuard::default();
         let mut policies = guard.load(pipeline).policies.iter();
         let configured = policies.find_map(|policy| match policy {

@@ -119,24 +119,29 @@ impl CallState {
         {
             return Err(RejectReason::DeadlineExceeded.into());
         }
+
         // The per-call timeout overrides the pipeline's timeout, if there is one.
         if let Some(timeout) = self.options.timeout
             && depth == 0
         {
             self.permits.deadlines_mut().call = Some(now.deadline_after(timeout));
         }
+
         if shared.needs_queue_delay {
             let queued_at = &mut self.permits.cold_mut().queued_at;
             queued_at.get_or_insert_with(|| now.instant());
         }
+
         for policy in &shared.policies[depth..] {
             let wait = policy.acquire(shared, &mut self.permits, &self.options, &mut now)?;
             self.depth += 1;
+
             if let Some(wake_at) = wait {
                 self.stage = Stage::Waiting(wake_at);
                 return Ok(());
             }
         }
+
         if let Some(retry_state) = &mut self.permits.retry {
             if let (0, Some(retrier)) = (self.attempts, &shared.retrier) {
                 // The first attempt is not a retry, even if a policy rejected it earlier.
@@ -145,6 +150,7 @@ impl CallState {
             }
             retry_state.commit_withdrawal();
         }
+
         self.permits.check_injected_fault()?;
         self.attempts += 1;
         self.stage = Stage::Running;
@@ -178,9 +184,11 @@ impl CallState {
         {
             return TimerAction::TimeOut;
         }
+
         if let Some(schedule) = self.permits.hedge_mut() {
             schedule.advance(fired_at);
         }
+
         match can_hedge && self.try_start_hedge(shared, Instant::now()) {
             true => TimerAction::StartHedge,
             false => TimerAction::KeepWaiting,
@@ -199,19 +207,24 @@ impl CallState {
         let Some(schedule) = self.permits.hedge_mut() else {
             return false;
         };
+
         let mut now = CachedNow::default();
         *retry_after = (*retry_after).max(schedule.pushback_remaining(now.instant()));
+
         if let Some(delay) = *retry_after {
             schedule.push_back(now.deadline_after(delay));
         }
+
         let now = now.instant();
         let starts = can_hedge
             && schedule.has_attempts_left()
             && self.permits.deadline().is_none_or(|at| now < at)
             && self.try_start_hedge(shared, now);
+
         if starts && let Some(schedule) = self.permits.hedge_mut() {
             schedule.advance(now);
         }
+
         starts
     }
 
@@ -223,17 +236,20 @@ impl CallState {
         if pushback.is_some() || Deadline::current().is_some_and(Deadline::is_expired) {
             return false;
         }
+
         if !shared.try_withdraw_hedge() {
             shared
                 .event_bus
                 .emit_and_log("hedge", EventKind::HedgeDenied);
             return false;
         }
+
         self.attempts += 1;
         let attempts = self.attempts;
         shared
             .event_bus
             .emit("hedge", || EventKind::Hedged { attempts });
+
         true
     }
 
@@ -268,9 +284,11 @@ impl CallState {
             attempted: true,
             reached_service: true,
         };
+
         for policy in shared.policies.iter().rev() {
             policy.release(&mut self.permits, &completion);
         }
+
         self.stage = Stage::Finished;
         #[cfg(feature = "metrics")]
         shared.event_bus.record_call(&completion, self.attempts);
@@ -308,10 +326,12 @@ impl CallState {
         let attempted = self.was_attempted();
         let is_injected_fault = attempted && self.stage != Stage::Running;
         self.attempts += u32::from(is_injected_fault);
+
         let reason = &rejection.reason;
         let retry_after = rejection.retry_after;
         let event = || EventKind::from_rejection(*reason, retry_after);
         shared.event_bus.emit(reason.policy(), event);
+
         let classification = match attempted {
             true => reason.classification(),
             // A local rejection carries no information about the health of the service.
@@ -320,6 +340,7 @@ impl CallState {
         let reached_service = attempted && (summary.reached_service || is_injected_fault);
         let classification = classification.for_attempt(reached_service && !summary.is_rolled_back);
         self.any_outcome_unknown |= attempted && classification == Classification::Unknown;
+
         let completion = Completion {
             classification: Some(classification),
             retry_after,
@@ -363,12 +384,15 @@ impl CallState {
                 if completion.reached_service {
                     self.permits.consume_reservation();
                 }
+
                 self.permits.reset_queue_delay();
                 return NextStep::Retry;
             }
+
             policy.release(&mut self.permits, completion);
             self.depth = depth;
         }
+
         self.stage = Stage::Finished;
         NextStep::Finish
     }
@@ -393,6 +417,7 @@ impl CallState {
             remaining: earliest_deadline.map(|at| at.saturating_duration_since(now.instant())),
             ..FailedAttempt::new(1, outcome)
         };
+
         let retry_state = self.permits.retry.as_mut()?;
         let attempts = self.attempts;
         match retry_state.decide_retry(retrier, failed_attempt, &mut now) {
@@ -508,6 +533,7 @@ impl CallState {
             }
             _ => None,
         });
+
         let reason = match self.options.timeout {
             Some(timeout) if !is_attempt_timeout => RejectReason::Timeout(timeout),
             _ => configured.expect("a call can time out only if a timeout is configured"),

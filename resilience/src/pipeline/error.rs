@@ -176,9 +176,11 @@ impl fmt::Display for Rejected {
             pipeline, reason, ..
         } = self;
         write!(f, "call through pipeline {pipeline:?} failed: {reason}")?;
+
         if self.attempts > 0 {
             write!(f, " (attempts: {})", self.attempts)?;
         }
+
         match self.retry_after {
             Some(delay) => write!(f, "; retry after {delay:?}"),
             None => Ok(()),
@@ -299,11 +301,13 @@ impl<E> CallError<E> {
             Self::Inner(error, _) => return Self::Rejected(rejected, Some(error)),
             Self::Rejected(previous, last_error) => (previous, last_error),
         };
+
         // Taking the source keeps the chain short, however many retries are rejected.
         rejected.source = previous.source.take();
         if previous.reason.classification().is_failure() {
             rejected.source = Some(Arc::new(previous.into()));
         }
+
         Self::Rejected(rejected, last_error)
     }
 }

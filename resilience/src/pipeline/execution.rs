@@ -139,6 +139,7 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
         {
             return Poll::Ready(Err(error));
         }
+
         let cx = &mut Context::from_waker(Waker::noop());
         Poll::Ready(ready!(this.poll_slow(shared, cx, false, None)).result)
     }
@@ -170,12 +171,14 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
                     is_rolled_back: false,
                     can_retry: this.attempt_factory.can_retry(),
                 };
+
                 // Unlike `handle_rejection`, this builds the error where the caller reads it.
                 // Moving it there would take a quarter of the time of a rejection.
                 if this.state.on_rejection(shared, rejection, summary) == NextStep::Finish {
                     let rejected = this.state.build_rejected(shared, rejection);
                     return Poll::Ready(Err(CallError::Rejected(rejected, None)));
                 }
+
                 **this.last_error = Some(this.state.build_rejected(shared, rejection).into());
             } else if self.state.stage == Stage::Running {
                 let mut this = self.as_mut().project();
@@ -193,6 +196,7 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
                 }
             }
         }
+
         let finished = ready!(self.project().poll_slow(shared, cx, may_wait, polled));
         Poll::Ready(finished.result)
     }
@@ -231,6 +235,7 @@ where
                     },
                 },
             };
+
             if let Some(result) = ready!(self.poll_completion(shared, polled, cx, may_wait)) {
                 return Poll::Ready(SlowPathResult::new(result));
             }
@@ -265,6 +270,7 @@ where
         let deadline = self.state.enter_deadline();
         let attempt = self.make_attempt(shared);
         self.attempts.as_mut().start(attempt);
+
         let polled = self.poll_attempts(cx);
         drop(deadline);
         self.classify_result(polled)
@@ -291,16 +297,20 @@ where
                 if !attempt.classification.is_transient() {
                     return Poll::Ready(self.handle_result(shared, attempt));
                 }
+
                 let can_hedge = self.attempt_factory.can_hedge();
                 let retry_after = &mut attempt.retry_after;
                 let starts_hedge = self
                     .state
                     .hedge_after_failure(shared, retry_after, can_hedge);
+
                 if !starts_hedge && !self.attempts.is_running() {
                     return Poll::Ready(self.handle_result(shared, attempt));
                 }
+
                 self.state
                     .on_hedged_attempt_failed(attempt.classification, attempt.reached_service);
+
                 // The result may hold a resource that the next attempt needs.
                 drop(attempt);
                 if starts_hedge {
@@ -310,6 +320,7 @@ where
                 let Some(fires_at) = self.state.next_timer().filter(|_| may_wait) else {
                     return Poll::Pending;
                 };
+
                 ready!(poll_timer(self.timer.as_mut(), fires_at, cx));
                 match self
                     .state
@@ -323,6 +334,7 @@ where
                     TimerAction::KeepWaiting => {}
                 }
             }
+
             polled = self.poll_and_classify(cx);
         }
     }
@@ -371,6 +383,7 @@ where
         if let Poll::Ready(acquired) = self.state.poll_queue(cx) {
             return Poll::Ready(acquired);
         }
+
         let deadline = self.state.wait_deadline(wake_at);
         ready!(poll_timer(self.timer.as_mut(), deadline, cx));
         Poll::Ready(self.state.finish_wait(shared, wake_at))
@@ -385,18 +398,21 @@ where
     ) -> Option<Result<T, CallError<E>>> {
         let reached_service = attempt_result.reached_service | self.cancel_attempts();
         let classification = attempt_result.classification.for_attempt(reached_service);
+
         let can_retry = self.attempt_factory.can_retry();
         let summary = AttemptSummary {
             reached_service,
             is_rolled_back: false,
             can_retry,
         };
+
         let next = self.state.on_attempt_result(
             shared,
             classification,
             attempt_result.retry_after,
             summary,
         );
+
         let result = match attempt_result.result {
             Ok(value) => Ok(value),
             Err(error) => {
@@ -404,6 +420,7 @@ where
                 Err(CallError::Inner(error, outcome))
             }
         };
+
         match next {
             NextStep::Finish => Some(result),
             NextStep::Retry => {
@@ -433,6 +450,7 @@ where
             Some(previous) => CallError::rejected_retry(rejected, previous),
             None => CallError::Rejected(rejected, None),
         };
+
         match next {
             NextStep::Finish => Some(error),
             NextStep::Retry => {
@@ -466,6 +484,7 @@ fn poll_timer(
         Some(timer) if timer.deadline() != wake_at => timer.reset(wake_at),
         Some(_) => {}
     }
+
     let timer = timer.as_pin_mut().expect("the timer was initialized above");
     timer.poll(cx)
 }

@@ -67,11 +67,13 @@ impl<Fut> HedgedAttempts<Fut> {
             reached_service = reclaim(attempt);
             primary.set(None);
         }
+
         if let Some(mut hedges) = this.hedges.take() {
             for attempt in &mut hedges.0 {
                 reached_service |= reclaim(attempt.as_mut());
             }
         }
+
         reached_service
     }
 
@@ -103,6 +105,7 @@ impl<Fut: Future> HedgedAttempts<Fut> {
             primary.set(None);
             return Poll::Ready((output, reached_service));
         }
+
         match this.hedges {
             None => Poll::Pending,
             Some(Hedges(hedges)) => poll_hedges(hedges, cx, reclaim),

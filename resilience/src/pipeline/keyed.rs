@@ -111,6 +111,7 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
                 &format!("must be 1 to `u32::MAX - 1` keys, but is {capacity}"),
             ));
         }
+
         builder.clone().build()?;
         let table = Table {
             entries: LruMap::new(),
@@ -118,6 +119,7 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
             evicted: 0,
             rejected: 0,
         };
+
         let event_bus = Arc::new(EventBus::new(builder.name()));
         let rejecting = Pipeline::from(Shared {
             name: PipelineName::new(builder.name()),
@@ -129,6 +131,7 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
             needs_start_time: false,
             retrier: None,
         });
+
         Ok(Self {
             event_bus,
             rejecting,
@@ -154,23 +157,29 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
             if let Some(pipeline) = table.find(key) {
                 return pipeline;
             }
+
             table.created += 1;
             table.created - 1
         };
+
         let key = key.to_owned();
         let pipeline = self.build_pipeline(seed_offset);
         let mut table = lock_with_backoff(&self.table);
+
         // Another thread may have inserted the key while the lock was released.
         if let Some(pipeline) = table.find(key.borrow()) {
             return pipeline;
         }
+
         let is_full = table.entries.len() >= self.capacity;
         let evicted = is_full.then(|| table.evict()).flatten();
         if is_full && evicted.is_none() {
             table.rejected += 1;
             return self.rejecting.clone();
         }
+
         table.entries.insert(key, pipeline.clone());
+
         // Dropping a key runs user code, so release the lock first.
         drop(table);
         drop(evicted);
@@ -243,6 +252,7 @@ fn eviction_cost(pipeline: &Pipeline) -> EvictionCost {
     if pipeline.is_shared() {
         return EvictionCost::ActiveState;
     }
+
     let mut now = CachedNow::default();
     let mut guard = PolicyGuard::default();
     let policies = &guard.load(pipeline).policies;

@@ -166,6 +166,7 @@ pub(super) fn lints(specs: &[PolicySpec]) -> Vec<Lint> {
         attempt_timeout: None,
         retry: None,
     };
+
     for spec in specs {
         match spec {
             PolicySpec::Timeout(limit) => context.timeout = Some(*limit),
@@ -174,10 +175,12 @@ pub(super) fn lints(specs: &[PolicySpec]) -> Vec<Lint> {
             _ => {}
         }
     }
+
     let mut warnings = Vec::new();
     for (index, spec) in specs.iter().enumerate() {
         context.lint_policy(spec, context.is_outside_retry(index), &mut warnings);
     }
+
     warnings
 }
 
@@ -211,6 +214,7 @@ impl LintContext<'_> {
                         timeout,
                     })
                 }));
+
                 warnings.extend(self.lint_min_calls(breaker));
             }
             PolicySpec::Hedge(hedge) => {
@@ -222,10 +226,12 @@ impl LintContext<'_> {
                         timeout,
                     }
                 }));
+
                 warnings.extend(lint_hedge_budget(hedge));
             }
             _ => {}
         }
+
         if let (Some(max_wait), Some(timeout)) = (spec.max_wait(), self.timeout)
             && max_wait >= timeout
         {
@@ -243,6 +249,7 @@ impl LintContext<'_> {
         let timeout = self.timeout?;
         let max_attempts = retry.attempt_limit();
         let total_backoff = self.total_backoff();
+
         let longest = retry.max_delays().max().unwrap_or_default();
         if longest >= timeout {
             let max_backoff = longest;
@@ -251,12 +258,14 @@ impl LintContext<'_> {
                 timeout,
             });
         }
+
         let Some(attempt_timeout) = self.attempt_timeout else {
             return Some(Lint::MissingAttemptTimeout {
                 max_attempts,
                 timeout,
             });
         };
+
         let worst_case = attempt_timeout
             .saturating_mul(max_attempts)
             .saturating_add(total_backoff);
@@ -274,6 +283,7 @@ impl LintContext<'_> {
             self.specs.iter().enumerate().filter_map(|(index, spec)| {
                 Some((self.max_hung_calls(index, window)?, spec.name()))
             });
+
         let (max_calls, policy) = limits.min()?;
         let max_calls = u32::try_from(max_calls).ok()?;
         (max_calls < min_calls).then_some(Lint::MinCallsUnreachable {

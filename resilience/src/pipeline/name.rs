@@ -27,6 +27,7 @@ impl PipelineName {
             Some(prefix) => prefix.copy_from_slice(name.as_bytes()),
             None => return Self(Repr::Shared(Arc::clone(name))),
         }
+
         Self(Repr::Inline(bytes))
     }
 }

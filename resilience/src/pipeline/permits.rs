@@ -126,9 +126,11 @@ impl Permits {
         {
             return Ok(ready_at);
         }
+
         if let Some(reservation) = self.rate_limit.take() {
             limiter.refund(reservation);
         }
+
         Err(RateLimited::Exhausted { retry_after: delay }.into())
     }
 
@@ -164,6 +166,7 @@ impl Permits {
         else {
             return Poll::Pending;
         };
+
         let acquired = ready!(waiter.poll_acquire(cx));
         self.take_bulkhead_waiter();
         self.bulkhead = Some(acquired?);
@@ -267,12 +270,14 @@ impl RetryState {
             previous_delay: self.previous_delay,
             ..failed_attempt
         };
+
         let (decision, withdrawn_at) = retrier.decide(failed_attempt, now);
         if let Decision::Retry { delay } = decision {
             self.attempt_number += 1;
             self.previous_delay = Some(delay);
             self.withdrawn_at = Some(withdrawn_at);
         }
+
         decision
     }
 

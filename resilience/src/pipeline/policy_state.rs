@@ -222,6 +222,7 @@ impl Policy {
             }
             _ => return self.acquire_cold(shared, permits, options, now),
         }
+
         Ok(None)
     }
 
@@ -275,6 +276,7 @@ impl Policy {
             | Self::RateLimit(_)
             | Self::Bulkhead(_) => {}
         }
+
         Ok(None)
     }
 
@@ -382,6 +384,7 @@ impl Policy {
             Self::Throttle(throttler) => throttler.has_failures(now),
             Self::Adaptive(limiter) => limiter.has_limit_changed(),
         };
+
         if has_statistics {
             EvictionCost::Statistics
         } else {

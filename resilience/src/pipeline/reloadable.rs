@@ -75,6 +75,7 @@ impl Pipeline {
             current: ArcSwap::from_pointee(shared),
             specs: Mutex::new(builder.specs),
         };
+
         let source = PolicySource::Reloadable(Arc::new(reloadable));
         Ok(Self { source })
     }
@@ -96,6 +97,7 @@ impl Pipeline {
         let PolicySource::Reloadable(reloadable) = &self.source else {
             panic!("only pipelines created by `new_reloadable` can be reconfigured");
         };
+
         let mut specs = reloadable.specs.lock();
         let previous = reloadable.current.load_full();
         let event_bus = &reloadable.event_bus;
@@ -108,6 +110,7 @@ impl Pipeline {
                 None => Policy::new(spec, seed, event_bus),
             }
         };
+
         let shared = builder.build_shared(event_bus, make_policy)?;
         reloadable.current.store(Arc::new(shared));
         *specs = builder.specs.clone();

@@ -82,10 +82,12 @@ impl Pipeline {
             throttle_rejection_ratio: None,
             hedge_delay: None,
         };
+
         let mut now = CachedNow::default();
         for policy in &shared.policies {
             snapshot.record_policy(policy, &mut now);
         }
+
         snapshot
     }
 

@@ -17,10 +17,12 @@ pub(super) fn validate_composition(
     for index in 0..specs.len() {
         errors.extend(validate_position(specs, index, idempotency));
     }
+
     let attempt_timeout = specs.iter().find_map(|spec| match spec {
         PolicySpec::AttemptTimeout(limit) => Some(*limit),
         _ => None,
     });
+
     if let (Some(&PolicySpec::Timeout(timeout)), Some(attempt_timeout)) =
         (specs.first(), attempt_timeout)
         && attempt_timeout >= timeout
@@ -30,6 +32,7 @@ pub(super) fn validate_composition(
             &format!("{attempt_timeout:?} must be shorter than `timeout` ({timeout:?})"),
         ));
     }
+
     errors
 }
 
@@ -46,9 +49,11 @@ fn validate_position(
     let after = &specs[index + 1..];
     let refuse = |reason: &str| Some(ConfigError::new(policy, reason));
     let is_retry = |other: &PolicySpec| matches!(other, PolicySpec::Retry(_));
+
     if before.iter().any(|other| other.name() == policy) {
         return refuse("the pipeline has this policy twice; remove one");
     }
+
     match spec {
         PolicySpec::Timeout(Duration::ZERO) | PolicySpec::AttemptTimeout(Duration::ZERO) => {
             refuse("must be greater than zero")
@@ -117,6 +122,7 @@ fn validate_hedge(
             &format!("must be the innermost policy, but was added before `{inner}`"),
         ));
     }
+
     if idempotency == Idempotency::Unspecified {
         return Some(ConfigError::new(
             "idempotent",
@@ -124,6 +130,7 @@ fn validate_hedge(
              mark individual calls as idempotent",
         ));
     }
+
     let has_retry = before
         .iter()
         .any(|other| matches!(other, PolicySpec::Retry(_)));

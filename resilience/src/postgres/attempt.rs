@@ -93,10 +93,12 @@ where
                             phase_after(error).unwrap_or(Phase::Unusable(Classification::Unknown))
                         }
                     });
+
                     return committed.map(|()| value).map_err(E::from);
                 }
             },
         };
+
         // The rollback shows whether the connection is lost, whatever the body did with the error.
         let is_connected = transaction.rollback().await.is_ok();
         progress.set(match phase {
@@ -105,6 +107,7 @@ where
             Some(phase) => phase,
             None => Phase::Ended(Classification::Ignored),
         });
+
         Err(error)
     })
 }
@@ -114,6 +117,7 @@ where
 fn phase_after(error: &(dyn Error + 'static)) -> Option<Phase> {
     let code = find_sqlstate(error)?;
     let classification = sqlstate::classify(code);
+
     // After a failover, only a new connection reaches the new primary.
     let is_unusable = code == sqlstate::READ_ONLY || classification == Classification::Unknown;
     Some(match is_unusable {

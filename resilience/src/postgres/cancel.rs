@@ -54,20 +54,24 @@ impl Canceler {
             let Some(Ok(probe)) = probe else {
                 return; // The connection is closed.
             };
+
             let mut probe = pin!(probe);
             if timeout(PROBE_TIMEOUT, probe.next()).await.is_ok() {
                 return;
             }
+
             let cancel = async {
                 cancel.await?;
                 probe.next().await;
                 Ok::<_, Error>(())
             };
+
             let error: Box<dyn std::error::Error> = match timeout(CANCEL_TIMEOUT, cancel).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error.into(),
                 Err(elapsed) => elapsed.into(),
             };
+
             tracing::warn!(
                 ?error,
                 "failed to cancel the statement of an abandoned PostgreSQL transaction; if the \

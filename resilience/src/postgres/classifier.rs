@@ -34,6 +34,7 @@ pub fn classify<T, E: AsError<M>, M>(result: &Result<T, E>) -> Classification {
         Ok(_) => return Classification::Success,
         Err(error) => error.as_error(),
     };
+
     match find_sqlstate(error) {
         Some(code) => sqlstate::classify(code),
         None => chain(error)
@@ -52,14 +53,17 @@ fn classify_client_error(error: &(dyn Error + 'static)) -> Option<Classification
     if let Some(classification) = classify_tokio_postgres(error) {
         return Some(classification);
     }
+
     #[cfg(feature = "deadpool-postgres")]
     if is_pool_failure(error) {
         return Some(Classification::Refused);
     }
+
     #[cfg(feature = "sqlx")]
     if let Some(classification) = classify_sqlx(error) {
         return Some(classification);
     }
+
     // It may be the application's own error, from after the statement.
     error.is::<io::Error>().then_some(Classification::Unknown)
 }
@@ -90,10 +94,12 @@ fn classify_tokio_postgres(error: &(dyn Error + 'static)) -> Option<Classificati
 #[cfg(feature = "deadpool-postgres")]
 fn is_pool_failure(error: &(dyn Error + 'static)) -> bool {
     use deadpool_postgres::{PoolError, TimeoutType};
+
     if let Some(error) = error.downcast_ref::<PoolError>() {
         // `?` also converts the error of a statement to `Backend`.
         return !matches!(error, PoolError::Backend(_));
     }
+
     let message = error.to_string();
     [TimeoutType::Wait, TimeoutType::Create, TimeoutType::Recycle]
         .into_iter()
@@ -103,8 +109,10 @@ fn is_pool_failure(error: &(dyn Error + 'static)) -> bool {
 #[cfg(feature = "sqlx")]
 fn classify_sqlx(error: &(dyn Error + 'static)) -> Option<Classification> {
     use sqlx::Error::{PoolClosed, PoolTimedOut, Protocol, Tls};
+
     let message = error.to_string();
     let driver_error = error.downcast_ref::<sqlx::Error>();
+
     if message.starts_with("error communicating with database: ") {
         return Some(match io_source(error)?.kind() {
             // `NotFound` is the error for a Unix socket that does not exist.
@@ -112,11 +120,14 @@ fn classify_sqlx(error: &(dyn Error + 'static)) -> Option<Classification> {
             _ => Classification::Unknown,
         });
     }
+
     if message.starts_with(&Protocol(String::new()).to_string()) {
         return Some(Classification::Unknown);
     }
+
     if matches!(driver_error, Some(PoolClosed | Tls(_))) || message == PoolTimedOut.to_string() {
         return Some(Classification::Refused);
     }
+
     driver_error.map(|_| Classification::Ignored)
 }

@@ -78,14 +78,17 @@ impl TransactionBuilder<'_> {
                         progress,
                         canceler,
                     };
+
                     let client = guard.object.insert(pool.get().await?);
                     let begin = client.build_transaction().isolation_level(level);
                     let mut transaction = begin.start().await?;
                     guard.has_begun = true;
+
                     let result = transaction_body::call(body, &mut transaction).await;
                     finish::<Error, _, _, _>(transaction, result, progress).await
                 })
             });
+
             call.await
         }
     }
@@ -109,6 +112,7 @@ impl Drop for ObjectGuard<'_> {
         let Some(object) = self.object.take_if(|_| !matches!(phase, Phase::Ended(_))) else {
             return;
         };
+
         let client = Object::take(object);
         // Canceling a `COMMIT` that waits for a synchronous standby would commit it unreplicated.
         if self.has_begun

@@ -56,11 +56,13 @@ pub(super) fn find_sqlstate<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a 
         if let Some(error) = error.downcast_ref::<tokio_postgres::error::DbError>() {
             return Some(error.code().code());
         }
+
         #[cfg(feature = "sqlx")]
         if let Some(error) = error.downcast_ref::<Box<dyn sqlx::error::DatabaseError>>() {
             let error = error.try_downcast_ref::<sqlx::postgres::PgDatabaseError>()?;
             return Some(error.code());
         }
+
         None
     })
 }

@@ -65,6 +65,7 @@ impl TransactionBuilder<'_> {
             IsolationLevel::RepeatableRead => "BEGIN ISOLATION LEVEL REPEATABLE READ",
             IsolationLevel::Serializable => "BEGIN ISOLATION LEVEL SERIALIZABLE",
         };
+
         async move {
             let progress = &Progress::default();
             let call = self.run(progress, true, move || {
@@ -74,6 +75,7 @@ impl TransactionBuilder<'_> {
                         connection: pool.acquire().await?,
                         progress,
                     };
+
                     let mut transaction = guard.connection.begin_with(begin).await?;
                     let result = transaction_body::call(body, &mut *transaction).await;
                     let result = finish(transaction, result, progress).await;
@@ -82,9 +84,11 @@ impl TransactionBuilder<'_> {
                         progress.set(Phase::Unusable(Classification::Ignored));
                         return result.and(Err(Error::InvalidArgument(LEAKED.to_owned()).into()));
                     }
+
                     result
                 })
             });
+
             call.await
         }
     }

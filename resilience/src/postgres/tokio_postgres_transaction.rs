@@ -81,6 +81,7 @@ impl TransactionBuilder<'_> {
                     finish(transaction, result, progress).await
                 })
             });
+
             call.await
         }
     }

@@ -72,6 +72,7 @@ impl TransactionBuilder<'_> {
             is_pooled,
             is_running: false,
         };
+
         let classifier = |_: &Result<T, E>| progress.classification();
         Box::pin(CallFuture::new(
             self.pipeline,

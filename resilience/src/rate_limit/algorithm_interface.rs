@@ -35,6 +35,7 @@ impl Rate {
     /// Precomputes the integer parameters of the rate limit in `config`, which must be valid.
     pub(super) fn new(config: &RateLimiterConfig) -> Self {
         debug_assert!(config.validate().is_ok(), "{config:?} must be valid");
+
         let permits = u128::from(config.permits);
         let period = config.period.as_nanos();
         let capacity = config.capacity();
@@ -83,6 +84,7 @@ impl Rate {
         if cost == 0 {
             return Some(Ok(Reservation::ZERO_COST));
         }
+
         let capacity = self.capacity;
         (cost > capacity).then_some(Err(RateLimited::InsufficientCapacity {
             cost,

@@ -163,18 +163,21 @@ impl RateLimiterConfig {
             algorithm,
             ..
         } = self;
+
         if permits == 0 {
             return Err(ConfigError::new(
                 "rate_limit.permits",
                 &format!("must allow at least 1 permit per {period:?}"),
             ));
         }
+
         if period.is_zero() {
             return Err(ConfigError::new(
                 "rate_limit.period",
                 "must be greater than zero",
             ));
         }
+
         match (algorithm, burst) {
             (Algorithm::SlidingWindow, Some(burst)) => Err(ConfigError::new(
                 "rate_limit.burst",
@@ -203,10 +206,12 @@ impl RateLimiterConfig {
                 ));
             }
         };
+
         if self.algorithm == Algorithm::SlidingWindow {
             let calls = self.max_log_entries().saturating_mul(u64::from(keys));
             validate_log_size(calls, MAX_KEYED_LOG_ENTRIES)?;
         }
+
         Ok(())
     }
 
@@ -229,6 +234,7 @@ fn validate_log_size(calls: u64, limit: u64) -> Result<(), ConfigError> {
             ),
         ));
     }
+
     Ok(())
 }
 
@@ -254,6 +260,7 @@ mod tests {
                 .sliding_window()
                 .max_wait(HOUR),
         ];
+
         for config in valid {
             assert_eq!(config.validate(), Ok(()), "{config:?}");
         }
@@ -316,11 +323,13 @@ mod tests {
             window(40_000).max_wait(HOUR * 2).validate(),
             too_large(120_000)
         );
+
         let longer = HOUR + Duration::from_nanos(1);
         assert_eq!(
             window(40_000).max_wait(longer).validate(),
             too_large(120_000)
         );
+
         let unbounded = RateLimiterConfig::per(u32::MAX, Duration::from_nanos(1))
             .sliding_window()
             .max_wait(Duration::MAX);
@@ -336,6 +345,7 @@ mod tests {
                 "rate_limit.capacity"
             );
         }
+
         assert_eq!(config.validate_keyed(1), Ok(()));
         assert_eq!(config.validate_keyed(u32::MAX as usize - 1), Ok(()));
 

@@ -225,6 +225,7 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         if reservation.cost == 0 {
             return;
         }
+
         with_key_map!(&mut self.keys, keys => {
             if let Some(slot) = keys.find(key)
                 && keys.value(slot).generation == reservation.generation
@@ -321,6 +322,7 @@ fn remove_one<K: Hash + Eq, M: Meter>(
         false => (keys.oldest_unused(is_in_use)?, false),
     };
     keys.remove(slot);
+
     Some(was_in_use)
 }
 

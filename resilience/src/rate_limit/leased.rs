@@ -79,20 +79,24 @@ impl LeasedRateLimiter {
     ) -> Result<(), RateLimited> {
         let limit = self.0.max_cost;
         let retry_after = self.0.retry_after;
+
         if cost > limit {
             return Err(RateLimited::InsufficientCapacity { cost, limit });
         }
+
         let mut lease = self.lease(now);
         if cost > lease.available {
             lease.rejected = lease.rejected.saturating_add(cost.into());
             return Err(RateLimited::Exhausted { retry_after });
         }
+
         lease.available -= cost;
         lease.admitted = lease.admitted.saturating_add(cost.into());
         *slot = Some(Reservation {
             cost,
             ..Reservation::ZERO_COST
         });
+
         Ok(())
     }
 
@@ -112,6 +116,7 @@ impl LeasedRateLimiter {
         if now >= lease.expires_at {
             lease.available = 0;
         }
+
         lease
     }
 }
@@ -159,6 +164,7 @@ impl LeasedRateLimiterExt for LeasedRateLimiter {
         let mut lease = self.lease(&mut CachedNow::default());
         let withdrawn = lease.available.saturating_sub(keep);
         lease.available -= withdrawn;
+
         LeaseUsage {
             admitted: std::mem::take(&mut lease.admitted),
             rejected: std::mem::take(&mut lease.rejected),

@@ -172,6 +172,7 @@ impl RateLimiter {
             sleep(delay).await;
             guard.disarm();
         }
+
         Ok(())
     }
 

@@ -77,6 +77,7 @@ impl SlidingWindow {
             excess = excess.saturating_sub(u64::from(entry.cost));
             start_at = start_at.max(entry.start_at + rate.period);
         }
+
         start_at
     }
 }
@@ -90,16 +91,19 @@ impl Meter for SlidingWindow {
     ) -> Result<Reservation, RateLimited> {
         let now = now.as_nanos();
         self.evict_expired(rate, now);
+
         let start_at = self.earliest_start(rate, cost, now);
         let wait = start_at - now;
         if wait > rate.max_wait_nanos {
             let retry_after = saturating_duration(wait);
             return Err(RateLimited::Exhausted { retry_after });
         }
+
         match self.log.back_mut() {
             Some(last) if last.start_at == start_at => last.cost += cost,
             _ => self.log.push_back(Entry { start_at, cost }),
         }
+
         self.used += u64::from(cost);
         Ok(Reservation {
             cost,
@@ -116,10 +120,12 @@ impl Meter for SlidingWindow {
         else {
             return; // The entry has already expired.
         };
+
         let entry = &mut self.log[index];
         let cost = reservation.cost.min(entry.cost);
         entry.cost -= cost;
         self.used -= u64::from(cost);
+
         if entry.cost == 0 {
             self.log.remove(index);
         }
@@ -137,6 +143,7 @@ impl Meter for SlidingWindow {
         if self.log.back().is_some_and(|last| last.start_at > now) {
             return 0; // Waiting calls have precedence.
         }
+
         let in_window = self
             .log
             .iter()

@@ -66,6 +66,7 @@ impl RateLimiterCore {
         let new = Rate::new(config);
         let now = self.last_now;
         self.rate = new;
+
         match (&self.state, config.algorithm) {
             (State::Window(_), Algorithm::SlidingWindow) => return Ok(()),
             (State::Bucket(_), Algorithm::TokenBucket) if old.has_same_bucket(&new) => {
@@ -73,6 +74,7 @@ impl RateLimiterCore {
             }
             _ => {}
         }
+
         let usage = match &self.state {
             State::Bucket(bucket) => bucket.usage(&old, now),
             State::Window(window) => window.usage(&old, now),
@@ -82,6 +84,7 @@ impl RateLimiterCore {
             Algorithm::SlidingWindow => State::Window(SlidingWindow::from_usage(usage, &new, now)),
         };
         self.generation = self.generation.wrapping_add(1);
+
         Ok(())
     }
 
@@ -126,6 +129,7 @@ impl RateLimiterCore {
         if reservation.cost == 0 || reservation.generation != self.generation {
             return;
         }
+
         match &mut self.state {
             State::Bucket(bucket) => bucket.refund(&self.rate, &reservation),
             State::Window(window) => window.refund(&self.rate, &reservation),

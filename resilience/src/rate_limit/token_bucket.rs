@@ -38,11 +38,13 @@ impl Meter for TokenBucket {
                 generation: 0,
             });
         }
+
         let wait_ticks = full_at - burst_limit;
         let delay = rate.ticks_to_duration(wait_ticks);
         if wait_ticks > rate.max_wait_ticks {
             return Err(RateLimited::Exhausted { retry_after: delay });
         }
+
         self.full_at = full_at;
         Ok(Reservation {
             cost,
@@ -147,6 +149,7 @@ impl Meter for RefundableBucket {
         } else if reserved.end > pending_refund.end {
             *pending_refund = reserved; // Keep the later range, which may yet reach `full_at`.
         }
+
         if pending_refund.end == *full_at {
             *full_at = pending_refund.start;
             *pending_refund = 0..0;

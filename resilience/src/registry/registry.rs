@@ -87,6 +87,7 @@ impl Registry {
         if entries.contains_key(&name) {
             return Err(RegistryError::AlreadyExists(name));
         }
+
         let pipeline = Pipeline::new_reloadable(builder)
             .map_err(|error| RegistryError::Pipeline(Arc::clone(&name), error))?;
         let entry = Entry {
@@ -96,6 +97,7 @@ impl Registry {
         };
         entries.insert(name, entry);
         drop(entries);
+
         pipeline.log_lints();
         Ok(pipeline)
     }
@@ -122,11 +124,13 @@ impl Registry {
         if let Some(file) = entry.file() {
             return Err(RegistryError::ManagedByFile { name, file });
         }
+
         let pipeline = entry.pipeline.clone();
         let result = pipeline.reconfigure(&builder);
         drop(entries);
         result.map_err(|error| RegistryError::Pipeline(name, error))?;
         pipeline.log_lints();
+
         Ok(())
     }
 

@@ -29,12 +29,14 @@ impl<'a> MakeAttempt<Response, Error> for AttemptFactory<'a, '_> {
     fn make_attempt(&mut self, _: u32, may_retry: impl FnOnce() -> bool) -> Self::Future {
         let request = self.request.take();
         let request = request.expect("a request is stored whenever `can_retry` is true");
+
         // Also copied before the last attempt, so that the retry policy reports why it gives up.
         self.request = request.try_clone();
         let pipeline = self.pipeline_name;
         if self.request.is_none() && may_retry() {
             tracing::debug!(pipeline, "request with a streaming body is sent only once");
         }
+
         let next = self.next.clone();
         let shared_extensions = self.extensions;
         let deadline = Deadline::current();
@@ -43,6 +45,7 @@ impl<'a> MakeAttempt<Response, Error> for AttemptFactory<'a, '_> {
             let mut extensions = shared_extensions.lock().clone();
             let result = next.run(request, &mut extensions).await;
             **shared_extensions.lock() = extensions;
+
             match deadline {
                 Some(deadline) => Ok(with_deadline(result?, deadline, pipeline)),
                 None => result,

@@ -24,6 +24,7 @@ pub(super) fn with_deadline(response: Response, deadline: Deadline, pipeline: &s
     // extension from which the reverse conversion reads it.
     let mut builder = ::http::Response::builder().url(response.url().clone());
     let url_extension = builder.extensions_mut().map(std::mem::take);
+
     let mut response = ::http::Response::from(response).map(|inner| {
         Body::wrap(DeadlineBody {
             inner,
@@ -31,6 +32,7 @@ pub(super) fn with_deadline(response: Response, deadline: Deadline, pipeline: &s
             pipeline: pipeline.into(),
         })
     });
+
     let extensions = response.extensions_mut();
     extensions.extend(url_extension.unwrap_or_default());
     response.into()
@@ -58,10 +60,12 @@ impl http_body::Body for DeadlineBody {
         if this.inner.is_end_stream() || this.timer.poll(cx).is_pending() {
             return this.inner.poll_frame(cx).map_err(Into::into);
         }
+
         let message = format!(
             "call through pipeline {:?} timed out while reading the response body",
             this.pipeline
         );
+
         // `reqwest::Error::is_timeout` recognizes this error kind.
         let error = io::Error::new(io::ErrorKind::TimedOut, message);
         Poll::Ready(Some(Err(error.into())))

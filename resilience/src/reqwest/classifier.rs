@@ -38,6 +38,7 @@ impl Classify<Response, Error> for ResponseClassifier<'_> {
     fn classify(&self, result: &Result<Response>) -> Classification {
         let response = result.as_ref().ok();
         *self.last_failure.lock() = response.and_then(|ok| ok.error_for_status_ref().err());
+
         let custom = self.custom.and_then(|custom| custom(result));
         custom.unwrap_or_else(|| match result {
             Ok(response) => match classify_status(response.status(), response.headers()) {

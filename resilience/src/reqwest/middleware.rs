@@ -138,11 +138,13 @@ impl Middleware for PipelineMiddleware {
             .or_idempotent(is_idempotent(request.method(), request.headers()))
             .enforce_deadline(pipeline);
         let extensions = Mutex::new(extensions);
+
         let last_failure = Mutex::new(None);
         let classifier = ResponseClassifier {
             custom: self.custom_classifier.as_deref(),
             last_failure: &last_failure,
         };
+
         let attempts = AttemptFactory {
             request: Some(request),
             extensions: &extensions,
@@ -150,6 +152,7 @@ impl Middleware for PipelineMiddleware {
             next,
             pipeline_name: pipeline.name(),
         };
+
         let result = CallFuture::new(pipeline, options, classifier, attempts).await;
         result.map_err(|error| match error {
             CallError::Inner(error, _) => error,

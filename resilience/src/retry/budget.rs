@@ -221,6 +221,7 @@ impl RetryBudget {
         let mut now = Duration::ZERO;
         let mut attempts = 1;
         self.deposit(now);
+
         for delay in delays {
             if !self.try_withdraw(now) {
                 break;
@@ -228,6 +229,7 @@ impl RetryBudget {
             now = now.saturating_add(delay);
             attempts = attempts + 1;
         }
+
         attempts
     }
 
@@ -260,10 +262,12 @@ impl RetryBudget {
         if self.available(now) == 0 {
             return false;
         }
+
         let bucket = &mut self.buckets[slot(self.current_index)];
         let Some(retries) = bucket.retries.checked_add(1) else {
             return false;
         };
+
         bucket.retries = retries;
         self.retries += 1;
         self.assert_sums();
@@ -279,6 +283,7 @@ impl RetryBudget {
         if self.current_index - first >= BUCKETS as u64 {
             return;
         }
+
         // A withdrawal with a stale timestamp was recorded in a later bucket, so search forward.
         for index in first..=self.current_index {
             let bucket = &mut self.buckets[slot(index)];
@@ -288,6 +293,7 @@ impl RetryBudget {
                 break;
             }
         }
+
         self.assert_sums();
     }
 
@@ -296,6 +302,7 @@ impl RetryBudget {
     #[must_use]
     pub fn available(&mut self, now: Duration) -> u64 {
         self.advance(now);
+
         // The conversion of `calls` is exact, because it is at most BUCKETS × u32::MAX. The cast
         // of the result converts NaN to 0.
         let by_ratio = ratio::floor_of(self.config.ratio.clamp(0.0, 1.0), self.calls as f64) as u64;
@@ -305,6 +312,7 @@ impl RetryBudget {
         };
         let in_window = by_ratio.max(reserve).saturating_sub(self.retries);
         let in_second = (self.config.minimum()).saturating_sub(self.retries_in_last_second());
+
         // Every retry counts against all allowances, so they are not additive.
         in_window.max(in_second)
     }
@@ -328,6 +336,7 @@ impl RetryBudget {
             self.retries -= u64::from(bucket.retries);
             *bucket = Bucket::EMPTY;
         }
+
         self.current_index = current_index;
     }
 
@@ -414,9 +423,11 @@ mod tests {
     fn reserve_returns_only_after_retries_have_left_the_window() {
         let mut budget = RetryBudget::new(RetryBudgetConfig::default()).with_reserve_for(10);
         assert_eq!(drain(&mut budget, secs(0), 99), 9);
+
         for second in 1..40 {
             assert_eq!(drain(&mut budget, secs(second), 99), 3, "second {second}");
         }
+
         assert_eq!(drain(&mut budget, secs(49), 99), 9);
         budget.reconfigure(RetryBudgetConfig::default().min_per_second(3));
         assert_eq!(drain(&mut budget, secs(99), 99), 3);
@@ -447,8 +458,10 @@ mod tests {
     fn reconfigure_keeps_deposits_and_withdrawals() {
         let mut budget = budget_with_deposits(ratio_only(0.2), 100, secs(3));
         assert_eq!(drain(&mut budget, secs(3), 999), 20);
+
         budget.reconfigure(ratio_only(0.5));
         assert_eq!(drain(&mut budget, secs(3), 999), 30);
+
         budget.reconfigure(ratio_only(0.4));
         assert_eq!(drain(&mut budget, secs(3), 999), 0);
     }
@@ -501,9 +514,11 @@ mod tests {
             !budget.clone().try_withdraw(ms(10_000)),
             "the deposits must expire after 10 s"
         );
+
         for _ in 0..2 {
             budget.deposit(ms(19_800));
         }
+
         assert_eq!(drain(&mut budget.clone(), ms(19_899), 99), 1);
         assert_eq!(
             drain(&mut budget, ms(19_900), 99),
@@ -516,9 +531,11 @@ mod tests {
     fn failed_withdrawal_changes_nothing() {
         let mut budget = budget_with_deposits(ratio_only(0.5), 3, secs(1));
         assert_eq!(drain(&mut budget, secs(1), 99), 1);
+
         for _ in 0..50 {
             assert!(!budget.try_withdraw(secs(1)));
         }
+
         budget.deposit(secs(1));
         assert!(budget.try_withdraw(secs(1)));
     }
@@ -535,8 +552,10 @@ mod tests {
     fn refund_of_expired_withdrawal_is_ignored() {
         let mut budget = budget_with_deposits(ratio_only(1.0), 1, secs(1));
         assert!(budget.try_withdraw(secs(1)));
+
         budget.deposit(secs(11));
         assert!(budget.try_withdraw(secs(11)));
+
         budget.refund(secs(1));
         assert!(!budget.try_withdraw(secs(11)));
     }
@@ -572,9 +591,11 @@ mod tests {
             !budget.try_withdraw(secs(100)),
             "the withdrawal must be recorded at 100 s, not at 1 s"
         );
+
         for _ in 0..5 {
             budget.deposit(Duration::ZERO);
         }
+
         assert!(budget.try_withdraw(secs(109)));
     }
 
@@ -585,8 +606,10 @@ mod tests {
             let mut budget = budget_with_deposits(ratio_only(1.0), 7, ms(10));
             assert_eq!(drain(&mut budget, ms(10), 3), 3);
             assert!(!budget.try_withdraw(jump), "jump of {jump:?}");
+
             budget.deposit(jump);
             assert_eq!(drain(&mut budget, jump, 99), 1, "jump of {jump:?}");
+
             budget.refund(jump);
             assert_eq!(drain(&mut budget, jump, 99), 1, "jump of {jump:?}");
         }
@@ -599,6 +622,7 @@ mod tests {
         for bucket in &mut budget.buckets[..2] {
             bucket.calls = full;
         }
+
         budget.buckets[1].retries = full;
         budget.current_index = 1;
         budget.calls = 2 * u64::from(full);
@@ -606,6 +630,7 @@ mod tests {
         budget.deposit(ms(100));
         assert!(!budget.try_withdraw(ms(100)));
         assert!(budget.try_withdraw(ms(200)), "the next bucket is not full");
+
         budget.deposit(secs(20));
         assert_eq!((budget.calls, budget.retries), (1, 0));
     }
@@ -618,6 +643,7 @@ mod tests {
             calls: full,
             retries: full,
         }; BUCKETS];
+
         let sum = BUCKETS as u64 * u64::from(full);
         budget.calls = sum;
         budget.retries = sum;
@@ -675,6 +701,7 @@ mod tests {
             if granted {
                 self.retries.push(now);
             }
+
             granted
         }
     }
@@ -727,6 +754,7 @@ mod tests {
                 Step::Forward(millis) => self.now += ms(millis),
                 Step::Back(millis) => self.now = self.now.saturating_sub(ms(millis)),
             }
+
             let in_window = |instants| model.count_within(instants, 100);
             assert_eq!(u128::from(budget.calls), in_window(&model.calls));
             assert_eq!(u128::from(budget.retries), in_window(&model.retries));
@@ -742,9 +770,11 @@ mod tests {
                 Step::Forward(900),
                 Step::Forward(9_000),
             ];
+
             if depth == 0 {
                 return 1;
             }
+
             let next = STEPS.map(|step| {
                 let mut next = self.clone();
                 next.apply(step);

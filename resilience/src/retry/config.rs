@@ -187,6 +187,7 @@ impl RetryConfig {
         self.backoff
             .validate()
             .map_err(|error| error.within("retry.backoff"))?;
+
         let attempts = self.max_attempts;
         if attempts == 0 {
             return Err(ConfigError::new(
@@ -194,18 +195,21 @@ impl RetryConfig {
                 "includes the first attempt and must be at least 1",
             ));
         }
+
         if attempts > MAX_ATTEMPTS {
             return Err(ConfigError::new(
                 "retry.max_attempts",
                 &format!("{attempts} exceeds the maximum of {MAX_ATTEMPTS}"),
             ));
         }
+
         if self.max_elapsed == Some(Duration::ZERO) {
             return Err(ConfigError::new(
                 "retry.max_elapsed",
                 "must be greater than zero",
             ));
         }
+
         if let Some(budget) = self.budget {
             if let Some(ratio) = budget.invalid_ratio() {
                 return Err(ConfigError::new(
@@ -213,6 +217,7 @@ impl RetryConfig {
                     &format!("must be between 0 and 1, but is {ratio}"),
                 ));
             }
+
             if budget.is_empty() {
                 return Err(ConfigError::new(
                     "retry.budget",
@@ -220,6 +225,7 @@ impl RetryConfig {
                 ));
             }
         }
+
         Ok(())
     }
 }
@@ -289,6 +295,7 @@ mod tests {
             retry().budget(RetryBudgetConfig::ratio(0.1).min_per_second(u32::MAX)),
             RetryConfig::constant(Duration::ZERO),
         ];
+
         for retry in valid {
             assert_eq!(retry.validate(), Ok(()), "{retry:?}");
         }
@@ -356,6 +363,7 @@ mod tests {
         let error = retry().max_attempts(101).validate().unwrap_err();
         let expected = "invalid setting `retry.max_attempts`: 101 exceeds the maximum of 100";
         assert_eq!(error.to_string(), expected);
+
         let range = Duration::from_millis(2)..=Duration::from_millis(1);
         let error = RetryConfig::exponential(range).validate().unwrap_err();
         let expected = "invalid setting `retry.backoff.max`: \

@@ -139,6 +139,7 @@ impl RetryConfig {
             let requested = failed.retry_after.unwrap_or_default();
             return Some(requested.min(self.max_retry_after));
         }
+
         // Do not cap the delay, because the pipeline would reject an earlier retry.
         failed
             .retry_after
@@ -199,12 +200,15 @@ impl RetryConfigExt for RetryConfig {
         if !failed.is_safe_to_retry() {
             return Decision::GiveUp(GiveUpReason::NotRetryable);
         }
+
         let Some(min_delay) = self.min_delay(failed) else {
             return Decision::GiveUp(GiveUpReason::RejectedByPipeline);
         };
+
         if failed.number >= self.max_attempts {
             return Decision::GiveUp(GiveUpReason::AttemptsExhausted);
         }
+
         let delay = if self.skips_backoff(failed) {
             min_delay
         } else {
@@ -212,16 +216,20 @@ impl RetryConfigExt for RetryConfig {
             let backoff = &self.backoff;
             min_delay.saturating_add(backoff.delay_with_rng(retries, failed.previous_delay, rng))
         };
+
         let start = failed.elapsed.saturating_add(delay);
         if self.max_elapsed.is_some_and(|max| start >= max) {
             return Decision::GiveUp(GiveUpReason::MaxElapsedExceeded);
         }
+
         if !failed.fits_deadline(delay) {
             return Decision::GiveUp(GiveUpReason::DeadlineTooNear);
         }
+
         if budget.is_some_and(|budget| !budget.try_withdraw(failed.now)) {
             return Decision::GiveUp(GiveUpReason::BudgetExhausted);
         }
+
         Decision::Retry { delay }
     }
 }
@@ -274,13 +282,16 @@ mod tests {
             ..refused()
         };
         assert_eq!(decide(&retry(), pushback), retry_in(ms(7)));
+
         let ignoring = retry().max_retry_after(Duration::ZERO);
         assert_eq!(decide(&ignoring, pushback), retry_in(DELAY));
+
         let without_delay = FailedAttempt {
             retry_after: None,
             ..pushback
         };
         assert_eq!(decide(&retry(), without_delay), retry_in(DELAY));
+
         let rejected = FailedAttempt {
             rejected_by_pipeline: true,
             ..pushback
@@ -298,6 +309,7 @@ mod tests {
             let mut retry = retry().max_elapsed(ms(1_000));
             let mut failed = refused();
             failed.remaining = Some(DELAY + ms(1));
+
             for reason in REASONS.iter().filter(is_selected) {
                 match reason {
                     GiveUpReason::NotRetryable => failed.outcome = Outcome::Unknown,
@@ -310,6 +322,7 @@ mod tests {
                     }
                 }
             }
+
             let expected = REASONS.iter().find(is_selected);
             let expected =
                 expected.map_or_else(|| retry_in(DELAY), |reason| Decision::GiveUp(*reason));
@@ -327,11 +340,13 @@ mod tests {
             (Outcome::Done, false, false),
             (Outcome::Done, true, false),
         ];
+
         for (outcome, idempotent, retried) in table {
             let failed = FailedAttempt {
                 idempotent,
                 ..FailedAttempt::new(1, outcome)
             };
+
             let expected = if retried {
                 retry_in(DELAY)
             } else {
@@ -356,6 +371,7 @@ mod tests {
             (u32::MAX, u32::MAX - 1, retry_in(DELAY)),
             (u32::MAX, u32::MAX, exhausted),
         ];
+
         for (attempts, number, expected) in table {
             let failed = FailedAttempt {
                 number,
@@ -407,6 +423,7 @@ mod tests {
             (2_000, 2_100),
             (9_999, 2_100),
         ];
+
         for (requested, delay) in table {
             let failed = FailedAttempt {
                 retry_after: Some(ms(requested)),
@@ -446,6 +463,7 @@ mod tests {
             (Some(2_000), Some(60_000), retry_in(ms(2_100))),
             (Some(2_001), Some(60_000), give_up),
         ];
+
         let retry = retry().max_retry_after(ms(2_000));
         for (requested, remaining, expected) in table {
             let failed = FailedAttempt {
@@ -472,6 +490,7 @@ mod tests {
             (DELAY, too_near),
             (DELAY + nano, retry_in(DELAY)),
         ];
+
         for (remaining, expected) in table {
             let failed = FailedAttempt {
                 remaining: Some(remaining),
@@ -505,6 +524,7 @@ mod tests {
             (ms(1_001), too_long),
             (Duration::MAX, too_long),
         ];
+
         for (elapsed, expected) in table {
             let failed = FailedAttempt {
                 elapsed,
@@ -519,6 +539,7 @@ mod tests {
         let retry = RetryConfig::constant(Duration::MAX)
             .jitter(Jitter::None)
             .max_retry_after(Duration::MAX);
+
         let failed = FailedAttempt {
             retry_after: Some(Duration::MAX),
             elapsed: Duration::MAX,

@@ -58,6 +58,7 @@ impl Retrier {
             config,
             is_batch_open: false,
         };
+
         Self {
             clock: Clock::new(),
             batch_remaining: AtomicI64::new(0),
@@ -77,6 +78,7 @@ impl Retrier {
             }
             _ => config.new_budget(),
         };
+
         shared.config = config.clone();
         Ok(())
     }
@@ -98,6 +100,7 @@ impl Retrier {
                 return;
             }
         }
+
         shared.is_batch_open = true;
         self.batch_remaining
             .store(BATCH_SIZE.into(), Ordering::Relaxed);
@@ -114,6 +117,7 @@ impl Retrier {
                     .deposit_in_current_bucket(BATCH_SIZE - u32::try_from(remaining).unwrap_or(0));
             }
         }
+
         shared
     }
 
@@ -137,6 +141,7 @@ impl Retrier {
             rng,
             ..
         } = &mut *shared;
+
         let decision = config.decide(&failed, budget.as_mut(), rng);
         (decision, failed.now)
     }
@@ -200,6 +205,7 @@ mod tests {
             .start_paused(true)
             .build()
             .unwrap();
+
         let _clock = runtime.enter();
         let retrier = retrier();
         std::thread::scope(|scope| {

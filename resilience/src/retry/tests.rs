@@ -101,6 +101,7 @@ fn delays(retry: &RetryConfig, rng: &mut ChaCha8Rng) -> Vec<Duration> {
             Decision::GiveUp(_) => break,
         }
     }
+
     delays
 }
 
@@ -136,6 +137,7 @@ fn cloned_configs_sharing_rng_give_different_delays() {
 fn budget_limits_extra_load_to_20_percent_during_outage() {
     let retry = RetryConfig::constant(Duration::ZERO);
     let mut rng = ChaCha8Rng::seed_from_u64(7);
+
     let mut budget = retry.new_budget().expect("there is a budget by default");
     let mut calls = 0_u32;
     let mut attempts = 0_u32;
@@ -143,18 +145,21 @@ fn budget_limits_extra_load_to_20_percent_during_outage() {
         let now = Duration::from_millis(millis);
         budget.deposit(now);
         calls += 1;
+
         for number in 1.. {
             attempts += 1;
             let failed = FailedAttempt {
                 now,
                 ..FailedAttempt::new(number, Outcome::Refused)
             };
+
             let decision = retry.decide(&failed, Some(&mut budget), &mut rng);
             if matches!(decision, Decision::GiveUp(_)) {
                 break;
             }
         }
     }
+
     assert!(
         calls * 119 < attempts * 100 && attempts * 100 < calls * 121,
         "expected about 1.2 attempts per call, got {attempts} for {calls} calls"

@@ -72,12 +72,14 @@ impl CodelConfig {
                 "the target delay must be greater than zero",
             ));
         }
+
         if interval <= target {
             return Err(ConfigError::new(
                 "load_shed.interval",
                 &format!("the interval ({interval:?}) must exceed the target ({target:?})"),
             ));
         }
+
         Ok(())
     }
 
@@ -182,6 +184,7 @@ impl Codel {
         );
         let now = self.last_dequeue_at.unwrap_or(now);
         let CodelConfig { target, interval } = self.config;
+
         // If this call arrived after the previous dequeue, the queue was empty in between, however
         // long the server was busy.
         let was_empty = last_dequeue_at
@@ -189,11 +192,13 @@ impl Codel {
         if was_empty || waited <= target {
             self.above_target_since = None;
         }
+
         // Use half the target as hysteresis, because shedding itself brings the delay down to the
         // target.
         if was_empty || waited <= target / 2 {
             self.overloaded = false;
         }
+
         if waited > target {
             let since = *self.above_target_since.get_or_insert(now);
             self.overloaded |= now - since >= interval;

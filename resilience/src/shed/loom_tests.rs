@@ -16,6 +16,7 @@ fn concurrent_acquire_respects_limit_and_release_frees_permit() {
             let acquired = shedder.try_acquire(Criticality::CriticalPlus, Duration::ZERO);
             acquired.is_ok()
         };
+
         let other = Arc::clone(&shedder);
         let second = thread::spawn(move || {
             let acquired = try_acquire(&other);
@@ -24,13 +25,17 @@ fn concurrent_acquire_respects_limit_and_release_frees_permit() {
             }
             acquired
         });
+
         let acquired = try_acquire(&shedder);
         assert!(!acquired || !try_acquire(&shedder), "the limit is 1");
+
         let either = second.join().expect("no panic") || acquired;
         assert!(either, "the first caller is admitted");
+
         if acquired {
             shedder.release();
         }
+
         assert!(try_acquire(&shedder), "all permits were released");
     });
 }

@@ -98,6 +98,7 @@ impl LoadShedder {
             watermarks: config.watermarks.unwrap_or_default(),
             rng: Mutex::new(ChaCha8Rng::seed_from_u64(seed)),
         };
+
         Ok(Self(match &config.signal {
             OverloadSignal::QueueDelay { target } => {
                 Strategy::QueueDelay(Clock::new(), Mutex::new(Codel::new(config.codel(*target))))
@@ -139,6 +140,7 @@ impl LoadShedder {
             }
             _ => {}
         }
+
         Ok(other)
     }
 
@@ -172,6 +174,7 @@ impl LoadShedder {
                 if lock_with_backoff(codel).admit(waited, criticality, now) {
                     return Ok(());
                 }
+
                 Err(ShedReason::QueueDelay {
                     criticality,
                     waited,
@@ -185,6 +188,7 @@ impl LoadShedder {
                 let current = in_flight.load(Ordering::Relaxed);
                 let utilization = current as f64 / *limit as f64;
                 sampler.admit(criticality, utilization)?;
+
                 // Enforce the hard limit, regardless of the watermarks and of concurrent callers.
                 let increment = |count| (count < *limit).then_some(count + 1);
                 let acquired =
@@ -243,6 +247,7 @@ impl WatermarkSampler {
                     utilization,
                     &mut *lock_with_backoff(&self.rng),
                 );
+
         match admitted {
             true => Ok(()),
             false => Err(utilization_reason(criticality, utilization)),

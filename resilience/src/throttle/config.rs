@@ -93,12 +93,14 @@ impl ThrottleConfig {
                 &format!("must be finite and at least 1, but is {factor}"),
             ));
         }
+
         if self.window.is_zero() {
             return Err(ConfigError::new(
                 "throttle.window",
                 "must be greater than zero",
             ));
         }
+
         Ok(())
     }
 }

@@ -73,6 +73,7 @@ impl ThrottleCore {
     #[must_use]
     pub(super) fn new(config: ThrottleConfig) -> Self {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
+
         let new_window = || RequestWindow {
             total: Counts::default(),
             buckets: BucketedWindow::new(config.window),
@@ -89,15 +90,18 @@ impl ThrottleCore {
     /// separately.
     pub(super) fn reconfigure(&mut self, config: ThrottleConfig) -> bool {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
+
         let ThrottleConfig {
             window,
             per_criticality,
             ..
         } = self.config;
+
         let is_compatible = (config.window, config.per_criticality) == (window, per_criticality);
         if is_compatible {
             self.config = config;
         }
+
         is_compatible
     }
 
@@ -118,9 +122,11 @@ impl ThrottleCore {
         let config = self.config;
         let window = &mut self.windows[index];
         window.advance(now);
+
         let probability = window.rejection_probability(&config);
         window.buckets.current_mut().requests += 1;
         window.total.requests += 1;
+
         // Do not consume a random number unless throttling is active.
         if probability > 0.0 && random_fraction(rng) < probability {
             let percent = (probability * 100.0) as u32;
@@ -129,6 +135,7 @@ impl ThrottleCore {
                 percent,
             });
         }
+
         window.in_flight += 1;
         Ok(ThrottlePermit {
             window_index: index as u8,
@@ -189,9 +196,11 @@ impl ThrottleCore {
     fn complete(&mut self, permit: &ThrottlePermit, now: Duration, update: impl Fn(&mut Counts)) {
         let window = &mut self.windows[usize::from(permit.window_index)];
         window.advance(now);
+
         if window.buckets.current_index() == permit.bucket_index {
             window.in_flight -= 1;
         }
+
         if let Some(bucket) = window.buckets.get_mut(permit.bucket_index) {
             update(bucket);
             update(&mut window.total);
@@ -206,6 +215,7 @@ impl RequestWindow {
             self.total.requests -= expired.requests;
             self.total.accepts -= expired.accepts;
         });
+
         if self.buckets.current_index() != before {
             self.in_flight = 0;
         }
@@ -216,12 +226,15 @@ impl RequestWindow {
         if requests < u64::from(config.min_calls) {
             return 0.0;
         }
+
         let requests = requests as f64;
         let accepts = self.total.accepts as f64;
+
         // Compare the quotient, because the product below is not exact at the threshold.
         if requests / accepts <= config.factor {
             return 0.0;
         }
+
         let excess = requests - config.factor * accepts;
         (excess / (requests + 1.0)).max(0.0)
     }

@@ -76,11 +76,14 @@ fn failing_service_is_throttled_until_window_expires() {
         100,
         "up to half of the calls may fail without throttling"
     );
+
     let sent = client.call(Critical, Classification::Unknown, 10_000);
     assert!((600..1_000).contains(&sent), "{sent}");
+
     let throttled = (0..100).find_map(|_| client.try_acquire(Critical).err());
     let percent = throttled.expect("most calls are throttled").percent;
     assert!((95..=98).contains(&percent), "{percent}");
+
     client.now += ms(120_000);
     assert_eq!(client.call(Critical, Classification::Success, 1_000), 1_000);
 }
@@ -99,6 +102,7 @@ fn sent_calls_converge_to_factor_times_accepted() {
                 let Ok(permit) = client.try_acquire(Critical) else {
                     continue;
                 };
+
                 let classification = match accepts {
                     0 => Classification::Refused,
                     _ => Classification::Success,
@@ -107,8 +111,10 @@ fn sent_calls_converge_to_factor_times_accepted() {
                 client.core.record(permit, classification, client.now);
                 sent += u32::from(second >= 300);
             }
+
             accepted += if second >= 300 { 20 } else { 0 };
         }
+
         let ratio = f64::from(sent) / f64::from(accepted);
         assert!((ratio - factor).abs() < 0.1, "{factor}: {ratio}");
     }
@@ -120,6 +126,7 @@ fn criticalities_are_throttled_independently() {
     client.call(Sheddable, Classification::Refused, 1_000);
     assert!(client.rejection_probability(Sheddable) > 0.9);
     assert_eq!(client.call(Critical, Classification::Success, 1_000), 1_000);
+
     let mut combined = Client::new(ThrottleConfig::default().ignore_criticality());
     combined.call(Sheddable, Classification::Refused, 1_000);
     assert!(combined.rejection_probability(Critical) > 0.9);
@@ -142,11 +149,13 @@ fn burst_before_first_response_is_admitted() {
         .map_while(|_| client.try_acquire(Critical).ok())
         .collect();
     assert_eq!(permits.len(), 10_000);
+
     for permit in permits {
         client
             .core
             .record(permit, Classification::Success, client.now);
     }
+
     assert_eq!(client.rejection_probability(Critical), 0.0);
 }
 
@@ -158,16 +167,19 @@ fn hanging_service_is_throttled_before_calls_complete() {
         .collect();
     client.now += ms(11_999);
     assert_eq!(client.rejection_probability(Critical), 0.0);
+
     client.now += ms(1);
     assert!(
         client.rejection_probability(Critical) > 0.9,
         "calls in flight count once their bucket ends"
     );
+
     for permit in hanging {
         client
             .core
             .record(permit, Classification::Success, client.now);
     }
+
     assert_eq!(
         client.rejection_probability(Critical),
         0.0,
@@ -180,10 +192,12 @@ fn cancelled_ignored_and_conflicting_calls_are_not_counted() {
     let mut client = Client::new(ThrottleConfig::default());
     client.call(Critical, Classification::Ignored, 1_000);
     client.call(Critical, Classification::Conflict, 1_000);
+
     for _ in 0..1_000 {
         let permit = client.try_acquire(Critical).expect("no call has failed");
         client.core.cancel(permit, client.now);
     }
+
     assert_eq!(
         client.call(Critical, Classification::Refused, 10),
         10,
@@ -200,12 +214,14 @@ fn completion_of_call_older_than_window_is_ignored() {
         .collect();
     client.now += ms(200_000);
     client.call(Critical, Classification::Refused, 10);
+
     let probability = client.rejection_probability(Critical);
     for permit in old {
         client
             .core
             .record(permit, Classification::Success, client.now);
     }
+
     assert_eq!(client.rejection_probability(Critical), probability);
 }
 
@@ -221,12 +237,14 @@ fn invalid_config_is_rejected() {
             "throttle.factor"
         );
     }
+
     assert!(
         ThrottleConfig::default()
             .factor(f64::NAN)
             .validate()
             .is_err()
     );
+
     let empty = ThrottleConfig::default().window(ms(0));
     assert_eq!(empty.validate().unwrap_err().key(), "throttle.window");
     assert!(Throttle::new(empty, 1).is_err());
@@ -240,6 +258,7 @@ async fn shared_throttle_recovers_after_window() {
             throttle.record(permit, Classification::Refused);
         }
     }
+
     assert!(throttle.rejection_probability(Critical) > 0.9);
     advance(ms(120_000)).await;
     assert_eq!(throttle.rejection_probability(Critical), 0.0);
@@ -269,12 +288,14 @@ fn expected(calls: &[Option<Call>], now: u64) -> f64 {
         .iter()
         .flatten()
         .filter(|call| bucket - call.bucket < 10);
+
     let mut requests = 0.0;
     let mut accepts = 0.0;
     for call in in_window {
         requests += f64::from(u8::from(!call.in_flight || call.bucket < bucket));
         accepts += f64::from(u8::from(call.accepted));
     }
+
     let probability: f64 = (requests - 2.0 * accepts) / (requests + 1.0);
     if requests < 3.0 {
         0.0
@@ -290,6 +311,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         1 => Just(Some(Classification::Ignored)),
         1 => Just(None),
     ];
+
     prop_oneof![
         4 => Just(Step::Acquire),
         3 => (any::<bool>(), classification)
@@ -354,6 +376,7 @@ fn nothing_is_rejected_at_exactly_the_factor() {
         let mut client = Client::new(config);
         client.call(Critical, Classification::Success, 100);
         client.call(Critical, Classification::Refused, requests as usize - 100);
+
         let probability = client.core.rejection_probability(Critical, client.now);
         assert!(probability <= 0.0, "{requests} requests: {probability}");
     }

@@ -88,6 +88,7 @@ where
             let cloned = self.request_policy.clone_request(&request);
             self.next = cloned.map(|cloned| (service.clone(), cloned));
         }
+
         AttemptFuture::NotReady {
             service,
             request: Some(request),
@@ -104,6 +105,7 @@ where
         let Some(request) = request.take() else {
             return true;
         };
+
         self.next.get_or_insert_with(|| (service.clone(), request));
         false
     }

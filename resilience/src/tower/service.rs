@@ -46,6 +46,7 @@ where
             request_policy,
             rejection_handler,
         } = self.layer.clone();
+
         let options = request_policy.options(&request);
         let attempt_factory = AttemptFactory::new(self.inner.clone(), request, request_policy);
         ResponseFuture {

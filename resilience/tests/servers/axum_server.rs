@@ -48,6 +48,7 @@ impl Handler {
             dropped,
             release: Arc::clone(&release),
         };
+
         let probe = HandlerProbe {
             entered: entered_rx,
             dropped: dropped_rx,
@@ -59,6 +60,7 @@ impl Handler {
     async fn run(self, peer: SocketAddr) {
         let _guard = NotifyOnDrop(self.dropped);
         self.entered.try_send(peer).expect("the probe is alive");
+
         self.release
             .acquire()
             .await
@@ -92,12 +94,14 @@ async fn bulkhead_is_shared_across_connections() {
             first, second,
             "the requests should use separate connections"
         );
+
         for _ in 0..5 {
             assert_eq!(
                 get(server).await,
                 (StatusCode::SERVICE_UNAVAILABLE, Some(1))
             );
         }
+
         probe.release.add_permits(2);
         for request_task in in_flight {
             assert_eq!(
@@ -119,6 +123,7 @@ async fn client_disconnect_releases_bulkhead_permit() {
         aborted.abort();
         probe.dropped.recv().await;
     }
+
     let completing = tokio::spawn(get(server));
     probe.entered.recv().await;
     probe.release.add_permits(1);
@@ -135,6 +140,7 @@ async fn rate_limit_is_shared_across_connections() {
         .layer("rate")
         .expect("the policies are valid")
         .on_rejection(rejection_response);
+
     let server = serve(Router::new().route("/", on_get(async || ())).layer(layer)).await;
     let mut ok = 0;
     for _ in 0..20 {
@@ -149,6 +155,7 @@ async fn rate_limit_is_shared_across_connections() {
             );
         }
     }
+
     assert_eq!(ok, 5);
 }
 
@@ -166,6 +173,7 @@ async fn breaker_opens_on_error_statuses_and_closes_on_recovery() {
             StatusCode::OK
         }
     };
+
     let breaker = CircuitBreakerConfig::consecutive_failures(3)
         .open_duration(HOUR)
         .layer("breaker");
@@ -178,6 +186,7 @@ async fn breaker_opens_on_error_statuses_and_closes_on_recovery() {
     for _ in 0..3 {
         assert_eq!(get(server).await, (StatusCode::INTERNAL_SERVER_ERROR, None));
     }
+
     fails.store(false, Ordering::Relaxed);
     for _ in 0..8 {
         let (status, retry_after) = get(server).await;
@@ -187,11 +196,13 @@ async fn breaker_opens_on_error_statuses_and_closes_on_recovery() {
             "{retry_after:?}"
         );
     }
+
     assert_eq!(
         calls.load(Ordering::Relaxed),
         3,
         "the handler should not run while the breaker is open"
     );
+
     advance_one_hour().await;
     for _ in 0..20 {
         assert_eq!(get(server).await, (StatusCode::OK, None));

@@ -27,6 +27,7 @@ async fn send(
             CallOptions::new()
         }
     };
+
     let layer = pipeline
         .layer()
         .classify(StatusClassifier.refused_if(Error::is_connect))
@@ -68,8 +69,10 @@ async fn failing_server(
                 );
             }
         }
+
         response
     };
+
     (serve(Router::new().route("/", any(handler))).await, calls)
 }
 
@@ -110,6 +113,7 @@ async fn connection_closed_mid_request_has_unknown_outcome() {
             connection.read_exact(&mut buffer).await.ok();
         }
     });
+
     for (method, expected_calls) in [(Method::POST, 1), (Method::GET, 3)] {
         connections.store(0, Ordering::Relaxed);
         let error = send(&retrying(), method, server).await;
@@ -125,6 +129,7 @@ async fn connection_refused_counts_as_refused_and_opens_breaker() {
     let socket = TcpSocket::new_v4().expect("a socket can be created");
     let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
     socket.bind(any_port).expect("a loopback port is free");
+
     let closed_address = socket.local_addr().expect("the socket is bound");
     let pipeline = Pipeline::builder("shop")
         .retry(retry())
@@ -135,10 +140,12 @@ async fn connection_refused_counts_as_refused_and_opens_breaker() {
         let result = send(&pipeline, Method::POST, closed_address).await;
         errors.push(result.expect_err("the port is closed"));
     }
+
     assert!(matches!(errors[0], CallError::Inner(_, Outcome::Refused)));
     let CallError::Rejected(rejected, _) = &errors[1] else {
         panic!("expected the breaker to reject the second call's retry: {errors:?}");
     };
+
     assert!(matches!(rejected.reason, RejectReason::Breaker(_)));
     assert_eq!(
         (rejected.attempts, rejected.outcome()),

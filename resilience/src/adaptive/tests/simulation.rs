@@ -73,6 +73,7 @@ impl Simulation {
         let mut latency_sum = 0.0;
         let mut calls = 0.0;
         self.start_calls();
+
         while let Some(next) = self.in_flight.first_entry()
             && next.key().0 < run_end
         {
@@ -80,11 +81,13 @@ impl Simulation {
             self.now = end;
             self.core.record(permit, Classification::Success, end);
             assert_eq!(self.core.in_flight(), self.in_flight.len());
+
             limit_sum += self.core.limit() as f64;
             latency_sum += (end - started_at).as_secs_f64();
             calls += 1.0;
             self.start_calls();
         }
+
         self.now = run_end;
         RunStats {
             limit: limit_sum / calls,
@@ -121,6 +124,7 @@ fn each_algorithm_converges_to_service_capacity() {
         let mut sim = Simulation::new(config, 40, ms(40));
         sim.run(ms(40_000));
         let stats = sim.run(ms(20_000));
+
         // 40 workers, 40 ms each: 1,000 calls a second.
         assert!(
             (38.0..=75.0).contains(&stats.limit),
@@ -138,12 +142,14 @@ fn each_algorithm_backs_off_and_recovers_with_capacity() {
         let before = sim.run(ms(40_000));
         sim.shrink(10);
         sim.run(ms(10_000));
+
         let after = sim.run(ms(20_000));
         assert!(
             after.limit < before.limit / 2.0,
             "{config:?}: {before:?} {after:?}"
         );
         assert!(after.throughput > 235.0, "{config:?}: {after:?}");
+
         sim.workers.extend([Reverse(sim.now); 30]);
         sim.run(ms(30_000));
         let recovered = sim.run(ms(20_000));

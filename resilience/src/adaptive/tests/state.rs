@@ -48,10 +48,12 @@ impl Harness {
     fn run_window(&mut self, latency_ms: u64, classification: Classification) -> usize {
         self.saturate();
         self.now += ms(latency_ms);
+
         let count = self.in_flight.len();
         for _ in 0..count / 2 {
             self.complete_oldest(classification);
         }
+
         self.now += ms(100);
         self.complete_all(classification);
         self.core.limit()
@@ -75,8 +77,10 @@ fn rejects_calls_beyond_limit() {
     let mut harness = Harness::new(aimd().initial_limit(7));
     harness.saturate();
     assert_eq!(harness.core.in_flight(), 7);
+
     let rejected = harness.core.try_acquire(ms(0));
     assert_eq!(rejected, Err(LimitExceeded { limit: 7 }));
+
     let permit = harness.in_flight.pop_front().expect("a call is in flight");
     harness.core.cancel(permit);
     assert!(harness.core.try_acquire(ms(0)).is_ok());
@@ -104,14 +108,17 @@ fn cancelled_ignored_and_conflicting_calls_do_not_change_limit() {
         for _ in 0..100 {
             harness.saturate();
             harness.now += ms(60_000);
+
             for permit in harness.in_flight.drain(..10) {
                 harness.core.cancel(permit);
             }
+
             harness.complete_all(Classification::Ignored);
             harness.saturate();
             harness.now += ms(60_000);
             harness.complete_all(Classification::Conflict);
         }
+
         assert_eq!(harness.core.limit(), 20, "{config:?}");
         assert_eq!(harness.core.in_flight(), 0);
     }
@@ -122,10 +129,12 @@ fn concurrent_failures_lower_limit_once() {
     for config in all_algorithms() {
         let mut harness = Harness::new(config.initial_limit(100));
         harness.saturate();
+
         for _ in 0..10 {
             harness.now += ms(100);
             (0..10).for_each(|_| harness.complete_oldest(Classification::Unknown));
         }
+
         assert_eq!(harness.core.limit(), 90, "{config:?}");
         assert_eq!(
             harness.run_window(10, Classification::Refused),
@@ -144,6 +153,7 @@ fn failures_below_threshold_do_not_lower_limit() {
         harness.now += ms(100);
         harness.complete_all(Classification::Success);
     }
+
     assert_eq!(harness.core.limit(), 60);
 }
 
@@ -156,9 +166,11 @@ fn limit_does_not_grow_when_underutilized() {
                 .in_flight
                 .push_back(harness.core.try_acquire(harness.now).expect("below limit"));
         }
+
         harness.complete_oldest(Classification::Success);
         harness.now += ms(100);
         harness.complete_all(Classification::Success);
+
         let expected = if calls < 20 { 40 } else { 41 };
         assert_eq!(harness.core.limit(), expected, "{calls} calls in flight");
     }
@@ -178,6 +190,7 @@ fn vegas_and_gradient2_periodically_probe_base_latency() {
             harness.complete_all(Classification::Success);
             harness.core.limit()
         });
+
         let limits: Vec<_> = limits.collect();
         let halved = |pair: &[usize]| pair[1] * 2 <= pair[0] + 1;
         let probes = limits.windows(2).filter(|pair| halved(pair)).count();
@@ -196,6 +209,7 @@ fn full_downstream_queue_lowers_limit_once_per_window() {
         harness.core.observe_queue_utilization(utilization, ms(at));
         harness.core.limit()
     };
+
     for (utilization, at, expected) in [
         (0.79, 0, 100),
         (f64::NAN, 0, 100),
@@ -205,9 +219,11 @@ fn full_downstream_queue_lowers_limit_once_per_window() {
     ] {
         assert_eq!(observe(utilization, at), expected, "{utilization} at {at}");
     }
+
     for window in 2..100 {
         observe(f64::INFINITY, window * 100);
     }
+
     assert_eq!(observe(0.0, 10_000), 4, "the limit stops at the minimum");
 }
 
@@ -218,10 +234,12 @@ fn stalled_or_backward_clock_does_not_change_limit() {
         harness.now = ms(1_000);
         harness.saturate();
         harness.now = ms(0);
+
         for _ in 0..100 {
             harness.complete_all(Classification::Unknown);
             harness.saturate();
         }
+
         assert_eq!(harness.core.limit(), 20, "no window has elapsed");
         harness.now = Duration::MAX;
         harness.complete_all(Classification::Success);
@@ -239,6 +257,7 @@ fn zero_latency_calls_grow_limit_by_bounded_steps() {
                 harness.complete_all(Classification::Success);
                 harness.now += ms(100);
             }
+
             let after = harness.core.limit();
             assert!(
                 after >= before && after < 2 * before + 20,
@@ -255,6 +274,7 @@ fn invalid_config_is_rejected() {
         error(aimd().limit_range(0..=9)).key(),
         "adaptive_concurrency.min_limit"
     );
+
     let empty = std::ops::RangeInclusive::new(9, 8);
     assert_eq!(
         error(aimd().limit_range(empty)).key(),
@@ -268,12 +288,14 @@ fn invalid_config_is_rejected() {
         error(aimd().window(ms(0))).key(),
         "adaptive_concurrency.window"
     );
+
     for rate in [0.0, -1.0, 1.1] {
         assert_eq!(
             error(aimd().failure_rate(rate)).key(),
             "adaptive_concurrency.failure_rate"
         );
     }
+
     assert!(aimd().failure_rate(f64::NAN).validate().is_err());
     assert_eq!(
         error(aimd().latency_threshold(ms(0))).key(),
@@ -291,12 +313,14 @@ async fn latency_is_measured_from_acquire_to_record() {
     let limiter = AdaptiveLimiter::new(aimd().latency_threshold(ms(150))).expect("valid config");
     let permits: Vec<_> = (0..20).map_while(|_| limiter.try_acquire().ok()).collect();
     assert_eq!(limiter.in_flight(), 20);
+
     for (call, permit) in permits.into_iter().enumerate() {
         if call == 0 || call == 1 {
             advance(ms(100)).await;
         }
         limiter.record(permit, Classification::Success);
     }
+
     assert_eq!((limiter.limit(), limiter.in_flight()), (18, 0));
 }
 
@@ -315,6 +339,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         1 => Just(Classification::Unknown),
         1 => Just(Classification::Ignored),
     ];
+
     let record = (0..50_usize, classification);
     prop_oneof![
         8 => Just(Step::Acquire),

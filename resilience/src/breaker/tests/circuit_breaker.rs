@@ -25,8 +25,10 @@ async fn opens_half_opens_and_closes_over_time() {
     let breaker = breaker(two_failure_config());
     record_calls(&breaker, Classification::Unknown, 2);
     advance(ms(400)).await;
+
     let rejection = breaker.try_acquire().expect_err("the breaker is open");
     assert_eq!(rejection.retry_after, Some(ms(600)));
+
     advance(ms(600)).await;
     record_calls(&breaker, Classification::Success, 2);
     assert_eq!(breaker.state(), BreakerState::Closed);
@@ -37,6 +39,7 @@ async fn forced_open_rejection_has_no_retry_after() {
     let breaker = breaker(two_failure_config());
     record_calls(&breaker, Classification::Unknown, 2);
     breaker.set_control(ManualControl::ForceOpen);
+
     let rejection = breaker
         .try_acquire()
         .expect_err("the breaker is forced open");
@@ -55,6 +58,7 @@ async fn slow_calls_are_measured() {
         advance(ms(elapsed)).await;
         breaker.record(permit, Classification::Success, None);
     }
+
     assert_eq!(breaker.state(), BreakerState::Open);
 }
 
@@ -68,9 +72,11 @@ async fn fast_path_successes_expire_with_their_bucket() {
     advance(ms(800)).await;
     record_calls(&breaker, Classification::Unknown, 9);
     assert_eq!(breaker.state(), BreakerState::Closed, "9 of 29 failed");
+
     advance(ms(50)).await;
     record_calls(&breaker, Classification::Success, 1);
     assert_eq!(breaker.state(), BreakerState::Closed, "9 of 20 failed");
+
     record_calls(&breaker, Classification::Unknown, 2);
     assert_eq!(breaker.state(), BreakerState::Open, "11 of 22 failed");
 }
@@ -90,6 +96,7 @@ async fn slow_successes_trip_time_window() {
     let config = CircuitBreakerConfig::failure_rate(1.0).window(Window::time(ms(60_000)));
     let breaker = breaker(config.slow_calls(ms(100), 0.5).min_calls(2));
     record_calls(&breaker, Classification::Success, 3);
+
     for slow in 1..=3 {
         assert_eq!(
             breaker.state(),
@@ -97,10 +104,12 @@ async fn slow_successes_trip_time_window() {
             "the breaker must be closed before slow call {slow} (call {} overall)",
             3 + slow
         );
+
         let permit = breaker.try_acquire().expect("the breaker is closed");
         advance(ms(101)).await;
         breaker.record(permit, Classification::Success, None);
     }
+
     assert_eq!(breaker.state(), BreakerState::Open, "3 of 6 were slow");
 }
 
@@ -111,15 +120,18 @@ async fn successes_evict_failures_from_full_count_window() {
         .min_calls(4);
     let breaker = breaker(config);
     record_calls(&breaker, Classification::Success, 10);
+
     for successes in [3, 4, 5, 50] {
         record_calls(&breaker, Classification::Unknown, 1);
         record_calls(&breaker, Classification::Success, successes);
     }
+
     assert_eq!(
         breaker.state(),
         BreakerState::Closed,
         "the window never held two failures"
     );
+
     record_calls(&breaker, Classification::Unknown, 2);
     assert_eq!(breaker.state(), BreakerState::Open);
 }
@@ -129,6 +141,7 @@ async fn calls_admitted_before_manual_control_are_ignored() {
     let breaker = breaker(two_failure_config());
     let before = [breaker.try_acquire(), breaker.try_acquire()];
     breaker.set_control(ManualControl::Automatic);
+
     for permit in before {
         breaker.record(
             permit.expect("the breaker is closed"),
@@ -136,9 +149,11 @@ async fn calls_admitted_before_manual_control_are_ignored() {
             None,
         );
     }
+
     assert_eq!(breaker.state(), BreakerState::Closed);
     breaker.set_control(ManualControl::ForceOpen);
     assert!(breaker.try_acquire().is_err());
+
     breaker.set_control(ManualControl::Disable);
     record_calls(&breaker, Classification::Unknown, 100);
 }
@@ -160,8 +175,10 @@ async fn burst_is_rejected_without_consuming_half_open_permits() {
                 admitted
             });
         }
+
         callers.join_all().await
     };
+
     record_calls(&breaker, Classification::Unknown, 1);
     let rejected = |rejection: CallNotPermitted| (rejection.state, rejection.retry_after);
     let open = (BreakerState::Open, Some(ms(1_000)));
@@ -177,9 +194,11 @@ async fn burst_is_rejected_without_consuming_half_open_permits() {
     advance(ms(1_000)).await;
     let (trials, refused): (Vec<_>, Vec<_>) = burst().await.into_iter().partition(Result::is_ok);
     assert_eq!((trials.len(), refused.len()), (3, 99_997));
+
     for trial in trials.into_iter().flatten() {
         breaker.record(trial, Classification::Success, None);
     }
+
     assert_eq!(breaker.state(), BreakerState::Closed);
 }
 
@@ -190,12 +209,14 @@ async fn concurrent_calls_are_all_counted_and_respect_half_open_limit() {
         .min_calls(80_000)
         .half_open(HalfOpen::Calls(3))
         .open_duration(Duration::from_nanos(1));
+
     let breaker = Arc::new(breaker(config));
     let on_eight_tasks = |work: fn(&CircuitBreaker) -> usize| {
         let tasks = (0..8).map(|_| {
             let breaker = Arc::clone(&breaker);
             tokio::spawn(async move { work(&breaker) })
         });
+
         let tasks: Vec<_> = tasks.collect();
         async move {
             let mut sum = 0;
@@ -205,14 +226,17 @@ async fn concurrent_calls_are_all_counted_and_respect_half_open_limit() {
             sum
         }
     };
+
     on_eight_tasks(|breaker| {
         record_calls(breaker, Classification::Unknown, 9_999);
         0
     })
     .await;
     assert_eq!(breaker.state(), BreakerState::Closed);
+
     record_calls(&breaker, Classification::Unknown, 8);
     assert_eq!(breaker.state(), BreakerState::Open);
+
     let admitted = on_eight_tasks(|breaker| {
         let admitted: Vec<_> = (0..1_000)
             .filter_map(|_| breaker.try_acquire().ok())
@@ -253,11 +277,13 @@ async fn breaker_tripped_by_success_stays_open_for_full_duration() {
         advance(ms(6_000)).await;
         record_calls(&breaker, classification, 1);
     }
+
     assert_eq!(
         breaker.state(),
         BreakerState::Open,
         "the fourth call reaches `min_calls` and must open the breaker"
     );
+
     let open_remaining = breaker
         .status()
         .open_remaining

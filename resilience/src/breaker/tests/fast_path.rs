@@ -27,16 +27,20 @@ impl TestRng {
             1 => CircuitBreakerConfig::consecutive_failures(1 + self.below(4) as u32),
             _ => CircuitBreakerConfig::failure_rate(rate).or_consecutive_failures(3),
         };
+
         if self.one_in(2) {
             config = config.slow_calls(ms(1 + self.below(8)), rate);
         }
+
         let window = match self.one_in(3) {
             true => Window::calls(10),
             false => Window::time(ms(10 + self.below(60))),
         };
+
         if !self.one_in(4) {
             config = config.window(window);
         }
+
         config
             .min_calls(1 + self.below(9) as u32)
             .open_duration(ms(1 + self.below(9)))
@@ -91,6 +95,7 @@ impl Harness {
 async fn run(seed: u64) -> u32 {
     let mut rng = TestRng(ChaCha8Rng::seed_from_u64(!seed));
     let config = rng.random_config();
+
     let mut harness = Harness::new(config.clone(), seed);
     let failure_threshold = rng.below(10);
     let mut open_count = 0;
@@ -116,14 +121,17 @@ async fn run(seed: u64) -> u32 {
             18 if rng.one_in(10) => advance(ms(9_900)).await,
             _ => advance(ms(rng.below(12))).await,
         }
+
         let status = harness.breaker.status();
         let now = harness.origin.elapsed();
         let actual = (status.state, status.window, status.open_remaining);
         let core = &mut harness.core;
         let expected = (core.state(), core.counts(now), core.open_remaining(now));
         assert_eq!(actual, expected, "seed {seed}, step {step}, {config:?}");
+
         open_count += u32::from(before != BreakerState::Open && actual.0 == BreakerState::Open);
     }
+
     open_count
 }
 
@@ -133,6 +141,7 @@ async fn breaker_with_fast_path_matches_core() {
     for seed in 0..1_000 {
         open_count += run(seed).await;
     }
+
     assert!(
         open_count > 1_000,
         "the runs must exercise the open state, but the breaker opened only {open_count} times"

@@ -72,6 +72,7 @@ impl Model {
         {
             self.open(now);
         }
+
         if let Phase::Open { until } = self.phase
             && now >= until
         {
@@ -84,6 +85,7 @@ impl Model {
                 failed,
             });
         }
+
         match &mut self.phase {
             Phase::Closed { .. } => Some(self.generation),
             Phase::Open { .. } => None,
@@ -102,10 +104,12 @@ impl Model {
         if generation != self.generation {
             return;
         }
+
         let too_many = |failed: &[bool], total: usize| {
             let count = failed.iter().filter(|failed| **failed).count();
             count > 0 && count as f64 / total as f64 >= self.params.rate
         };
+
         match &mut self.phase {
             Phase::Open { .. } => unreachable!("an open breaker issues no permits"),
             Phase::Closed { .. } if classification == Classification::Ignored => {}
@@ -180,6 +184,7 @@ impl ModelRun {
                 let admitted = self.harness.acquire().ok();
                 let expected = self.model.acquire(now);
                 assert_eq!(admitted.is_some(), expected.is_some());
+
                 if let (Some(permit), Some(generation)) = (admitted, expected) {
                     self.in_flight.push_back((permit.generation(), generation));
                 }
@@ -199,6 +204,7 @@ impl ModelRun {
             }
             Step::Wait(millis) => self.harness.now += ms(millis),
         }
+
         assert_eq!(self.harness.core.state(), self.model.state());
     }
 }
@@ -216,6 +222,7 @@ fn all_seven_step_sequences_match_model() {
         oldest,
         classification,
     };
+
     let steps = [
         Step::Acquire,
         complete(true, Classification::Success),
@@ -225,6 +232,7 @@ fn all_seven_step_sequences_match_model() {
         complete(true, Classification::Ignored),
         Step::Wait(10),
     ];
+
     // Also explore from an open breaker, because opening it would use up most of the depth.
     let mut run = ModelRun::new(PARAMS);
     for step in [
@@ -236,11 +244,13 @@ fn all_seven_step_sequences_match_model() {
     ] {
         run.step(step);
     }
+
     assert_eq!(run.model.state(), BreakerState::Open);
     let mut states = Vec::new();
     for (run, depth) in [(ModelRun::new(PARAMS), 7), (run, 7)] {
         explore(&run, &steps, depth, &mut states);
     }
+
     for state in [
         BreakerState::Closed,
         BreakerState::Open,
@@ -254,13 +264,16 @@ fn explore(run: &ModelRun, steps: &[Step], depth: usize, reached: &mut Vec<Break
     if !reached.contains(&run.model.state()) {
         reached.push(run.model.state());
     }
+
     if depth == 0 {
         return;
     }
+
     for &step in steps {
         if matches!(step, Step::Complete { .. }) && run.in_flight.is_empty() {
             continue;
         }
+
         let mut run = run.clone();
         run.step(step);
         explore(&run, steps, depth - 1, reached);
@@ -275,11 +288,13 @@ fn any_step() -> impl Strategy<Value = Step> {
         Classification::Unknown,
         Classification::Ignored,
     ]);
+
     let complete =
         (any::<bool>(), classification).prop_map(|(oldest, classification)| Step::Complete {
             oldest,
             classification,
         });
+
     prop_oneof![
         4 => Just(Step::Acquire),
         4 => complete,

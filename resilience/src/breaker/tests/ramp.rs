@@ -9,11 +9,13 @@ fn ramp_admits_increasing_fractions_then_closes() {
     let mut harness = Harness::new(config);
     harness.fail(2);
     harness.now += ms(1_000);
+
     let mut admitted_per_step = Vec::new();
     while admitted_per_step.is_empty() || harness.core.state() == BreakerState::HalfOpen {
         let mut permits: Vec<_> = (0..10_000).filter_map(|_| harness.acquire().ok()).collect();
         admitted_per_step.push(permits.len());
         harness.now += ms(100);
+
         // Only the last call completes after the step duration, which advances the ramp.
         let last = permits.pop().expect("each step admits at least one call");
         harness.now -= ms(1);
@@ -23,6 +25,7 @@ fn ramp_admits_increasing_fractions_then_closes() {
         harness.now += ms(1);
         harness.record(last, Classification::Success);
     }
+
     assert_eq!(admitted_per_step.len(), 6);
     for (admitted, expected) in admitted_per_step
         .into_iter()
@@ -34,6 +37,7 @@ fn ramp_admits_increasing_fractions_then_closes() {
             "expected about {expected} admitted calls, got {admitted}"
         );
     }
+
     assert_eq!(harness.core.state(), BreakerState::Closed);
 }
 
@@ -42,15 +46,18 @@ fn ramp_advances_under_low_traffic() {
     let mut harness = Harness::new(two_failure_config().half_open(HalfOpen::Ramp(ms(100))));
     harness.fail(2);
     harness.now += ms(1_000);
+
     let mut steps = 0;
     while steps == 0 || harness.core.state() == BreakerState::HalfOpen {
         if let Ok(permit) = harness.acquire() {
             harness.record(permit, Classification::Success);
         }
+
         harness.now += ms(100);
         steps += 1;
         assert!(steps < 30, "the ramp must finish with one call per step");
     }
+
     assert_eq!(harness.core.state(), BreakerState::Closed);
 }
 
@@ -59,6 +66,7 @@ fn ramp_advances_when_first_call_hangs() {
     let mut harness = Harness::new(two_failure_config().half_open(HalfOpen::Ramp(ms(100))));
     harness.fail(2);
     harness.now += ms(1_000);
+
     let _stalled = harness.acquire().expect("the first trial call is admitted");
     for _ in 0..60 {
         harness.now += ms(1_000);
@@ -66,6 +74,7 @@ fn ramp_advances_when_first_call_hangs() {
             harness.record(permit, Classification::Success);
         }
     }
+
     assert_eq!(harness.core.state(), BreakerState::Closed);
 }
 

@@ -17,8 +17,10 @@ fn reconfigure_keeps_remaining_open_duration() {
     harness.fail(2);
     harness.now = ms(400);
     harness.reconfigure(CircuitBreakerConfig::failure_rate(0.5).open_duration(ms(9)));
+
     let rejection = harness.acquire().expect_err("the breaker is open");
     assert_eq!(rejection.retry_after, Some(ms(600)));
+
     harness.now = ms(1_000);
     let _trial = harness.acquire().expect("the breaker is half-open");
     assert_eq!(harness.core.state(), BreakerState::HalfOpen);
@@ -29,6 +31,7 @@ fn reconfigure_keeps_size_of_running_trial() {
     let mut harness = Harness::new(two_failure_config());
     harness.fail(2);
     harness.now = ms(1_000);
+
     let first = harness.acquire().expect("the breaker is half-open");
     harness.reconfigure(two_failure_config().half_open(HalfOpen::Calls(50)));
     harness.record(first, Classification::Success);
@@ -44,9 +47,11 @@ fn new_threshold_applies_when_next_call_completes() {
         Classification::Success,
         Classification::Unknown,
     ]);
+
     let permit = harness.acquire().expect("the breaker is closed");
     harness.reconfigure(CircuitBreakerConfig::failure_rate(0.5).min_calls(4));
     assert_eq!(harness.core.state(), BreakerState::Closed);
+
     harness.record(permit, Classification::Success);
     assert_eq!(harness.core.state(), BreakerState::Open);
 }
@@ -71,6 +76,7 @@ fn reconfigure_keeps_open_backoff_progress() {
     harness.fail(2);
     harness.now = ms(100);
     harness.reconfigure(with_backoff(1));
+
     harness.fail(1);
     let rejection = harness.acquire().expect_err("the breaker has reopened");
     assert_eq!(rejection.retry_after, Some(ms(200)));
@@ -82,6 +88,7 @@ fn changing_window_kind_clears_counts() {
     harness.fail(3);
     harness.reconfigure(CircuitBreakerConfig::failure_rate(0.5).window(Window::calls(50)));
     assert_eq!(harness.core.counts(harness.now).calls, 0);
+
     harness.fail(3);
     harness.reconfigure(CircuitBreakerConfig::failure_rate(0.5));
     assert_eq!(harness.core.counts(harness.now).calls, 0);
@@ -103,6 +110,7 @@ async fn enabling_slow_calls_times_only_new_calls() {
         BreakerState::Closed,
         "a call without a start time must not count as slow"
     );
+
     breaker
         .reconfigure(
             CircuitBreakerConfig::failure_rate(1.0)
@@ -110,6 +118,7 @@ async fn enabling_slow_calls_times_only_new_calls() {
                 .min_calls(1),
         )
         .expect("the config is valid");
+
     let after = breaker.try_acquire().expect("the breaker is closed");
     advance(ms(500)).await;
     breaker.record(after, Classification::Success, None);

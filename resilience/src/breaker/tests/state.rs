@@ -13,6 +13,7 @@ fn count_window_trips_after_long_success_history() {
     harness.succeed(1_000_000);
     harness.fail(49);
     assert_eq!(harness.core.state(), BreakerState::Closed);
+
     harness.fail(1);
     assert_eq!(harness.core.state(), BreakerState::Open);
 }
@@ -25,6 +26,7 @@ fn trips_at_min_calls_before_window_is_full() {
     let mut harness = Harness::new(config);
     harness.fail(4);
     assert_eq!(harness.core.state(), BreakerState::Closed);
+
     harness.fail(1);
     assert_eq!(harness.core.state(), BreakerState::Open);
 }
@@ -36,10 +38,12 @@ fn call_admitted_while_closed_does_not_affect_half_open() {
         let slow = [harness.acquire(), harness.acquire()];
         harness.fail(2);
         harness.now += ms(1_000);
+
         let trial = harness.acquire().expect("the breaker is half-open");
         for permit in slow {
             harness.record(permit.expect("the breaker was closed"), classification);
         }
+
         assert_eq!(harness.core.state(), BreakerState::HalfOpen);
         harness.record(trial, Classification::Success);
         harness.succeed(1);
@@ -52,6 +56,7 @@ fn half_open_admits_at_most_configured_calls() {
     let mut harness = Harness::new(two_failure_config());
     harness.fail(2);
     harness.now += ms(1_000);
+
     let admitted: Vec<_> = (0..100_000)
         .filter_map(|_| harness.acquire().ok())
         .collect();
@@ -63,13 +68,16 @@ fn half_open_timeout_reopens_breaker() {
     let mut harness = Harness::new(two_failure_config().half_open_timeout(ms(300)));
     harness.fail(2);
     harness.now += ms(1_000);
+
     let hanging = [harness.acquire(), harness.acquire()];
     assert!(hanging.iter().all(Result::is_ok));
+
     harness.now += ms(299);
     assert_eq!(
         harness.acquire().map_err(|r| r.state),
         Err(BreakerState::HalfOpen)
     );
+
     harness.now += ms(1);
     let rejection = harness.acquire().expect_err("the breaker has reopened");
     assert_eq!(rejection.state, BreakerState::Open);
@@ -83,10 +91,12 @@ fn half_open_does_not_time_out_under_low_traffic() {
     harness.now += ms(1_000);
     harness.succeed(1);
     harness.now += ms(61_000);
+
     let last = harness.acquire().expect("one trial permit remains");
     harness.now += ms(1);
     let rejection = harness.acquire().expect_err("no trial permit remains");
     assert_eq!(rejection.state, BreakerState::HalfOpen);
+
     harness.record(last, Classification::Success);
     assert_eq!(harness.core.state(), BreakerState::Closed);
 }
@@ -113,6 +123,7 @@ fn slow_successful_calls_trip_breaker() {
     let mut harness = Harness::new(config);
     for elapsed in [100, 101, 0, 5_000] {
         assert_eq!(harness.core.state(), BreakerState::Closed);
+
         let permit = harness.acquire().expect("the breaker is closed");
         let result = CallResult {
             classification: Classification::Success,
@@ -123,6 +134,7 @@ fn slow_successful_calls_trip_breaker() {
             .core
             .record(permit, result, harness.now, &mut harness.rng);
     }
+
     assert_eq!(harness.core.state(), BreakerState::Open);
 }
 
@@ -135,6 +147,7 @@ fn ignored_calls_are_not_counted_and_release_permit() {
         Classification::Unknown,
     ]);
     assert_eq!(harness.core.state(), BreakerState::Open);
+
     harness.now += ms(1_000);
     harness.record_calls([Classification::Ignored; 10]);
     harness.succeed(2);
@@ -151,9 +164,11 @@ fn cancelled_call_counts_according_to_on_cancel() {
                 .core
                 .cancel(permit, ms(0), harness.now, &mut harness.rng);
         }
+
         harness.fail(usize::from(harness.core.state() == BreakerState::Closed));
         harness.core.state()
     });
+
     let closed = BreakerState::Closed;
     let open = BreakerState::Open;
     assert_eq!(states, [closed, closed, open]);
@@ -164,6 +179,7 @@ fn cancelled_half_open_call_releases_permit() {
     let mut harness = Harness::new(two_failure_config());
     harness.fail(2);
     harness.now += ms(1_000);
+
     for _ in 0..10 {
         let permit = harness.acquire().expect("a trial permit is available");
         harness
@@ -180,19 +196,23 @@ fn open_duration_backs_off_and_resets_after_close() {
         .half_open(HalfOpen::Calls(1));
     let mut harness = Harness::new(config);
     harness.fail(2);
+
     let wait_until_half_open = |harness: &mut Harness| {
         let retry_after = harness
             .acquire()
             .expect_err("the breaker is open")
             .retry_after;
         harness.now += retry_after.expect("`retry_after` is set");
+
         retry_after.expect("`retry_after` is set").as_millis()
     };
+
     let mut durations = vec![wait_until_half_open(&mut harness)];
     for _ in 0..3 {
         harness.fail(1);
         durations.push(wait_until_half_open(&mut harness));
     }
+
     harness.succeed(1);
     harness.fail(2);
     durations.push(wait_until_half_open(&mut harness));
@@ -214,6 +234,7 @@ fn retry_after_extends_open_duration_up_to_max() {
                 .core
                 .record(permit, result, harness.now, &mut harness.rng);
         }
+
         harness
             .acquire()
             .expect_err("the breaker is open")
@@ -229,14 +250,18 @@ fn manual_control_overrides_call_results() {
     let mut harness = Harness::new(two_failure_config());
     harness.core.set_control(ManualControl::ForceOpen);
     harness.now += ms(1_000_000);
+
     let rejection = harness.acquire().expect_err("the breaker is forced open");
     assert_eq!(rejection.state, BreakerState::ForcedOpen);
     assert_eq!(rejection.retry_after, None);
+
     harness.core.set_control(ManualControl::Disable);
     harness.fail(100);
     assert_eq!(harness.core.counts(harness.now), Counts::default());
+
     harness.core.set_control(ManualControl::MetricsOnly);
     harness.fail(100);
+
     let calls = 100;
     let failed = 100;
     let slow = 0;
@@ -247,6 +272,7 @@ fn manual_control_overrides_call_results() {
     };
     assert_eq!(harness.core.counts(harness.now), expected);
     assert_eq!(harness.core.state(), BreakerState::MetricsOnly);
+
     harness.core.set_control(ManualControl::Automatic);
     assert_eq!(
         harness.core.counts(harness.now),
@@ -260,6 +286,7 @@ fn manual_control_overrides_call_results() {
 fn transition_is_reported_once_with_open_duration() {
     let mut harness = Harness::new(two_failure_config());
     harness.fail(2);
+
     let opened = StateTransition {
         from: BreakerState::Closed,
         to: BreakerState::Open,
@@ -279,9 +306,11 @@ fn saturated_counts_recover_as_buckets_expire() {
         harness.core.add_successes(u32::MAX - 10);
         harness.now += hour / 5;
     }
+
     assert_eq!(harness.core.counts(harness.now).calls, u32::MAX);
     harness.now += hour * 7 / 10;
     assert_eq!(harness.core.counts(harness.now).calls, u32::MAX - 9);
+
     harness.now += hour;
     assert_eq!(harness.core.counts(harness.now).calls, 0);
 }
@@ -299,6 +328,7 @@ fn tolerates_backward_and_jumping_clock() {
             .retry_after,
         Some(ms(1_000))
     );
+
     harness.now = Duration::MAX;
     harness.fail(2);
     assert!(
@@ -316,11 +346,13 @@ fn invalid_config_is_rejected() {
             "circuit_breaker.failure_rate"
         );
     }
+
     assert!(
         CircuitBreakerConfig::failure_rate(f64::NAN)
             .validate()
             .is_err()
     );
+
     let base = || CircuitBreakerConfig::failure_rate(0.5);
     assert_eq!(
         error(CircuitBreakerConfig::consecutive_failures(0)).key(),
@@ -342,6 +374,7 @@ fn invalid_config_is_rejected() {
         error(base().open_duration(ms(0))).key(),
         "circuit_breaker.open_duration"
     );
+
     let inverted = Backoff::exponential(ms(2)..=ms(1));
     assert_eq!(
         error(base().open_backoff(inverted)).key(),
@@ -359,14 +392,17 @@ fn invalid_config_is_rejected() {
         error(base().half_open_timeout(ms(0))).key(),
         "circuit_breaker.half_open_timeout"
     );
+
     for window in [Window::calls(0), Window::time(ms(0))] {
         assert_eq!(error(base().window(window)).key(), "circuit_breaker.window");
     }
+
     let calls = u32::MAX;
     assert_eq!(
         error(base().window(Window::calls(calls))).key(),
         "circuit_breaker.window"
     );
+
     let window = 10;
     assert_eq!(
         error(base().window(Window::calls(window))).key(),

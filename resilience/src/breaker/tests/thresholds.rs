@@ -8,6 +8,7 @@ impl Harness {
     fn record_hundred(&mut self, count: u32, is_slow: bool) {
         for remaining in (0..100).rev() {
             let Ok(permit) = self.acquire() else { return };
+
             let result = CallResult {
                 classification: match remaining < count && !is_slow {
                     true => Classification::Unknown,
@@ -34,6 +35,7 @@ fn breaker_opens_exactly_at_each_percentage() {
                     harness.fail(100);
                     harness.now = ms(5_000);
                 }
+
                 harness.record_hundred(count, is_slow);
                 harness.core.state()
             };
@@ -56,6 +58,7 @@ fn only_default_window_falls_back_on_the_last_calls() {
     ] {
         let mut harness = Harness::new(config.clone());
         harness.fail(9);
+
         // These successes replace the failures among the last 20 calls.
         harness.core.add_successes(1_000);
         for _ in 0..10 {
@@ -64,6 +67,7 @@ fn only_default_window_falls_back_on_the_last_calls() {
             harness.core.reconfigure(config.clone(), harness.now);
             harness.fail(1);
         }
+
         assert_eq!(harness.core.state(), expected);
     }
 }
@@ -76,8 +80,10 @@ fn old_failures_open_the_breaker_neither_on_a_success_nor_after_it_has_closed() 
     harness.now += ms(60_000);
     harness.succeed(1);
     assert_eq!(harness.core.state(), BreakerState::Closed);
+
     harness.fail(1);
     assert_eq!(harness.core.state(), BreakerState::Open);
+
     harness.now += ms(60_000);
     harness.succeed(10);
     harness.fail(1);

@@ -31,6 +31,7 @@ fn explore(config: &BulkheadConfig, steps: &[Step]) -> usize {
             }
         }
     }
+
     seen.len()
 }
 
@@ -45,6 +46,7 @@ fn steps(priorities: [u8; CALLERS], limits: &[usize]) -> Vec<Step> {
             Step::Cancel(caller),
         ]);
     }
+
     steps.extend(limits.iter().map(|&limit| Step::Resize(limit)));
     steps
 }

@@ -75,9 +75,11 @@ impl ModelHarness {
                 let changed = max_concurrent != self.config.max_concurrent;
                 let woken = self.core.resize(max_concurrent);
                 self.config.max_concurrent = max_concurrent;
+
                 let expected: Vec<usize> = std::iter::from_fn(|| self.grant()).collect();
                 let woken: Vec<usize> = woken.into_iter().map(|slot| self.holder(slot)).collect();
                 assert_eq!(woken, expected);
+
                 changed
             }
             Step::Tick(ticks) => {
@@ -85,6 +87,7 @@ impl ModelHarness {
                 !self.queue.is_empty()
             }
         };
+
         self.assert_matches_model();
         applied
     }
@@ -93,16 +96,19 @@ impl ModelHarness {
         if self.states[caller] != CallerState::Idle {
             return false;
         }
+
         let can_enqueue = self.core.can_enqueue(priority);
         let outcome = self.core.acquire_or_enqueue(priority, millis(self.now));
         if self.allocated() < self.config.max_concurrent {
             let AcquireOutcome::Acquired(permit) = outcome else {
                 panic!("caller {caller} should acquire the free permit, got {outcome:?}");
             };
+
             self.claims[caller] = Claim::Permit(permit);
             self.states[caller] = CallerState::Running;
             return true;
         }
+
         let lowest = self.queue.iter().map(|waiter| waiter.1).min();
         let full = self.queue.len() >= self.config.max_queued;
         if full && lowest.is_none_or(|lowest| lowest >= priority) {
@@ -114,12 +120,15 @@ impl ModelHarness {
                 matches!(outcome, AcquireOutcome::Rejected),
                 "expected a rejection, got {outcome:?}"
             );
+
             return true;
         }
+
         assert!(
             can_enqueue,
             "`can_enqueue` must be true when the caller can be queued"
         );
+
         let victim = full.then(|| {
             let index = self
                 .queue
@@ -127,6 +136,7 @@ impl ModelHarness {
                 .rposition(|waiter| Some(waiter.1) == lowest);
             self.queue.remove(index.unwrap()).0
         });
+
         let AcquireOutcome::Queued {
             ticket,
             deadline,
@@ -135,13 +145,16 @@ impl ModelHarness {
         else {
             panic!("caller {caller} should be queued, got {outcome:?}");
         };
+
         // Check before storing the new ticket, because it may reuse the displaced waiter's slot.
         assert_eq!(displaced.map(|slot| self.holder(slot)), victim);
         if let Some(victim) = victim {
             self.states[victim] = CallerState::Displaced;
         }
+
         let deadline_ms = self.now + self.config.max_wait.unwrap().as_millis() as u64;
         assert_eq!(deadline, millis(deadline_ms));
+
         self.queue.push((caller, priority, deadline_ms));
         self.claims[caller] = Claim::Ticket(ticket);
         self.states[caller] = CallerState::Queued;
@@ -152,13 +165,16 @@ impl ModelHarness {
         if self.states[caller] != CallerState::Running {
             return false;
         }
+
         let Claim::Permit(permit) = self.take_claim(caller) else {
             panic!("running caller {caller} should hold a permit");
         };
+
         let woken = self.core.release(permit);
         self.states[caller] = CallerState::Idle;
         let expected = self.grant();
         assert_eq!(woken.map(|slot| self.holder(slot)), expected);
+
         true
     }
 
@@ -170,6 +186,7 @@ impl ModelHarness {
                 return false;
             }
         };
+
         let outcome = self.core.poll(ticket, millis(self.now));
         let index = self.queue.iter().position(|waiter| waiter.0 == caller);
         match (self.states[caller], outcome) {
@@ -198,6 +215,7 @@ impl ModelHarness {
             }
             (state, outcome) => panic!("caller {caller} is {state:?} and got {outcome:?}"),
         }
+
         true
     }
 
@@ -209,12 +227,15 @@ impl ModelHarness {
                 return false;
             }
         };
+
         let (_, woken) = self.core.cancel_wait(ticket);
         self.queue.retain(|waiter| waiter.0 != caller);
         let granted = self.states[caller] == CallerState::Granted;
         self.states[caller] = CallerState::Idle;
+
         let expected = if granted { self.grant() } else { None };
         assert_eq!(woken.map(|slot| self.holder(slot)), expected);
+
         true
     }
 
@@ -228,6 +249,7 @@ impl ModelHarness {
         if self.allocated() >= self.config.max_concurrent {
             return None;
         }
+
         let highest = self.queue.iter().map(|waiter| waiter.1).max()?;
         let index = match self.config.order {
             QueueOrder::Fifo => self.queue.iter().position(|waiter| waiter.1 == highest),
@@ -235,6 +257,7 @@ impl ModelHarness {
         };
         let (caller, ..) = self.queue.remove(index?);
         self.states[caller] = CallerState::Granted;
+
         Some(caller)
     }
 
@@ -247,6 +270,7 @@ impl ModelHarness {
         let mut holders = (0..self.claims.len()).filter(holds);
         let holder = holders.next().expect("a woken slot belongs to a caller");
         assert_eq!(holders.next(), None, "{slot:?} must have only one holder");
+
         holder
     }
 
@@ -268,6 +292,7 @@ impl ModelHarness {
             self.queue.is_empty() || self.allocated() >= self.config.max_concurrent,
             "no permit may be free while callers are queued"
         );
+
         let owned = self.queue.len() + self.count(CallerState::Granted);
         assert_eq!(core.waiters.slots_in_use(), owned, "slots must not leak");
     }
@@ -278,6 +303,7 @@ impl ModelHarness {
             self.step(Step::Cancel(caller));
             self.step(Step::Release(caller));
         }
+
         let core = &self.core;
         let remaining = (core.in_use(), core.granted(), core.queued());
         assert_eq!(remaining, (0, 0, 0), "no permits or waiters may remain");
@@ -293,6 +319,7 @@ impl ModelHarness {
                 (caller, priority, deadline_ms.saturating_sub(self.now))
             })
             .collect();
+
         let slots: Vec<_> = self
             .claims
             .iter()
@@ -301,6 +328,7 @@ impl ModelHarness {
                 Claim::None | Claim::Permit(_) => None,
             })
             .collect();
+
         let BulkheadConfig { max_concurrent, .. } = self.config;
         let free_list = self.core.waiters.free_list();
         format!(

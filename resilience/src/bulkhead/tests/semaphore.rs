@@ -49,6 +49,7 @@ fn enqueue(bulkhead: &Bulkhead, priority: u8) -> (Pin<Box<Acquire>>, Arc<Countin
     let waker = Waker::from(Arc::clone(&counter));
     let first = acquire.as_mut().poll(&mut Context::from_waker(&waker));
     assert!(first.is_pending());
+
     (acquire, counter)
 }
 
@@ -58,14 +59,17 @@ fn uncontended_acquire_needs_no_runtime() {
     let Poll::Ready(Ok(permit)) = poll(pin!(bulkhead.acquire(0))) else {
         panic!("the free permit should be acquired immediately");
     };
+
     let full = AcquireError::Full {
         max_concurrent: 1,
         queued: 0,
     };
     assert_eq!(bulkhead.try_acquire().unwrap_err(), full);
+
     let Poll::Ready(Err(error)) = poll(pin!(bulkhead.acquire(0))) else {
         panic!("a bulkhead without a queue should reject immediately");
     };
+
     assert_eq!(error, full);
     drop(permit);
     assert_eq!(counts(&bulkhead), (0, 0, 0));
@@ -75,11 +79,13 @@ fn uncontended_acquire_needs_no_runtime() {
 fn invalid_config_is_rejected() {
     let result = Bulkhead::new(&BulkheadConfig::max_concurrent_calls(0));
     assert_eq!(result.unwrap_err().key(), "bulkhead.max_concurrent_calls");
+
     let bulkhead = Bulkhead::new(&BulkheadConfig::max_concurrent_calls(2)).unwrap();
     assert_eq!(
         bulkhead.resize(0).unwrap_err().key(),
         "bulkhead.max_concurrent_calls"
     );
+
     let changed = bulkhead.reconfigure(&BulkheadConfig::max_concurrent_calls(5).max_queued(1));
     assert_eq!(changed.unwrap_err().key(), "bulkhead.max_queued");
     assert_eq!(bulkhead.occupancy().max_concurrent, 2);
@@ -115,6 +121,7 @@ async fn unbounded_max_wait_never_times_out() {
         let bulkhead = bulkhead.clone();
         async move { bulkhead.acquire(0).await.is_ok() }
     });
+
     sleep(Duration::from_secs(1_000_000)).await;
     drop(permit);
     assert!(task.await.unwrap());
@@ -129,8 +136,10 @@ async fn waiter_acquires_permit_on_release() {
         sleep(ms(20)).await;
         drop(permit);
     });
+
     let permit = bulkhead.acquire(0).await.unwrap();
     assert_eq!(start.elapsed(), ms(20));
+
     drop(permit);
     assert_eq!(counts(&bulkhead), (0, 0, 0));
 }
@@ -161,10 +170,12 @@ async fn release_wakes_most_recent_waker() {
             .poll(&mut Context::from_waker(&waker))
             .is_pending()
     );
+
     drop(waker);
     drop(permit);
     assert_eq!(first.0.load(Ordering::Relaxed), 0);
     assert_eq!(second.0.load(Ordering::Relaxed), 1);
+
     drop(acquire);
     assert_eq!(counts(&bulkhead), (0, 0, 0));
     assert_eq!(Arc::strong_count(&first), 1, "old waker must be dropped");
@@ -178,9 +189,11 @@ async fn displaced_waiter_is_woken_with_error() {
     let (mut low, low_waker) = enqueue(&bulkhead, 0);
     let (mut high, high_waker) = enqueue(&bulkhead, 3);
     assert_eq!(low_waker.0.load(Ordering::Relaxed), 1);
+
     let Poll::Ready(Err(error)) = poll(low.as_mut()) else {
         panic!("the displaced waiter should fail");
     };
+
     assert_eq!(error, AcquireError::Displaced);
     drop(low);
     drop(permit);
@@ -210,6 +223,7 @@ async fn dropping_unpolled_acquire_has_no_effect() {
     let permit = bulkhead.try_acquire().unwrap();
     drop(bulkhead.acquire(0));
     assert_eq!(counts(&bulkhead), (1, 0, 0));
+
     drop(permit);
     assert_eq!(counts(&bulkhead), (0, 0, 0));
 }
@@ -220,9 +234,11 @@ async fn dropping_waiter_removes_it_from_queue() {
     let permit = bulkhead.try_acquire().unwrap();
     let (acquire, waker) = enqueue(&bulkhead, 0);
     assert_eq!(counts(&bulkhead), (1, 0, 1));
+
     drop(acquire);
     assert_eq!(counts(&bulkhead), (1, 0, 0));
     assert_eq!(Arc::strong_count(&waker), 1, "the waker must be dropped");
+
     drop(permit);
     assert_eq!(waker.0.load(Ordering::Relaxed), 0);
     assert_eq!(counts(&bulkhead), (0, 0, 0));
@@ -236,11 +252,14 @@ async fn dropping_granted_waiter_passes_permit_on() {
     let (mut second, second_waker) = enqueue(&bulkhead, 0);
     drop(permit);
     assert_eq!(second_waker.0.load(Ordering::Relaxed), 0);
+
     drop(first);
     assert_eq!(second_waker.0.load(Ordering::Relaxed), 1);
+
     let Poll::Ready(Ok(permit)) = poll(second.as_mut()) else {
         panic!("the permit should pass to the second waiter");
     };
+
     drop(permit);
     assert_eq!(counts(&bulkhead), (0, 0, 0));
 }
@@ -249,17 +268,21 @@ async fn dropping_granted_waiter_passes_permit_on() {
 async fn grant_before_first_poll_is_not_lost() {
     let bulkhead = bulkhead(1, 1);
     let permit = bulkhead.try_acquire_raw().unwrap();
+
     let Ok(Admission::Queued(mut waiter)) = bulkhead.acquire_or_enqueue(0) else {
         panic!("the caller should be queued");
     };
+
     // The permit is granted before a waker is registered, so the first poll must return it.
     bulkhead.release(permit);
     let Poll::Ready(Ok(permit)) = waiter.poll_acquire(&mut Context::from_waker(Waker::noop()))
     else {
         panic!("the first poll should return the granted permit");
     };
+
     drop(waiter);
     assert_eq!(counts(&bulkhead), (1, 0, 0));
+
     bulkhead.release(permit);
 }
 
@@ -279,6 +302,7 @@ async fn resize_wakes_one_waiter_per_new_permit() {
     let _permit = bulkhead.try_acquire().unwrap();
     let waiters = [(); 3].map(|()| enqueue(&bulkhead, 0));
     bulkhead.resize(3).unwrap();
+
     let woken = waiters
         .each_ref()
         .map(|(_, waker)| waker.0.load(Ordering::Relaxed));
@@ -293,6 +317,7 @@ async fn reconfigure_keeps_outstanding_permits() {
     bulkhead
         .reconfigure(&BulkheadConfig::max_concurrent_calls(3))
         .unwrap();
+
     let _third = bulkhead.try_acquire().unwrap();
     assert!(bulkhead.try_acquire().is_err());
 }
@@ -314,6 +339,7 @@ async fn panicking_call_releases_permit() {
 #[tokio::test(start_paused = true)]
 async fn burst_respects_concurrency_and_queue_limits() {
     const CALLERS: usize = 10_000;
+
     let bulkhead = bulkhead(10, 100);
     let in_flight = Arc::new(AtomicUsize::new(0));
     let mut tasks = JoinSet::new();
@@ -324,12 +350,14 @@ async fn burst_respects_concurrency_and_queue_limits() {
             let permit = bulkhead.acquire((caller % 4) as u8).await?;
             let others = in_flight.fetch_add(1, Ordering::Relaxed);
             assert!(others < 10, "expected under 10 other calls, got {others}");
+
             sleep(ms(10)).await;
             in_flight.fetch_sub(1, Ordering::Relaxed);
             drop(permit);
             Ok(())
         });
     }
+
     let [mut served, mut full, mut displaced, mut timed_out] = [0; 4];
     while let Some(result) = tasks.join_next().await {
         match result.unwrap() {
@@ -339,6 +367,7 @@ async fn burst_respects_concurrency_and_queue_limits() {
             Err(AcquireError::TimedOut { .. }) => timed_out += 1,
         }
     }
+
     // Ten calls start immediately and ten more every 10 ms. The last batch coincides with the 50 ms
     // `max_wait`, so it may or may not be served.
     assert!((50..=60).contains(&served), "{served} calls were served");
@@ -359,6 +388,7 @@ async fn cancelled_burst_leaks_no_permits() {
             sleep(ms(caller % 30)).await;
         });
     }
+
     // Advance until callers are in every stage: not started, queued, running and completed.
     for step in 0..20 {
         if step % 2 == 0 {
@@ -367,9 +397,11 @@ async fn cancelled_burst_leaks_no_permits() {
             advance(ms(3)).await;
         }
     }
+
     assert!(counts(&bulkhead).2 > 0, "some callers should be queued");
     tasks.shutdown().await;
     assert_eq!(counts(&bulkhead), (0, 0, 0));
+
     let _permits = [(); 3].map(|()| bulkhead.try_acquire().unwrap());
 }
 
@@ -380,6 +412,7 @@ fn contending_threads_lose_no_permits_or_wakeups() {
         .max_wait(Duration::MAX);
     let bulkhead = Bulkhead::new(&config).unwrap();
     let in_flight = AtomicUsize::new(0);
+
     let call = async |priority| {
         for _ in 0..200 {
             let permit = bulkhead.acquire(priority).await.unwrap();
@@ -389,6 +422,7 @@ fn contending_threads_lose_no_permits_or_wakeups() {
             drop(permit);
         }
     };
+
     // A lost wakeup would make a thread hang.
     std::thread::scope(|scope| {
         for _ in 0..3 {

@@ -58,9 +58,11 @@ fn priority_is_clamped_to_highest() {
     let highest = enqueue(&mut core, 3, 1);
     let beyond = enqueue(&mut core, 4, 2);
     assert_eq!(core.release(permit), Some(highest.slot()));
+
     let PollOutcome::Granted(permit) = core.poll(highest, ms(3)) else {
         panic!("the waiter should be granted the permit");
     };
+
     assert_eq!(core.release(permit), Some(beyond.slot()));
 }
 
@@ -68,6 +70,7 @@ fn priority_is_clamped_to_highest() {
 fn full_queue_rejects_equal_or_lower_priority() {
     let (mut core, _permit) = saturated(&config(1, 1));
     let waiter = enqueue(&mut core, 1, 0);
+
     for priority in [0, 1] {
         assert!(!core.can_enqueue(priority));
         assert!(matches!(
@@ -75,6 +78,7 @@ fn full_queue_rejects_equal_or_lower_priority() {
             AcquireOutcome::Rejected
         ));
     }
+
     let _waiter = expect_pending(&mut core, waiter, 2);
 }
 
@@ -85,11 +89,14 @@ fn full_queue_displaces_newest_waiter_of_lowest_priority() {
         let oldest = enqueue(&mut core, 0, 0);
         let newest = enqueue(&mut core, 0, 1);
         let middle = enqueue(&mut core, 1, 2);
+
         let AcquireOutcome::Queued { displaced, .. } = core.acquire_or_enqueue(2, ms(3)) else {
             panic!("the higher-priority caller should be queued");
         };
+
         assert_eq!(displaced, Some(newest.slot()));
         assert!(matches!(core.poll(newest, ms(4)), PollOutcome::Displaced));
+
         let _oldest = expect_pending(&mut core, oldest, 4);
         let _middle = expect_pending(&mut core, middle, 4);
     }
@@ -102,6 +109,7 @@ fn cancelling_displaced_waiter_does_not_affect_reused_slot() {
     let high = enqueue(&mut core, 1, 1);
     assert_eq!(low.slot(), high.slot());
     assert_eq!(core.cancel_wait(low).1, None);
+
     let _high = expect_pending(&mut core, high, 2);
 }
 
@@ -133,9 +141,11 @@ fn timeouts_preserve_order_of_other_waiters() {
         PollOutcome::TimedOut
     ));
     assert_eq!(core.release(permit), Some(first.slot()));
+
     let PollOutcome::Granted(permit) = core.poll(first, ms(10)) else {
         panic!("the waiter should be granted the permit");
     };
+
     assert_eq!(core.release(permit), Some(last.slot()));
 }
 
@@ -173,6 +183,7 @@ fn shrinking_defers_grants_until_below_limit() {
     let permits = [(); 3].map(|()| core.try_acquire().unwrap());
     let waiter = enqueue(&mut core, 0, 0);
     assert_eq!(core.resize(1), []);
+
     let granted = permits.map(|permit| core.release(permit));
     assert_eq!(granted, [None, None, Some(waiter.slot())]);
 }
@@ -190,6 +201,7 @@ fn reconfigure_keeps_waiters_and_their_deadlines() {
         core.acquire_or_enqueue(3, ms(1)),
         AcquireOutcome::Rejected
     ));
+
     let first = expect_pending(&mut core, first, 9);
     assert!(matches!(core.poll(first, ms(10)), PollOutcome::TimedOut));
     assert_eq!(core.release(permit), Some(second.slot()));
@@ -204,6 +216,7 @@ fn uncontended_use_allocates_no_slots() {
             assert_eq!(core.release(permit), None);
         }
     }
+
     assert_eq!(core.waiters.slot_count(), 0);
 }
 
@@ -216,6 +229,7 @@ fn slots_are_reused() {
             core.cancel_wait(ticket);
         }
     }
+
     assert_eq!(core.waiters.slot_count(), 2);
 }
 

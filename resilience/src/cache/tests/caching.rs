@@ -12,16 +12,19 @@ use super::*;
 async fn entry_expires_after_ttl() {
     let cache = cache(short_ttl());
     assert_eq!(fetch(&cache, Ok(1)).await, Ok(1));
+
     advance(ms(99)).await;
     assert_eq!(
         fetch(&cache, Ok(2)).await,
         Ok(1),
         "a hit does not extend the TTL"
     );
+
     advance(ms(1)).await;
     assert_eq!(cache.get("a"), None);
     assert_eq!(fetch(&cache, Ok(3)).await, Ok(3));
     assert_eq!(cache.get("a"), Some(Ok(3)));
+
     let stats = cache.stats();
     assert_eq!((stats.hits, stats.misses, stats.stale), (1, 2, 0));
 }
@@ -34,6 +37,7 @@ async fn ttl_starts_when_call_completes() {
         Ok(1)
     });
     assert_eq!(slow.await, Ok(1));
+
     advance(ms(99)).await;
     assert_eq!(cache.get("a"), Some(Ok(1)));
 }
@@ -49,6 +53,7 @@ async fn concurrent_misses_share_one_call() {
             Ok(call_count.get())
         })
     };
+
     let results = tokio::join!(call(), call(), call());
     assert_eq!((results, call_count.get()), ((Ok(1), Ok(1), Ok(1)), 1));
     assert_eq!(cache.stats().misses, 3);
@@ -62,6 +67,7 @@ async fn next_waiter_calls_when_leader_is_dropped() {
     let mut second = Box::pin(fetch(&cache, Ok(2)));
     assert!(poll!(&mut first).is_pending());
     assert!(poll!(&mut second).is_pending());
+
     drop(first);
     assert_eq!(second.await, Ok(2));
     assert_eq!(cache.get("a"), Some(Ok(2)));
@@ -73,10 +79,13 @@ async fn only_cacheable_errors_are_cached() {
     assert_eq!(fetch(&cache, Err("down")).await, Err("down"));
     assert_eq!(cache.get("a"), None);
     assert_eq!(fetch(&cache, Err("not found")).await, Err("not found"));
+
     advance(ms(49)).await;
     assert_eq!(fetch(&cache, Ok(1)).await, Err("not found"));
+
     advance(ms(1)).await;
     assert_eq!(fetch(&cache, Ok(1)).await, Ok(1));
+
     advance(ms(99)).await;
     assert_eq!(fetch(&cache, Ok(2)).await, Ok(1), "values use the full TTL");
 }
@@ -90,6 +99,7 @@ async fn unshared_error_goes_only_to_leader() {
             result
         })
     };
+
     let results = tokio::join!(call(Err("down")), call(Ok(2)), call(Ok(3)));
     assert_eq!(results, (Err("down"), Ok(2), Ok(2)));
 }
@@ -98,6 +108,7 @@ async fn unshared_error_goes_only_to_leader() {
 async fn result_of_call_started_before_invalidation_is_not_cached() {
     let cache = cache(short_ttl());
     assert_eq!(fetch(&cache, Ok(1)).await, Ok(1));
+
     cache.invalidate("a");
     assert_eq!(cache.get("a"), None);
 
@@ -107,9 +118,11 @@ async fn result_of_call_started_before_invalidation_is_not_cached() {
             Ok(2)
         })
     };
+
     let mut first = Box::pin(slow());
     let mut second = Box::pin(slow());
     assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
+
     cache.invalidate("a");
     let third = timeout(ms(1), fetch(&cache, Ok(3)));
     assert_eq!(third.await, Ok(Ok(3)), "a later caller starts a new call");
@@ -158,6 +171,7 @@ async fn next_waiter_finds_cached_unshared_error() {
             Err("not found")
         })
     };
+
     let results = tokio::join!(call(), call());
     assert_eq!(results, (Err("not found"), Err("not found")));
     assert_eq!(call_count.get(), 1);
@@ -172,8 +186,10 @@ async fn older_call_does_not_overwrite_newer_entry() {
             Ok(1)
         })
     };
+
     let mut first = Box::pin(slow());
     assert!(poll!(&mut first).is_pending());
+
     advance(ms(20)).await;
     assert_eq!(fetch(&cache, Ok(2)).await, Ok(2));
     assert_eq!(first.await, Ok(1));
@@ -195,6 +211,7 @@ async fn load_slower_than_max_join_age_fills_the_cache() {
             sleep(ms(10 * number)).await;
             assert_eq!(cache.get_or_call("a", load).await, Ok(7));
         });
+
         futures::future::join_all(requests).await;
         assert_eq!(loads.get(), expected_loads, "{latency} ms");
     }
@@ -206,6 +223,7 @@ async fn cache_holds_newest_result_that_started_after_invalidation() {
     for case in 0..27 * 8 * 6_u64 {
         let latencies = [1, 3, 9].map(|digit| [31, 62, 93][(case / digit % 3) as usize]);
         let succeeds = |load: u64| ((case / 27) >> load) & 1 == 1;
+
         let invalidated_at = [10, 30, 55, 75, 95, 999][(case / (27 * 8)) as usize];
         let cache = cache(short_ttl().ttl(ms(60_000)).max_join_age(ms(20)));
         let completed = Cell::new(None);
@@ -217,11 +235,14 @@ async fn cache_holds_newest_result_that_started_after_invalidation() {
                 if succeeds(load) && !(20 * load..now).contains(&invalidated_at) {
                     completed.set(completed.get().max(Some(load as u32)));
                 }
+
                 succeeds(load).then_some(load as u32).ok_or("down")
             });
+
             let _result = call.await;
             assert_eq!(cache.get("a"), completed.get().map(Ok), "case {case}");
         });
+
         tokio::join!(futures::future::join_all(requests), async {
             sleep(ms(invalidated_at)).await;
             cache.invalidate("a");
@@ -237,6 +258,7 @@ async fn entry_count_is_bounded_by_capacity() {
         let result = cache.get_or_call(&key, || async move { Ok(key) });
         assert_eq!(result.await, Ok(key));
     }
+
     cache.run_pending_tasks();
     assert!(cache.len() <= 100, "{} entries", cache.len());
     assert_eq!(cache.stats().misses, 100_000);
@@ -262,9 +284,11 @@ async fn spawned_load_fills_the_cache_although_every_caller_gives_up() {
         };
         let lookup = timeout(ms(10), cache.get_or_spawn("a", load)).await;
         assert!(lookup.is_err());
+
         sleep(ms(1)).await;
         assert_eq!(runtime.num_alive_tasks(), 1, "only the load continues");
     }
+
     assert_eq!(cache.get_or_spawn("a", async { Ok(8) }).await, Ok(7));
     assert_eq!((*loads.lock(), cache.get("a")), (1, Some(Ok(7))));
 }

@@ -15,6 +15,7 @@ async fn next_waiter_calls_when_leader_is_dropped() {
     assert_eq!(service.running.get(), 0, "the second caller must lead next");
     assert!(poll!(&mut second).is_pending());
     assert_eq!(service.running.get(), 1);
+
     service.respond();
     assert_eq!(poll!(&mut second), Poll::Ready(2));
     assert_eq!(poll!(&mut third), Poll::Ready(2));
@@ -42,6 +43,7 @@ async fn leadership_skips_waiter_dropped_before_it_runs() {
     drop(second);
     assert!(poll!(&mut third).is_pending());
     assert_eq!(service.running.get(), 1);
+
     service.respond();
     assert_eq!(poll!(&mut third), Poll::Ready(3));
 }
@@ -54,8 +56,10 @@ async fn leadership_passes_on_when_second_leader_is_dropped() {
     drop(first);
     assert!(poll!(&mut second).is_pending());
     assert_eq!(service.running.get(), 1);
+
     drop(second);
     assert!(poll!(&mut third).is_pending());
+
     service.respond();
     assert_eq!(poll!(&mut third), Poll::Ready(3));
     assert_eq!(single_flight.stats().executed, 3);
@@ -70,6 +74,7 @@ async fn dropping_all_callers_removes_flight() {
     drop((second, first, unpolled));
     assert!(single_flight.is_empty());
     assert_eq!(service.running.get(), 0);
+
     service.respond();
     assert_eq!(single_flight.call("a", || service.call(4)).await, 4);
 }
@@ -81,6 +86,7 @@ async fn dropping_last_waiter_after_completion_removes_flight() {
     let [mut first, second] = enqueue_callers(&single_flight, &service, [1, 2]).await;
     service.respond();
     assert_eq!(poll!(&mut first), Poll::Ready(1));
+
     drop(second);
     assert!(single_flight.is_empty());
 }

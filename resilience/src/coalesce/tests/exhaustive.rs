@@ -46,10 +46,12 @@ impl TestCaller<'_> {
     fn poll(&mut self) -> Option<Result<u32, u32>> {
         let call = self.call.as_mut()?;
         self.woken.0.store(false, Ordering::Relaxed);
+
         let waker = Waker::from(Arc::clone(&self.woken));
         let Poll::Ready(result) = call.as_mut().poll(&mut Context::from_waker(&waker)) else {
             return None;
         };
+
         self.call = None;
         Some(result)
     }
@@ -79,6 +81,7 @@ fn run(order: &[Step]) {
             }
         })
         .collect();
+
     let mut results = Vec::new();
     for step in order {
         match *step {
@@ -88,12 +91,14 @@ fn run(order: &[Step]) {
             Step::Drop(caller) => callers[caller].call = None,
             Step::Respond => service.respond(),
         }
+
         let remaining = callers.iter().filter(|caller| caller.call.is_some());
         assert!(
             remaining.count() > 0 || single_flight.is_empty(),
             "{order:?}"
         );
     }
+
     for _ in 0..100 {
         service.respond();
         for (number, caller) in callers.iter_mut().enumerate() {
@@ -102,10 +107,12 @@ fn run(order: &[Step]) {
             }
         }
     }
+
     let any_pending = callers.iter().any(|caller| caller.call.is_some());
     assert!(!any_pending, "lost wakeup: {order:?}");
     assert!(single_flight.is_empty(), "{order:?}");
     assert_eq!(service.running.get(), 0);
+
     for (caller, result) in results {
         // Only the caller that made the failed call receives the error.
         assert!(result != Err(0) || caller == 0, "{order:?}");
@@ -125,6 +132,7 @@ fn all_interleavings_complete_and_leave_no_flights() {
         });
         orders = longer.collect();
     }
+
     assert_eq!(orders.len(), 7_usize.pow(STEPS as u32));
     orders.iter().for_each(|order| run(order));
 }

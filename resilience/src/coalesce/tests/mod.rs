@@ -36,15 +36,18 @@ impl Service {
                 self.0.set(self.0.get() - 1);
             }
         }
+
         self.running.set(self.running.get() + 1);
         let _running = Running(&self.running);
         assert_eq!(self.running.get(), 1, "one call at a time");
+
         poll_fn(|cx| {
             let responses = self.pending_responses.get();
             if responses > 0 {
                 self.pending_responses.set(responses - 1);
                 return Poll::Ready(number);
             }
+
             *self.waker.borrow_mut() = Some(cx.waker().clone());
             Poll::Pending
         })
@@ -73,5 +76,6 @@ async fn enqueue_callers<'a, const N: usize>(
     for caller in &mut callers {
         assert!(poll!(caller).is_pending());
     }
+
     callers
 }

@@ -23,11 +23,13 @@ async fn leader_panic_is_isolated_and_next_waiter_calls() {
             call.await
         })
     };
+
     let callers = [0, 1, 2].map(caller);
     let mut results = Vec::new();
     for caller in callers {
         results.push(caller.await.ok());
     }
+
     assert_eq!(results, [None, Some(1), Some(1)]);
     assert!(single_flight.is_empty());
 }
@@ -43,11 +45,14 @@ async fn caught_panic_unblocks_waiters_before_future_is_dropped() {
     let mut next = Box::pin(single_flight.call("a", || service.call(2)));
     assert!(poll!(&mut panicking).is_pending());
     assert!(poll!(&mut next).is_pending());
+
     let mut cx = Context::from_waker(Waker::noop());
     let caught = catch_unwind(AssertUnwindSafe(|| panicking.as_mut().poll(&mut cx)));
     assert!(caught.is_err());
+
     service.respond();
     assert_eq!(poll!(&mut next), Poll::Ready(2));
+
     drop(panicking);
     assert!(single_flight.is_empty());
 }
@@ -68,8 +73,10 @@ async fn panic_in_factory_or_share_predicate_unblocks_waiters() {
     let with_predicate = with_predicate.share_if(|number| *number / (*number - 1) > 0);
     let [mut first, mut second] = enqueue_callers(&with_predicate, &service, [1, 2]).await;
     service.respond();
+
     let caught = catch_unwind(AssertUnwindSafe(|| first.as_mut().poll(&mut cx)));
     assert!(caught.is_err(), "the predicate divides by zero");
+
     service.respond();
     assert_eq!(poll!(&mut second), Poll::Ready(2));
     assert!(with_predicate.is_empty());

@@ -31,6 +31,7 @@ async fn concurrent_calls_for_same_key_share_one_result() {
     let results = join_all(callers).await;
     assert_eq!(results, [Ok(0); 100], "all get the leader's result");
     assert_eq!((call_count.get(), started_at.elapsed()), (1, ms(10)));
+
     let stats = single_flight.stats();
     assert_eq!(
         (stats.executed, stats.coalesced, stats.bypassed),
@@ -72,6 +73,7 @@ async fn new_caller_does_not_join_completed_flight() {
     let [mut first, mut second] = enqueue_callers(&single_flight, &service, [1, 2]).await;
     service.respond();
     assert_eq!(poll!(&mut first), Poll::Ready(1));
+
     let mut third = Box::pin(single_flight.call("a", || service.call(3)));
     assert!(poll!(&mut third).is_pending());
     assert_eq!(poll!(&mut second), Poll::Ready(1));
@@ -80,6 +82,7 @@ async fn new_caller_does_not_join_completed_flight() {
         1,
         "a waiter of the old flight must not remove the new flight"
     );
+
     service.respond();
     assert_eq!(poll!(&mut third), Poll::Ready(3));
 }
@@ -105,6 +108,7 @@ async fn unshared_result_goes_to_leader_and_next_waiter_calls() {
             .await;
         (result, started_at.elapsed())
     };
+
     let results = tokio::join!(
         call(Err("first")),
         call(Err("second")),
@@ -112,6 +116,7 @@ async fn unshared_result_goes_to_leader_and_next_waiter_calls() {
         call(Ok(4)),
         call(Err("fifth")),
     );
+
     let shared = (Ok(3), ms(30));
     let first = (Err("first"), ms(10));
     let second = (Err("second"), ms(20));
@@ -132,6 +137,7 @@ async fn call_bypasses_coalescing_at_capacity() {
         single_flight.call("a", || slow_call(Ok(4), &call_count)),
     );
     assert_eq!(results, (Ok(1), Ok(2), Ok(3), Ok(1)));
+
     let stats = single_flight.stats();
     assert_eq!((stats.executed, stats.coalesced, stats.bypassed), (3, 1, 2));
     assert_eq!(
@@ -151,6 +157,7 @@ async fn completed_flights_are_removed() {
         let call = single_flight.call(&key, || async move { key });
         assert_eq!(call.await, key);
     }
+
     assert_eq!(
         (single_flight.len(), single_flight.stats().bypassed),
         (0, 0)
@@ -164,16 +171,19 @@ async fn flight_older_than_max_join_age_is_not_joined() {
     let call_count = Cell::new(0);
     let mut hanging = Box::pin(single_flight.call("a", pending::<TestResult>));
     assert!(poll!(&mut hanging).is_pending());
+
     advance(ms(99)).await;
     let mut early = Box::pin(single_flight.call("a", || slow_call(Ok(1), &call_count)));
     assert!(poll!(&mut early).is_pending());
     assert_eq!(call_count.get(), 0);
+
     advance(ms(1)).await;
     let call = || single_flight.call("a", || slow_call(Ok(2), &call_count));
     let late = timeout(ms(50), async { tokio::join!(call(), call()) });
     assert_eq!(late.await, Ok((Ok(2), Ok(2))));
     assert_eq!(call_count.get(), 1, "the late callers share a new call");
     assert!(poll!(&mut early).is_pending());
+
     drop(hanging);
     assert_eq!(early.await, Ok(1));
     assert!(single_flight.is_empty());
@@ -186,6 +196,7 @@ async fn forgotten_flight_keeps_waiters_but_accepts_no_more() {
     let mut first = Box::pin(single_flight.call("a", || slow_call(Ok(1), &call_count)));
     let mut second = Box::pin(single_flight.call("a", || slow_call(Ok(2), &call_count)));
     assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
+
     single_flight.forget("a");
     single_flight.forget("missing");
     let third = single_flight.call("a", || slow_call(Ok(3), &call_count));
@@ -201,6 +212,7 @@ async fn coalesced_call_passes_through_pipeline_once() {
         .build()
         .expect("valid pipeline");
     let single_flight = single_flight();
+
     let call_count = Cell::new(0);
     let call = || single_flight.call("a", || pipeline.call(|| slow_call(Ok(1), &call_count)));
     let results = tokio::join!(call(), call(), call());
@@ -210,6 +222,7 @@ async fn coalesced_call_passes_through_pipeline_once() {
         };
         assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(5)));
     }
+
     // The breaker recorded only one failure, so it is still closed.
     assert_eq!(pipeline.call(|| async { TestResult::Ok(2) }).await, Ok(2));
 }
@@ -228,6 +241,7 @@ async fn multithreaded_callers_all_complete_and_leave_no_flights() {
                     tokio::task::yield_now().await;
                     key
                 });
+
                 if round % 5 == 0 {
                     // Poll once and drop, as a leader, as a waiter, or after completion.
                     let mut call = Box::pin(call);
@@ -238,8 +252,10 @@ async fn multithreaded_callers_all_complete_and_leave_no_flights() {
             }
         })
     });
+
     for task in tasks.collect::<Vec<_>>() {
         task.await.expect("no panic");
     }
+
     assert!(single_flight.is_empty());
 }

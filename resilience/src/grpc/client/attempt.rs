@@ -105,6 +105,7 @@ where
             deadline,
             margin: deadline.map_or(Duration::ZERO, |at| at.remaining() / MARGIN_DIVISOR),
         };
+
         Box::pin(async move {
             let attempt = &attempt;
             let send = async move {
@@ -157,12 +158,14 @@ impl Attempt {
             let timeout = encode_timeout(deadline.remaining());
             head.headers.insert(GRPC_TIMEOUT, timeout);
         }
+
         let mut progress = self.call.progress.lock();
         // A server that forwards its request's metadata must not forward its client's count.
         match progress.sent {
             0 => head.headers.remove(PREVIOUS_ATTEMPTS),
             sent => head.headers.insert(PREVIOUS_ATTEMPTS, sent.into()),
         };
+
         progress.sent += 1;
         Request::from_parts(head, self.reader.body())
     }
@@ -178,6 +181,7 @@ impl Attempt {
                 Err(failure) => Err(self.on_failure(failure).await),
             }
         });
+
         poll_fn(|cx| match self.reader.is_superseded() {
             true => Poll::Ready(Err(superseded())),
             false => exchange.as_mut().poll(cx),
@@ -196,18 +200,22 @@ impl Attempt {
             Failure::check(response.headers_mut(), &**classify)?;
             return Ok(Some(response));
         }
+
         let response = Failure::check_http(response)?;
         if !self.reader.commit() {
             return Err(superseded());
         }
+
         self.end_superseded_attempts().await;
         let (finish, finished) = oneshot::channel();
+
         // The channel has room, because a call is committed only once.
         drop(self.call.respond.try_send(Committed {
             response,
             classify: Arc::clone(classify),
             finish,
         }));
+
         let result = finished.await.unwrap_or_else(|_| Err(superseded()));
         result.map(|()| None)
     }
@@ -224,12 +232,15 @@ impl Attempt {
     async fn on_failure(&self, mut failure: Failure) -> Failure {
         self.reader.close();
         self.end_superseded_attempts().await;
+
         if !failure.classification.is_transient() {
             return failure;
         }
+
         if let Some(status) = self.call.replay.source_error() {
             return Failure::new(status, Classification::Ignored);
         }
+
         // The channel and the server also enforce `grpc-timeout`, with other codes or slightly
         // early. The result must not depend on whose timer fires first.
         let margin = match failure.status.code() {
@@ -240,6 +251,7 @@ impl Attempt {
             // The pipeline is about to cancel this attempt and report its timeout.
             return pending().await;
         }
+
         let mut progress = self.call.progress.lock();
         match (failure.pushback, progress.pushback_until) {
             (Some(Pushback::Stop), _) => progress.stopped = true,
@@ -252,6 +264,7 @@ impl Attempt {
             }
             (None, _) => {}
         }
+
         failure
     }
 

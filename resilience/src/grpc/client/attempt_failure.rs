@@ -71,6 +71,7 @@ impl Failure {
         if http_status == StatusCode::OK && is_grpc {
             return Ok(response);
         }
+
         let code = match http_status.as_u16() {
             400 => Code::Internal,
             401 => Code::Unauthenticated,
@@ -79,11 +80,13 @@ impl Failure {
             429 | 502..=504 => Code::Unavailable,
             _ => Code::Unknown,
         };
+
         let content_type = content_type.and_then(|value| value.to_str().ok());
         let message = format!(
             "expected a gRPC response, but received HTTP status {http_status} with content type {}",
             content_type.unwrap_or("none")
         );
+
         let result = Ok::<_, ()>(response);
         Err(Self {
             status: Status::new(code, message),
@@ -106,6 +109,7 @@ impl Failure {
             Ok(status) => *status,
             Err(error) => Status::from_error(error),
         };
+
         if causes(&status).any(is_unprocessed) {
             Self::new(
                 with_code(status, Code::Unavailable),
@@ -132,6 +136,7 @@ impl Failure {
         } else {
             status
         };
+
         Self::new(status, Classification::Unknown)
     }
 }
@@ -177,6 +182,7 @@ fn with_code(status: Status, code: Code) -> Status {
     if status.code() == code {
         return status;
     }
+
     let mut changed = Status::new(code, status.message());
     changed.set_source(Arc::new(status));
     changed

@@ -87,6 +87,7 @@ impl Replay {
             next: 0,
             waker: None,
         });
+
         Reader {
             replay: self.clone(),
             attempt,
@@ -146,6 +147,7 @@ impl Reader {
         let is_own = |cursor: &mut Cursor| cursor.attempt == self.attempt;
         let cursor = buffer.cursors.extract_if(.., is_own).next();
         drop(buffer);
+
         if let Some(waker) = cursor.and_then(|cursor| cursor.waker) {
             waker.wake();
         }
@@ -176,6 +178,7 @@ impl Buffer {
             status.set_source(Arc::new(h2::Error::from(h2::Reason::CANCEL)));
             return Poll::Ready(Some(Err(status)));
         };
+
         let Some(chunk) = self.chunks.get(cursor.next).cloned() else {
             cursor.waker = Some(waker.clone());
             return match &self.end {
@@ -183,10 +186,12 @@ impl Buffer {
                 None => Poll::Pending,
             };
         };
+
         cursor.next += 1;
         if cursor.next == self.chunks.len() && self.total_bytes > self.max_bytes {
             self.committed = Some(attempt);
         }
+
         self.discard_read_chunks();
         Poll::Ready(Some(Ok(chunk)))
     }
@@ -238,6 +243,7 @@ impl http_body::Body for ReplayBody {
             if let Poll::Ready(chunk) = read {
                 return Poll::Ready(chunk.map(|chunk| chunk.map(Frame::data)));
             }
+
             let wake_all = Waker::from(Arc::clone(buffer));
             let frame = Pin::new(&mut *source).poll_frame(&mut Context::from_waker(&wake_all));
             let frame = ready!(frame);

@@ -49,11 +49,13 @@ pub(super) async fn receive(
     if let Some(result) = ended.await {
         return Ok(result?.expect("an attempt with a body waits for the body to be read"));
     }
+
     let Committed {
         response,
         classify,
         finish,
     } = committed.try_recv().expect("the channel is not empty");
+
     Ok(response.map(|body| {
         Body::new(ResponseBody {
             body,
@@ -110,9 +112,11 @@ impl http_body::Body for ResponseBody {
                 this.body = Body::empty();
                 return Poll::Ready(this.last_frame(result.err()));
             }
+
             if this.finish.is_none() {
                 return Poll::Pending;
             }
+
             let result = match ready!(Pin::new(&mut this.body).poll_frame(cx)) {
                 Some(Ok(frame)) => match frame.into_trailers() {
                     Ok(trailers) => Failure::check(this.trailers.insert(trailers), &*this.classify),
@@ -121,11 +125,13 @@ impl http_body::Body for ResponseBody {
                 Some(Err(status)) => Err(Failure::from_body_error(status)),
                 None => Failure::check(&mut HeaderMap::new(), &*this.classify),
             };
+
             if let Some(finish) = this.finish.take() {
                 // If the attempt has ended, the call already has another result.
                 drop(finish.send(result));
             }
         }
+
         Poll::Ready(None)
     }
 }

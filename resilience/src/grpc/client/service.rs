@@ -69,6 +69,7 @@ where
                 let options = options.enforce_deadline(&layer.pipeline);
                 CallFuture::new(layer.pipeline, options, FailureClassifier, attempts).await
             };
+
             // The call keeps the deadline that it started with, in whichever scope its response
             // stream is read.
             let call = deadline::none(async move {

@@ -49,6 +49,7 @@ impl ClientDeadline {
             {
                 return Poll::Ready(Some(output));
             }
+
             // After a long poll the clock can be ahead of this timer, and tonic's is polled next.
             match timer.as_mut().poll(cx).is_ready() || self.deadline.is_expired() {
                 true => Poll::Ready(None),

@@ -22,10 +22,12 @@ pub(super) fn rejection_status(rejected: Rejected, remaining: Option<Duration>) 
     let outcome = rejected.outcome();
     let reason = rejected.reason;
     let delay = rejected.retry_after.unwrap_or(DEFAULT_DELAY);
+
     let mut status = Status::from(rejected);
     if outcome != Outcome::Refused || status.code() == Code::DeadlineExceeded {
         return status;
     }
+
     // gRFC A6 defines the value as a signed 32-bit integer.
     let millis = i32::try_from(delay.as_nanos().div_ceil(1_000_000)).unwrap_or(i32::MAX);
     let trailers = status.metadata_mut().as_mut();
@@ -38,5 +40,6 @@ pub(super) fn rejection_status(rejected: Rejected, remaining: Option<Duration>) 
     } else {
         trailers.insert(RETRY_PUSHBACK, millis.into());
     }
+
     status
 }

@@ -87,9 +87,11 @@ impl ResponseSender {
         if status_code(response.headers()).is_some() || response.body().is_end_stream() {
             return Ending::TrailersOnly(response);
         }
+
         let (head, mut body) = response.into_parts();
         // The receiver owns this future until it has the headers.
         drop(self.head.send(head));
+
         loop {
             let data = match poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
                 Some(Ok(frame)) => match frame.into_data() {
@@ -99,6 +101,7 @@ impl ResponseSender {
                 Some(Err(status)) => return Ending::Error(status),
                 None => return Ending::Trailers(None),
             };
+
             if self.data.send(data).await.is_err() {
                 // The receiver has aborted this task, so the call counts as canceled.
                 return pending().await;
@@ -119,6 +122,7 @@ where
     let (head, mut sent_head) = oneshot::channel();
     let (data, received) = mpsc::channel(1);
     let mut call = Box::pin(start(ResponseSender { head, data }));
+
     // Only the call sends the headers, so they need no waker of their own.
     let progress = poll_fn(
         |cx| match (call.as_mut().poll(cx), sent_head.try_recv().ok()) {
@@ -126,6 +130,7 @@ where
             progress => Poll::Ready(progress),
         },
     );
+
     let (call, head) = match progress.await {
         (Poll::Ready(ending), head) => match (ending?, head) {
             (Ending::TrailersOnly(response), None) => return Ok(response),
@@ -142,6 +147,7 @@ where
             (CallProgress::Running(task), head)
         }
     };
+
     let head = head.expect("a body is read only after its headers were sent");
     let body = RelayedBody { received, call };
     Ok(Response::from_parts(head, Body::new(body)))
@@ -172,6 +178,7 @@ impl http_body::Body for RelayedBody {
         if let Some(data) = ready!(self.received.poll_recv(cx)) {
             return Poll::Ready(Some(Ok(Frame::data(data))));
         }
+
         if let CallProgress::Running(task) = &mut self.call {
             let ending = ready!(Pin::new(task).poll(cx)).ok().flatten();
             // The body panicked, or the runtime is shutting down.
@@ -179,6 +186,7 @@ impl http_body::Body for RelayedBody {
                 ending.unwrap_or_else(|| Status::internal("response stream failed").into());
             self.call = CallProgress::Finished(Box::new(ending));
         }
+
         Poll::Ready(
             match mem::replace(&mut self.call, CallProgress::Delivered) {
                 CallProgress::Finished(ending) => ending.into_last_frame(),

@@ -77,6 +77,7 @@ where
                 return Box::pin(ready(Ok(Status::internal(error.to_string()).into_http())));
             }
         };
+
         let request = request.map(Body::new);
         let layer = self.layer.clone();
         let handler = Handler(self.inner.clone());
@@ -117,6 +118,7 @@ where
             handler.call((request, sender)).await
         });
     }
+
     let options = (layer.options)(&head);
     let request_failed = Arc::new(AtomicBool::new(false));
     let failed = Arc::clone(&request_failed);
@@ -136,6 +138,7 @@ where
             Err(_) => Classification::Unknown,
         }
     };
+
     let mut service = (layer.pipeline.layer().once())
         .classify(classify)
         .options(move |_: &Exchange| options)

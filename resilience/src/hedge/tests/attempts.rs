@@ -55,9 +55,11 @@ async fn call(
 ) -> (Result<u32, CallError<&'static str>>, usize, Duration) {
     let started = Cell::new(0);
     let started_at = Instant::now();
+
     let call = pipeline.call_builder().classify(classify).call(|| {
         let attempt = attempts.get(started.get()).copied();
         started.set(started.get() + 1);
+
         async move {
             let Some((elapsed, result)) = attempt else {
                 return pending().await;
@@ -66,6 +68,7 @@ async fn call(
             result
         }
     });
+
     let result = call.await;
     (result, started.get(), started_at.elapsed())
 }
@@ -86,6 +89,7 @@ async fn first_success_wins() {
         (&[(90, Ok(1)), (90, Ok(2)), (5, Ok(3))][..], Ok(3), 3, 45),
         (&[(50, Ok(1)), (90, Ok(2)), (90, Ok(3))][..], Ok(1), 3, 50),
     ];
+
     for (attempts, result, started, elapsed) in cases {
         assert_eq!(
             call(&pipeline, attempts).await,
@@ -138,6 +142,7 @@ async fn failure_starts_next_attempt_at_once_and_ends_call_only_if_none_is_left(
             25,
         ),
     ];
+
     for (attempts, result, started, elapsed) in cases {
         assert_eq!(
             call(&pipeline, attempts).await,
@@ -151,6 +156,7 @@ async fn failure_starts_next_attempt_only_if_idempotency_and_budget_allow() {
     let attempts = [(1, Err("busy")), (1, Ok(2))];
     let non_idempotent = build(builder().non_idempotent().hedge(hedge()));
     assert_eq!(call(&non_idempotent, &attempts).await.1, 1);
+
     // A quantile without samples has no delay yet.
     let pipeline = build(builder().hedge(HedgeConfig::quantile(0.9)));
     for expected in [2, 2, 2, 1] {
@@ -163,6 +169,7 @@ async fn no_attempt_starts_during_the_delay_that_the_service_requested() {
     let hedge = HedgeConfig::delay(ms(20)).max_attempts(3);
     let hedged = builder().hedge(hedge);
     let retried = builder().retry(RetryConfig::constant(ms(0))).hedge(hedge);
+
     // Each attempt fails after the given time, and requests the given delay.
     for (builder, attempts, expected) in [
         (&hedged, &[(1, Some(50))][..], &[0][..]),
@@ -177,6 +184,7 @@ async fn no_attempt_starts_during_the_delay_that_the_service_requested() {
     ] {
         let pipeline = build(builder.clone());
         let origin = Instant::now();
+
         let starts = RefCell::new(Vec::new());
         let requested = |result: &Result<(), Option<u64>>| result.err()?.map(ms);
         let call = pipeline.call_builder().retry_after(requested);
@@ -191,6 +199,7 @@ async fn no_attempt_starts_during_the_delay_that_the_service_requested() {
                 Err(delay)
             }
         });
+
         let _result = call.await;
         assert_eq!(*starts.borrow(), expected, "{attempts:?}");
     }
@@ -211,6 +220,7 @@ async fn failed_result_is_dropped_before_next_attempt() {
 async fn only_idempotent_calls_are_hedged() {
     let idempotent = build(builder().hedge(hedge()));
     let non_idempotent = build(builder().non_idempotent().hedge(hedge()));
+
     let count_attempts = async |call_builder: CallBuilder<'_, _>| {
         let started = Cell::new(0);
         let call = call_builder.call(|| {
@@ -221,6 +231,7 @@ async fn only_idempotent_calls_are_hedged() {
             }
         });
         assert_eq!(call.await, Ok(7));
+
         started.get()
     };
     assert_eq!(count_attempts(idempotent.call_builder()).await, 2);
@@ -240,6 +251,7 @@ async fn losing_attempts_are_dropped_on_completion() {
     let pipeline = build(builder().hedge(hedge()));
     let alive = Rc::new(());
     let numbers = RefCell::new(Vec::new());
+
     let work = |number| {
         let alive = Rc::clone(&alive);
         async move {
@@ -250,6 +262,7 @@ async fn losing_attempts_are_dropped_on_completion() {
             }
         }
     };
+
     let mut call = Box::pin(pipeline.call_builder().call_with(|attempt| {
         numbers
             .borrow_mut()
@@ -257,17 +270,21 @@ async fn losing_attempts_are_dropped_on_completion() {
         work(attempt.number())
     }));
     assert!(poll!(&mut call).is_pending());
+
     advance(ms(20)).await;
     assert!(poll!(&mut call).is_pending());
     assert_eq!(Rc::strong_count(&alive), 3);
     assert_eq!((&mut call).await, Ok(3));
     assert_eq!(Rc::strong_count(&alive), 1);
+
     drop(call);
     let mut dropped = Box::pin(pipeline.call(|| work(0)));
     assert!(poll!(&mut dropped).is_pending());
+
     advance(ms(20)).await;
     assert!(poll!(&mut dropped).is_pending());
     assert_eq!(Rc::strong_count(&alive), 3);
+
     drop(dropped);
     assert_eq!(Rc::strong_count(&alive), 1);
     assert_eq!(*numbers.borrow(), [(1, None), (2, None), (3, None)]);
@@ -283,21 +300,25 @@ async fn outer_policies_see_hedged_attempts_as_one() {
             .attempt_timeout(ms(50))
             .hedge(hedge()),
     );
+
     let all = [(25, Err("lost")), (7, Err("lost")), (7, Err("lost"))];
     let (result, started, _) = call(&pipeline, &all).await;
     assert!(result.is_err());
     assert_eq!(started, 3, "one bulkhead permit covers all attempts");
+
     // The breaker has recorded one failure. The attempt timeout runs from the first attempt.
     let (result, started, elapsed) = call(&pipeline, &[]).await;
     let Err(CallError::Rejected(rejected, _)) = result else {
         panic!("expected a timeout, because all attempts hang");
     };
+
     assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(50)));
     assert_eq!(
         (rejected.attempts, rejected.outcome()),
         (3, Outcome::Unknown)
     );
     assert_eq!((started, elapsed), (3, ms(50)));
+
     let (result, started, _) = call(&pipeline, &[]).await;
     assert!(result.is_err());
     assert_eq!(started, 0, "the breaker is open after two failures");
@@ -327,8 +348,10 @@ async fn hedges_and_retries_share_one_budget() {
     let hedged = [(30, Ok(1)), (5, Ok(2))];
     assert_eq!(call(&shared, &retried).await, (Ok(3), 3, ms(1)));
     assert_eq!(call(&shared, &hedged).await, (Ok(1), 1, ms(30)));
+
     let (result, started, _) = call(&shared, &retried).await;
     assert_eq!((result.is_err(), started), (true, 1));
+
     for expected in [(Ok(2), 2, ms(25)), (Ok(2), 2, ms(25)), (Ok(1), 1, ms(30))] {
         assert_eq!(call(&hedge_only, &hedged).await, expected);
     }
@@ -342,18 +365,23 @@ async fn quantile_delay_is_learned_from_successes_and_slow_calls() {
         let result = call(&pipeline, &[(elapsed, Ok(1))]).await;
         assert_eq!(result, (Ok(1), 1, ms(elapsed)), "too few samples to hedge");
     }
+
     // 18 of 20 calls took at most 18 ms. Failures faster than that are not sampled.
     for _ in 0..20 {
         assert_eq!(call(&pipeline, &[(1, Err("busy")); 2]).await.1, 2);
     }
+
     assert_eq!(call(&pipeline, &[(18, Ok(1))]).await.1, 1);
     let slow = [(90, Ok(1)), (2, Ok(2))];
+
     // Now 19 of 21 calls took at most 18 ms. After the next call, 20 of 22 took at most 19 ms.
     assert_eq!(call(&pipeline, &slow).await, (Ok(2), 2, ms(20)));
     assert_eq!(call(&pipeline, &slow).await, (Ok(2), 2, ms(21)));
+
     for _ in 0..600 {
         call(&pipeline, &[(1, Ok(1))]).await.0.expect("succeeds");
     }
+
     assert_eq!(call(&pipeline, &slow).await, (Ok(2), 2, ms(7)), "min_delay");
 }
 
@@ -391,10 +419,12 @@ async fn hedging_stops_when_no_more_attempts_can_be_created() {
             remaining,
             more_flags,
         };
+
         let call = CallFuture::new(&pipeline, CallOptions::new(), Unclassified, &mut attempts);
         let Err(CallError::Rejected(rejected, _)) = call.await else {
             panic!("expected a timeout, because all attempts hang");
         };
+
         assert_eq!(
             (&attempts.more_flags[..], attempts.remaining),
             (expected, remaining),
@@ -478,12 +508,14 @@ fn simulate(attempts: &[(u64, TestResult)], delay: u64) -> (TestResult, usize, u
                 return (result, started, now);
             }
         }
+
         if started < attempts.len() && now == next_at {
             running.push((now, attempts[started]));
             started = started + 1;
             next_at = now + delay;
         }
     }
+
     unreachable!("every attempt eventually completes")
 }
 

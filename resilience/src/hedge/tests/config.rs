@@ -13,11 +13,13 @@ fn invalid_config_is_rejected() {
             "hedge.quantile"
         );
     }
+
     assert!(validate_quantile(f64::NAN).is_err());
     assert_eq!(
         (validate_quantile(0.99), validate_quantile(0.01)),
         (Ok(()), Ok(()))
     );
+
     let hedge = || HedgeConfig::delay(ms(5));
     for attempts in [0, 1, 6, u32::MAX] {
         assert_eq!(
@@ -25,6 +27,7 @@ fn invalid_config_is_rejected() {
             "hedge.max_attempts"
         );
     }
+
     assert_eq!(hedge().max_attempts(5).validate(), Ok(()));
     let zero_delay = HedgeConfig::quantile(0.5).min_delay(ms(0));
     assert_eq!(zero_delay.validate().unwrap_err().key(), "hedge.min_delay");
@@ -32,9 +35,11 @@ fn invalid_config_is_rejected() {
         HedgeConfig::delay(ms(0)).validate().unwrap_err().key(),
         "hedge.delay"
     );
+
     let ratio = 1.1;
     let budget = hedge().budget(RetryBudgetConfig::ratio(ratio));
     assert_eq!(budget.validate().unwrap_err().key(), "hedge.budget.ratio");
+
     let empty_budget = RetryBudgetConfig::ratio(0.0).min_per_second(0);
     assert_eq!(
         hedge().budget(empty_budget).validate().unwrap_err().key(),

@@ -58,6 +58,7 @@ fn huge_latency_saturates() {
     latencies.record(Duration::MAX);
     let longest = Duration::from_nanos(u64::MAX);
     assert_eq!(latencies.quantile(0.95), Some(ms(18)));
+
     (0..19).for_each(|_| latencies.record(Duration::MAX));
     assert_eq!(latencies.quantile(0.95), Some(longest));
 }

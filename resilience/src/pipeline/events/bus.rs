@@ -95,6 +95,7 @@ impl EventBus {
         if let Some(counters) = self.counters.get() {
             counters.record_event(policy, kind.name());
         }
+
         if let Some(sender) = self.sender.get() {
             let pipeline = Arc::clone(&self.pipeline_name);
             let event = PipelineEvent {
@@ -102,6 +103,7 @@ impl EventBus {
                 policy,
                 kind,
             };
+
             // Sending fails only if there are no subscribers.
             let _ = sender.send(event);
         }
@@ -113,6 +115,7 @@ impl EventBus {
             .get_or_init(|| broadcast::Sender::new(EVENT_BUFFER_CAPACITY));
         let receiver = sender.subscribe();
         self.add_listener();
+
         PipelineEvents::new(receiver, Arc::downgrade(self))
     }
 

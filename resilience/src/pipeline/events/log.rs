@@ -42,6 +42,7 @@ impl EventLogger {
         if LevelFilter::current() == LevelFilter::OFF {
             return;
         }
+
         let (limiter, is_recovery) = match kind {
             EventKind::BreakerHalfOpened | EventKind::BreakerClosed => (&self.breaker, true),
             EventKind::BreakerOpened { .. } | EventKind::BreakerForced { .. } => {
@@ -49,6 +50,7 @@ impl EventLogger {
             }
             _ => (&self.budget, false),
         };
+
         match limiter.try_acquire() {
             Some(suppressed) if is_recovery => {
                 tracing::info!(pipeline, suppressed, "{policy} {kind}");

@@ -157,6 +157,7 @@ impl Pipeline {
             )
             .absolute(count.load(Ordering::Relaxed));
         }
+
         // Copy the counts first: the recorder is user code and must not run under the lock.
         let events = counters.events.lock().clone();
         for ((policy, event), count) in events {
@@ -167,15 +168,18 @@ impl Pipeline {
             )
             .absolute(count);
         }
+
         let gauges = snapshot.gauges();
         let names = gauges.iter().map(|(gauge, _)| *gauge).collect();
         let previous = std::mem::replace(&mut *counters.last_gauges.lock(), names);
+
         // Zero the gauges of removed policies, which would otherwise keep their last value forever.
         let is_stale = |gauge: &GaugeKey| gauges.iter().all(|(other, _)| other != gauge);
         let stale = previous
             .into_iter()
             .filter(is_stale)
             .map(|gauge| (gauge, 0.0));
+
         for ((name, state), value) in gauges.iter().copied().chain(stale) {
             let pipeline = Arc::clone(&snapshot.pipeline);
             match state {
@@ -235,6 +239,7 @@ impl PipelineSnapshot {
                 ),
             ]
         });
+
         let bulkhead = self.bulkhead.as_ref().map(|bulkhead| {
             [
                 (
@@ -245,6 +250,7 @@ impl PipelineSnapshot {
                 ("greenroom_bulkhead_queued", bulkhead.queued as f64),
             ]
         });
+
         let adaptive = self.adaptive_limit.zip(self.adaptive_in_flight);
         let adaptive = adaptive.map(|(limit, in_flight)| {
             [
@@ -252,6 +258,7 @@ impl PipelineSnapshot {
                 ("greenroom_adaptive_in_flight", in_flight as f64),
             ]
         });
+
         let scalars = [
             (
                 "greenroom_rate_limit_permits_available",
@@ -272,12 +279,14 @@ impl PipelineSnapshot {
                 self.hedge_delay.map(|delay| delay.as_secs_f64()),
             ),
         ];
+
         // Report every state each time, so that the previous state is reset to 0.
         let states = self.breaker.iter().flat_map(|breaker| {
             let state_value = |state| f64::from(u8::from(state == breaker.state));
             BreakerState::ALL
                 .map(|state| (("greenroom_breaker_state", Some(state)), state_value(state)))
         });
+
         let scalars = scalars
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?)));

@@ -30,6 +30,7 @@ async fn rate_limit_permit_is_consumed_once_service_was_called() {
             .rate_limit(limit)
             .retry(constant_retry()),
     );
+
     let calls = Cell::new(0);
     for _ in 0..10 {
         let call = pipeline.call(|| {
@@ -39,6 +40,7 @@ async fn rate_limit_permit_is_consumed_once_service_was_called() {
         // The caller cancels during the backoff before the retry.
         drop(tokio::time::timeout(ms(50), call).await);
     }
+
     assert_eq!(calls.get(), 2);
 }
 
@@ -53,9 +55,11 @@ async fn retry_budget_counts_only_admitted_calls() {
     );
     let breaker = pipeline.breaker().expect("the policy is configured");
     breaker.set_control(ManualControl::ForceOpen);
+
     for _ in 0..5_000 {
         expect_rejected(pipeline.call(|| async { ServiceResult::Ok(0) }).await);
     }
+
     breaker.set_control(ManualControl::Automatic);
     let calls = Cell::new(0);
     for _ in 0..500 {
@@ -65,6 +69,7 @@ async fn retry_budget_counts_only_admitted_calls() {
         });
         assert!(call.await.is_err());
     }
+
     let retries = calls.get() - 500;
     assert!(
         retries <= 130,
@@ -87,16 +92,19 @@ async fn queue_wait_ends_at_task_deadline() {
         exhausted.call(|| async { ServiceResult::Ok(7) }).await,
         Ok(7)
     );
+
     let start = Instant::now();
     let call = full.call(|| async { ServiceResult::Ok(7) });
     let rejection = expect_rejected(Deadline::after(ms(100)).scope(call).await);
     assert_eq!(rejection.reason, RejectReason::DeadlineExceeded);
     assert_eq!(start.elapsed(), ms(100));
+
     // The earlier of the deadline and the timeout ends the wait.
     let call_builder = full.call_builder().timeout(ms(50));
     let call = call_builder.call(|| async { ServiceResult::Ok(7) });
     let rejection = expect_rejected(Deadline::after(ms(100)).scope(call).await);
     assert_eq!(rejection.reason, RejectReason::Timeout(ms(50)));
+
     // The rate limiter knows the wait in advance, so it rejects at once if the deadline is earlier.
     let start = Instant::now();
     let call = exhausted.call(|| async { ServiceResult::Ok(7) });
@@ -117,6 +125,7 @@ async fn nested_pipeline_wait_ends_at_outer_timeout() {
         .bulkhead()
         .expect("the policy is configured")
         .try_acquire();
+
     let outer = build(Pipeline::builder("outer").timeout(ms(100)));
     let rejection = outer
         .call(|| inner.call(|| async { ServiceResult::Ok(7) }))
@@ -125,6 +134,7 @@ async fn nested_pipeline_wait_ends_at_outer_timeout() {
         expect_rejected(rejection).reason,
         RejectReason::Timeout(ms(100))
     );
+
     // If the inner deadline is earlier than the outer timeout, the inner pipeline rejects the call.
     let call = || Deadline::after(ms(50)).scope(inner.call(|| async { ServiceResult::Ok(7) }));
     match outer.call(call).await {
@@ -143,10 +153,12 @@ async fn delayed_first_attempt_does_not_consume_retry_budget() {
     let pipeline = build(Pipeline::builder("shop").retry(retry).rate_limit(limit));
     let available_budget = || pipeline.snapshot().retry_budget_available;
     let before = available_budget();
+
     for _ in 0..3 {
         let call = pipeline.call(|| async { ServiceResult::Ok(7) });
         assert_eq!(Deadline::after(ms(900)).scope(call).await, Ok(7));
     }
+
     assert!(before.is_some());
     assert_eq!(available_budget(), before);
 }
@@ -165,32 +177,39 @@ async fn call_dropped_at_any_await_releases_unused_permits() {
                     .max_wait(HOUR),
             ),
     );
+
     let bulkhead = pipeline.bulkhead().expect("the policy is configured");
     let calls = Cell::new(0);
+
     // Covers the wait for a permit, three attempts of 100 ms each, and the backoff between them.
     for polls in 0..16 {
         let permit = bulkhead
             .try_acquire()
             .expect("the previous call released its permit");
+
         let mut call = Box::pin(pipeline.call(|| async {
             calls.set(calls.get() + 1);
             sleep(ms(100)).await;
             ServiceResult::Err("down")
         }));
+
         let mut permit = Some(permit);
         for poll in 0..polls {
             if futures::poll!(&mut call).is_ready() {
                 break;
             }
+
             if poll == 1 {
                 permit = None;
             }
             advance(ms(50)).await;
         }
+
         drop((call, permit));
         let available = pipeline.snapshot().rate_limit_permits_available;
         assert_eq!(available, Some(100 - calls.get()), "after {polls} polls");
     }
+
     assert!(calls.get() > 16, "some calls should have been retried");
 }
 
@@ -203,6 +222,7 @@ async fn open_breaker_rejects_immediately_without_deadline() {
     };
     let open = build(builder());
     open.breaker().expect("the policy is configured");
+
     for _ in 0..2 {
         assert!(
             open.call(|| async { ServiceResult::Err("down") })
@@ -210,10 +230,12 @@ async fn open_breaker_rejects_immediately_without_deadline() {
                 .is_err()
         );
     }
+
     let start = Instant::now();
     let rejection = expect_rejected(open.call(|| async { ServiceResult::Ok(7) }).await);
     assert_eq!(rejection.reason, RejectReason::Breaker(BreakerState::Open));
     assert_eq!(start.elapsed(), ms(0));
+
     // With a long enough deadline, the retry waits until the breaker is half-open.
     let call = open.call(|| async { ServiceResult::Ok(7) });
     assert_eq!(Deadline::after(ms(5_000)).scope(call).await, Ok(7));
@@ -255,6 +277,7 @@ async fn bulkhead_permit_is_released_when_attempt_drop_panics() {
     });
     let mut call = Box::pin(call);
     assert!(futures::poll!(&mut call).is_pending());
+
     let dropped = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(call)));
     assert!(dropped.is_err());
     assert_eq!(

@@ -27,6 +27,7 @@ async fn attempt_exposes_number_remaining_time_and_last_error() {
             .attempt_timeout(ms(40))
             .idempotent(),
     );
+
     let mut observed = Vec::new();
     let result = pipeline
         .call_builder()
@@ -34,6 +35,7 @@ async fn attempt_exposes_number_remaining_time_and_last_error() {
             let last_error = attempt.last_error().map(ToString::to_string);
             let number = attempt.number();
             observed.push((number, attempt.remaining(), last_error.unwrap_or_default()));
+
             async move {
                 match number {
                     1 => ServiceResult::Err("busy"),
@@ -43,6 +45,7 @@ async fn attempt_exposes_number_remaining_time_and_last_error() {
             }
         });
     assert_eq!(result.await, Ok(3));
+
     let timed_out = "call through pipeline \"told\" failed: attempt timed out after 40ms \
                      (attempts: 2)";
     let expected = [
@@ -66,11 +69,14 @@ async fn attempt_remaining_time_is_bounded_by_call_deadline() {
             });
         call.await
     };
+
     let unbounded = build(builder());
     assert_eq!(remaining(&unbounded).await, Ok(None));
+
     let deadline = Deadline::after(ms(50));
     let inside = deadline.scope(remaining(&unbounded)).await;
     assert_eq!(inside, Ok(Some(ms(50))));
+
     let bounded = build(builder().timeout(ms(30)));
     let inside = deadline.scope(remaining(&bounded)).await;
     assert_eq!(inside, Ok(Some(ms(30))));
@@ -80,12 +86,14 @@ async fn attempt_remaining_time_is_bounded_by_call_deadline() {
 async fn attempt_number_skips_rejected_attempts() {
     let breaker = CircuitBreakerConfig::consecutive_failures(1).open_duration(ms(100));
     let with_timeout = builder().timeout(ms(1_000));
+
     let pipeline = build(with_timeout.retry(retry()).circuit_breaker(breaker));
     let mut observed = Vec::new();
     let call = pipeline.call_builder().idempotent();
     let result = call.call_with(|attempt| {
         let rejected = matches!(attempt.last_error(), Some(CallError::Rejected(..)));
         observed.push((attempt.number(), rejected));
+
         let first = attempt.number() == 1;
         async move {
             if first {
@@ -96,6 +104,7 @@ async fn attempt_number_skips_rejected_attempts() {
         }
     });
     assert_eq!(result.await, Ok(7));
+
     // The open breaker rejected one retry between the two attempts.
     assert_eq!(observed, [(1, false), (2, true)]);
 }
@@ -107,6 +116,7 @@ async fn ok_classified_as_failure_leaves_no_last_error() {
     let call = pipeline
         .call_builder()
         .classify(|_: &ServiceResult| Classification::Refused);
+
     let result = call.call_with(|attempt| {
         observed.push(attempt.last_error().is_some());
         let result = if attempt.number() == 1 {
@@ -129,16 +139,19 @@ async fn retry_after_delays_retry_and_extends_breaker_open_time() {
             .circuit_breaker(breaker),
     );
     let start = Instant::now();
+
     let call = pipeline
         .call_builder()
         .classify(|result: &ServiceResult| match result {
             Ok(_) => Classification::Success,
             Err(_) => Classification::Refused,
         });
+
     let call = call.retry_after(|result: &ServiceResult| result.is_err().then_some(ms(3_000)));
     let result = call.call(|| async { ServiceResult::Err("busy") }).await;
     assert_eq!(result, Err(CallError::Inner("busy", Outcome::Refused)));
     assert_eq!(start.elapsed(), ms(3_010), "retry_after plus the backoff");
+
     let next = pipeline.call_builder().timeout(ms(100));
     let next = next.call(|| async { ServiceResult::Ok(7) }).await;
     assert_eq!(expect_rejected(next).retry_after, Some(ms(3_000)));
@@ -153,6 +166,7 @@ async fn final_done_outcome_overrides_earlier_unknown() {
             Err("not found") => Classification::Ignored,
             _ => Classification::Unknown,
         });
+
     let result = call.call_with(|attempt| {
         let first = attempt.number() == 1;
         async move { ServiceResult::Err(if first { "lost" } else { "not found" }) }

@@ -65,6 +65,7 @@ async fn wait_until(condition: impl Fn() -> bool) {
             started_at.elapsed() < ms(30_000),
             "the condition is not met"
         );
+
         std::thread::sleep(ms(1));
         yield_now().await;
     }
@@ -120,6 +121,7 @@ async fn timed_out_threads_keep_their_bulkhead_permits() {
         assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(100)));
         assert_eq!(rejected.outcome(), Outcome::Unknown);
     }
+
     assert_eq!(expect_rejected(probe(&pipeline).await).reason, full(2));
     service.answer(0, Ok(1));
     wait_until(|| in_use(&pipeline) == 1).await;
@@ -135,11 +137,14 @@ async fn dropped_call_passes_its_permit_to_a_waiter_only_when_the_thread_finishe
     let service = Service::default();
     let mut first = Box::pin(pipeline.call_blocking(service.operation()));
     service.run(first.as_mut(), 1).await;
+
     let mut second = pin!(probe(&pipeline));
     assert!(poll!(second.as_mut()).is_pending());
+
     drop(first);
     let occupancy = pipeline.snapshot().bulkhead.unwrap();
     assert_eq!((occupancy.in_use, occupancy.queued), (1, 1));
+
     service.answer(0, Ok(1));
     assert_eq!(second.await, Ok(7));
 }
@@ -157,9 +162,11 @@ async fn breaker_records_a_timeout_at_once_and_limiters_count_the_thread() {
         let snapshot = pipeline.snapshot();
         (snapshot.adaptive_in_flight.unwrap(), snapshot.utilization)
     };
+
     service.time_out(&pipeline).await;
     assert_eq!(pipeline.breaker().unwrap().state(), BreakerState::Open);
     assert_eq!(load(), (1, Some(0.25)));
+
     service.answer(0, Ok(1));
     wait_until(|| load() == (0, Some(0.0))).await;
 }
@@ -178,13 +185,16 @@ async fn each_retry_after_a_timeout_needs_its_own_permit() {
             service.run(call.as_mut(), started).await;
             advance(ms(elapse)).await;
         }
+
         let mut polled = poll!(call.as_mut());
         if polled.is_pending() {
             advance(ms(10)).await;
             polled = poll!(call.as_mut());
         }
+
         let polled = polled.map(|result| expect_rejected(result).reason);
         assert_eq!((polled, in_use(&pipeline)), (reason.into(), 2));
+
         drop(service);
         wait_until(|| in_use(&pipeline) == 0).await;
     }
@@ -200,8 +210,10 @@ async fn losing_hedged_attempt_keeps_a_permit() {
         advance(ms(50)).await;
         service.run(call.as_mut(), 2).await;
         assert_eq!(in_use(&pipeline), 2);
+
         service.answer(winner, Ok(1));
         assert_eq!((call.await, in_use(&pipeline)), (Ok(1), 1));
+
         drop(service);
         wait_until(|| in_use(&pipeline) == 0).await;
     }
@@ -218,14 +230,17 @@ fn hedged_attempt_without_a_permit_starts_only_if_the_first_fails() {
             advance(ms(50)).await;
             service.run(call.as_mut(), 1).await;
             service.answer(0, first);
+
             // The pool runs tasks in order, so a hedged attempt in its queue would start first.
             let barrier = spawn_blocking(|| ());
             wait_until(|| barrier.is_finished() || service.started() > 1).await;
             assert_eq!(service.started(), 1);
+
             if first.is_err() {
                 service.run(call.as_mut(), started).await;
                 service.answer(1, Ok(1));
             }
+
             assert_eq!((call.await, in_use(&pipeline)), (Ok(1), 0));
         }
     });
@@ -236,6 +251,7 @@ async fn running_thread_keeps_its_keyed_pipeline_from_eviction() {
     let keyed = KeyedPipeline::<u32>::new(database(1), 2).unwrap();
     let service = Service::default();
     service.time_out(&keyed.get(&0)).await;
+
     for key in 1..4 {
         assert_eq!(probe(&keyed.get(&key)).await, Ok(7));
     }
@@ -253,6 +269,7 @@ async fn thread_keeps_its_permit_across_a_reload() {
     advance(ms(100)).await;
     expect_rejected(call.await);
     assert_eq!(expect_rejected(probe(&pipeline).await).reason, full(1));
+
     drop(service);
     wait_until(|| in_use(&pipeline) == 0).await;
 }
@@ -263,6 +280,7 @@ fn attempt_canceled_while_it_waits_for_a_thread_never_runs() {
         let pipeline = database(2).build().unwrap();
         let service = Service::default();
         let busy = spawn_blocking(service.operation());
+
         let runs = Arc::new(AtomicUsize::new(0));
         let call = || {
             let runs = Arc::clone(&runs);
@@ -272,11 +290,13 @@ fn attempt_canceled_while_it_waits_for_a_thread_never_runs() {
         let mut dropped = call();
         let mut timed_out = call();
         service.run(dropped.as_mut(), 1).await;
+
         service.run(timed_out.as_mut(), 1).await;
         drop(dropped);
         advance(ms(100)).await;
         assert_eq!(expect_rejected(timed_out.await).outcome(), Outcome::Refused);
         assert_eq!(in_use(&pipeline), 2);
+
         drop((service, busy));
         wait_until(|| in_use(&pipeline) == 0).await;
         assert_eq!(runs.load(Ordering::SeqCst), 0);
@@ -289,9 +309,11 @@ async fn operation_sees_the_earliest_deadline() {
     let read = || Ok::<_, ()>(Deadline::current());
     let seen = pipeline.call_blocking(read).await;
     assert_eq!(seen, Ok(Some(Deadline::after(ms(100)))));
+
     let caller = Deadline::after(ms(30));
     let seen = caller.scope(pipeline.call_blocking(read)).await;
     assert_eq!(seen, Ok(Some(caller)));
+
     let call = pipeline.call_builder().timeout(ms(20));
     let seen = call.call_blocking(read).await;
     assert_eq!(seen, Ok(Some(Deadline::after(ms(20)))));
@@ -331,6 +353,7 @@ async fn shutdown_while_another_hedged_attempt_runs_has_an_unknown_outcome() {
     let mut call = pin!(pipeline.call_blocking(service.operation()));
     service.run(call.as_mut(), 1).await;
     advance(ms(50)).await;
+
     let stopped = std::thread::spawn(|| single_thread_pool().handle().clone());
     let stopped = stopped.join().unwrap();
     let _context = stopped.enter();
@@ -350,6 +373,7 @@ async fn classifier_decides_which_results_are_retried() {
         0 => Err("busy"),
         _ => Err("syntax"),
     };
+
     let task = tokio::spawn(async move {
         let classify = |result: &ServiceResult| match result {
             Err("busy") => Classification::Refused,
@@ -358,6 +382,7 @@ async fn classifier_decides_which_results_are_retried() {
         let call = pipeline.call_builder().classify(classify);
         call.call_blocking(operation).await
     });
+
     let result = task.await.unwrap();
     assert_eq!(result, Err(CallError::Inner("syntax", Outcome::Done)));
 }
@@ -368,6 +393,7 @@ async fn failed_blocking_attempt_is_hedged_at_once() {
 
     let builder = Pipeline::builder("db").hedge(HedgeConfig::delay(ms(3_600_000)));
     let pipeline = builder.idempotent().build().unwrap();
+
     let fails_once = || {
         let has_failed = AtomicBool::new(false);
         move || {

@@ -44,6 +44,7 @@ async fn call_queues_for_permit_and_is_rejected_when_queue_is_full() {
     );
     assert_eq!(first, (Ok(7), ms(60)));
     assert_eq!(second, (Ok(7), ms(70)));
+
     let full = AcquireError::Full {
         max_concurrent: 1,
         queued: 1,
@@ -71,12 +72,14 @@ async fn dropped_call_leaves_the_queue() {
     let pipeline = build(policies.bulkhead(single_permit_bulkhead()));
     let mut running = Box::pin(call(&pipeline, ms(70)));
     assert!(poll!(&mut running).is_pending());
+
     advance(ms(60)).await;
     for _ in 0..3 {
         let mut waiting = Box::pin(pipeline.call(pending::<ServiceResult>));
         assert!(poll!(&mut waiting).is_pending());
         drop(waiting);
     }
+
     let (running, (queued, elapsed)) = tokio::join!(running, call(&pipeline, ms(20)));
     assert_eq!(running, (Ok(7), ms(70)));
     assert_eq!((queued, elapsed), (Ok(7), ms(30)));
@@ -87,6 +90,7 @@ async fn call_timeout_applies_while_queued() {
     let pipeline = build(builder().timeout(ms(30)).bulkhead(single_permit_bulkhead()));
     let mut hanging = Box::pin(pipeline.call(pending::<ServiceResult>));
     assert!(poll!(&mut hanging).is_pending());
+
     let (waiting, elapsed) = call(&pipeline, ms(1)).await;
     let rejected = expect_rejected(waiting);
     assert_eq!(rejected.reason, RejectReason::Timeout(ms(30)));
@@ -95,6 +99,7 @@ async fn call_timeout_applies_while_queued() {
         (0, Outcome::Refused)
     );
     assert_eq!(elapsed, ms(30));
+
     drop(hanging);
     assert_eq!(
         call(&pipeline, ms(1)).await,
@@ -112,15 +117,18 @@ async fn call_dropped_while_queued_is_not_a_breaker_failure() {
     let pipeline = build(policies);
     let mut running = Box::pin(call(&pipeline, ms(10)));
     assert!(poll!(&mut running).is_pending());
+
     for _ in 0..3 {
         let mut waiting = Box::pin(pipeline.call(pending::<ServiceResult>));
         assert!(poll!(&mut waiting).is_pending());
     }
+
     assert_eq!(running.await.0, Ok(7));
     for _ in 0..2 {
         let mut running = Box::pin(pipeline.call(pending::<ServiceResult>));
         assert!(poll!(&mut running).is_pending(), "the breaker is closed");
     }
+
     assert!(
         !is_admitted(&pipeline).await,
         "two canceled attempts should open the breaker"
@@ -136,14 +144,17 @@ async fn ten_thousand_dropped_calls_leak_no_permits() {
     let mut calls: Vec<_> = (0..10_000)
         .map(|_| Box::pin(pipeline.call(pending::<ServiceResult>)))
         .collect();
+
     for call in &mut calls {
         assert!(poll!(call).is_pending());
     }
+
     let overflow = call(&pipeline, ms(1)).await.0;
     assert!(matches!(
         expect_rejected(overflow).reason,
         RejectReason::Bulkhead(AcquireError::Full { .. })
     ));
+
     drop(calls);
     let (result, elapsed) = call(&pipeline, ms(1)).await;
     assert_eq!((result, elapsed), (Ok(7), ms(1)));

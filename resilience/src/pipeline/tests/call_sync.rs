@@ -71,6 +71,7 @@ async fn waits_end_inside_a_runtime_with_a_paused_clock() {
 fn rate_limit_wait_acquires_each_permit_once() {
     let limit = RateLimiterConfig::per_second(20).burst(1).max_wait(LONG);
     let started_at = Instant::now();
+
     let pipeline = Pipeline::builder("shop")
         .bulkhead(BulkheadConfig::max_concurrent_calls(1))
         .rate_limit(limit);
@@ -78,6 +79,7 @@ fn rate_limit_wait_acquires_each_permit_once() {
     for _ in 0..3 {
         assert_eq!(pipeline.call_sync(succeed), Ok(7));
     }
+
     assert!(started_at.elapsed() >= ms(100));
 }
 
@@ -88,10 +90,12 @@ fn breaker_events_and_registry_need_no_runtime() {
     let pipeline = registry.insert(retrying(ms(1))).unwrap();
     let builder = retrying(ms(1)).circuit_breaker(breaker);
     registry.update(builder).unwrap();
+
     let mut events = pipeline.subscribe();
     let rejected = expect_rejected(pipeline.call_sync(|| Err("down")));
     assert_eq!(rejected.reason, RejectReason::Breaker(BreakerState::Open));
     assert_eq!(rejected.attempts, 2);
+
     let mut events = std::iter::from_fn(|| events.try_recv());
     assert!(events.any(|event| matches!(event.kind, EventKind::BreakerOpened { .. })));
 }
@@ -100,6 +104,7 @@ fn breaker_events_and_registry_need_no_runtime() {
 fn released_permit_wakes_a_waiting_thread() {
     let pipeline = one_at_a_time(LONG);
     let started_at = Instant::now();
+
     thread::scope(|scope| {
         let waiter = while_full(&pipeline, || {
             let waiter = scope.spawn(|| pipeline.call_sync(succeed));
@@ -107,6 +112,7 @@ fn released_permit_wakes_a_waiting_thread() {
                 assert!(!waiter.is_finished(), "the call should wait");
                 thread::yield_now();
             }
+
             // Lets the queued thread block, which cannot be observed. It then needs a wakeup.
             thread::park_timeout(ms(100));
             waiter
@@ -124,6 +130,7 @@ fn timeout_and_deadline_end_a_wait() {
         let rejected = expect_rejected(call.call_sync(succeed));
         assert_eq!(rejected.reason, RejectReason::Timeout(ms(20)));
         assert_eq!(rejected.outcome(), Outcome::Refused);
+
         let result = Deadline::after(ms(20)).sync_scope(|| pipeline.call_sync(succeed));
         let reason = expect_rejected(result).reason;
         assert_eq!(reason, RejectReason::DeadlineExceeded);
@@ -141,6 +148,7 @@ async fn timeout_of_an_enclosing_pipeline_ends_a_wait() {
     };
     let reason = outer.call(|| async { nested() }).await;
     assert_eq!(reason, Ok(RejectReason::DeadlineExceeded));
+
     // Nested async calls must also enforce the deadline themselves.
     let unenforced = outer.call_sync(|| Ok::<_, ()>(Deadline::current_unenforced()));
     assert_eq!(unenforced, Ok(Some(Deadline::after(ms(20)))));
@@ -159,6 +167,7 @@ fn late_attempt_is_neither_interrupted_nor_hedged_nor_retried() {
             }
             late
         });
+
         let expected = late.map_err(|error| CallError::Inner(error, Outcome::Unknown));
         assert_eq!((result, attempts), (expected, 1));
     }

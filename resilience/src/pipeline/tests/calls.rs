@@ -11,6 +11,7 @@ async fn values_and_errors_pass_through() {
         pipeline.call(|| async { ServiceResult::Ok(7) }).await,
         Ok(7)
     );
+
     fail(&pipeline, 3).await;
 }
 
@@ -19,6 +20,7 @@ async fn clones_share_breaker_and_open_breaker_skips_the_call() {
     let pipeline = with_breaker();
     fail(&pipeline.clone(), 2).await;
     advance(ms(300)).await;
+
     let called = Cell::new(false);
     let response = pipeline.call(|| {
         called.set(true);
@@ -34,6 +36,7 @@ async fn clones_share_breaker_and_open_breaker_skips_the_call() {
         (rejected.attempts, rejected.outcome()),
         (0, Outcome::Refused)
     );
+
     let text = "call through pipeline \"shop\" failed: circuit breaker is open; retry after 700ms";
     assert_eq!(rejected.to_string(), text);
 }
@@ -46,6 +49,7 @@ async fn classifier_decides_what_breaker_counts_as_failure() {
         Ok(_) => Classification::Success,
         Err(_) => Classification::Ignored,
     };
+
     for _ in 0..5 {
         let response = pipeline.call_builder().classify(classify);
         let response = response
@@ -53,6 +57,7 @@ async fn classifier_decides_what_breaker_counts_as_failure() {
             .await;
         assert_eq!(response, Err(CallError::Inner("not found", Outcome::Done)));
     }
+
     for _ in 0..2 {
         let response = pipeline.call_builder().classify(classify);
         assert_eq!(
@@ -60,6 +65,7 @@ async fn classifier_decides_what_breaker_counts_as_failure() {
             Ok(503)
         );
     }
+
     assert!(
         !is_admitted(&pipeline).await,
         "two 503s should open the breaker"
@@ -74,6 +80,7 @@ async fn earliest_timeout_rejects_call_and_drops_attempt() {
             self.0.set(true);
         }
     }
+
     let both = Pipeline::builder("both")
         .timeout(ms(100))
         .attempt_timeout(ms(40))
@@ -85,9 +92,11 @@ async fn earliest_timeout_rejects_call_and_drops_attempt() {
         (&both, RejectReason::AttemptTimeout(ms(40)), 40),
         (&call_only, RejectReason::Timeout(ms(100)), 100),
     ];
+
     for (pipeline, reason, expected_ms) in cases {
         let dropped = Cell::new(false);
         let start = Instant::now();
+
         let response = pipeline.call(|| {
             let flag = DropFlag(&dropped);
             async move {
@@ -95,6 +104,7 @@ async fn earliest_timeout_rejects_call_and_drops_attempt() {
                 pending::<ServiceResult>().await
             }
         });
+
         let rejected = expect_rejected(response.await);
         assert_eq!(rejected.reason, reason);
         assert_eq!(
@@ -124,9 +134,11 @@ async fn attempt_timeouts_open_the_breaker() {
         .attempt_timeout(ms(10))
         .build()
         .expect("the policies are valid");
+
     for _ in 0..2 {
         assert!(pipeline.call(pending::<ServiceResult>).await.is_err());
     }
+
     assert!(!is_admitted(&pipeline).await);
 }
 
@@ -134,6 +146,7 @@ async fn attempt_timeouts_open_the_breaker() {
 async fn timeout_is_propagated_as_attempt_deadline() {
     let pipeline = Pipeline::builder("nested").timeout(ms(100)).build();
     let pipeline = pipeline.expect("the policies are valid");
+
     let remaining = || async {
         let first = Deadline::current().map(Deadline::remaining);
         sleep(ms(10)).await;
@@ -142,6 +155,7 @@ async fn timeout_is_propagated_as_attempt_deadline() {
     let deadline = Deadline::after(ms(50));
     let inside = deadline.scope(pipeline.call(remaining)).await;
     assert_eq!(inside, Ok((Some(ms(50)), Some(ms(40)))));
+
     let inside = pipeline.call(remaining).await;
     assert_eq!(inside, Ok((Some(ms(100)), Some(ms(90)))));
     assert_eq!(Deadline::current(), None);

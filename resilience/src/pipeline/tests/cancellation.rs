@@ -25,8 +25,10 @@ async fn dropped_call_releases_its_permit() {
             !is_admitted(&pipeline).await,
             "the only trial permit is in use"
         );
+
         drop(call);
     }
+
     assert!(is_admitted(&pipeline).await);
 }
 
@@ -44,10 +46,12 @@ async fn panic_propagates_and_releases_permit() {
     let call: Result<Result<u32, CallError<()>>, _> = AssertUnwindSafe(call).catch_unwind().await;
     assert!(call.is_err());
     assert!(is_admitted(&pipeline).await);
+
     let call =
         pipeline.call(|| -> std::future::Ready<ServiceResult> { panic!("panic in the closure") });
     assert!(AssertUnwindSafe(call).catch_unwind().await.is_err());
     assert!(is_admitted(&pipeline).await);
+
     let call = pipeline
         .call_builder()
         .classify(|_: &ServiceResult| panic!("panic in the classifier"));
@@ -65,6 +69,7 @@ async fn poll_after_completion_panics_without_new_attempt() {
         async { ServiceResult::Ok(1) }
     }));
     assert!(poll!(&mut call).is_ready());
+
     let again = AssertUnwindSafe(async { poll!(&mut call) })
         .catch_unwind()
         .await;

@@ -52,6 +52,7 @@ fn combinations() -> Vec<Vec<Policy>> {
         Adaptive, Breaker, Bulkhead, Hedge, LoadShed, QueueingBulkhead, RateLimit, Retry, Throttle,
         Timeout,
     };
+
     let mut all = vec![Vec::new()];
     for choices in [
         &[Retry][..],
@@ -63,13 +64,16 @@ fn combinations() -> Vec<Vec<Policy>> {
             all.extend(choices.iter().map(|&next| [&base[..], &[next]].concat()));
         }
     }
+
     all.extend([
         vec![Timeout],
         vec![Timeout, Retry, Breaker, Bulkhead(1), Hedge],
     ]);
+
     for other in [Throttle, RateLimit, LoadShed, Adaptive] {
         all.extend([vec![other], vec![Retry, Breaker, other, Bulkhead(4), Hedge]]);
     }
+
     let outer = [Timeout, Retry, Breaker, Throttle, RateLimit];
     all.push(
         [
@@ -78,6 +82,7 @@ fn combinations() -> Vec<Vec<Policy>> {
         ]
         .concat(),
     );
+
     all
 }
 
@@ -101,10 +106,12 @@ fn build(policies: &[Policy]) -> Pipeline {
             Policy::Hedge => builder,
         };
     }
+
     builder = builder.attempt_timeout(ATTEMPT_TIMEOUT);
     if policies.contains(&Policy::Hedge) {
         builder = builder.hedge(HedgeConfig::delay(ms(100)));
     }
+
     builder.build().expect("the policies are valid")
 }
 
@@ -126,12 +133,14 @@ impl Service {
         let count = Rc::strong_count(&running) - 1;
         self.peak_running.set(self.peak_running.get().max(count));
         sleep(ms(20)).await;
+
         match self.fault {
             _ if !OUTAGE.contains(&second) => {}
             Fault::Hung => pending().await,
             Fault::Failing => return Err("down"),
             Fault::Slow => sleep(ms(1_500)).await,
         }
+
         Ok(7)
     }
 
@@ -155,21 +164,26 @@ async fn make_calls(policies: &[Policy], pipeline: &Pipeline, service: &Rc<Servi
         });
         sleep(ms(1_000 / CALLS_PER_SECOND)).await;
     }
+
     let max_latency = match policies {
         [Policy::Timeout, ..] => TIMEOUT,
         [Policy::Retry, ..] => 3 * (MAX_WAIT + ATTEMPT_TIMEOUT + MAX_BACKOFF),
         _ => MAX_WAIT + ATTEMPT_TIMEOUT,
     };
+
     let mut has_opened = false;
     for (second, latency, result) in calls.join_all().await {
         assert!(latency <= max_latency, "{policies:?}: took {latency:?}");
+
         if second < OUTAGE.start || RECOVERED.contains(&second) {
             assert_eq!(result, Ok(7), "{policies:?}: in second {second}");
         }
+
         if let Err(CallError::Rejected(rejected, _)) = result {
             has_opened |= matches!(rejected.reason, RejectReason::Breaker(_));
         }
     }
+
     has_opened
 }
 
@@ -180,11 +194,13 @@ fn check_load(policies: &[Policy], service: &Service) {
     let max_attempts = (OUTAGE.end - OUTAGE.start + 1) * (CALLS_PER_SECOND + extra);
     let attempts = service.attempts_during(&OUTAGE);
     assert!(attempts <= max_attempts, "{policies:?}: {attempts}");
+
     if has(Policy::Breaker) {
         // Of 150 calls, only the trial calls of the half-open breaker get through.
         let attempts = service.attempts_during(&(OUTAGE.end - 30..OUTAGE.end));
         assert!(attempts <= 40, "{policies:?}: {attempts} while open");
     }
+
     for policy in policies {
         if let Policy::Bulkhead(limit) | Policy::QueueingBulkhead(limit) = policy {
             let max_running = limit * (1 + usize::from(has(Policy::Hedge)));
@@ -204,6 +220,7 @@ async fn check_all_combinations(fault: Fault) {
             running: Rc::default(),
             peak_running: Cell::default(),
         });
+
         let calls = make_calls(&policies, &pipeline, &service);
         let has_opened = LocalSet::new().run_until(calls).await;
         assert_eq!(
@@ -211,6 +228,7 @@ async fn check_all_combinations(fault: Fault) {
             policies.contains(&Policy::Breaker),
             "{policies:?}"
         );
+
         check_load(&policies, &service);
 
         let snapshot = pipeline.snapshot();
@@ -219,6 +237,7 @@ async fn check_all_combinations(fault: Fault) {
             matches!(state, None | Some(BreakerState::Closed)),
             "{policies:?}"
         );
+
         let leaked = [
             Rc::strong_count(&service.running) - 1,
             (snapshot.bulkhead).map_or(0, |bulkhead| bulkhead.in_use + bulkhead.queued),

@@ -17,6 +17,7 @@ async fn calls_that_fail_together_retry_at_different_times() {
     let retry = RetryConfig::exponential(ms(100)..=Duration::from_secs(10))
         .max_attempts(2)
         .no_budget();
+
     let pipeline = Pipeline::builder("jitter").retry(retry).idempotent();
     let pipeline = pipeline.build().expect("the config is valid");
     let started = Instant::now();
@@ -25,6 +26,7 @@ async fn calls_that_fail_together_retry_at_different_times() {
         failed.expect_err("the service is down");
         started.elapsed()
     }));
+
     // Timers have millisecond resolution, so some delays may coincide.
     assert!(BTreeSet::from_iter(delays.await).len() > 10);
 }
@@ -33,6 +35,7 @@ async fn calls_that_fail_together_retry_at_different_times() {
 async fn running_classifier_does_not_block_other_calls() {
     let pipeline =
         Pipeline::builder("other").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5));
+
     let pipeline = pipeline.build().expect("the config is valid");
     let succeed = || async { Ok::<u32, &'static str>(1) };
     let completed = AtomicBool::new(false);
@@ -61,11 +64,13 @@ async fn failures_within_one_instant_open_a_time_window() {
             .map(|permit| breaker.record(permit, classification, None))
             .is_ok()
     };
+
     // These fill the window.
     for _ in 0..101 {
         assert!(call(Classification::Success));
         advance(ms(100)).await;
     }
+
     let failed = (0..1_000).take_while(|_| call(Classification::Unknown));
     assert!(
         failed.count() <= 101,

@@ -22,6 +22,7 @@ async fn attempts_of_failing_call(pipeline: &Pipeline) -> u32 {
         async { ServiceResult::Err("down") }
     });
     assert!(call.await.is_err());
+
     attempts.get()
 }
 
@@ -35,16 +36,20 @@ async fn call_on_idle_pipeline_gets_all_its_attempts() {
                 true => RetryConfig::constant(ms(0)).budget(RetryBudgetConfig::ratio(0.1)),
                 false => RetryConfig::exponential(backoff.clone()),
             };
+
             let mut builder = builder();
             if retries > 0 {
                 builder = builder.retry(retry.max_attempts(retries));
             }
+
             if hedges > 1 {
                 builder = builder.hedge(HedgeConfig::delay(ms(10)).max_attempts(hedges));
             }
+
             registry.update(builder.clone()).unwrap();
             let pipeline = builder.build().unwrap();
             assert_eq!(pipeline.lints(), []);
+
             for pipeline in [&pipeline, &pipeline, &reconfigured] {
                 let attempts = attempts_of_failing_call(pipeline).await;
                 assert_eq!(attempts, retries.max(1) * hedges, "{retries} × {hedges}");
@@ -70,6 +75,7 @@ async fn reserve_does_not_raise_the_retry_rate_of_a_storm() {
             );
             retries += attempts - 1;
         }
+
         let limit = 60 * retries_per_second + max_attempts;
         assert!(
             (limit / 2..=limit).contains(&retries),
@@ -87,12 +93,14 @@ async fn default_breaker_opens_for_a_hung_service_behind_any_bulkhead() {
             .attempt_timeout(secs(timeout))
             .build()
             .unwrap();
+
         for _ in 0..1_000 {
             assert_eq!(
                 pipeline.call(|| async { ServiceResult::Ok(7) }).await,
                 Ok(7)
             );
         }
+
         let calls = (0..300).map(async |number| {
             sleep(secs(interval * number)).await;
             expect_rejected(pipeline.call(pending::<ServiceResult>).await).reason

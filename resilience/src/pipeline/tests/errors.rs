@@ -66,6 +66,7 @@ async fn last_error_survives_several_rejected_retries() {
         .idempotent()
         .build()
         .unwrap();
+
     // The third attempt is rejected and waits for the open breaker, which then stays open.
     let force_open = async {
         sleep(ms(500)).await;
@@ -89,6 +90,7 @@ async fn flatten_keeps_chain_of_anyhow_and_boxed_errors() {
         .call(with_anyhow)
         .await
         .unwrap_err();
+
     let error = error.flatten();
     assert!(error.is::<Rejected>());
     assert_rejected_after_request_error(error.as_ref());
@@ -111,6 +113,7 @@ async fn boxed_errors_layer_keeps_chain() {
         .layer()
         .boxed_errors()
         .layer(inner);
+
     let error = service.oneshot(()).await.unwrap_err();
     assert!(error.is::<Rejected>());
     assert_rejected_after_request_error(&*error);
@@ -138,6 +141,7 @@ async fn failed_attempt_releases_its_resources_before_next_attempt() {
     };
     drop(pipeline.call(get).await);
     assert_eq!(reached.replace(0), 4);
+
     advance(ms(10_000)).await; // Refills the retry budget.
     drop(pipeline.call_builder().call_with(|_| get()).await);
     assert_eq!(reached.get(), 4);
@@ -150,6 +154,7 @@ async fn call_dropped_during_backoff_drops_last_error() {
     let mut call = Box::pin(pipeline.call(|| async { Err::<(), _>(error.clone()) }));
     assert!(futures::poll!(&mut call).is_pending());
     assert_eq!(std::rc::Rc::strong_count(&error), 2);
+
     drop(call);
     assert_eq!(std::rc::Rc::strong_count(&error), 1);
 }

@@ -26,6 +26,7 @@ async fn keys_with_open_breaker(keyed: &KeyedPipeline<u32>, keys: &[u32]) -> Vec
             open.push(key);
         }
     }
+
     open
 }
 
@@ -56,13 +57,16 @@ async fn many_keys_stay_within_capacity() {
         builder().bulkhead(BulkheadConfig::max_concurrent_calls(1)),
         100,
     );
+
     for key in 0..100_000 {
         drop(keyed.get(&key));
     }
+
     assert_eq!((keyed.len(), keyed.evicted()), (100, 0));
     for key in 0..200 {
         fail(&keyed.get(&key), 1).await;
     }
+
     assert_eq!(keyed.len(), 100);
 }
 
@@ -72,11 +76,14 @@ async fn idle_pipeline_is_evicted_first_and_not_counted() {
     fail(&keyed.get(&1), 2).await;
     fail(&keyed.get(&2), 1).await;
     drop(keyed.get(&3));
+
     for key in 4..1_000 {
         drop(keyed.get(&key));
     }
+
     assert_eq!(keyed.evicted(), 0);
     assert_eq!(keys_with_open_breaker(&keyed, &[1]).await, [1]);
+
     fail(&keyed.get(&2), 1).await;
     assert_eq!(
         keys_with_open_breaker(&keyed, &[2]).await,
@@ -90,11 +97,14 @@ async fn closed_breaker_is_evicted_before_open_or_held_one() {
     let keyed = keyed(builder().circuit_breaker(sensitive_breaker()), 4);
     fail(&keyed.get(&1), 2).await;
     let held = keyed.get(&2);
+
     for key in [3, 4] {
         fail(&keyed.get(&key), 1).await;
     }
+
     fail(&keyed.get(&5), 1).await; // Evicts key 3, which is older than key 4.
     assert_eq!(keyed.evicted(), 1);
+
     fail(&held, 2).await;
     fail(&keyed.get(&4), 1).await;
     assert_eq!(keys_with_open_breaker(&keyed, &[1, 2, 4]).await, [1, 2, 4]);
@@ -110,6 +120,7 @@ async fn traffic_on_other_keys_lifts_no_limit() {
         fail(&keyed.get(&0), failures).await;
         let mut in_flight = Box::pin(async { keyed.get(&0).call(pending::<ServiceResult>).await });
         assert_eq!(poll!(&mut in_flight).is_pending(), failures == 0);
+
         for key in 1..=100 {
             let rejected = expect_rejected(
                 keyed
@@ -120,11 +131,13 @@ async fn traffic_on_other_keys_lifts_no_limit() {
             assert_eq!(rejected.reason, RejectReason::TooManyKeys { capacity: 1 });
             assert_eq!(rejected.outcome(), Outcome::Refused);
         }
+
         assert!(!is_admitted(&keyed.get(&0)).await, "{keyed:?}");
         assert_eq!(
             (keyed.len(), keyed.evicted(), keyed.rejected()),
             (1, 0, 100)
         );
+
         drop(in_flight);
         advance(ms(1_000)).await;
         assert!(is_admitted(&keyed.get(&1)).await, "{keyed:?}");
@@ -145,6 +158,7 @@ async fn abandoned_half_open_breaker_does_not_keep_its_key() {
 async fn keys_that_stay_in_use_do_not_hide_idle_ones() {
     let keyed = keyed(builder(), 200);
     let _held: Vec<_> = (0..100).map(|key| keyed.get(&key)).collect();
+
     for key in 100..250 {
         drop(keyed.get(&key));
     }
@@ -161,12 +175,14 @@ async fn failures_outside_window_do_not_make_eviction_count() {
         let keyed = keyed(builder().circuit_breaker(breaker), 1);
         fail(&keyed.get(&1), 1).await;
         advance(ms(10_000)).await;
+
         let succeeds = keyed.get(&2);
         assert_eq!(
             succeeds.call(|| async { ServiceResult::Ok(1) }).await,
             Ok(1)
         );
         assert_eq!(keyed.evicted(), evicted);
+
         drop(succeeds);
         drop(keyed.get(&3));
         assert_eq!(
@@ -184,6 +200,7 @@ async fn used_budget_makes_eviction_count_until_idle() {
     for key in [1, 2] {
         fail(&keyed.get(&key), 1).await;
     }
+
     assert_eq!(keyed.evicted(), 1);
     advance(ms(10_000)).await;
     drop(keyed.get(&3));
@@ -200,6 +217,7 @@ async fn keys_get_different_jitter() {
         fail(&keyed.get(&key), 1).await;
         delays.push(start.elapsed());
     }
+
     delays.sort();
     delays.dedup();
     assert_eq!(delays.len(), 5, "{delays:?}");
@@ -216,12 +234,15 @@ async fn concurrent_gets_of_one_key_share_a_pipeline() {
             let keyed = Arc::clone(&keyed);
             tokio::spawn(async move { keyed.get(&round) })
         });
+
         let mut pipelines = Vec::new();
         for task in tasks.collect::<Vec<_>>() {
             pipelines.push(task.await.expect("the task does not panic"));
         }
+
         let mut in_flight = Box::pin(pipelines[0].call(pending::<ServiceResult>));
         assert!(poll!(&mut in_flight).is_pending());
+
         for pipeline in &pipelines {
             assert!(!is_admitted(pipeline).await);
         }
@@ -235,6 +256,7 @@ fn invalid_policies_or_capacity_fail_at_construction() {
         let error = KeyedPipeline::<u32>::new(valid(), capacity).unwrap_err();
         assert_eq!(error.key(), "capacity");
     }
+
     assert!(KeyedPipeline::<u32>::new(valid(), u32::MAX as usize - 1).is_ok());
     let invalid = builder().timeout(ms(0));
     assert!(KeyedPipeline::<u32>::new(invalid, 1).is_err());

@@ -49,6 +49,7 @@ fn lints_attempts_exceeding_timeout() {
         lints(call.attempt_timeout(ms(400)))
     };
     assert_eq!(lints_with_timeout(1_500), [""; 0]);
+
     let expected = "retry: 3 attempts of 400ms plus 300ms of backoff exceed the timeout of 1.499s";
     assert_eq!(lints_with_timeout(1_499), [expected]);
 }
@@ -63,6 +64,7 @@ fn lints_backoff_exceeding_timeout() {
     assert_eq!(lints_with_timeout(200, retry()), [expected]);
     assert_eq!(lints_with_timeout(304, retry()), [""; 0]);
     assert_eq!(lints_with_timeout(200, retry().max_attempts(2)), [""; 0]);
+
     let decorrelated = || retry().jitter(Jitter::Decorrelated);
     let expected = "retry: a backoff of 900ms uses up the timeout of 304ms";
     assert_eq!(lints_with_timeout(304, decorrelated()), [expected]);
@@ -95,6 +97,7 @@ fn lints_max_wait_exceeding_timeout() {
             "bulkhead: a max_wait of 100ms uses up the timeout of 100ms",
         ]
     );
+
     let unbounded_wait = call().bulkhead(bulkhead(Duration::MAX));
     assert_eq!(
         lints(unbounded_wait),
@@ -116,11 +119,13 @@ fn lints_bulkhead_and_rate_limit_outside_retry() {
             "rate_limit: one permit covers up to 3 attempts; add it after retry",
         ]
     );
+
     let inside = builder().retry(retry());
     assert_eq!(
         lints(inside.bulkhead(bulkhead()).rate_limit(limit())),
         [""; 0]
     );
+
     let single_attempt = builder().bulkhead(bulkhead()).rate_limit(limit());
     assert_eq!(
         lints(single_attempt.retry(retry().max_attempts(1))),
@@ -135,6 +140,7 @@ fn lints_slow_call_threshold_above_timeout() {
     let expected =
         "circuit_breaker: slow-call threshold of 400ms is not below the timeout of 400ms";
     assert_eq!(lints(call), [expected]);
+
     let call = builder().timeout(ms(500)).circuit_breaker(breaker());
     let expected =
         "circuit_breaker: slow-call threshold of 400ms is not below the attempt_timeout of 300ms";
@@ -146,10 +152,12 @@ fn lints_hedge_delay_exceeding_timeout() {
     let hedge = || HedgeConfig::delay(ms(300));
     let expected = "hedge: delay of 300ms is not below the timeout of 300ms";
     assert_eq!(lints(builder().timeout(ms(300)).hedge(hedge())), [expected]);
+
     let call = builder().timeout(ms(900)).attempt_timeout(ms(200));
     let expected = "hedge: delay of 300ms is not below the attempt_timeout of 200ms";
     assert_eq!(lints(call.hedge(hedge())), [expected]);
     assert_eq!(lints(builder().timeout(ms(301)).hedge(hedge())), [""; 0]);
+
     let late = HedgeConfig::quantile(0.9).min_delay(ms(300));
     assert_eq!(lints(builder().timeout(ms(300)).hedge(late)).len(), 1);
     assert_eq!(lints(builder().hedge(hedge())), [""; 0]);
@@ -163,12 +171,14 @@ fn lints_budget_that_stops_a_single_call() {
                     min_per_second or leave it unset";
     assert_eq!(lints(builder().retry(ten(3))), [expected]);
     assert_eq!(lints(builder().retry(ten(9))), [""; 0]);
+
     let spaced = RetryConfig::constant(ms(1_000)).jitter(Jitter::None);
     assert_eq!(lints(builder().retry(spaced.budget(budget(1)))), [""; 0]);
 
     let hedge = || HedgeConfig::delay(ms(10));
     let shared = lints(builder().retry(ten(9)).hedge(hedge()));
     assert_eq!(shared, [expected.replace("4 of 10", "10 of 20")]);
+
     let own = lints(builder().hedge(hedge().budget(budget(0))));
     let expected = expected
         .replace("retry", "hedge")
@@ -189,6 +199,7 @@ fn lints_backoff_exceeding_max_elapsed() {
 fn lints_window_that_cannot_reach_min_calls() {
     let default = || CircuitBreakerConfig::failure_rate(0.5);
     let timed = || default().window(Window::time(ms(10_000)));
+
     let behind_bulkhead = |breaker, limit| {
         let bulkhead = BulkheadConfig::max_concurrent_calls(limit);
         let builder = builder().circuit_breaker(breaker).bulkhead(bulkhead);
@@ -199,14 +210,17 @@ fn lints_window_that_cannot_reach_min_calls() {
                     count-based one";
     assert_eq!(behind_bulkhead(timed(), 8), [expected]);
     assert_eq!(behind_bulkhead(timed(), 10), [""; 0]);
+
     let counted = default().window(Window::calls(20));
     for breaker in [default(), counted, timed().or_consecutive_failures(5)] {
         assert_eq!(behind_bulkhead(breaker, 1), [""; 0]);
     }
+
     let behind_limit = |limit| lints(builder().circuit_breaker(timed()).rate_limit(limit));
     let expected = [expected.replace("bulkhead", "rate_limit")];
     let sliding = RateLimiterConfig::per(8, ms(5_000)).sliding_window();
     assert_eq!(behind_limit(sliding), expected);
+
     let bucket = |burst| RateLimiterConfig::per_second(1).burst(burst);
     assert_eq!(behind_limit(bucket(6)), expected);
     assert_eq!(behind_limit(bucket(10)), [""; 0]);

@@ -44,6 +44,7 @@ async fn call(builder: PipelineBuilder, remaining: u32, reaches_service: bool) -
         .no_budget();
     let pipeline = builder.retry(retry.max_attempts(5)).attempt_timeout(ms(50));
     let pipeline = pipeline.build().expect("the policies are valid");
+
     let may_retry_count = &Cell::new(0);
     let factory = LimitedAttempts {
         remaining,
@@ -77,6 +78,7 @@ async fn attempt_that_never_reached_service_is_refused() {
     let (rejected, _) = call(non_idempotent.clone(), 1, false).await;
     assert_eq!(rejected.attempts, 5, "reclaimed attempts should be reused");
     assert_eq!(rejected.outcome(), Outcome::Refused);
+
     let (rejected, _) = call(non_idempotent, 9, true).await;
     assert_eq!(
         rejected.attempts, 1,

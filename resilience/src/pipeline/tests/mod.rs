@@ -69,6 +69,7 @@ async fn is_admitted(pipeline: &Pipeline) -> bool {
         async { ServiceResult::Ok(0) }
     });
     drop(call.await);
+
     called.get()
 }
 

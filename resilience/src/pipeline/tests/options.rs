@@ -24,6 +24,7 @@ async fn count_attempts(call_builder: CallBuilder<'_, Unclassified>) -> u32 {
         async { ServiceResult::Err("lost") }
     });
     assert!(failed.await.is_err());
+
     calls.get()
 }
 
@@ -36,6 +37,7 @@ async fn per_call_idempotency_overrides_pipeline() {
         count_attempts(non_idempotent.call_builder().idempotent()).await,
         3
     );
+
     let idempotent = build(builder().retry(retry()).idempotent());
     assert_eq!(count_attempts(idempotent.call_builder()).await, 3);
     assert_eq!(
@@ -63,6 +65,7 @@ async fn per_call_timeout_overrides_pipeline() {
         (&retrying, Some(75), Some(70)),
         (&retrying, Some(20), Some(20)),
     ];
+
     for (pipeline, timeout_ms, expected) in cases {
         let call_builder = timeout_ms.map_or_else(
             || pipeline.call_builder(),
@@ -73,11 +76,13 @@ async fn per_call_timeout_overrides_pipeline() {
             sleep(ms(1_000)).await;
             ServiceResult::Ok(7)
         });
+
         let result = call.await;
         let Some(expected) = expected else {
             assert_eq!(result, Ok(7));
             continue;
         };
+
         assert_eq!(start.elapsed(), ms(expected), "{timeout_ms:?}");
         let reason = expect_rejected(result).reason;
         let is_call_timeout = timeout_ms.is_none_or(|timeout_ms| timeout_ms == expected);
@@ -86,6 +91,7 @@ async fn per_call_timeout_overrides_pipeline() {
             is_call_timeout,
             "{timeout_ms:?}"
         );
+
         let expected_reason = if is_call_timeout {
             RejectReason::Timeout(ms(expected))
         } else {
@@ -139,10 +145,12 @@ async fn higher_priority_call_displaces_queued_call() {
         });
         Box::pin(call)
     };
+
     let mut pending_calls = [call(0), call(0), call(2)];
     for call in &mut pending_calls {
         assert!(poll!(call).is_pending());
     }
+
     let [running, displaced, first] = pending_calls;
     let displaced = expect_rejected(displaced.await);
     assert_eq!(

@@ -48,8 +48,10 @@ async fn run_overload(pipeline: &Pipeline, calls: u64) -> Vec<Result<Duration, R
             result => Err(expect_rejected(result).reason),
         }
     });
+
     let results = join_all(calls).await;
     assert!(start.elapsed() < ms(600_000));
+
     results
 }
 
@@ -62,14 +64,17 @@ async fn codel_bounds_queue_delay_under_sustained_overload() {
         results[..25].iter().all(Result::is_ok),
         "the initial burst should be served"
     );
+
     let served: Vec<_> = results[500..]
         .iter()
         .filter_map(|result| result.ok())
         .collect();
+
     // Two of five calls are served. Each waits up to twice the target and then takes 10 ms.
     assert!((550..650).contains(&served.len()), "{}", served.len());
     let longest = served.iter().max().expect("some calls are served");
     assert!(*longest <= ms(51), "{longest:?}");
+
     let reasons = results.iter().filter_map(|result| result.err());
     for reason in reasons {
         assert!(
@@ -90,6 +95,7 @@ async fn queue_delay_is_reset_for_each_retry() {
         .no_budget();
     let policies = builder().retry(retry.max_attempts(5)).idempotent();
     let rate_limit = RateLimiterConfig::per_second(1_000).max_wait(ms(1_000));
+
     let pipeline = build(
         policies
             .rate_limit(rate_limit)
@@ -119,12 +125,15 @@ async fn in_flight_calls_are_counted_until_completed_or_dropped() {
         for call in &mut calls {
             assert!(poll!(call).is_pending());
         }
+
         let rejected = expect_rejected(call(&pipeline, ms(1)).await);
         assert_eq!(rejected.outcome(), Outcome::Refused);
+
         let text = "call through pipeline \"overloaded\" failed: \
                     the critical call was shed at a utilization of 100 %";
         assert_eq!(rejected.to_string(), text);
     }
+
     for _ in 0..9 {
         assert_eq!(call(&pipeline, ms(1)).await, Ok(7));
     }
@@ -137,6 +146,7 @@ async fn least_critical_calls_are_shed_first() {
         let call = pipeline.call_builder().criticality(criticality);
         call.call(|| async { ServiceResult::Ok(7) }).await.is_ok()
     };
+
     let mut in_flight = Vec::new();
     for (additional, served) in [
         (0, [true, true, true, true]),
@@ -151,8 +161,10 @@ async fn least_critical_calls_are_shed_first() {
                 .criticality(Criticality::CriticalPlus);
             let mut call = Box::pin(call.call(pending::<ServiceResult>));
             assert!(poll!(&mut call).is_pending());
+
             in_flight.push(call);
         }
+
         for (criticality, expected) in Criticality::ALL.into_iter().zip(served) {
             // Between its watermarks, a criticality is shed at random.
             let is_probabilistic = in_flight.len() == 7
@@ -198,9 +210,11 @@ async fn throttle_rejects_most_calls_to_failing_service() {
             reasons.push(rejected.reason);
         }
     }
+
     assert!(called.get() < 100, "{}", called.get());
     assert_eq!(reasons.len(), 1_000 - called.get());
     assert!(reasons.iter().all(|reason| reason.policy() == "throttle"));
+
     advance(ms(120_000)).await;
     assert_eq!(call(&pipeline, ms(1)).await, Ok(7));
 }
@@ -214,15 +228,18 @@ async fn throttle_ignores_policy_rejections_and_dropped_calls() {
             .rate_limit(rate_limit),
     );
     assert_eq!(call(&pipeline, ms(1)).await, Ok(7));
+
     for _ in 0..200 {
         let rejected = expect_rejected(call(&pipeline, ms(1)).await);
         assert_eq!(rejected.reason, RejectReason::RateLimit);
     }
+
     let pipeline = build(builder().throttle(ThrottleConfig::default()));
     for _ in 0..200 {
         let mut dropped = Box::pin(pipeline.call(pending::<ServiceResult>));
         assert!(poll!(&mut dropped).is_pending());
     }
+
     advance(ms(30_000)).await;
     assert_eq!(call(&pipeline, ms(1)).await, Ok(7));
 }
@@ -235,6 +252,7 @@ async fn adaptive_limit_falls_on_timeouts_and_releases_permits() {
             .adaptive_concurrency(limit)
             .attempt_timeout(ms(200)),
     );
+
     let rejected_in_burst = async |work| {
         let results = join_all((0..30).map(|_| call(&pipeline, work))).await;
         let reasons = results.into_iter().filter_map(|result| match result {
@@ -246,6 +264,7 @@ async fn adaptive_limit_falls_on_timeouts_and_releases_permits() {
             .count()
     };
     assert_eq!(rejected_in_burst(ms(10)).await, 10);
+
     // The first timeout closes the window of successful calls, which raises the limit to 21.
     for (round, expected) in [10, 9, 12].into_iter().enumerate() {
         assert_eq!(
@@ -254,12 +273,14 @@ async fn adaptive_limit_falls_on_timeouts_and_releases_permits() {
             "round {round}"
         );
     }
+
     let mut hanging: Vec<_> = (0..5)
         .map(|_| Box::pin(call(&pipeline, ms(9_000))))
         .collect();
     for call in &mut hanging {
         assert!(poll!(call).is_pending());
     }
+
     drop(hanging);
     assert_eq!(
         rejected_in_burst(ms(10)).await,
@@ -276,9 +297,11 @@ fn invalid_overload_policies_fail_validation() {
     let policy = "throttle";
     let misordered = builder().throttle(ThrottleConfig::default()).retry(retry());
     assert_eq!(error(misordered).key(), policy);
+
     let policy = "adaptive_concurrency";
     let misordered = builder().adaptive_concurrency(AdaptiveLimiterConfig::vegas());
     assert_eq!(error(misordered.retry(retry())).key(), policy);
+
     let shed = || LoadShedderConfig::queue_delay(ms(10));
     for without_queue in [
         builder(),
@@ -291,12 +314,16 @@ fn invalid_overload_policies_fail_validation() {
             "load_shed.target_delay"
         );
     }
+
     let misordered = builder().load_shed(shed()).bulkhead(queueing_bulkhead());
     assert_eq!(error(misordered).key(), "load_shed.target_delay");
+
     let invalid = builder().load_shed(LoadShedderConfig::in_flight(0));
     assert_eq!(error(invalid).key(), "load_shed.max_in_flight");
+
     let invalid = builder().throttle(ThrottleConfig::default().window(ms(0)));
     assert_eq!(error(invalid).key(), "throttle.window");
+
     let invalid = builder().adaptive_concurrency(AdaptiveLimiterConfig::aimd().window(ms(0)));
     assert_eq!(error(invalid).key(), "adaptive_concurrency.window");
 }

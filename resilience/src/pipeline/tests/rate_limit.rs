@@ -29,11 +29,13 @@ async fn call(pipeline: &Pipeline) -> (Result<u32, CallError<&'static str>>, Dur
 async fn call_over_limit_is_rejected_with_retry_after() {
     let pipeline = build(builder().rate_limit(ten_per_second()));
     assert_eq!(call(&pipeline).await, (Ok(7), ms(0)));
+
     advance(ms(40)).await;
     let rejected = expect_rejected(call(&pipeline).await.0);
     assert_eq!(rejected.reason, RejectReason::RateLimit);
     assert_eq!(rejected.retry_after, Some(ms(60)));
     assert_eq!(rejected.outcome(), Outcome::Refused);
+
     advance(ms(60)).await;
     assert_eq!(call(&pipeline).await, (Ok(7), ms(0)));
 }
@@ -54,6 +56,7 @@ async fn waiting_calls_are_admitted_in_order() {
 async fn dropped_waiting_call_refunds_its_reservation() {
     let pipeline = build(builder().rate_limit(ten_per_second().max_wait(ms(100))));
     assert!(call(&pipeline).await.0.is_ok());
+
     for _ in 0..3 {
         let mut waiting = Box::pin(call(&pipeline));
         assert!(poll!(&mut waiting).is_pending());
@@ -72,6 +75,7 @@ async fn reservation_beyond_timeout_is_rejected_immediately() {
         3,
         "calls should be served at 0 s, 1 s and 2 s"
     );
+
     for (result, elapsed) in results.into_iter().skip(3) {
         let rejected = expect_rejected(result);
         assert_eq!(rejected.reason.policy(), "rate_limit");
@@ -87,6 +91,7 @@ async fn rate_limit_rejections_are_not_breaker_failures() {
             .rate_limit(ten_per_second()),
     );
     assert!(call(&pipeline).await.0.is_ok());
+
     for _ in 0..10 {
         assert_eq!(
             expect_rejected(call(&pipeline).await.0).reason,

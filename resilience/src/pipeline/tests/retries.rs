@@ -36,6 +36,7 @@ async fn call_scripted(
 ) -> (Result<u32, CallError<&'static str>>, usize, Duration) {
     let calls = Cell::new(0);
     let start = Instant::now();
+
     let call = pipeline.call_builder().classify(classify).call(|| {
         let response = responses[calls.get().min(responses.len() - 1)];
         calls.set(calls.get() + 1);
@@ -50,12 +51,14 @@ async fn refused_attempt_is_retried_after_backoff() {
     let pipeline = build(builder().retry(retry()));
     let result = call_scripted(&pipeline, &[Err("busy"), Ok(503), Ok(7)]).await;
     assert_eq!(result, (Ok(7), 3, ms(20)));
+
     let result = call_scripted(&pipeline, &[Ok(503)]).await;
     assert_eq!(
         result,
         (Ok(503), 3, ms(20)),
         "the last response is returned unchanged"
     );
+
     let error = CallError::Inner("busy", Outcome::Refused);
     let result = call_scripted(&pipeline, &[Err("busy")]).await;
     assert_eq!(result, (Err(error), 3, ms(20)));
@@ -69,11 +72,13 @@ async fn unknown_outcome_is_retried_only_if_idempotent() {
         call_scripted(&non_idempotent, &[Err("lost"), Ok(7)]).await,
         (unknown(), 1, ms(0))
     );
+
     let idempotent = build(builder().retry(retry()).idempotent());
     assert_eq!(
         call_scripted(&idempotent, &[Err("lost"), Ok(7)]).await,
         (Ok(7), 2, ms(10))
     );
+
     let (result, ..) = call_scripted(&idempotent, &[Err("lost"), Err("busy")]).await;
     let error = result.expect_err("the last attempt was refused");
     assert_eq!(
@@ -92,6 +97,7 @@ async fn attempt_timeout_and_call_timeout_apply_independently() {
             .attempt_timeout(ms(25))
             .idempotent(),
     );
+
     let calls = Cell::new(0);
     let start = Instant::now();
     let result = pipeline.call(|| {
@@ -99,10 +105,12 @@ async fn attempt_timeout_and_call_timeout_apply_independently() {
         pending::<ServiceResult>()
     });
     let rejected = expect_rejected(result.await);
+
     // The first attempt takes 25 ms and each retry 35 ms. A third retry would start at 105 ms.
     assert_eq!(start.elapsed(), ms(95));
     assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(25)));
     assert_eq!((rejected.attempts, calls.get()), (3, 3));
+
     let slow = pipeline.call(|| {
         calls.set(calls.get() + 1);
         async {
@@ -110,6 +118,7 @@ async fn attempt_timeout_and_call_timeout_apply_independently() {
             ServiceResult::Err("slow")
         }
     });
+
     let error = slow.await.expect_err("all three attempts fail");
     assert_eq!(error, CallError::Inner("slow", Outcome::Unknown));
 }
@@ -126,6 +135,7 @@ async fn call_timeout_interrupts_running_attempt() {
             ServiceResult::Err("busy")
         }
     });
+
     let start = Instant::now();
     let rejected = expect_rejected(result.await);
     assert_eq!(rejected.reason, RejectReason::Timeout(ms(100)));
@@ -143,6 +153,7 @@ async fn open_breaker_is_waited_out_only_within_timeout() {
                 .circuit_breaker(sensitive_breaker()),
         )
     };
+
     let long_timeout = guarded(ms(5_000));
     let (result, calls, elapsed) =
         call_scripted(&long_timeout, &[Err("busy"), Err("busy"), Ok(7)]).await;
@@ -152,12 +163,14 @@ async fn open_breaker_is_waited_out_only_within_timeout() {
         ms(10) + ms(1_010),
         "the retry should wait for the open duration plus the backoff"
     );
+
     let short_timeout = guarded(ms(500));
     let (result, calls, elapsed) = call_scripted(&short_timeout, &[Err("busy")]).await;
     assert_eq!(
         expect_rejected(result).reason,
         RejectReason::Breaker(BreakerState::Open)
     );
+
     // After the second failure, the call backs off and then finds the breaker open.
     assert_eq!((calls, elapsed), (2, ms(20)));
 }
@@ -173,8 +186,10 @@ async fn budget_limits_retries_and_dropped_call_refunds_it() {
             "the call should be in backoff"
         );
     }
+
     let (_, calls, _) = call_scripted(&pipeline, &[Err("busy")]).await;
     assert_eq!(calls, 2, "this second's retry should have been refunded");
+
     let (_, calls, _) = call_scripted(&pipeline, &[Err("busy")]).await;
     assert_eq!(calls, 1);
 }
@@ -190,6 +205,7 @@ async fn retry_rejected_by_breaker_is_refunded_to_budget() {
                 .circuit_breaker(breaker),
         )
     };
+
     let long_timeout = guarded(builder().timeout(ms(1_000)));
     let result = call_scripted(&long_timeout, &[Err("busy"), Ok(7)]).await;
     assert_eq!(
@@ -197,6 +213,7 @@ async fn retry_rejected_by_breaker_is_refunded_to_budget() {
         (Ok(7), 2, ms(110)),
         "the rejected retry should be rescheduled"
     );
+
     let pipeline = guarded(builder().timeout(ms(50)));
     for _ in 0..3 {
         // The failure opens the breaker, which rejects the only retry in this second's budget.
@@ -221,6 +238,7 @@ async fn jitter_is_deterministic_only_with_same_seed() {
     for _ in 0..10 {
         others.push(total_delay(jittery()).await);
     }
+
     assert!(
         others.iter().any(|&other| other != first),
         "unseeded pipelines should have different jitter"
@@ -235,6 +253,7 @@ async fn conflict_is_retried_and_is_neither_a_failure_nor_a_success() {
         .build()
         .unwrap();
     fail(&pipeline, 1).await;
+
     let attempts = Cell::new(0);
     let conflict = |_: &ServiceResult| Classification::Conflict;
     let call = pipeline.call_builder().classify(conflict).call(|| {
@@ -246,6 +265,7 @@ async fn conflict_is_retried_and_is_neither_a_failure_nor_a_success() {
         Err(CallError::Inner("deadlock", Outcome::Refused))
     );
     assert_eq!(attempts.get(), 3);
+
     fail(&pipeline, 1).await;
     assert!(
         !is_admitted(&pipeline).await,

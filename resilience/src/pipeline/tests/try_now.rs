@@ -23,6 +23,7 @@ fn try_now_needs_no_runtime() {
         let mut call = pin!(pipeline.call(|| async move { result }));
         call.as_mut().try_now()
     };
+
     let limited = Pipeline::builder("now")
         .timeout(ms(10_000))
         .rate_limit(
@@ -38,6 +39,7 @@ fn try_now_needs_no_runtime() {
         None,
         "no permit is available yet"
     );
+
     let retrying = retrying().build().expect("the policies are valid");
     let mut refused = pin!(
         retrying
@@ -50,6 +52,7 @@ fn try_now_needs_no_runtime() {
         None,
         "the retry needs a backoff"
     );
+
     let mut pending = pin!(limited.call(pending::<ServiceResult>));
     assert_eq!(pending.as_mut().try_now(), None);
 }
@@ -63,14 +66,17 @@ async fn try_now_does_not_displace_queued_calls() {
     let pipeline = pipeline.expect("the policies are valid");
     let mut in_flight = Box::pin(pipeline.call(pending::<ServiceResult>));
     assert!(poll!(&mut in_flight).is_pending());
+
     let mut waiting = Box::pin(pipeline.call(|| async { ServiceResult::Ok(7) }));
     assert!(poll!(&mut waiting).is_pending());
+
     let urgent = CallOptions::new().priority(3);
     let mut immediate = pin!(CallFuture::new(&pipeline, urgent, Unclassified, || async {
         ServiceResult::Ok(8)
     }));
     let refused = immediate.as_mut().try_now();
     assert!(!matches!(refused, Some(Ok(_))), "{refused:?}");
+
     drop(in_flight);
     assert_eq!(waiting.await, Ok(7));
 }
@@ -87,10 +93,12 @@ fn try_now_that_would_wait_leaks_nothing() {
         in_flight.as_mut().try_now().is_none(),
         "the call holds the permit"
     );
+
     for _ in 0..3 {
         let mut second = Box::pin(pipeline.call(|| async { ServiceResult::Ok(7) }));
         assert!(second.as_mut().try_now().is_none(), "the call is queued");
     }
+
     drop(in_flight);
     let mut third = Box::pin(pipeline.call(|| async { ServiceResult::Ok(7) }));
     assert_eq!(third.as_mut().try_now(), Some(Ok(7)));

@@ -43,15 +43,18 @@ fn incompatible_policies_fail_validation() {
         .key(),
         "attempt_timeout"
     );
+
     let misordered = builder()
         .circuit_breaker(sensitive_breaker())
         .retry(retry());
     let policy = "circuit_breaker";
     assert_eq!(build_error(misordered).key(), policy);
+
     let unspecified = || builder().retry(retry()).attempt_timeout(attempt_timeout);
     assert_eq!(build_error(unspecified()).key(), "idempotent");
     assert!(unspecified().idempotent().build().is_ok());
     assert!(unspecified().non_idempotent().build().is_ok());
+
     let policy = "circuit_breaker";
     let duplicate = builder().circuit_breaker(sensitive_breaker());
     assert_eq!(
@@ -75,8 +78,10 @@ fn hedge_must_be_innermost_and_requires_declared_idempotency() {
     );
     assert_eq!(build_error(builder().hedge(hedge())).key(), "idempotent");
     assert!(builder().hedge(hedge()).non_idempotent().build().is_ok());
+
     let with_attempt_timeout = || builder().attempt_timeout(ms(100)).idempotent();
     assert!(with_attempt_timeout().hedge(hedge()).build().is_ok());
+
     let attempt_timeout = ms(100);
     let timeout = ms(100);
     assert_eq!(
@@ -90,6 +95,7 @@ fn hedge_must_be_innermost_and_requires_declared_idempotency() {
         .key(),
         "attempt_timeout"
     );
+
     for budget in [
         hedge().budget(RetryBudgetConfig::default()),
         hedge().no_budget(),
@@ -98,6 +104,7 @@ fn hedge_must_be_innermost_and_requires_declared_idempotency() {
         assert_eq!(build_error(both).key(), "hedge.budget");
         assert!(builder().idempotent().hedge(budget).build().is_ok());
     }
+
     let invalid = builder().idempotent().hedge(hedge().max_attempts(1));
     assert_eq!(build_error(invalid).key(), "hedge.max_attempts");
 }
@@ -106,11 +113,14 @@ fn hedge_must_be_innermost_and_requires_declared_idempotency() {
 fn invalid_policy_config_fails_validation() {
     let policy = "timeout";
     assert_eq!(build_error(builder().timeout(ms(0))).key(), policy);
+
     let policy = "attempt_timeout";
     let zero = builder().attempt_timeout(ms(0));
     assert_eq!(build_error(zero).key(), policy);
+
     let invalid = builder().retry(retry().max_attempts(0));
     assert_eq!(build_error(invalid).key(), "retry.max_attempts");
+
     let invalid = builder().circuit_breaker(CircuitBreakerConfig::consecutive_failures(0));
     assert_eq!(
         build_error(invalid).key(),

@@ -26,6 +26,7 @@ async fn cancelled_acquire_refunds_reservation() {
     limiter.acquire(1).await.expect("a permit is available");
     let timed_out = timeout(ms(50), limiter.acquire(1)).await;
     assert!(timed_out.is_err(), "the call should wait for 100 ms");
+
     let reservation = limiter.try_acquire(1).expect("the permit was refunded");
     assert_eq!(reservation.delay(), ms(50));
 }
@@ -34,9 +35,11 @@ async fn cancelled_acquire_refunds_reservation() {
 async fn acquire_fails_immediately_beyond_max_wait() {
     let limiter = ten_per_second();
     let started_at = Instant::now();
+
     for _ in 0..3 {
         let _reserved = limiter.try_acquire(1).expect("delay is within `max_wait`");
     }
+
     let retry_after = ms(300);
     let rejected = Err(RateLimited::Exhausted { retry_after });
     assert_eq!(limiter.acquire(1).await, rejected);
@@ -50,6 +53,7 @@ fn blocking_acquire_waits_without_a_runtime() {
     for _ in 0..2 {
         assert_eq!(limiter.blocking_acquire(1), Ok(()));
     }
+
     assert!(started_at.elapsed() >= ms(100));
     let too_large = RateLimited::InsufficientCapacity { cost: 2, limit: 1 };
     assert_eq!(limiter.blocking_acquire(2), Err(too_large));

@@ -57,6 +57,7 @@ fn large_clock_jump_refills_only_to_capacity() {
         assert_eq!(count_admitted(&mut limiter, ms(0)), 10, "{config:?}");
         assert_eq!(count_admitted(&mut limiter, THIRTY_YEARS), 10, "{config:?}");
         assert_eq!(count_admitted(&mut limiter, THIRTY_YEARS), 0, "{config:?}");
+
         // After the clock jumps back, nothing is replenished until it passes its previous maximum.
         assert_eq!(count_admitted(&mut limiter, ms(10_000)), 0, "{config:?}");
         assert_eq!(
@@ -80,6 +81,7 @@ fn max_duration_timestamp_does_not_overflow() {
                     .is_zero()
             );
         }
+
         assert!(
             !limiter
                 .try_acquire(1, Duration::MAX)
@@ -99,6 +101,7 @@ fn zero_cost_is_always_admitted() {
             assert_eq!((reservation.cost(), reservation.delay()), (0, ms(0)));
             limiter.refund(reservation, ms(0));
         }
+
         assert_eq!(limiter.available(ms(0)), 10, "{config:?}");
         while limiter.try_acquire(1, ms(0)).is_ok() {}
         assert_eq!(limiter.try_acquire(0, ms(0)).unwrap().delay(), ms(0));
@@ -122,12 +125,14 @@ fn cost_above_capacity_is_rejected_without_retry_after() {
 fn rejection_includes_retry_after() {
     let mut bucket = limiter(&RateLimiterConfig::per_second(10));
     assert!(bucket.try_acquire(10, ms(0)).is_ok());
+
     let error = bucket.try_acquire(3, ms(50)).unwrap_err();
     assert_eq!(error.retry_after(), Some(ms(250)));
     assert_eq!(error.to_string(), "rate limit exceeded: retry after 250ms");
 
     let mut window = limiter(&RateLimiterConfig::per_second(10).sliding_window());
     assert!(window.try_acquire(10, ms(0)).is_ok());
+
     let error = window.try_acquire(3, ms(50)).unwrap_err();
     assert_eq!(error.retry_after(), Some(ms(950)));
 }
@@ -140,6 +145,7 @@ fn sliding_window_is_stricter_than_bucket_within_period() {
             .filter(|at| limiter.try_acquire(1, ms(*at)).is_ok())
             .count()
     };
+
     let [bucket, window] = both_algorithms();
     assert_eq!(run(&window), 10);
     assert_eq!(run(&bucket), 19);

@@ -42,18 +42,22 @@ impl SearchState {
                 .model
                 .earliest_start(cost, self.now, 100)
                 .expect("the start time is within the horizon");
+
             let wait = self.model.delay_until(start_at, self.now);
             match &result {
                 Ok(reservation) => assert_eq!(reservation.delay(), wait),
                 Err(error) => assert_eq!(error.retry_after(), Some(wait)),
             }
+
             assert_eq!(result.is_ok(), wait <= config.max_wait);
         }
+
         if let Ok(reservation) = result {
             let start_at = self.model.start_of(&reservation, self.now);
             self.model.admit(cost, start_at);
             self.held.push((start_at, reservation));
         }
+
         self
     }
 
@@ -77,23 +81,28 @@ fn explore(
         "{:?} of {config:?}",
         state.model.admitted
     );
+
     if depth == 0 {
         return 1;
     }
+
     let mut runs = 0;
     for cost in 1..=config.capacity().min(2) {
         let next = state.duplicate().call(cost, was_cancelled, config);
         runs += explore(&next, was_cancelled, depth - 1, config);
     }
+
     for nanos in [1, 3] {
         let mut next = state.duplicate();
         next.now += ns(nanos);
         runs += explore(&next, was_cancelled, depth - 1, config);
     }
+
     for index in 0..state.held.len() {
         let next = state.duplicate().cancel(index);
         runs += explore(&next, true, depth - 1, config);
     }
+
     runs
 }
 
@@ -119,5 +128,6 @@ fn all_short_sequences_respect_limit() {
             }
         }
     }
+
     assert!(runs > 50_000, "expected over 50,000 runs, got {runs}");
 }

@@ -33,7 +33,9 @@ fn key_count_is_bounded_by_capacity() {
             assert!(keyed.try_acquire(&key, 5, ms(0)).is_ok());
             assert!(keyed.len() <= 1_000);
         }
+
         assert_eq!((keyed.len(), keyed.evicted()), (1_000, 99_000));
+
         // The most recently used keys are still tracked.
         assert!(keyed.try_acquire(&99_999, 1, ms(0)).is_err());
         assert!(keyed.try_acquire(&99_000, 1, ms(0)).is_err());
@@ -46,9 +48,11 @@ fn removing_idle_key_is_not_counted_as_eviction() {
     for key in 0..3 {
         assert!(keyed.try_acquire(&key, 1, ms(0)).is_ok());
     }
+
     for key in 3..1_000 {
         assert!(keyed.try_acquire(&key, 1, ms(100 * u64::from(key))).is_ok());
     }
+
     assert_eq!((keyed.len(), keyed.evicted()), (3, 0));
 }
 
@@ -68,9 +72,11 @@ fn least_recently_used_key_is_evicted_and_counted() {
     for key in [1, 2, 3] {
         assert!(keyed.try_acquire(&key, 10, ms(0)).is_ok());
     }
+
     assert!(keyed.try_acquire(&1, 1, ms(0)).is_err()); // A rejection also updates the LRU order.
     assert!(keyed.try_acquire(&4, 10, ms(0)).is_ok());
     assert_eq!(keyed.evicted(), 1);
+
     let available = [1, 2, 3, 4].map(|key| keyed.available(&key, ms(0)));
     assert_eq!(available, [0, 10, 0, 0]);
 }
@@ -94,6 +100,7 @@ fn evict_idle_removes_only_idle_keys() {
             let now = ms(u64::from(key % 2) * 5_000);
             assert!(keyed.try_acquire(&key, 10, now).is_ok());
         }
+
         // Only key 0 was recorded at 0 ms. All later timestamps were clamped to 5,000 ms.
         assert_eq!(keyed.evict_idle(ms(1_000)), 1);
         assert_eq!(keyed.evict_idle(ms(5_999)), 0);
@@ -109,6 +116,7 @@ fn refund_affects_only_its_key() {
     let mut keyed = keyed(&RateLimiterConfig::per_second(2), 10);
     let reservation = keyed.try_acquire(&1, 2, ms(0)).unwrap();
     assert!(keyed.try_acquire(&2, 2, ms(0)).is_ok());
+
     keyed.refund(&1, reservation, ms(0));
     assert_eq!(keyed.available(&1, ms(0)), 2);
     assert_eq!(keyed.available(&2, ms(0)), 0);
@@ -124,8 +132,10 @@ fn refund_is_lost_if_later_reservation_exists() {
         .map(|_| keyed.try_acquire(&1, 1, ms(0)).unwrap())
         .collect();
     keyed.refund(&1, reservations.remove(1), ms(0));
+
     let next = keyed.try_acquire(&1, 1, ms(0)).unwrap();
     assert_eq!(next.delay(), ms(400));
+
     // Refunding the latest reservations in reverse order succeeds.
     keyed.refund(&1, next, ms(0));
     keyed.refund(&1, reservations.remove(2), ms(0));
@@ -148,9 +158,11 @@ fn refund_from_before_eviction_is_ignored_after_key_returns() {
         let mut keyed = keyed(&config, 1);
         let old = keyed.try_acquire(&1, 1, ms(0)).unwrap();
         assert!(keyed.try_acquire(&2, 1, ms(0)).is_ok());
+
         let new = keyed.try_acquire(&1, 1, ms(0)).unwrap();
         keyed.refund(&1, old, ms(0));
         assert_eq!(keyed.available(&1, ms(0)), 0, "{config:?}");
+
         keyed.refund(&1, new, ms(0));
         assert_eq!(keyed.available(&1, ms(0)), 1, "{config:?}");
     }
@@ -165,6 +177,7 @@ fn full_limiter_rejects_new_keys_until_one_is_idle() {
             let expected = (key >= 100).then_some(RateLimited::TooManyKeys { capacity: 100 });
             assert_eq!(keyed.try_acquire(&key, 1, ms(0)).err(), expected);
         }
+
         assert!((0..100).all(|key| keyed.available(&key, ms(0)) == 0));
         assert!((100..200).all(|key| keyed.try_acquire(&key, 1, ms(1_000)).is_ok()));
         assert_eq!(

@@ -56,6 +56,7 @@ impl Model {
     fn is_within_limit_at(&self, list: &[(u128, u32)], last: usize) -> bool {
         let permits = self.ticks_per_nano();
         let period = self.config.period.as_nanos();
+
         let capacity = u128::from(self.config.capacity());
         let end = list[last].0;
         let mut sum = 0;
@@ -77,6 +78,7 @@ impl Model {
         let from = self.admitted.last().map_or(now, |last| last.0.max(now));
         let mut list = self.admitted.clone();
         list.push((from, cost));
+
         let last = list.len() - 1;
         (from..=now + horizon * self.ticks_per_nano()).find(|&at| {
             list[last].0 = at;

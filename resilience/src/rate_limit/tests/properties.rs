@@ -75,6 +75,7 @@ fn expected(
             limit: capacity,
         });
     }
+
     let start_at = model
         .earliest_start(cost, now, HORIZON)
         .expect("the start time is within the horizon");
@@ -82,6 +83,7 @@ fn expected(
     if wait > config.max_wait {
         return Err(RateLimited::Exhausted { retry_after: wait });
     }
+
     Ok((start_at, wait))
 }
 

@@ -27,6 +27,7 @@ fn reconfigure_preserves_used_fraction_of_bucket() {
             .reconfigure(&forty, now)
             .expect("the config is valid");
         assert_eq!(limiter.available(now), remaining, "{used} of 10");
+
         limiter.reconfigure(&ten, now).expect("the config is valid");
         assert_eq!(limiter.available(now), 10 - used, "after reverting");
     }
@@ -40,6 +41,7 @@ fn empty_bucket_refills_at_new_rate() {
     limiter
         .reconfigure(&forty, secs(7))
         .expect("the config is valid");
+
     let error = limiter
         .try_acquire(1, secs(7))
         .expect_err("the bucket is empty");
@@ -68,6 +70,7 @@ fn existing_reservations_stay_ahead_of_new_ones() {
             limiter
                 .reconfigure(&with_max_wait(new.clone()), now)
                 .expect("the config is valid");
+
             let next = limiter
                 .try_acquire(1, now)
                 .expect("the delay is within `max_wait`")
@@ -91,6 +94,7 @@ fn sliding_window_keeps_its_log() {
         .expect("the config is valid");
     assert_eq!(limiter.available(ms(7_600)), 0);
     assert_eq!(limiter.available(ms(8_000)), 5);
+
     limiter
         .reconfigure(&forty, ms(8_000))
         .expect("the config is valid");
@@ -107,6 +111,7 @@ fn changing_algorithm_preserves_used_fraction() {
         .reconfigure(&forty.sliding_window(), now)
         .expect("the config is valid");
     assert_eq!(limiter.available(now), 24);
+
     limiter.reconfigure(&ten, now).expect("the config is valid");
     assert_eq!(limiter.available(now), 6);
 }
@@ -122,6 +127,7 @@ fn refund_from_before_conversion_is_ignored() {
         .reconfigure(&window, secs(7))
         .expect("the config is valid");
     consume(&mut limiter, 1, secs(8));
+
     limiter.refund(before, secs(8));
     assert_eq!(limiter.available(secs(8)), 9);
 }

@@ -55,9 +55,11 @@ fn refunds_in_fifo_or_lifo_order_restore_all_permits() {
             if reversed {
                 reservations.reverse();
             }
+
             for reservation in reservations {
                 limiter.refund(reservation, ms(0));
             }
+
             assert_eq!(
                 limiter.available(ms(0)),
                 1,
@@ -73,9 +75,11 @@ fn middle_refund_applies_after_later_refunds() {
     let mut reservations = reserve_many(&mut limiter, 6);
     limiter.refund(reservations.remove(2), ms(0));
     limiter.refund(reservations.pop().unwrap(), ms(0));
+
     // Reservations 0, 1, 3 and 4 are still outstanding.
     let next = limiter.try_acquire(1, ms(0)).unwrap();
     assert_eq!(next.delay(), ms(500));
+
     for reservation in [
         next,
         reservations.pop().unwrap(),
@@ -83,6 +87,7 @@ fn middle_refund_applies_after_later_refunds() {
     ] {
         limiter.refund(reservation, ms(0));
     }
+
     assert_eq!(limiter.try_acquire(1, ms(0)).unwrap().delay(), ms(200));
 }
 
@@ -94,9 +99,11 @@ fn adjacent_middle_refunds_merge_in_any_order() {
             .into_iter()
             .map(Some)
             .collect();
+
         for index in order.into_iter().chain([4, 5]) {
             limiter.refund(reservations[index].take().unwrap(), ms(0));
         }
+
         let next = limiter.try_acquire(1, ms(0)).unwrap();
         assert_eq!(next.delay(), ms(200), "{order:?}");
     }
@@ -113,6 +120,7 @@ fn refund_after_refill_does_not_double_count() {
         let used = limiter.try_acquire(5, ms(2_000)).unwrap();
         limiter.refund(old, ms(2_000));
         assert_eq!(limiter.available(ms(2_000)), 0, "{config:?}");
+
         drop(used);
         assert_eq!(limiter.available(ms(9_000)), 5, "{config:?}");
     }
@@ -165,6 +173,7 @@ fn run(config: &RateLimiterConfig, steps: &[Step]) -> Model {
             }
         }
     }
+
     model
 }
 

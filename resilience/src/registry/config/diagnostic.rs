@@ -50,9 +50,11 @@ impl fmt::Display for Diagnostic {
         if let Some((line, column)) = self.location {
             write!(f, ":{line}:{column}")?;
         }
+
         if !self.path.is_empty() {
             write!(f, ": {}", self.path)?;
         }
+
         write!(f, ": {}", self.message)
     }
 }

@@ -44,18 +44,22 @@ pub(super) type Instances = BTreeMap<String, Instance>;
 pub(super) fn parse(file: &Arc<str>, text: &str) -> Result<Instances, ConfigFileError> {
     let unknown_format = || ConfigFileError::UnknownFormat { file: file.clone() };
     let format = Format::of(file).ok_or_else(unknown_format)?;
+
     // Names and types are checked before merging, which loses locations and drops unused sets.
     format.deserialize::<Document<Settings>>(file, text)?;
+
     // Unlike maps and options, a `toml::Value` rejects duplicate keys and `null` in JSON. Unlike a
     // `serde_json::Value`, it can hold NaN.
     let Value::Table(root) = format.deserialize(file, text)? else {
         return Err(Diagnostic::new(file, "", "expected a table").into());
     };
+
     // Serde also reads a struct from an array of its fields.
     let values = flatten(&root);
     if let Some((path, _)) = values.iter().find(|(_, value)| value.is_array()) {
         return Err(Diagnostic::new(file, path, "expected a table, not an array").into());
     }
+
     let document = Document::<Table>::deserialize(root)
         .map_err(|error| Diagnostic::new(file, "", error.message()))?;
     let mut sets = document.defaults.iter();
@@ -63,6 +67,7 @@ pub(super) fn parse(file: &Arc<str>, text: &str) -> Result<Instances, ConfigFile
         let message = "only an instance can extend a set; remove this key";
         return Err(Diagnostic::new(file, &format!("defaults.{name}.extends"), message).into());
     }
+
     let instances = document.instances.iter().map(|(name, own)| {
         let instance = resolve(file, name, own, &document.defaults)?;
         Ok((name.clone(), instance))
@@ -82,6 +87,7 @@ fn resolve(
         let message = "pipeline name must not be empty";
         return Err(Diagnostic::new(file, "instances", message));
     }
+
     let section = format!("instances.{name}");
     let extends = own.get("extends").and_then(Value::as_str);
     if let Some(set) = extends.filter(|set| !sets.contains_key(*set)) {
@@ -92,6 +98,7 @@ fn resolve(
             &message,
         ));
     }
+
     let inherited = [DEFAULT_SET].into_iter().chain(extends);
     let inherited = inherited.filter_map(|set| Some((format!("defaults.{set}"), sets.get(set)?)));
     let layers: Vec<_> = inherited.chain([(section.clone(), own)]).collect();
@@ -99,6 +106,7 @@ fn resolve(
     for (_, layer) in &layers {
         merge(&mut settings, layer);
     }
+
     settings.remove("extends");
 
     let typed = Settings::deserialize(settings.clone())
@@ -115,6 +123,7 @@ fn resolve(
                 _ => Diagnostic::new(file, &format!("{section}.{key}"), &message),
             }
         })?;
+
     Ok(Instance { settings, builder })
 }
 
@@ -138,5 +147,6 @@ pub(super) fn flatten(table: &Table) -> BTreeMap<String, &Value> {
         values.extend(children.map(|(path, child)| (format!("{key}.{path}"), child)));
         values.insert(key.clone(), value);
     }
+
     values
 }

@@ -36,6 +36,7 @@ impl Format {
             Self::Toml => from_toml(text, &mut track),
             Self::Json => from_json(text, &mut track),
         };
+
         result.map_err(|(message, location)| {
             let path = track.path().to_string();
             // The root is displayed as `.`, and a key that could not be parsed as `?`.
@@ -56,6 +57,7 @@ fn from_toml<T: DeserializeOwned>(text: &str, track: &mut Track) -> Result<T, Pa
         let message = format!("values are nested more than {MAX_NESTING} levels deep");
         return Err((message, locate(text, offset)));
     }
+
     let parsed = toml::Deserializer::parse(text);
     let result = parsed.and_then(|toml| T::deserialize(Deserializer::new(toml, track)));
     result.map_err(|error| {

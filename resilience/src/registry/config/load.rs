@@ -78,15 +78,19 @@ impl Registry {
         if text.len() as u64 > read_file::MAX_FILE_SIZE {
             return Err(ConfigFileError::TooLarge { file });
         }
+
         if text.trim().is_empty() {
             return Err(ConfigFileError::Empty { file });
         }
+
         let instances = document::parse(&file, text)?;
         let names: Vec<_> = instances.keys().cloned().collect();
         let changes = self.apply(&file, instances)?;
+
         for pipeline in names.iter().filter_map(|name| self.get(name)) {
             pipeline.log_lints();
         }
+
         Ok(changes)
     }
 
@@ -107,6 +111,7 @@ impl Registry {
             let owner = entry.file_config.as_ref();
             owner.is_some_and(|owner| read_file::is_same_path(&owner.file, file))
         };
+
         for name in instances.keys() {
             let entry = entries.get(name.as_str());
             if entry.is_some_and(|entry| !is_from_this_file(entry)) {
@@ -114,12 +119,14 @@ impl Registry {
                 return Err(Diagnostic::new(file, &format!("instances.{name}"), message).into());
             }
         }
+
         let mut changes = ConfigChanges::default();
         let is_removed =
             |name: &str, entry: &Entry| is_from_this_file(entry) && !instances.contains_key(name);
         let removed = entries.extract_if(.., |name, entry| is_removed(name, entry));
         let removed = removed.map(|(pipeline, _)| ConfigChange::Removed { pipeline });
         changes.list.extend(removed);
+
         for (name, instance) in instances {
             let name: Arc<str> = name.into();
             let file_config = FileConfig {
@@ -130,6 +137,7 @@ impl Registry {
                 Some(seed) => instance.builder.seed(seed),
                 None => instance.builder,
             };
+
             let already_validated = "the policies were validated during parsing";
             match entries.get_mut(&name) {
                 None => {
@@ -142,6 +150,7 @@ impl Registry {
                             file_config,
                         },
                     );
+
                     changes.list.push(ConfigChange::Added { pipeline: name });
                 }
                 Some(entry) => {
@@ -149,13 +158,16 @@ impl Registry {
                         .pipeline
                         .reconfigure(&builder)
                         .expect(already_validated);
+
                     if let Some(old) = &entry.file_config {
                         changes.record_diff(&name, &old.settings, &file_config.settings);
                     }
+
                     entry.file_config = Some(file_config);
                 }
             }
         }
+
         Ok(changes)
     }
 }

@@ -30,17 +30,21 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigFileError> {
         file: Arc::clone(&file),
         error,
     };
+
     // Check the type first, because opening a FIFO blocks until it has a writer.
     if !fs::metadata(path).map_err(read_error)?.is_file() {
         return Err(ConfigFileError::NotAFile { file });
     }
+
     let mut bytes = Vec::new();
     let opened = File::open(path).map_err(read_error)?;
     let read_result = opened.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes);
     read_result.map_err(read_error)?;
+
     if bytes.len() as u64 > MAX_FILE_SIZE {
         return Err(ConfigFileError::TooLarge { file });
     }
+
     let text = String::from_utf8(bytes).map_err(|error| {
         let valid_up_to = error.utf8_error().valid_up_to();
         let file = Arc::clone(&file);
@@ -49,5 +53,6 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigFileError> {
     if text.trim().is_empty() {
         return Err(ConfigFileError::Empty { file });
     }
+
     Ok(text)
 }

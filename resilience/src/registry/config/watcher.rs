@@ -107,6 +107,7 @@ impl ConfigWatcher {
             let path = self.path.clone();
             let read = spawn_blocking(move || read_file::read(&path)).await;
             self.next_poll = Some(Instant::now() + self.poll_interval);
+
             // The blocking task is canceled only when the runtime shuts down, which also stops this
             // task.
             let Ok(read) = read else { continue };
@@ -124,10 +125,12 @@ impl ConfigWatcher {
             Ok(text) => Ok(text.clone()),
             Err(error) => Err(error.to_string()),
         };
+
         let previous = self.last_read.replace(current);
         if self.last_read != previous || self.last_read == self.last_processed {
             return None;
         }
+
         self.last_processed.clone_from(&self.last_read);
         let name = read_file::display_name(&self.path);
         match read.and_then(|text| self.registry.load_str(&name, &text)) {

@@ -26,6 +26,7 @@ fn spawn_call(
         };
         pipeline.call(make_attempt).await
     });
+
     (result_tx, task)
 }
 
@@ -62,6 +63,7 @@ async fn permit_returns_to_the_bulkhead_that_issued_it() {
         bulkhead_full(1),
         "the second call should still hold a permit"
     );
+
     second.0.send(Ok(2)).expect("the call is in flight");
     assert_eq!(second.1.await.expect("the task does not panic"), Ok(2));
     assert_eq!(call(&pipeline).await, Ok(7));
@@ -75,6 +77,7 @@ async fn permit_of_removed_bulkhead_does_not_affect_its_replacement() {
     let old = start_call(&pipeline).await;
     update(&registry, builder());
     update(&registry, limited());
+
     let new = start_call(&pipeline).await;
     old.0.send(Ok(1)).expect("the call is in flight");
     assert_eq!(old.1.await.expect("the task does not panic"), Ok(1));
@@ -83,6 +86,7 @@ async fn permit_of_removed_bulkhead_does_not_affect_its_replacement() {
         bulkhead_full(1),
         "the new call should hold the only permit"
     );
+
     new.0.send(Ok(2)).expect("the call is in flight");
     assert_eq!(new.1.await.expect("the task does not panic"), Ok(2));
 }
@@ -96,10 +100,12 @@ async fn queued_call_is_admitted_when_bulkhead_grows() {
             .max_wait(ms(500));
         builder().bulkhead(bulkhead)
     };
+
     let pipeline = insert(&registry, queued(1));
     let _first = start_call(&pipeline).await;
     let mut second = Box::pin(call(&pipeline));
     assert_eq!(second.as_mut().now_or_never(), None);
+
     update(&registry, queued(2));
     assert_eq!(second.await, Ok(7));
 }
@@ -110,11 +116,13 @@ async fn in_flight_call_keeps_its_original_timeout() {
     let pipeline = insert(&registry, builder().timeout(ms(500)));
     let (_result_tx, task) = start_call(&pipeline).await;
     update(&registry, builder().timeout(ms(20)));
+
     let (_other_result_tx, other) = start_call(&pipeline).await;
     advance(ms(20)).await;
     let other = other.await.expect("the task does not panic");
     assert_eq!(reject_reason(other), Some(RejectReason::Timeout(ms(20))));
     assert!(!task.is_finished());
+
     let result = task.await.expect("the task does not panic");
     assert_eq!(reject_reason(result), Some(RejectReason::Timeout(ms(500))));
 }
@@ -132,6 +140,7 @@ async fn call_is_recorded_only_by_breaker_that_admitted_it() {
         .0
         .send(Err("down"))
         .expect("the call is in flight");
+
     in_flight
         .1
         .await
@@ -149,6 +158,7 @@ async fn call_is_recorded_only_by_breaker_that_admitted_it() {
         .0
         .send(Err("down"))
         .expect("the call is in flight");
+
     unguarded
         .1
         .await
@@ -173,6 +183,7 @@ async fn call_dropped_after_update_releases_its_permits() {
             .rate_limit(limit)
             .bulkhead(bulkhead)
     };
+
     let pipeline = insert(&registry, all(builder()));
     let dropped = start_call(&pipeline).await;
     update(&registry, all(builder().timeout(ms(10))));
@@ -182,6 +193,7 @@ async fn call_dropped_after_update_releases_its_permits() {
         reject_reason(call(&pipeline).await),
         Some(RejectReason::Breaker(BreakerState::Open))
     );
+
     update(
         &registry,
         builder().bulkhead(BulkheadConfig::max_concurrent_calls(1)),
@@ -203,6 +215,7 @@ async fn removed_pipeline_keeps_working_for_existing_handles() {
     let (result_tx, task) = start_call(&pipeline).await;
     drop(registry.remove("inventory"));
     assert_eq!(reject_reason(call(&pipeline).await), bulkhead_full(1));
+
     result_tx.send(Ok(1)).expect("the call is in flight");
     assert_eq!(task.await.expect("the task does not panic"), Ok(1));
     assert_eq!(call(&pipeline).await, Ok(7));

@@ -9,6 +9,7 @@ fn pipeline_is_found_by_name_until_removed() {
     insert(&registry, builder());
     insert(&registry, Pipeline::builder("billing"));
     assert_eq!(registry.names(), ["billing".into(), "inventory".into()]);
+
     let found = registry
         .clone()
         .get("inventory")
@@ -53,11 +54,13 @@ async fn invalid_policies_leave_registry_unchanged() {
         .update(bad)
         .expect_err("a bulkhead without permits is invalid");
     assert!(matches!(error, RegistryError::Pipeline(..)), "{error}");
+
     fail(&pipeline).await.expect_err("the service is down");
     assert!(
         reject_reason(call(&pipeline).await).is_some(),
         "one failure should still open the breaker"
     );
+
     let bad = Pipeline::builder("new").timeout(ms(0));
     registry.insert(bad).expect_err("a zero timeout is invalid");
     assert!(registry.get("new").is_none());

@@ -22,6 +22,7 @@ async fn count_admitted(pipeline: &Pipeline, calls: u32) -> u32 {
             .await
             .expect_err("the service is down");
     }
+
     admitted
 }
 
@@ -37,6 +38,7 @@ async fn throttle_keeps_statistics_unless_window_changes() {
         0,
         "the throttle should keep its statistics"
     );
+
     update(&registry, builder().throttle(throttle.window(ms(9_000))));
     assert_eq!(
         count_admitted(&pipeline, 10).await,
@@ -53,6 +55,7 @@ async fn start_hanging_calls(pipeline: &Pipeline, calls: u32) -> usize {
     };
     let tasks: Vec<_> = (0..calls).map(spawn_call).collect();
     sleep(ms(1)).await;
+
     tasks.iter().filter(|call| !call.is_finished()).count()
 }
 
@@ -64,11 +67,13 @@ async fn load_shedder_keeps_in_flight_count_across_updates() {
         builder().load_shed(LoadShedderConfig::in_flight(100)),
     );
     assert_eq!(start_hanging_calls(&pipeline, 70).await, 70);
+
     update(
         &registry,
         builder().load_shed(LoadShedderConfig::in_flight(70)),
     );
     assert_eq!(start_hanging_calls(&pipeline, 1).await, 0);
+
     update(
         &registry,
         builder().load_shed(LoadShedderConfig::in_flight(1_000)),
@@ -85,6 +90,7 @@ async fn adaptive_limit_is_kept_and_clamped_to_new_range() {
         count_admitted(&pipeline, 10).await;
         advance(ms(100)).await;
     }
+
     update(
         &registry,
         builder().adaptive_concurrency(limit.initial_limit(100)),
@@ -94,6 +100,7 @@ async fn adaptive_limit_is_kept_and_clamped_to_new_range() {
         4,
         "the limit should stay at its minimum"
     );
+
     update(
         &registry,
         builder().adaptive_concurrency(limit.limit_range(6..=20)),
@@ -113,6 +120,7 @@ async fn hedge_keeps_latencies_and_budget_across_updates() {
         let budget = RetryBudgetConfig::ratio(0.0).min_per_second(1);
         builder().hedge(hedge.budget(budget)).idempotent()
     };
+
     let pipeline = insert(&registry, by_quantile(2));
     for _ in 0..30 {
         let slow = || async {
@@ -121,6 +129,7 @@ async fn hedge_keeps_latencies_and_budget_across_updates() {
         };
         pipeline.call(slow).await.expect("the service is healthy");
     }
+
     update(&registry, by_quantile(3));
     let mut attempts = 0;
     let hanging = pipeline.call(|| {
@@ -132,6 +141,7 @@ async fn hedge_keeps_latencies_and_budget_across_updates() {
         result.is_err() && attempts == 2,
         "the hedge should keep its learned 10 ms delay"
     );
+
     update(&registry, by_quantile(2));
     let mut attempts = 0;
     let hanging = pipeline.call(|| {

@@ -15,6 +15,7 @@ async fn update_applies_to_every_handle() {
         .get("inventory")
         .expect("the pipeline is registered");
     update(&registry, builder().timeout(ms(80)));
+
     for pipeline in [first.clone(), first, second] {
         let result = pipeline
             .call(std::future::pending::<Result<u32, &str>>)
@@ -31,12 +32,14 @@ async fn open_breaker_stays_open_across_updates() {
     for _ in 0..2 {
         fail(&pipeline).await.expect_err("the service is down");
     }
+
     let other = CircuitBreakerConfig::failure_rate(0.7)
         .window(Window::calls(100))
         .open_duration(ms(50));
     let outer_policies = builder()
         .timeout(ms(700))
         .retry(RetryConfig::constant(ms(5)).max_attempts(1));
+
     for breaker in [breaker, other] {
         advance(ms(300)).await;
         update(&registry, outer_policies.clone().circuit_breaker(breaker));
@@ -45,6 +48,7 @@ async fn open_breaker_stays_open_across_updates() {
             Some(RejectReason::Breaker(BreakerState::Open))
         );
     }
+
     advance(ms(400)).await;
     assert_eq!(call(&pipeline).await, Ok(7));
 }
@@ -56,9 +60,11 @@ async fn used_rate_limit_permits_survive_update() {
         &registry,
         builder().rate_limit(RateLimiterConfig::per_second(4)),
     );
+
     for _ in 0..4 {
         call(&pipeline).await.expect("a permit is available");
     }
+
     update(
         &registry,
         builder().rate_limit(RateLimiterConfig::per_second(8)),
@@ -67,6 +73,7 @@ async fn used_rate_limit_permits_survive_update() {
         reject_reason(call(&pipeline).await),
         Some(RejectReason::RateLimit)
     );
+
     advance(ms(125)).await;
     assert_eq!(call(&pipeline).await, Ok(7));
 }
@@ -81,6 +88,7 @@ async fn used_retry_budget_survives_update() {
             .budget(budget);
         builder().retry(retry).idempotent()
     };
+
     let pipeline = insert(&registry, retry(3));
     let count_attempts = async |pipeline: &Pipeline| {
         let mut attempts = 0;
@@ -92,15 +100,18 @@ async fn used_retry_budget_survives_update() {
             .call(make_attempt)
             .await
             .expect_err("the service is down");
+
         attempts
     };
     assert_eq!(count_attempts(&pipeline).await, 3);
+
     update(&registry, retry(9));
     assert_eq!(
         count_attempts(&pipeline).await,
         2,
         "one of three retries should remain in the budget"
     );
+
     advance(ms(2_000)).await;
     assert_eq!(count_attempts(&pipeline).await, 4);
 }
@@ -112,8 +123,10 @@ async fn removed_and_re_added_policy_starts_fresh() {
     let pipeline = insert(&registry, with_breaker());
     fail(&pipeline).await.expect_err("the service is down");
     assert!(reject_reason(call(&pipeline).await).is_some());
+
     update(&registry, builder());
     assert_eq!(call(&pipeline).await, Ok(7));
+
     update(&registry, with_breaker());
     assert_eq!(call(&pipeline).await, Ok(7));
 }

@@ -14,9 +14,11 @@ fn model_is_overloaded(dequeued: &[(u64, u64)], config: (u64, u64)) -> bool {
             let (waited, at) = dequeued[index];
             index == 0 || at.saturating_sub(waited) > dequeued[index - 1].1
         };
+
         if queue_was_empty(last) || waited * 2 <= target {
             overloaded = false;
         }
+
         // Find the run of calls ending at this one that all exceeded the target, with no empty
         // queue in between.
         let mut first = last + 1;
@@ -26,10 +28,12 @@ fn model_is_overloaded(dequeued: &[(u64, u64)], config: (u64, u64)) -> bool {
                 break;
             }
         }
+
         if first <= last && at - dequeued[first].1 >= interval {
             overloaded = true;
         }
     }
+
     overloaded
 }
 
@@ -51,6 +55,7 @@ fn all_short_sequences_match_model() {
         if depth == 0 {
             return u32::from(codel.is_overloaded());
         }
+
         let now = dequeued.last().map_or(0, |last| last.1);
         let mut overloaded = 0;
         for gap in [0, 2, 5] {
@@ -62,8 +67,10 @@ fn all_short_sequences_match_model() {
                 dequeued.pop();
             }
         }
+
         overloaded
     }
+
     let codel = Codel::new(CodelConfig::target(ms(2)).interval(ms(4)));
     assert!(explore(&codel, &mut Vec::new(), 4) > 1_000);
 }
@@ -90,6 +97,7 @@ fn backward_clock_is_clamped_to_latest() {
         let now = ms(1_000_u64.saturating_sub(call * 100));
         assert!(codel.admit(ms(500), Critical, now));
     }
+
     assert!(codel.admit(Duration::MAX, Critical, ms(1_099)));
     assert!(!codel.admit(Duration::MAX, CriticalPlus, ms(1_100)));
 }
@@ -100,12 +108,14 @@ fn lifo_queue_detects_overload_from_oldest_call() {
     for now in 0..=30 {
         codel.observe(ms(now * 10 + 50), ms(now * 10));
     }
+
     assert!(codel.is_overloaded());
     assert!(
         codel.should_serve(ms(1), Sheddable),
         "the newest call is within the target"
     );
     assert!(!codel.should_serve(ms(6), Sheddable));
+
     let max_delays =
         Criticality::ALL.map(|criticality| CodelConfig::target(ms(10)).max_delay(criticality));
     assert_eq!(max_delays, [10, 15, 20, 40].map(ms));
@@ -118,6 +128,7 @@ fn invalid_config_is_rejected() {
         error(LoadShedderConfig::queue_delay(ms(0))).key(),
         "load_shed.target_delay"
     );
+
     let target = ms(100);
     assert_eq!(
         error(LoadShedderConfig::queue_delay(target)).key(),
@@ -128,6 +139,7 @@ fn invalid_config_is_rejected() {
         "load_shed.max_in_flight"
     );
     assert!(LoadShedder::new(&LoadShedderConfig::in_flight(0), 1).is_err());
+
     let by_count = LoadShedderConfig::in_flight;
     let by_delay = LoadShedderConfig::queue_delay;
     for (config, key) in [
@@ -150,6 +162,7 @@ async fn calls_are_shed_after_delay_exceeds_target_for_interval() {
         assert_eq!(shedder.try_acquire(Critical, ms(50)), Ok(()));
         advance(ms(10)).await;
     }
+
     let shed = shedder
         .try_acquire(Critical, ms(50))
         .expect_err("the delay exceeded the target for 100 ms");
@@ -162,6 +175,7 @@ async fn calls_are_shed_after_delay_exceeds_target_for_interval() {
             waited
         }
     );
+
     let text = "the critical call waited 50ms in an overloaded queue";
     assert_eq!(shed.to_string(), text);
     assert_eq!(shedder.try_acquire(CriticalPlus, ms(40)), Ok(()));
@@ -170,6 +184,7 @@ async fn calls_are_shed_after_delay_exceeds_target_for_interval() {
 #[test]
 fn criticality_is_ordered_and_displays_names() {
     assert!(Criticality::ALL.is_sorted());
+
     let names = Criticality::ALL.map(|criticality| criticality.to_string());
     assert_eq!(
         names,

@@ -55,22 +55,26 @@ impl Server {
     fn run(&mut self, duration: Duration, load: f64, mix: [f64; 4]) -> RunStats {
         let mut stats = RunStats::default();
         self.next_arrival = self.next_arrival.max(self.free_at);
+
         let until = self.next_arrival + duration;
         while self.next_arrival < until || !self.queue.is_empty() {
             let starts_at = self
                 .queue
                 .front()
                 .map(|(arrived_at, _)| self.free_at.max(*arrived_at));
+
             if self.next_arrival < until
                 && starts_at.is_none_or(|starts_at| self.next_arrival <= starts_at)
             {
                 let criticality = self.sample_criticality(mix);
                 stats.arrived[criticality.index()] += 1;
                 self.queue.push_back((self.next_arrival, criticality));
+
                 let gap = -(1.0 - random_fraction(&mut self.rng)).ln() / load;
                 self.next_arrival += ms(1).mul_f64(gap);
                 continue;
             }
+
             let (arrived_at, criticality) = self.queue.pop_front().expect("a call is queued");
             let now = self.free_at.max(arrived_at);
             if self.codel.admit(now - arrived_at, criticality, now) {
@@ -81,6 +85,7 @@ impl Server {
                 self.free_at = now;
             }
         }
+
         stats
     }
 
@@ -113,12 +118,14 @@ fn overload_keeps_queue_delay_near_target() {
             served > 19_000,
             "the worker must stay busy: served {served} at load {load}"
         );
+
         let late = stats
             .waits
             .iter()
             .filter(|wait| **wait > ms(max_wait_ms))
             .count();
         assert!(late * 20 < served, "{late} of {served} at {load}");
+
         let median = stats.median_wait();
         assert!(median >= ms(max_wait_ms / 2), "{median:?} at {load}");
     }
@@ -153,6 +160,7 @@ fn less_critical_calls_are_shed_first() {
     let mix = [0.4, 0.2, 0.3, 0.1];
     let mut server = Server::new();
     server.run(ms(1_000), 2.0, mix);
+
     // Half of the load can be served. Critical and critical-plus calls use 80% of the capacity,
     // which leaves enough for half of the sheddable-plus calls.
     let stats = server.run(ms(20_000), 2.0, mix);
@@ -162,6 +170,7 @@ fn less_critical_calls_are_shed_first() {
         stats.served
     );
     assert!(stats.served_ratio(Critical) > 0.97, "{:?}", stats.served);
+
     let ratio = stats.served_ratio(SheddablePlus);
     assert!((0.2..0.8).contains(&ratio), "{ratio}");
     assert!(

@@ -21,6 +21,7 @@ fn shed_probability_is_linear_between_watermarks() {
         let calls = (0..10_000).filter(|_| !watermarks.admit(Critical, utilization, &mut rng));
         let shed = calls.count() as f64 / 10_000.0;
         assert!((shed - probability).abs() < 0.02, "{shed} at {utilization}");
+
         let exact = watermarks.shed_probability(Critical, utilization);
         assert!(
             (exact - probability).abs() < 1e-9,
@@ -66,6 +67,7 @@ fn invalid_or_inverted_watermarks_are_rejected() {
             "{low} {high}"
         );
     }
+
     assert_eq!(
         Watermarks::default()
             .with_range(Critical, 0.5..=0.95)
@@ -74,8 +76,10 @@ fn invalid_or_inverted_watermarks_are_rejected() {
             .key(),
         "load_shed.watermarks"
     );
+
     let reversed = Watermarks::default().with_range(Critical, 0.8..=0.79);
     assert!(reversed.validate().is_err());
+
     let never_shed = Watermarks::default().with_range(CriticalPlus, 2.0..=2.0);
     assert_eq!(never_shed.validate(), Ok(()));
     assert_eq!(never_shed.shed_probability(CriticalPlus, 1.0), 0.0);
@@ -91,9 +95,11 @@ fn last_permits_are_reserved_for_critical_calls() {
         in_flight
     });
     assert_eq!(in_flight_after, [70, 80, 95, 100]);
+
     let shed = shedder.try_acquire(CriticalPlus, ms(0)).expect_err("full");
     let text = "the critical-plus call was shed at a utilization of 100 %";
     assert_eq!(shed.to_string(), text);
+
     (0..100).for_each(|_| shedder.release());
     assert_eq!(
         shedder.try_acquire(Sheddable, ms(0)),
@@ -108,6 +114,7 @@ fn in_flight_never_exceeds_limit() {
     for criticality in Criticality::ALL {
         config = config.watermarks(criticality, 2.0..=2.0);
     }
+
     let shedder = LoadShedder::new(&config, 1).expect("valid config");
     let admitted = (0..10).filter(|_| shedder.try_acquire(Critical, ms(0)).is_ok());
     assert_eq!(admitted.count(), 5);
@@ -120,6 +127,7 @@ fn signal_is_read_on_every_call() {
     let signal = LoadShedderConfig::signal(move || f64::from(read.load(Ordering::Relaxed)) / 100.0);
     assert_eq!(signal, signal.clone());
     assert_ne!(signal, LoadShedderConfig::signal(|| 0.0));
+
     let shedder = LoadShedder::new(&signal, 1).expect("valid config");
     let served = |at: u32| {
         percent.store(at, Ordering::Relaxed);

@@ -61,6 +61,7 @@ impl Service<u32> for StrictService {
             std::mem::take(&mut self.polled_ready),
             "called without being ready"
         );
+
         self.calls.set(self.calls.get() + 1);
         ready(if self.calls.get() < 3 {
             Err("busy")
@@ -77,6 +78,7 @@ async fn each_attempt_polls_its_own_clone_for_readiness() {
         .layer()
         .classify(classify_errors_as_refused);
     let mut service = ServiceBuilder::new().layer(layer).service(inner);
+
     // The outer service is always ready, so it can be called without `poll_ready`.
     assert_eq!(
         service.call(7).await,
@@ -101,6 +103,7 @@ async fn never_ready_service_times_out_as_refused() {
         Outcome::Refused,
         "the request was not sent"
     );
+
     // The unsent request is reclaimed after each attempt, so it is retried without being cloned.
     assert_eq!(rejected.attempts, 3);
     assert_eq!(
@@ -120,6 +123,7 @@ async fn readiness_error_is_treated_as_refused() {
         Ok(7),
         "the second attempt should succeed"
     );
+
     inner.readiness.set(Readiness::FailsOnce);
     let plain_layer = build(Pipeline::builder("shop")).layer();
     let service = ServiceBuilder::new().layer(plain_layer).service(inner);
@@ -165,6 +169,7 @@ async fn poll_ready_without_call_reserves_nothing() {
         clone.ready().await.expect("the service is always ready");
         idle.push(clone);
     }
+
     assert_eq!(service.clone().oneshot(ms(5)).await, Ok(7));
     let unpolled = idle.pop().map(|mut service| service.call(ms(5)));
     assert_eq!(
@@ -172,6 +177,7 @@ async fn poll_ready_without_call_reserves_nothing() {
         Ok(7),
         "an unpolled future should reserve nothing"
     );
+
     drop(unpolled);
 }
 
@@ -180,10 +186,12 @@ async fn call_dropped_while_awaiting_readiness_releases_reservation() {
     let service = limited_service(build(Pipeline::builder("shop")).layer());
     let mut first = Box::pin(service.clone().oneshot(ms(50)));
     assert!(poll!(&mut first).is_pending());
+
     let mut second = Box::pin(service.clone().oneshot(ms(50)));
     let mut third = Box::pin(service.oneshot(ms(50)));
     assert!(poll!(&mut second).is_pending());
     assert!(poll!(&mut third).is_pending());
+
     drop(first);
     drop(second);
     assert_eq!(third.await, Ok(7));
@@ -198,6 +206,7 @@ async fn unready_attempt_holds_no_reservation_during_backoff() {
         .retry(retry)
         .attempt_timeout(ms(20))
         .non_idempotent();
+
     let service = limited_service(build(pipeline).layer());
     let other = inner_service(&service);
     let mut busy = Box::pin(other.clone().oneshot(ms(30)));
@@ -205,18 +214,23 @@ async fn unready_attempt_holds_no_reservation_during_backoff() {
         poll!(&mut busy).is_pending(),
         "the call should hold the only permit for 30 ms"
     );
+
     let mut waiting = Box::pin(service.oneshot(ms(5)));
     assert!(poll!(&mut waiting).is_pending());
+
     advance(ms(20)).await;
     assert!(
         poll!(&mut waiting).is_pending(),
         "the call should be in backoff after its first attempt"
     );
+
     advance(ms(10)).await;
     assert_eq!(busy.await, Ok(7));
+
     // The permit is now free, and is not reserved for the call that is backing off.
     let mut next = Box::pin(other.oneshot(ms(5)));
     assert!(poll!(&mut next).is_pending());
+
     advance(ms(5)).await;
     assert_eq!(poll!(&mut next), Poll::Ready(Ok(7)));
     assert_eq!(waiting.await, Ok(7), "the second attempt should succeed");

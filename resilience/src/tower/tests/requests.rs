@@ -26,6 +26,7 @@ where
 {
     let calls = Cell::new(0);
     let clones = Rc::default();
+
     let inner = service_fn(|_: Request| {
         calls.set(calls.get() + 1);
         let result = if calls.get() > failures {
@@ -35,6 +36,7 @@ where
         };
         async move { result }
     });
+
     let service = ServiceBuilder::new().layer(layer).service(inner);
     let request = Request {
         clones: Rc::clone(&clones),
@@ -66,6 +68,7 @@ async fn pipeline_without_retries_never_clones_requests() {
         send_request(build(limits).layer(), 0).await,
         (Some(1), 1, 0)
     );
+
     let once = RetryConfig::constant(ms(10))
         .max_attempts(1)
         .layer("once")
@@ -82,8 +85,10 @@ async fn uncloneable_request_is_sent_once_without_backoff() {
         .layer()
         .classify(classify_errors_as_refused);
     assert_eq!(send_request(layer.clone().once(), 9).await, (None, 1, 0));
+
     let never_cloned = layer.clone().clone_request(|_: &Request| None);
     assert_eq!(send_request(never_cloned, 9).await, (None, 1, 0));
+
     let start = Instant::now();
     let custom_clone = layer.clone_request(|request: &Request| Some(request.clone()));
     assert_eq!(send_request(custom_clone, 9).await, (None, 3, 2));
@@ -104,11 +109,13 @@ async fn non_clone_requests_work_with_non_default_request_policies() {
     let once = pipeline.layer().once();
     let service = ServiceBuilder::new().layer(once).service(inner);
     assert_eq!(service.oneshot(NotClone).await, Ok(7));
+
     let cloning = pipeline
         .layer()
         .clone_request(|_: &NotClone| Some(NotClone));
     let service = ServiceBuilder::new().layer(cloning).service(inner);
     assert_eq!(service.oneshot(NotClone).await, Ok(7));
+
     let bulkhead_layer = BulkheadConfig::max_concurrent_calls(1)
         .layer("bulkhead")
         .expect("the policies are valid");
@@ -128,6 +135,7 @@ async fn call_options_are_derived_per_request() {
         "GET" => CallOptions::new().idempotent(),
         _ => CallOptions::new(),
     });
+
     let service = ServiceBuilder::new().layer(layer).service(inner);
     for (method, expected) in [("GET", 3), ("POST", 1)] {
         calls.set(0);

@@ -27,6 +27,7 @@ async fn response_can_be_classified_as_failure() {
         .layer("breaker")
         .expect("the policies are valid")
         .classify(classify_status);
+
     let failing = ServiceBuilder::new().layer(layer).service(server(500));
     for _ in 0..2 {
         let result = failing.clone().oneshot(()).await;
@@ -36,6 +37,7 @@ async fn response_can_be_classified_as_failure() {
             "the response should pass through unchanged"
         );
     }
+
     let rejected = expect_rejected(failing.oneshot(()).await);
     assert_eq!(rejected.reason.policy(), "circuit_breaker");
     assert_eq!(rejected.retry_after, Some(ms(1_000)));
@@ -63,8 +65,10 @@ async fn rejections_become_responses_and_inner_errors_pass_through() {
     let service = ServiceBuilder::new().layer(layer.clone()).service(stuck);
     let mut in_flight = Box::pin(service.clone().oneshot(()));
     assert!(poll!(&mut in_flight).is_pending());
+
     let result: Result<Response, Infallible> = service.oneshot(()).await;
     assert_eq!(result, Ok((429, "bulkhead".to_owned())));
+
     drop(in_flight);
     let failing = service_fn(|()| ready(Result::<Response, _>::Err("inner error")));
     let service = ServiceBuilder::new().layer(layer).service(failing);

@@ -19,14 +19,17 @@ async fn services_from_one_layer_share_a_breaker() {
                 .service(service())
         })
         .collect();
+
     for service in &services[..4] {
         let result = service.clone().oneshot(true).await;
         assert_eq!(result, Err(CallError::Inner("down", Outcome::Unknown)));
     }
+
     for service in &services {
         let rejected = expect_rejected(service.clone().oneshot(false).await);
         assert_eq!(rejected.reason.policy(), "circuit_breaker");
     }
+
     advance(ms(1_000)).await;
     assert_eq!(services[7].clone().oneshot(false).await, Ok(7));
 }
@@ -53,11 +56,13 @@ async fn clones_share_bulkhead_and_rate_limit() {
         .burst(5)
         .layer("rate")
         .expect("the policies are valid");
+
     let limited = ServiceBuilder::new().layer(rate).service(service());
     let mut admitted = 0;
     for _ in 0..1_500 {
         admitted += u32::from(limited.clone().oneshot(false).await.is_ok());
     }
+
     assert_eq!(admitted, 5, "all clones should share one limit");
 }
 
@@ -73,6 +78,7 @@ async fn closures_and_services_share_pipeline_state() {
     let by_closure = pipeline.call(|| async { ServiceResult::Err("down") }).await;
     let by_service = service.clone().oneshot(true).await;
     assert_eq!(by_closure, by_service);
+
     for rejected in [
         expect_rejected(pipeline.call(|| async { ServiceResult::Ok(7) }).await),
         expect_rejected(service.clone().oneshot(false).await),
@@ -80,6 +86,7 @@ async fn closures_and_services_share_pipeline_state() {
         assert_eq!(rejected.pipeline(), "shop");
         assert_eq!(rejected.reason.policy(), "circuit_breaker");
     }
+
     advance(ms(1_000)).await;
     assert_eq!(service.oneshot(false).await, Ok(7));
 }
@@ -119,6 +126,7 @@ async fn overload_policies_work_as_layers() {
         full().layer("shed").expect("the policies are valid"),
         limit.layer("limit").expect("the policies are valid"),
     ];
+
     for (layer, policy) in layers
         .into_iter()
         .zip(["load_shed", "adaptive_concurrency"])
@@ -126,25 +134,30 @@ async fn overload_policies_work_as_layers() {
         let service = ServiceBuilder::new().layer(layer).service(stuck());
         let mut held = Box::pin(service.clone().oneshot(true));
         assert!(poll!(&mut held).is_pending());
+
         let rejected = expect_rejected(service.clone().oneshot(true).await);
         assert_eq!(rejected.reason.policy(), policy);
+
         drop(held);
         assert!(
             poll!(Box::pin(service.oneshot(true))).is_pending(),
             "the permit should be released"
         );
     }
+
     let throttle = ThrottleConfig::default()
         .layer("throttle")
         .expect("the policies are valid");
     let service = ServiceBuilder::new().layer(throttle).service(service());
     let mut throttled = 0;
+
     for _ in 0..1_000 {
         if let Err(CallError::Rejected(rejected, _)) = service.clone().oneshot(true).await {
             assert_eq!(rejected.reason.policy(), "throttle");
             throttled += 1;
         }
     }
+
     assert!(throttled > 900, "{throttled}");
 }
 
@@ -158,6 +171,7 @@ async fn hedge_layer_hedges_only_idempotent_requests() {
             true => CallOptions::new().idempotent(),
             false => CallOptions::new(),
         });
+
         let calls = Rc::new(Cell::new(0));
         let counted = Rc::clone(&calls);
         let slow = service_fn(move |_: bool| {
@@ -167,6 +181,7 @@ async fn hedge_layer_hedges_only_idempotent_requests() {
                 ServiceResult::Ok(7)
             }
         });
+
         let service = ServiceBuilder::new().layer(layer).service(slow);
         assert_eq!(service.oneshot(true).await, Ok(7));
         assert_eq!(calls.get(), expected_calls, "idempotent: {idempotent}");

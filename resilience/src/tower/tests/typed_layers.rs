@@ -57,8 +57,10 @@ async fn cache_layer_serves_until_invalidated_or_expired() {
     let send = |item| service.clone().oneshot(item);
     assert_eq!((send(1).await, send(1).await), (Ok(1), Ok(1)));
     assert_eq!((send(100).await, send(100).await), (Ok(2), Ok(3)));
+
     cache.invalidate(&1);
     assert_eq!(send(1).await, Ok(4));
+
     advance(ms(1_000)).await;
     assert_eq!(send(1).await, Ok(5));
 }
@@ -80,12 +82,14 @@ async fn inner_readiness_error_fails_the_request() {
             unreachable!("the service is never ready")
         }
     }
+
     let single_flight = Arc::new(
         SingleFlight::new(&SingleFlightConfig::new(10)).expect("the configuration is valid"),
     );
     let service = ServiceBuilder::new()
         .layer(single_flight.layer(key))
         .service(NeverReady);
+
     for item in [1, 100] {
         assert_eq!(service.clone().oneshot(item).await, Err("down"));
     }
@@ -111,6 +115,7 @@ async fn deadline_layer_applies_per_request_deadline() {
         .layer(pipeline.layer().once())
         .service(service_fn(async |_: u64| ServiceResult::Ok(7)));
     assert_eq!(service.clone().oneshot(1).await, Ok(7));
+
     let rejection = expect_rejected(service.oneshot(0).await);
     assert_eq!(
         rejection.reason.policy(),

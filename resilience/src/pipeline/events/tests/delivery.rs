@@ -18,16 +18,21 @@ use crate::retry::{RetryBudgetConfig, RetryConfig};
 async fn breaker_emits_transitions_in_order() {
     let shop = build(builder().circuit_breaker(sensitive_breaker()));
     let mut events = shop.subscribe();
+
     for _ in 0..2 {
         assert!(fail(&shop).await.is_err());
     }
+
     advance(ms(1_000)).await;
     assert!(fail(&shop).await.is_err());
+
     advance(ms(1_000)).await;
     assert!(succeed(&shop).await.is_ok());
+
     shop.breaker()
         .expect("the policy is configured")
         .set_control(ManualControl::Disable);
+
     let expected = [
         "shop: circuit_breaker opened for 1s",
         "shop: circuit_breaker is half-open",
@@ -47,10 +52,12 @@ async fn rejection_and_timeout_events_name_their_policy() {
             .bulkhead(BulkheadConfig::max_concurrent_calls(1))
             .attempt_timeout(ms(100)),
     );
+
     let mut events = shop.subscribe();
     let hanging_call = || shop.call(pending::<Result<u32, &str>>);
     let results = join_all([hanging_call(), hanging_call()]).await;
     assert!(results.iter().all(Result::is_err));
+
     let expected = [
         "shop: bulkhead rejected a call: bulkhead is full: concurrency limit of 1 reached, \
          0 queued",
@@ -67,6 +74,7 @@ async fn retry_emits_each_retry_and_give_up_reason() {
     let mut events = shop.subscribe();
     assert!(fail(&shop).await.is_err());
     assert!(fail(&shop).await.is_err());
+
     let expected = [
         "shop: retry scheduled in 10ms (attempts: 1)",
         "shop: retry scheduled in 10ms (attempts: 2)",
@@ -87,6 +95,7 @@ async fn hedge_emits_hedged_and_denied_events() {
         Ok::<_, &str>(7)
     });
     assert_eq!(slow_call.await, Ok(7));
+
     let expected = [
         "shop: hedge started an extra attempt (attempts: 2)",
         "shop: hedge skipped an extra attempt: budget exhausted",
@@ -110,10 +119,12 @@ async fn slow_subscriber_loses_oldest_events_without_blocking() {
         .expect("the policy is configured")
         .set_control(ManualControl::ForceOpen);
     assert_eq!(drain_events(&mut fast).len(), 1);
+
     for _ in 0..1_500 {
         assert!(succeed(&shop).await.is_err());
         assert_eq!(drain_events(&mut fast).len(), 1);
     }
+
     assert_eq!(drain_events(&mut slow).len(), 1_024);
     assert_eq!((slow.missed(), fast.missed()), (1_501 - 1_024, 0));
 }
@@ -139,6 +150,7 @@ async fn subscription_survives_reconfiguration() {
     registry
         .update(with_breaker.clone())
         .expect("the policies are valid");
+
     let breaker = plain.breaker().expect("the update added a breaker");
     breaker.set_control(ManualControl::ForceOpen);
     let with_bulkhead = with_breaker.bulkhead(BulkheadConfig::max_concurrent_calls(1));
@@ -146,6 +158,7 @@ async fn subscription_survives_reconfiguration() {
         .update(with_bulkhead)
         .expect("the policies are valid");
     assert!(succeed(&plain).await.is_err());
+
     breaker.set_control(ManualControl::Automatic);
     let expected = [
         "shop: circuit_breaker is forced open",
@@ -160,10 +173,12 @@ async fn keyed_pipeline_subscription_covers_all_keys() {
     let shops = KeyedPipeline::<String>::new(builder().circuit_breaker(sensitive_breaker()), 3);
     let shops = shops.expect("the policies are valid");
     let mut events = shops.subscribe();
+
     for key in ["north", "south", "west"] {
         let breaker = shops.get(key).breaker().expect("the policy is configured");
         breaker.set_control(ManualControl::ForceOpen);
     }
+
     assert_eq!(
         drain_events(&mut events),
         ["shop: circuit_breaker is forced open"; 3]

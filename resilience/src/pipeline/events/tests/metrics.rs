@@ -24,6 +24,7 @@ fn collect_metrics(pipeline: &Pipeline) -> Vec<(String, f64)> {
 fn collect(report: impl FnOnce()) -> Vec<(String, f64)> {
     let recorder = DebuggingRecorder::new();
     with_local_recorder(&recorder, report);
+
     let snapshot = recorder.snapshotter().snapshot().into_vec();
     let mut series: Vec<_> = snapshot
         .into_iter()
@@ -34,11 +35,13 @@ fn collect(report: impl FnOnce()) -> Vec<(String, f64)> {
                 .map(|label| format!("{}={}", label.key(), label.value()));
             let labels: Vec<_> = labels.collect();
             assert!(labels.contains(&"pipeline=shop".to_owned()));
+
             let others: Vec<_> = labels
                 .iter()
                 .filter(|label| *label != "pipeline=shop")
                 .cloned()
                 .collect();
+
             let value = match value {
                 DebugValue::Counter(count) => count as f64,
                 DebugValue::Gauge(value) => value.into_inner(),
@@ -47,6 +50,7 @@ fn collect(report: impl FnOnce()) -> Vec<(String, f64)> {
             (format!("{}{{{}}}", key.name(), others.join(",")), value)
         })
         .collect();
+
     series.sort_by(|a, b| a.0.cmp(&b.0));
     series
 }
@@ -66,17 +70,21 @@ fn reported_states(pipeline: &Pipeline) -> Vec<String> {
 async fn breaker_state_gauge_reports_exactly_one_state() {
     let shop = build(builder().circuit_breaker(sensitive_breaker()));
     assert_eq!(reported_states(&shop), ["closed"]);
+
     for _ in 0..2 {
         assert!(fail(&shop).await.is_err());
     }
+
     assert_eq!(reported_states(&shop), ["open"]);
     advance(ms(1_000)).await;
     let mut trial = Box::pin(shop.call(std::future::pending::<Result<u32, &str>>));
     assert!(futures::poll!(&mut trial).is_pending());
     assert_eq!(reported_states(&shop), ["half-open"]);
+
     drop(trial);
     assert!(succeed(&shop).await.is_ok());
     assert_eq!(reported_states(&shop), ["closed"]);
+
     let breaker = shop.breaker().expect("the policy is configured");
     let forced = [
         (ManualControl::ForceOpen, BreakerState::ForcedOpen),
@@ -84,6 +92,7 @@ async fn breaker_state_gauge_reports_exactly_one_state() {
         (ManualControl::Disable, BreakerState::Disabled),
         (ManualControl::Automatic, BreakerState::Closed),
     ];
+
     for (control, state) in forced {
         breaker.set_control(control);
         assert_eq!(reported_states(&shop), [state.to_string()]);
@@ -101,9 +110,11 @@ async fn events_and_calls_are_counted_from_first_report() {
     assert!(succeed(&shop).await.is_ok());
     assert!(read_counters().iter().all(|(_, count)| *count == 0.0));
     assert!(succeed(&shop).await.is_ok());
+
     for _ in 0..5 {
         assert!(fail(&shop).await.is_err());
     }
+
     let expected = [
         ("greenroom_pipeline_calls_total{result=failed}", 2.0),
         ("greenroom_pipeline_calls_total{result=rejected}", 3.0),
@@ -139,12 +150,15 @@ async fn gauges_report_current_policy_state() {
             .adaptive_concurrency(AdaptiveLimiterConfig::vegas().initial_limit(30))
             .hedge(HedgeConfig::delay(ms(250))),
     );
+
     let mut call = Box::pin(shop.call(std::future::pending::<Result<u32, &str>>));
     assert!(futures::poll!(&mut call).is_pending());
+
     let gauges = collect_metrics(&shop).into_iter();
     let gauges: Vec<_> = gauges
         .filter(|(name, _)| !name.contains("pipeline"))
         .collect();
+
     let expected = [
         ("greenroom_adaptive_in_flight{}", 1.0),
         ("greenroom_adaptive_limit{}", 30.0),
@@ -172,6 +186,7 @@ async fn gauges_of_removed_policy_are_zeroed_once() {
         .expect("the policy is configured")
         .set_control(ManualControl::ForceOpen);
     assert_eq!(reported_states(&shop), ["forced open"]);
+
     let other = builder().bulkhead(BulkheadConfig::max_concurrent_calls(2));
     registry.update(other).expect("the policies are valid");
     let state = ("greenroom_breaker_state{state=forced open}".to_owned(), 0.0);
@@ -189,6 +204,7 @@ async fn call_that_ends_in_a_conflict_is_counted_as_failed() {
     let conflict = |_: &Result<(), ()>| crate::Classification::Conflict;
     let call = shop.call_builder().classify(conflict);
     assert!(call.call(|| async { Err(()) }).await.is_err());
+
     let failed = "greenroom_pipeline_calls_total{result=failed}".to_owned();
     assert!(
         collect_metrics(&shop)
@@ -203,6 +219,7 @@ async fn full_keyed_pipeline_counts_rejections() {
     collect(|| keyed.report_metrics());
     let _held = keyed.get(&1);
     assert!(succeed(&keyed.get(&2)).await.is_err());
+
     let name = "greenroom_pipeline_events_total{policy=keyed_pipeline,event=rejected}";
     assert!(collect(|| keyed.report_metrics()).contains(&(name.to_owned(), 1.0)));
 }

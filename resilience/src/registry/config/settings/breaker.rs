@@ -57,6 +57,7 @@ impl BreakerSettings {
             Or::First(duration) => Window::time(duration.into()),
             Or::Second(calls) => Window::calls(calls),
         });
+
         let half_open = self.half_open.map(HalfOpenSettings::config).transpose()?;
         let mut breaker = CircuitBreakerConfig::from_thresholds(failure_rate, failures)
             .set(window, CircuitBreakerConfig::window)
@@ -68,12 +69,14 @@ impl BreakerSettings {
                 CircuitBreakerConfig::half_open_timeout,
             )
             .set(self.on_cancel, CircuitBreakerConfig::on_cancel);
+
         if let Some(slow) = enabled(self.slow_calls) {
             let table = "circuit_breaker.slow_calls";
             let duration = required(slow.duration_threshold, table, "duration_threshold")?;
             let rate = required(slow.rate_threshold, table, "rate_threshold")?;
             breaker = breaker.slow_calls(duration.into(), rate);
         }
+
         let min = Duration::from_secs(5);
         let max = Duration::from_secs(60);
         Ok(match self.open_duration.unwrap_or_default() {

@@ -83,6 +83,7 @@ impl BulkheadSettings {
             "bulkhead",
             "max_concurrent_calls",
         )?;
+
         let max_queued = self.max_queued.map(|calls| calls as usize);
         let bulkhead = BulkheadConfig::max_concurrent_calls(limit as usize)
             .set(max_queued, BulkheadConfig::max_queued)

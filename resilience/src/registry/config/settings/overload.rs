@@ -114,11 +114,13 @@ impl AdaptiveSettings {
         let max = self.max_limit.unwrap_or(200);
         let initial = self.initial_limit.map(|limit| limit as usize);
         let threshold = enabled(self.latency_threshold);
+
         let limiter = match required(self.algorithm, "adaptive_concurrency", "algorithm")? {
             Algorithm::Aimd => AdaptiveLimiterConfig::aimd(),
             Algorithm::Vegas => AdaptiveLimiterConfig::vegas(),
             Algorithm::Gradient2 => AdaptiveLimiterConfig::gradient2(),
         };
+
         Ok(limiter
             .limit_range(min as usize..=max as usize)
             .set(initial, AdaptiveLimiterConfig::initial_limit)

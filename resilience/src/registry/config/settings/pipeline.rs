@@ -56,6 +56,7 @@ impl Settings {
         let rate_limit = enabled(self.rate_limit).map(RateLimitSettings::config);
         let bulkhead = enabled(self.bulkhead).map(BulkheadSettings::config);
         let load_shed = enabled(self.load_shed).map(LoadShedSettings::config);
+
         let adaptive = enabled(self.adaptive_concurrency).map(AdaptiveSettings::config);
         let hedge = enabled(self.hedge).map(HedgeSettings::config);
         let retry = enabled(self.retry).map(RetrySettings::config);
@@ -77,6 +78,7 @@ impl Settings {
             PipelineBuilder::attempt_timeout,
         )
         .set(hedge.transpose()?, PipelineBuilder::hedge);
+
         builder.validate()?;
         Ok(builder)
     }

@@ -43,6 +43,7 @@ impl RetrySettings {
             .set(self.max_attempts, RetryConfig::max_attempts)
             .set(enabled(self.max_elapsed), RetryConfig::max_elapsed)
             .set(self.max_retry_after, RetryConfig::max_retry_after);
+
         match self.budget {
             None => retry,
             Some(Or::First(budget)) => retry.budget(budget.config()),
@@ -79,6 +80,7 @@ impl HedgeSettings {
         }
         .set(self.min_delay, HedgeConfig::min_delay)
         .set(self.max_attempts, HedgeConfig::max_attempts);
+
         Ok(match self.budget {
             None => hedge,
             Some(Or::First(budget)) => hedge.budget(budget.config()),

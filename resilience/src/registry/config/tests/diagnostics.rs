@@ -201,12 +201,14 @@ fn oversized_empty_and_unknown_format_files_are_rejected() {
     let expected =
         format!("test.toml: configuration file exceeds the limit of {MAX_FILE_SIZE} bytes");
     assert_eq!(error.to_string(), expected);
+
     for empty in ["", " \n\n"] {
         let error = registry
             .load_str("test.toml", empty)
             .expect_err("the input is empty");
         assert_eq!(error.to_string(), "test.toml: configuration file is empty");
     }
+
     for name in ["test.yaml", "test", "toml"] {
         let error = registry
             .load_str(name, "a: 1")

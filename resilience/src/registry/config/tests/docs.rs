@@ -35,6 +35,7 @@ fn config_with(policy: &str, overrides: &[(&str, &str)]) -> String {
         "hedge" if !is_set("delay") => &[("quantile", "0.9")],
         _ => &[],
     };
+
     let missing = required.iter().filter(|(key, _)| !is_set(key));
     let lines = missing
         .chain(overrides)
@@ -44,6 +45,7 @@ fn config_with(policy: &str, overrides: &[(&str, &str)]) -> String {
         "hedge" => "[instances.shop]\nidempotent = true\n",
         _ => "",
     };
+
     format!(
         "{prefix}[{}]\n{}",
         section.trim_end_matches('.'),
@@ -60,6 +62,7 @@ fn documented_defaults_match_actual_defaults() {
         assert_eq!(explicit, parse_shop(&config_with(policy, &[])), "{path}");
         checked += 1;
     }
+
     assert!(checked > 20, "expected more than 20 documented defaults");
 }
 
@@ -74,8 +77,10 @@ fn every_setting_affects_the_pipeline() {
             "duration" => "\"777ms\"",
             _last_variant => types.rsplit(' ').next().unwrap(),
         };
+
         let (policy, key) = path.split_once('.').unwrap_or(("", path));
         let without = parse_shop(&config_with(policy, &[]));
+
         // Some values are invalid without other keys, which also shows that they are used.
         match document::parse(&"test.toml".into(), &config_with(policy, &[(key, value)])) {
             Ok(instances) => assert_ne!(instances["shop"].builder, without, "{path}"),

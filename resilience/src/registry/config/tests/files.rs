@@ -50,21 +50,26 @@ fn unreadable_files_produce_specific_errors() {
     assert!(matches!(load(None), ConfigFileError::Read { .. }));
     assert!(matches!(load(Some(b"")), ConfigFileError::Empty { .. }));
     assert!(matches!(load(Some(b" \n")), ConfigFileError::Empty { .. }));
+
     let error = load(Some(b"abc\xff"));
     assert!(
         matches!(error, ConfigFileError::InvalidUtf8 { valid_up_to: 3, .. }),
         "{error}"
     );
+
     let max_size = MAX_FILE_SIZE as usize;
     let error = load(Some(&vec![b'#'; max_size]));
     assert!(
         matches!(error, ConfigFileError::Invalid(_)),
         "a file of the maximum size should be parsed: {error}"
     );
+
     let error = load(Some(&vec![b'#'; max_size + 1]));
     assert!(matches!(error, ConfigFileError::TooLarge { .. }), "{error}");
+
     let error = load(Some(&vec![b'#'; 10_000_000]));
     assert!(matches!(error, ConfigFileError::TooLarge { .. }), "{error}");
+
     let error = registry
         .load(dir.path())
         .expect_err("a directory is rejected");

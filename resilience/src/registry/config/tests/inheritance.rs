@@ -22,6 +22,7 @@ fn instance_overrides_extended_set_which_overrides_default() {
         extends = "batch"
         retry = { max_attempts = 9 }
     "#;
+
     let expected = shop_builder()
         .timeout(secs(9))
         .retry(
@@ -52,6 +53,7 @@ fn false_disables_inherited_setting() {
         retry = { max_elapsed = false }
         circuit_breaker = false
     "#;
+
     let expected = shop_builder().retry(RetryConfig::exponential(ms(50)..=secs(1)).max_attempts(2));
     assert_eq!(parse_shop(text), expected);
 }
@@ -81,6 +83,7 @@ fn scalar_and_table_forms_replace_each_other() {
              [instances.shop.circuit_breaker]\nopen_duration = {own}\n"
         )
     };
+
     let table = "{ max = \"20s\" }";
     assert_eq!(
         parse_shop(&text(table, "\"7s\"")),

@@ -21,6 +21,7 @@ fn first_load_adds_all_pipelines() {
     );
     assert!(load(&registry, BEFORE).is_empty());
     assert!(load(&registry, &BEFORE.replace("\"2s\"", "\"2000ms\"")).is_empty());
+
     load(&registry, "instances.shop.throttle.factor = 2");
     assert!(load(&registry, "instances.shop.throttle.factor = 2.0").is_empty());
 }
@@ -29,6 +30,7 @@ fn first_load_adds_all_pipelines() {
 fn reload_reports_each_changed_setting() {
     let registry = Registry::new();
     load(&registry, BEFORE);
+
     let after = r#"
 [defaults.default]
 timeout = "3s"
@@ -38,6 +40,7 @@ retry = { max_attempts = 5 }
 idempotent = true
 [instances.shipping]
 "#;
+
     let expected = "- billing\n\
                     inventory: circuit_breaker.consecutive_failures: 2 -> 4\n\
                     inventory: circuit_breaker.open_duration: \"5s\" -> unset\n\
@@ -54,10 +57,12 @@ idempotent = true
 async fn reload_updates_existing_handles_and_keeps_state() {
     let registry = Registry::new();
     load(&registry, BEFORE);
+
     let inventory = registry.get("inventory").expect("the pipeline was loaded");
     for _ in 0..2 {
         fail(&inventory).await;
     }
+
     load(
         &registry,
         &BEFORE.replace(
@@ -65,15 +70,18 @@ async fn reload_updates_existing_handles_and_keeps_state() {
             "[instances.inventory]\nretry = false",
         ),
     );
+
     load(&registry, &BEFORE.replace("\"5s\"", "\"1s\""));
     let open = Some(RejectReason::Breaker(BreakerState::Open));
     assert_eq!(rejection(&inventory).await, open);
+
     tokio::time::advance(ms(4_999)).await;
     assert_eq!(
         rejection(&inventory).await,
         open,
         "the breaker should keep the 5 s duration that it opened with"
     );
+
     tokio::time::advance(ms(1)).await;
     assert_eq!(rejection(&inventory).await, None);
 }
@@ -88,6 +96,7 @@ async fn invalid_file_changes_nothing() {
         .load_str("test.toml", bad)
         .expect_err("a zero timeout is invalid");
     assert_eq!(registry.names(), ["billing".into(), "inventory".into()]);
+
     let slow = || async {
         tokio::time::sleep(ms(100)).await;
         Ok::<_, ()>(())
@@ -102,6 +111,7 @@ fn pipeline_name_is_owned_by_code_or_one_file() {
     registry
         .insert(Pipeline::builder("billing"))
         .expect("the name is unused");
+
     let error = registry
         .load_str("test.toml", BEFORE)
         .expect_err("the name is in use");
@@ -116,10 +126,12 @@ fn pipeline_name_is_owned_by_code_or_one_file() {
     registry
         .load_str("test.toml", "[instances.inventory]")
         .expect_err("another file defines the name");
+
     let update = registry.update(Pipeline::builder("inventory"));
     let name = "inventory".into();
     let file = "other.toml".into();
     assert_eq!(update, Err(RegistryError::ManagedByFile { name, file }));
+
     let changes = registry
         .load_str("./other.toml", "instances = {}")
         .expect("the configuration is valid");
@@ -140,12 +152,15 @@ async fn pipelines_use_the_registry_seed() {
         load(&registry, text);
         let shop = registry.get("shop").expect("the pipeline was loaded");
         fail(&shop).await;
+
         let rejected = shop.call(|| async { Ok::<_, ()>(()) }).await;
         let Err(CallError::Rejected(rejected, _)) = rejected else {
             panic!("expected the open breaker to reject the call")
         };
+
         open_durations.push(rejected.retry_after);
     }
+
     assert_eq!(open_durations[0], open_durations[1]);
     assert_ne!(open_durations[0], open_durations[2]);
 }
@@ -156,8 +171,10 @@ fn equivalent_paths_identify_the_same_file() {
     let plain = dir.path().join("app.toml");
     std::fs::write(&plain, "[instances.billing]\ntimeout = \"2s\"\n")
         .expect("the file is writable");
+
     let registry = Registry::new();
     assert!(!registry.load(&plain).expect("the file is valid").is_empty());
+
     let other = dir.path().join(".").join("app.toml");
     assert!(
         registry

@@ -21,15 +21,18 @@ fn clean_up(schema: &mut Schema) {
             }
         }
     }
+
     if let Some(Value::Array(types)) = schema.get("type") {
         schema.insert("type".to_owned(), types[0].clone());
     }
+
     let forms = schema.get("anyOf").and_then(Value::as_array).cloned();
     if let Some([Value::Object(only)]) = forms.as_deref() {
         schema.remove("anyOf");
         schema.ensure_object().extend(only.clone());
         return clean_up(schema);
     }
+
     if let Some(Value::String(description)) = schema.get_mut("description") {
         *description = description.replace('\n', " ");
     }
@@ -51,12 +54,14 @@ pub(super) fn descriptions() -> BTreeMap<String, String> {
     while let Some((prefix, schema)) = pending.pop() {
         let forms = schema["anyOf"].as_array().into_iter().flatten();
         pending.extend(forms.map(|form| (prefix.clone(), form)));
+
         for (key, child) in schema["properties"].as_object().into_iter().flatten() {
             let description = child["description"].as_str().expect("each key has docs");
             descriptions.insert(format!("{prefix}{key}"), description.to_owned());
             pending.push((format!("{prefix}{key}."), child));
         }
     }
+
     descriptions
 }
 
@@ -79,10 +84,12 @@ fn committed_schema_matches_generated_schema() {
         "definitions": { "settings": settings_schema() },
     });
     assert!(!generated.to_string().contains("null"), "{generated:#}");
+
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("schema/pipelines.schema.json");
     if std::env::var_os("WRITE_SCHEMA").is_some() {
         std::fs::write(&path, format!("{generated:#}\n")).unwrap();
     }
+
     // Compare parsed values: key order changes if another crate enables `preserve_order` in
     // `serde_json`.
     let committed: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();

@@ -24,6 +24,7 @@ fn builder_with_every_option() -> PipelineBuilder {
         .max_elapsed(ms(1_500))
         .max_retry_after(secs(10))
         .budget(RetryBudgetConfig::ratio(0.1).min_per_second(5));
+
     let breaker = CircuitBreakerConfig::failure_rate(0.4)
         .or_consecutive_failures(7)
         .slow_calls(secs(1), 0.8)
@@ -34,6 +35,7 @@ fn builder_with_every_option() -> PipelineBuilder {
         .half_open(HalfOpen::Ramp(secs(3)))
         .half_open_timeout(secs(30))
         .on_cancel(OnCancel::Failure);
+
     shop_builder()
         .timeout(secs(2))
         .retry(retry)
@@ -92,6 +94,7 @@ fn every_policy_option_is_configurable() {
         max_wait = "50ms"
         order = "lifo"
     "#;
+
     let expected = builder_with_every_option();
     assert_eq!(
         parse_shop(text),
@@ -111,6 +114,7 @@ fn omitted_settings_match_builder_defaults() {
         throttle = {}
         adaptive_concurrency = { algorithm = "vegas" }
     "#;
+
     let expected = shop_builder()
         .retry(RetryConfig::exponential(ms(50)..=secs(1)))
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
@@ -141,21 +145,25 @@ fn every_overload_policy_option_is_configurable() {
         failure_rate = 0.2
         latency_threshold = "80ms"
     "#;
+
     let throttle = ThrottleConfig::default()
         .factor(1.5)
         .window(secs(30))
         .min_calls(5)
         .ignore_criticality();
+
     let limit = AdaptiveLimiterConfig::aimd()
         .limit_range(2..=50)
         .initial_limit(9)
         .window(secs(1))
         .failure_rate(0.2)
         .latency_threshold(ms(80));
+
     let hedge = HedgeConfig::quantile(0.9)
         .min_delay(ms(3))
         .max_attempts(3)
         .budget(RetryBudgetConfig::ratio(0.1));
+
     let expected = shop_builder()
         .throttle(throttle)
         .bulkhead(
@@ -168,6 +176,7 @@ fn every_overload_policy_option_is_configurable() {
         .hedge(hedge)
         .idempotent();
     assert_eq!(parse_shop(text), expected);
+
     let text = r#"
         [instances.shop]
         idempotent = true
@@ -175,6 +184,7 @@ fn every_overload_policy_option_is_configurable() {
         adaptive_concurrency = { algorithm = "gradient2" }
         hedge = { delay = "20ms", budget = false }
     "#;
+
     let expected = shop_builder()
         .load_shed(LoadShedderConfig::in_flight(7))
         .adaptive_concurrency(AdaptiveLimiterConfig::gradient2())
@@ -197,6 +207,7 @@ fn alternative_setting_forms_are_parsed() {
         half_open = { calls = 4 }
         window = "3s"
     "#;
+
     let breaker = CircuitBreakerConfig::consecutive_failures(3)
         .half_open(HalfOpen::Calls(4))
         .window(Window::time(secs(3)));
@@ -206,6 +217,7 @@ fn alternative_setting_forms_are_parsed() {
         .rate_limit(RateLimiterConfig::per_second(5).sliding_window())
         .non_idempotent();
     assert_eq!(parse_shop(text), expected);
+
     let text = r#"
         [instances.shop]
         retry.backoff = { schedule = "fibonacci", jitter = "none" }

@@ -81,8 +81,10 @@ fn json_errors_name_the_location_and_key() {
 fn syntax_errors_are_reported_by_line() {
     let error = error_for("[instances.a]\ntimeout = \n");
     assert!(error.starts_with("test.toml:2:"), "{error}");
+
     let duplicate = error_for("[instances.a]\ntimeout = \"1s\"\ntimeout = \"2s\"\n");
     assert_eq!(duplicate, "test.toml:3:1: duplicate key");
+
     for text in [
         "{ \"instances\": {",
         "{ // no comments\n \"instances\": {} }",
@@ -92,6 +94,7 @@ fn syntax_errors_are_reported_by_line() {
     ] {
         assert!(error_for_file("a.json", text).starts_with("a.json:1:"));
     }
+
     let array = error_for_file("a.json", r#"["", {}, {}]"#);
     assert_eq!(array, "a.json: expected a table");
 }

@@ -24,8 +24,10 @@ impl Fixture {
         let dir = tempfile::tempdir().expect("a temporary directory can be created");
         let path = dir.path().join("pipelines.toml");
         fs::write(&path, text).expect("the file is writable");
+
         let registry = Registry::new();
         registry.load(&path).expect("the configuration is valid");
+
         let watcher = registry.watch(&path).poll_interval(ms(100));
         Self {
             _dir: dir,
@@ -69,6 +71,7 @@ async fn change_is_reported_after_two_identical_reads() {
         None,
         "nothing changed since it was loaded"
     );
+
     fixture.write(&config_with_timeout("3s"));
     let start = Instant::now();
     let expected = "shop: timeout: \"2s\" -> \"3s\"".to_owned();
@@ -92,6 +95,7 @@ async fn change_before_first_poll_is_not_missed() {
 async fn invalid_file_is_reported_once_and_reloaded_when_fixed() {
     let mut fixture = Fixture::new(VALID);
     let path = fixture.path.clone();
+
     let large = "#".repeat(10_000_000);
     for (bad, expected) in [
         ("", ": configuration file is empty"),
@@ -111,6 +115,7 @@ async fn invalid_file_is_reported_once_and_reloaded_when_fixed() {
             "{expected} should be reported once"
         );
         assert!(fixture.registry.get("shop").is_some());
+
         fixture.write(VALID);
         assert_eq!(
             fixture.next_change().await,
@@ -118,12 +123,14 @@ async fn invalid_file_is_reported_once_and_reloaded_when_fixed() {
             "restoring the file should change nothing"
         );
     }
+
     fs::remove_file(&path).expect("the file exists");
     assert!(
         fixture.next_error().await.starts_with(": "),
         "a missing file should be reported"
     );
     assert_eq!(fixture.next_change().await, None);
+
     fixture.write(&config_with_timeout("4s"));
     let result = fixture
         .next_change()
@@ -157,6 +164,7 @@ async fn partially_written_file_is_not_loaded() {
     );
     let path = fixture.path.clone();
     let text = full_text.clone();
+
     // The file grows by a few bytes between any two polls.
     let writer = tokio::spawn(async move {
         for end in (0..=text.len()).step_by(7).chain([text.len()]) {
@@ -164,6 +172,7 @@ async fn partially_written_file_is_not_loaded() {
             tokio::time::sleep(ms(60)).await;
         }
     });
+
     let result = fixture
         .next_change()
         .await
@@ -172,6 +181,7 @@ async fn partially_written_file_is_not_loaded() {
         result,
         Ok("+ other\nshop: timeout: \"2s\" -> \"5s\"".to_owned())
     );
+
     writer.await.expect("the task does not panic");
 }
 
@@ -179,6 +189,7 @@ async fn partially_written_file_is_not_loaded() {
 async fn changed_is_cancel_safe() {
     let mut fixture = Fixture::new(VALID);
     fixture.write(&config_with_timeout("3s"));
+
     let mut result = None;
     for _ in 0..50 {
         result = timeout(ms(30), fixture.watcher.changed()).await.ok();
@@ -186,6 +197,7 @@ async fn changed_is_cancel_safe() {
             break;
         }
     }
+
     let changes = result
         .expect("the watcher reports the change")
         .expect("the configuration is valid");
