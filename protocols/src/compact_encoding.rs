@@ -32,6 +32,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Opaque<T> {
                 postcard::from_bytes(bytes).map(Opaque).map_err(E::custom)
             }
         }
+
         deserializer.deserialize_bytes(OpaqueVisitor(PhantomData))
     }
 }

@@ -23,6 +23,7 @@ impl DeferredFlush {
     /// Returns whether the actor may wait for the message `flush`. Otherwise it must flush now.
     pub(crate) fn defer<A: Actor>(&mut self, ctx: &mut Context<A>, flush: fn() -> A::Msg) -> bool {
         const KEY: &str = "greenroom/flush";
+
         *self = match *self {
             Self::Queued => Self::Queued,
             Self::Timer if ctx.mailbox_len() > 0 => Self::Timer,
@@ -37,6 +38,7 @@ impl DeferredFlush {
                 Err(_) => Self::None,
             },
         };
+
         *self != Self::None
     }
 

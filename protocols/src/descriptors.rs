@@ -52,9 +52,11 @@ impl Reserve {
                     return result;
                 }
             };
+
             if !std::mem::take(&mut *self.spares.lock()).is_empty() {
                 continue;
             }
+
             if waits.is_multiple_of(ATTEMPTS_PER_WARNING) {
                 tracing::warn!(
                     %error,
@@ -62,6 +64,7 @@ impl Reserve {
                      the limit with `ulimit -n` or `LimitNOFILE`"
                 );
             }
+
             waits = waits.wrapping_add(1);
             #[expect(clippy::disallowed_methods, reason = "real files are not simulated")]
             std::thread::sleep(RETRY_DELAY);

@@ -10,5 +10,6 @@ pub(crate) fn format_chain(error: &(dyn Error + 'static)) -> String {
         text = format!("{text}: {error}");
         cause = error.source();
     }
+
     text
 }

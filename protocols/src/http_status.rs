@@ -67,6 +67,7 @@ impl IntoResponse for SagaError {
             | Self::Suspended { .. } => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
+
         respond(status, &self)
     }
 }

@@ -112,6 +112,7 @@ impl Locks {
             next,
         };
         self.holders.insert(name, holder);
+
         holder.epoch
     }
 }
@@ -165,11 +166,13 @@ impl StateMachine for Locks {
                     holder.next.take_if(|next| next.ticket == ticket);
                     return Err(Some(*holder));
                 }
+
                 let Holder { epoch, next, .. } = *holder;
                 match next {
                     Some(next) => _ = self.grant(name, next.ticket, next.claim_within, None),
                     None => _ = self.holders.remove(&name),
                 }
+
                 Ok(epoch)
             }
         }
@@ -242,6 +245,7 @@ pub async fn with_lock<R>(
     if !(MIN_TTL..=MAX_TTL).contains(&ttl) {
         return Err(LockError::InvalidTtl(ttl));
     }
+
     // Declared first, so that a cancellation drops the task before it releases the lock.
     let mut claim = Claim {
         log,
@@ -251,6 +255,7 @@ pub async fn with_lock<R>(
         expires_at: Arc::new(Mutex::new(Instant::now())),
         is_released: false,
     };
+
     let lease = claim.acquire().await?;
     let result = {
         let renewal = pin!(deadline::none(keep_alive(log, &lease, ttl)));
@@ -259,10 +264,12 @@ pub async fn with_lock<R>(
             Either::Right((result, _)) => result,
         }
     };
+
     match deadline::none(propose(log, &claim.end())).await {
         Ok(_) => claim.is_released = true,
         Err(error) => tracing::warn!(lock = name, %error, "failed to release lock; retrying"),
     }
+
     Ok(result)
 }
 
@@ -281,6 +288,7 @@ async fn propose(
         false => Ok(()),
     };
     check_deadline()?;
+
     match log.propose_with_retry(command).await {
         Ok(retried) => Ok(retried.response),
         Err(error) => check_deadline().and_then(|()| Err(error.into())),
@@ -322,6 +330,7 @@ impl SeenLeases {
             table.by_name.retain(|_, it| is_recent(it));
             table.sweep_at = table.by_name.len() * 2;
         }
+
         let earlier = table.by_name.get(name);
         let earlier = earlier.filter(|it| it.holder.is_same_lease(&holder));
         let seen = SeenLease {
@@ -357,6 +366,7 @@ impl Claim<'_> {
         let mut next_since = Instant::now();
         let mut round_trip = Duration::ZERO;
         let mut was_late = false;
+
         // The spread keeps waiters that arrived together from polling together.
         let base = ttl.min(MAX_POLLING_TTL);
         let poll_interval = base / 40 + base / 680 * (self.ticket % 17) as u32;
@@ -371,6 +381,7 @@ impl Claim<'_> {
                 // block the lock for longer than a dead holder does.
                 claim_within: (delay_if_next + round_trip * 2 + CLAIM_MARGIN).min(ttl),
             };
+
             let expired = leases.expired(self.name);
             let acquire = LockCommand::Acquire(self.name.to_owned(), ttl, expired, waiter);
             let holder = match propose(self.log, &acquire).await? {
@@ -382,8 +393,10 @@ impl Claim<'_> {
                 }
                 Err(holder) => holder.expect("a free lock is granted"),
             };
+
             round_trip = sent_at.elapsed();
             leases.observe(self.name, holder);
+
             let is_next = holder.next == Some(waiter);
             let delay = if is_next {
                 delay_if_next
@@ -391,6 +404,7 @@ impl Claim<'_> {
                 poll_interval
             };
             sleep(Deadline::current().map_or(delay, |it| it.remaining().min(delay))).await;
+
             if !is_next {
                 next_since = Instant::now();
             }
@@ -401,6 +415,7 @@ impl Claim<'_> {
         if expires_at <= Instant::now() {
             return Err(LockError::Lost);
         }
+
         *self.expires_at.lock() = expires_at;
         Ok(LockLease {
             epoch: Epoch::new(self.name.to_owned(), epoch),
@@ -431,6 +446,7 @@ async fn keep_alive(log: &ReplicatedLog<Locks>, lease: &LockLease, ttl: Duration
     loop {
         let expires_at = *lease.expires_at.lock();
         sleep_until(expires_at.min(Instant::now() + delay)).await;
+
         let sent_at = Instant::now();
         delay = match timeout_at(expires_at, propose(log, &renew)).await {
             Ok(Ok(Ok(_))) => {
@@ -467,9 +483,11 @@ mod tests {
         for renewal in [renew.clone(), acquire(1, None)] {
             let mut locks = Locks::default();
             assert_eq!(locks.apply(acquire(1, None)), Ok(1));
+
             let observed = locks
                 .apply(acquire(2, None))
                 .expect_err("the lock should be held");
+
             // The holder renews between the waiter's observation and its takeover attempt.
             assert_eq!(locks.apply(renewal), Ok(1));
             let holder = locks
@@ -486,9 +504,11 @@ mod tests {
         let release = |ticket| LockCommand::Release("report".to_owned(), ticket);
         let mut locks = Locks::default();
         assert_eq!(locks.apply(acquire(1, None)), Ok(1));
+
         for command in [acquire(2, None), release(2), acquire(3, None)] {
             assert!(locks.apply(command).is_err());
         }
+
         assert_eq!(locks.apply(release(1)), Ok(1));
         assert!(locks.apply(release(1)).is_err());
         assert_eq!(locks.apply(acquire(3, None)), Ok(2));

@@ -52,6 +52,7 @@ async fn start(
     let system = System::new(name);
     let node = Node::builder(name, name).with_network(network);
     let node = node.start(&system).await.expect("the node starts");
+
     let storage = async {
         // The storage of a previous run closes on a thread of its own.
         loop {
@@ -61,17 +62,21 @@ async fn start(
             }
         }
     };
+
     let storage = timeout(TIMEOUT, storage).await.expect("the storage opens");
     let store = JournalStore::open(&system, "journals", storage).await;
     let journal = store.expect("the store opens").journal("events");
+
     let mut log = ReplicatedLog::<EntityStoreState>::builder(&node, "events").initial_member(
         "ann".parse().expect("valid name"),
         MemberKind::Voter,
         "ann",
     );
+
     if name != "ann" {
         log = log.initial_member(name.parse().expect("valid name"), MemberKind::Learner, "");
     }
+
     let log = log.start(&system, journal).await.expect("the log starts");
     let caught_up = async {
         while log.read(|_| ()).await.is_err() {
@@ -79,6 +84,7 @@ async fn start(
         }
     };
     timeout(TIMEOUT, caught_up).await.expect("it catches up");
+
     (system, ReplicatedEntityStore::new(&log))
 }
 
@@ -112,6 +118,7 @@ impl Events {
             .await;
         let last = claimed.expect("the store is available")[0].expect("the shard is free");
         let entities = (u64::from(shard)..self.entities).step_by(self.shards as usize);
+
         for (sequence, entity) in (last + 1..).zip(entities) {
             let (key, event) = self.record(entity, round);
             let writes = [Arc::new(ShardWrite {
@@ -122,6 +129,7 @@ impl Events {
                 changes: BTreeMap::from([(key, Some(event))]),
                 ..ShardWrite::default()
             })];
+
             let written = store.write(&writes).await;
             assert_eq!(written.expect("the store is available"), [Ok(())]);
         }
@@ -137,6 +145,7 @@ impl Events {
                     sequence: Some(1),
                     skip: None,
                 }];
+
                 let pages = store.read("accounts", &scans).await;
                 let records = pages.expect("the store is available").remove(0).records;
                 assert!(records == [self.record(entity, round)], "entity {entity}");
@@ -156,6 +165,7 @@ async fn replicas_use_less_memory_than_their_events() {
         size,
         shards,
     };
+
     let started = Instant::now();
     let report = |stage: &str| {
         let now = memory("VmRSS");
@@ -163,12 +173,14 @@ async fn replicas_use_less_memory_than_their_events() {
         let time = started.elapsed();
         println!("{stage}: RSS {now} MiB, peak {peak} MiB, after {time:.1?}");
     };
+
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (system, store) = start(&MemoryNetwork::default(), directory.path(), "ann").await;
     for round in 0..ROUNDS {
         join_all((0..shards).map(|shard| events.write(&store, shard, round))).await;
         report(&format!("{} events", entities * (round + 1)));
     }
+
     drop(store);
     system.shutdown().await.unwrap();
 
@@ -176,9 +188,11 @@ async fn replicas_use_less_memory_than_their_events() {
     let (_system, leader) = start(&network, directory.path(), "ann").await;
     events.verify(&leader).await;
     report("restarted");
+
     let (_system, follower) = start(&network, directory.path(), "bea").await;
     events.verify(&follower).await;
     report("second replica");
+
     // Events in memory would take twice `stored`. The margin is for what the allocator retains.
     let peak = memory("VmHWM");
     let stored = (entities * ROUNDS * size) >> 20;

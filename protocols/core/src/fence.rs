@@ -104,12 +104,14 @@ impl<S: PartialEq + Clone> FenceGuard<S> {
         if *epoch.scope() != self.scope {
             return Err(FenceError::ScopeMismatch(epoch.scope().clone()));
         }
+
         if epoch.number() < self.highest_epoch {
             return Err(FenceError::StaleEpoch {
                 epoch: epoch.number(),
                 highest_epoch: self.highest_epoch,
             });
         }
+
         self.highest_epoch = epoch.number();
         Ok(value)
     }

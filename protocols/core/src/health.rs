@@ -97,22 +97,27 @@ impl HealthTracker {
         if !has_passed {
             self.passed_for = Duration::ZERO;
             self.failed_for = (self.failed_for.saturating_add(elapsed)).min(self.failure_duration);
+
             if self.failed_for < self.failure_duration {
                 return Health::Suspect;
             }
+
             self.impairments += u32::from(!self.is_recovering);
             self.is_recovering = true;
             return Health::Impaired;
         }
+
         self.passed_for = self.passed_for.saturating_add(elapsed);
         self.failed_for = self.failed_for.saturating_sub(elapsed / 2);
         let doubled =
             |times: u32| (self.recovery_duration).saturating_mul(1 << times.min(MAX_DOUBLINGS));
         self.is_recovering &= self.passed_for < doubled(self.impairments.saturating_sub(1));
+
         // A relapse is one that comes within several times the last wait.
         if self.passed_for >= doubled(self.impairments).saturating_mul(4) {
             self.impairments = 0;
         }
+
         match self.is_recovering || !self.failed_for.is_zero() {
             true => Health::Suspect,
             false => Health::Healthy,
@@ -159,6 +164,7 @@ mod tests {
         let relapses = (0..10).map(|n| format!("xx{}", ".".repeat(5 << n.min(6))));
         let relapses: String = relapses.collect();
         assert_eq!(wait(track(&relapses)), 320);
+
         let healthy = ".".repeat(1_000);
         assert_eq!(wait(track(&format!("{relapses}{healthy}xx......"))), 5);
     }

@@ -29,6 +29,7 @@ pub(crate) fn validate_size(size: usize, members: usize) -> Result<(), ConfigErr
     } else {
         return Ok(());
     };
+
     Err(ConfigError::new("quorum", "quorum_size", &reason))
 }
 
@@ -86,6 +87,7 @@ impl<N: Ord> Quorum<N> {
         if !quorum.members.contains(&tiebreaker) {
             return Err(ConfigError::new("quorum", "tiebreaker", "must be a member"));
         }
+
         quorum.tiebreaker = Some(tiebreaker);
         Ok(quorum)
     }
@@ -114,6 +116,7 @@ impl<N: Ord> Quorum<N> {
             .tiebreaker
             .as_ref()
             .is_some_and(|tiebreaker| votes.contains(tiebreaker));
+
         votes.len() >= self.size || (is_half && has_tiebreaker)
     }
 

@@ -150,6 +150,7 @@ impl<N: Ord + Clone> SplitBrainStrategyExt<N> for SplitBrainStrategy<N> {
             }
             StrategyKind::KeepReferee(referee) => reachable.contains(referee),
         };
+
         if survives {
             SplitBrainDecision::Survive
         } else {
@@ -187,6 +188,7 @@ mod tests {
                 .filter(|member| sides[usize::from(**member)] == partition);
             in_partition.copied().collect()
         };
+
         let partitions = [0, 1, 2].map(partition);
         (members, partitions)
     }
@@ -250,6 +252,7 @@ mod tests {
             majority.decide(&[1, 2, 3], &[3, 4, 5, 6]),
             SplitBrainDecision::DownSelf
         );
+
         let quorum = SplitBrainStrategy::static_quorum(2, 3).expect("the size is a majority");
         assert_eq!(
             quorum.decide(&[1, 2, 3], &[1, 2]),

@@ -97,6 +97,7 @@ fn find_error(name: &str) -> Option<ErrorKind> {
     if name.len() > MAX_NAME_LEN {
         return Some(ErrorKind::TooLong(name.len()));
     }
+
     name.split('.').find_map(|label| match label.len() {
         0 => Some(ErrorKind::EmptyLabel),
         _ if let Some(c) = label.chars().find(|c| !allowed(*c)) => {

@@ -63,6 +63,7 @@ impl<K: Ord + Clone> Timers<K> {
         if self.next_deadline()? > now {
             return None;
         }
+
         let (_, key) = self.by_deadline.pop_first()?;
         self.deadlines.remove(&key);
         Some(key)
@@ -119,6 +120,7 @@ mod tests {
         for (key, deadline) in [("c", 5), ("b", 5), ("a", 9), ("d", 1)] {
             timers.set(key, ms(deadline));
         }
+
         assert_eq!(timers.next_deadline(), Some(ms(1)));
         assert_eq!(drain(&mut timers, ms(8)), ["d", "b", "c"]);
         assert_eq!(drain(&mut timers, ms(8)), [""; 0]);
@@ -143,16 +145,19 @@ mod tests {
     fn equality_and_hash_depend_on_remaining_time() {
         let hashed =
             |timers: &Timers<u8>| BuildHasherDefault::<DefaultHasher>::default().hash_one(timers);
+
         let timers_at = |now: u64| {
             let mut timers = Timers::new();
             assert_eq!(timers.pop_expired(ms(now)), None);
             timers.set(1, ms(now + 10));
             timers
         };
+
         let early = timers_at(0);
         let late = timers_at(3_600_000);
         assert_eq!(early, late);
         assert_eq!(hashed(&early), hashed(&late));
+
         let mut other = timers_at(0);
         other.set(1, ms(11));
         assert_ne!(early, other);

@@ -44,6 +44,7 @@ impl Coverage {
         if env::var_os(SEED_VAR).is_some() {
             return;
         }
+
         let missing = minimums.into_iter().filter(|(name, min)| self[name] < *min);
         let missing: Vec<_> = missing
             .map(|(name, min)| format!("{name}: {} of {min}", self[name]))
@@ -95,6 +96,7 @@ mod tests {
             run.add("step", 5);
             runs += run;
         }
+
         runs.require([("step", 10), ("election", 3), ("crash", 1)]);
     }
 }

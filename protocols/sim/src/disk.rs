@@ -106,6 +106,7 @@ impl<N: Node> World<N> {
                 self.coverage.add(fault.name(), 1);
             }
         }
+
         let slot = &mut self.slots[node.index()];
         let boot_count = slot.boot_count;
         let disk = slot.disk.get_or_insert_with(|| Box::new(Disk::new()));
@@ -120,23 +121,27 @@ impl<N: Node> World<N> {
         let misdirected = self.take_one_shot(&Fault::MisdirectedWrite(node));
         let full = self.faults.contains(&Fault::FullDisk(node));
         let failing = self.faults.contains(&Fault::FailingDisk(node));
+
         let Some(disk) = &mut self.slots[node.index()].disk else {
             return;
         };
         let Some((index, record)) = disk.pop_unsynced() else {
             return;
         };
+
         if torn {
             disk.store(index, None);
             self.crash(node);
             self.restart(node);
             return;
         }
+
         if misdirected {
             disk.corrupt_random_record(&mut self.rng);
         } else if !full && (!failing || self.rng.random_bool(0.5)) {
             disk.store(index, Some(record));
         }
+
         let received = if full || failing {
             let fault = if full { "full disk" } else { "failed write" };
             self.coverage.add(fault, 1);

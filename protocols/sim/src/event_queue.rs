@@ -75,11 +75,13 @@ impl<T> EventQueue<T> {
         if first.nanos > nanos(until) {
             return None;
         }
+
         let Reverse(Entry {
             nanos,
             seq: number,
             index,
         }) = self.heap.pop()?;
+
         let next = if number & WAKE_FLAG != 0 {
             Next::Wake(NodeId(index))
         } else {

@@ -98,6 +98,7 @@ impl Link {
                 panic!("`stalls` requires a stream link; use `loss` for datagrams")
             }
         }
+
         self
     }
 

@@ -47,6 +47,7 @@ impl LinkDelayModel {
     pub fn next_arrival(&mut self, link: &Link, now: Duration) -> Duration {
         let is_stream = matches!(link.kind, LinkKind::Stream { .. });
         assert!(is_stream, "`LinkDelayModel` requires a stream link");
+
         self.last_arrival = self
             .last_arrival
             .max(now + link.sample_delay(&mut self.rng));

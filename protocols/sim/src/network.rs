@@ -36,6 +36,7 @@ impl<N: Node> World<N> {
                     let duplicate = SimEvent::arrival(from, to, None, message.clone());
                     self.queue.schedule(at, duplicate);
                 }
+
                 let at = now + link.sample_delay(rng);
                 self.queue
                     .schedule(at, SimEvent::arrival(from, to, None, message));
@@ -73,6 +74,7 @@ impl<N: Node> World<N> {
         if !self.streams.mark_open(from, to, stream) {
             return;
         }
+
         if self.is_up(to) {
             self.schedule_received(to, Received::Opened(from));
             self.deliver(from, N::received(Received::Opened(to)));
@@ -105,6 +107,7 @@ impl<N: Node> World<N> {
             if !self.is_reachable(from, to) {
                 continue;
             }
+
             for blocked in self.blocked.remove(&(from, to)).into_iter().flatten() {
                 match blocked {
                     Blocked::Message(message) => self.send(from, to, message),

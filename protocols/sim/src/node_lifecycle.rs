@@ -20,6 +20,7 @@ impl<N: Node> World<N> {
             seed: self.rng.next_u64(),
             disk: Vec::new(),
         });
+
         self.slots.push(NodeSlot {
             machine,
             boot,
@@ -29,6 +30,7 @@ impl<N: Node> World<N> {
             clock: None,
             disk: None,
         });
+
         self.drain_outputs(node);
         node
     }
@@ -48,11 +50,14 @@ impl<N: Node> World<N> {
         if !self.is_up(node) {
             return;
         }
+
         let slot = &mut self.slots[node.index()];
         slot.state = NodeState::Down;
+
         if let Some(disk) = &mut slot.disk {
             disk.crash(&mut self.rng);
         }
+
         self.paused_inputs.remove(&node);
         for peer in self.streams.peers(node) {
             self.close(node, peer);
@@ -65,12 +70,14 @@ impl<N: Node> World<N> {
         if !exists || self.is_up(node) || self.faults.iter().any(|fault| fault.keeps_down(node)) {
             return;
         }
+
         self.coverage.add("restart", 1);
         let now = self.local_time(node);
         let slot = &mut self.slots[node.index()];
         slot.boot_count += 1;
         slot.state = NodeState::Up;
         slot.wake_at = None;
+
         slot.machine = (slot.boot)(Boot {
             node,
             boot_count: slot.boot_count,
@@ -78,6 +85,7 @@ impl<N: Node> World<N> {
             seed: self.rng.next_u64(),
             disk: slot.disk.as_ref().map_or_else(Vec::new, |disk| disk.read()),
         });
+
         self.drain_outputs(node);
     }
 
@@ -94,9 +102,11 @@ impl<N: Node> World<N> {
         let Some(slot) = slot.filter(|slot| slot.state == NodeState::Paused) else {
             return;
         };
+
         if self.faults.contains(&crate::Fault::Pause(node)) {
             return;
         }
+
         slot.state = NodeState::Up;
         let boot_count = slot.boot_count;
         for input in self.paused_inputs.remove(&node).into_iter().flatten() {
@@ -109,6 +119,7 @@ impl<N: Node> World<N> {
                 },
             );
         }
+
         self.schedule_wake(node);
     }
 

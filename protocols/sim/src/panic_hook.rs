@@ -19,6 +19,7 @@ thread_local! {
 
 fn install_hook() {
     static INSTALL: Once = Once::new();
+
     INSTALL.call_once(|| {
         let previous = take_hook();
         set_hook(Box::new(move |panic| {

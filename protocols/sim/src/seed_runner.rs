@@ -92,6 +92,7 @@ pub fn for_schedules(
                         catch_panic(|| scenario(seed, &schedule)).is_err()
                     })
                 });
+
                 let minimal = Schedule(minimal);
                 eprintln!(
                     "scenario failed with seed {seed}; schedule shrunk to {} of {} faults:\n\
@@ -100,15 +101,19 @@ pub fn for_schedules(
                     schedule.0.len(),
                     repro_command(seed)
                 );
+
                 scenario(seed, &minimal);
+
                 // Reached only if the scenario is not deterministic.
                 resume_unwind(panic);
             }
         }
     }
+
     if env_u64(SEED_COUNT_VAR).is_some() {
         eprintln!("{total}");
     }
+
     total
 }
 

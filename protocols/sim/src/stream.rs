@@ -45,14 +45,17 @@ impl Streams {
         {
             return None;
         }
+
         let id = self.next_id;
         self.next_id = id.saturating_add(1);
+
         let stream = Stream {
             id,
             is_open: false,
             last_arrival: [Duration::ZERO; 2],
         };
         self.streams.insert(pair, stream);
+
         Some(id)
     }
 

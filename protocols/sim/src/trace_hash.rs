@@ -27,6 +27,7 @@ impl Hasher for TraceHasher {
         for word in words {
             self.write_u64(u64::from_le_bytes(*word));
         }
+
         for byte in rest {
             self.write_u64(u64::from(*byte));
         }

@@ -186,6 +186,7 @@ impl<N: Node> World<N> {
                 self.now = at;
                 self.steps_this_instant = 0;
             }
+
             match next {
                 Next::Event(event) => {
                     (at, seq).hash(&mut self.trace);
@@ -193,10 +194,12 @@ impl<N: Node> World<N> {
                 }
                 Next::Wake(node) => self.wake(node, at),
             }
+
             if let Some(node) = self.last_stepped.take() {
                 check(self, node);
             }
         }
+
         self.now = end;
     }
 
@@ -242,6 +245,7 @@ impl<N: Node> World<N> {
         ] {
             coverage.add(name, count);
         }
+
         coverage
     }
 
@@ -302,10 +306,12 @@ impl<N: Node> World<N> {
         if slot.wake_at != Some(at) {
             return;
         }
+
         slot.wake_at = None;
         if slot.state != NodeState::Up {
             return;
         }
+
         if slot
             .machine
             .poll_timeout()
@@ -355,6 +361,7 @@ impl<N: Node> World<N> {
                 }
             }
         }
+
         self.check_livelock(node);
         self.schedule_wake(node);
     }
@@ -366,10 +373,12 @@ impl<N: Node> World<N> {
         let Some(deadline) = slot.machine.poll_timeout() else {
             return;
         };
+
         let at = match &slot.clock {
             None => deadline,
             Some(clock) => clock.world_time(deadline),
         };
+
         let at = at.max(self.now);
         if slot.wake_at.is_none_or(|scheduled| at < scheduled) {
             slot.wake_at = Some(at);

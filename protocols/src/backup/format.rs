@@ -90,6 +90,7 @@ impl Encoder {
                 Frame::Delete(first.journal, first.keyspace, first.index, last.index)
             }
         });
+
         Ok(())
     }
 
@@ -135,14 +136,17 @@ impl<'a> Decoder<'a> {
         let body = self.frames.next_body()?;
         self.summary.info.bytes = self.frames.offset;
         self.summary.info.checksum = self.frames.checksum;
+
         let frame: Frame<'_> =
             postcard::from_bytes(&body).map_err(|_| corrupt("it does not decode"))?;
         self.summary.observe(&frame);
+
         let key = |journal, keyspace, index| RecordKey {
             journal,
             keyspace,
             index,
         };
+
         match frame {
             Frame::Put(0, ..) | Frame::Delete(0, ..) => Err(corrupt("its journal ID is reserved")),
             Frame::Put(journal, keyspace, index, record) => {

@@ -51,6 +51,7 @@ impl<'a> FrameReader<'a> {
         if this.read(magic.len())? != magic {
             return Err(BackupError::NotABackup);
         }
+
         match this.read_u32()? {
             found if found == version => Ok(this),
             found => Err(BackupError::UnsupportedVersion(found)),
@@ -62,6 +63,7 @@ impl<'a> FrameReader<'a> {
         let mut bytes = Vec::new();
         let mut reader = self.reader.by_ref().take(length as u64);
         self.offset += reader.read_to_end(&mut bytes)? as u64;
+
         let offset = self.offset;
         match bytes.len() == length {
             true => Ok(bytes),
@@ -81,14 +83,18 @@ impl<'a> FrameReader<'a> {
         if self.read_u32()? != crc32c(&length.to_le_bytes()) {
             return Err(corrupt("the checksum of its length does not match"));
         }
+
         if length as usize > MAX_FRAME_BYTES {
             return Err(corrupt("it is longer than the limit of 1 GiB"));
         }
+
         let body = self.read(length as usize)?;
         self.checksum = crc32c_append(self.checksum, &body);
+
         if self.read_u32()? != self.checksum {
             return Err(corrupt("its checksum does not match"));
         }
+
         Ok(body)
     }
 

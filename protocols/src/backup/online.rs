@@ -38,6 +38,7 @@ impl<'a> Chunks<'a> {
             }
             current_logs.insert(journal);
         }
+
         Ok(Self {
             journals,
             scan: Some(Scan::default()),
@@ -68,19 +69,24 @@ impl<'a> Chunks<'a> {
                 Page::Last(ops) => (ops, None),
                 Page::Overrun => return Err(BackupError::TooSlow),
             };
+
             if let Some(snapshots) = &mut self.snapshots {
                 ops.iter().for_each(|op| snapshots.observe(op));
             }
+
             return Ok(Some(ops));
         }
+
         let Some(mut snapshots) = self.snapshots.take() else {
             return Ok(None);
         };
+
         let read = spawn_blocking(move || snapshots.next_page().map(|ops| (ops, snapshots))).await;
         let read = read.unwrap_or_else(|error| Err(io::Error::other(error)));
         let (ops, snapshots) =
             read.map_err(|error| JournalError::from(StorageError::from_error(error)))?;
         self.snapshots = (!ops.is_empty()).then_some(snapshots);
+
         Ok(Some(ops))
     }
 
@@ -117,6 +123,7 @@ pub async fn write(
     while let Some(chunk) = chunks.next().await? {
         writer.write_all(&chunk).await?;
     }
+
     writer.flush().await?;
     Ok(chunks.finish())
 }
@@ -147,20 +154,24 @@ pub async fn save(
         let mut builder = tempfile::Builder::new();
         builder.suffix(".partial").tempfile_in(temp_dir)
     };
+
     let mut file = file_io(&path, create).await?;
     let mut chunks = Chunks::begin(journals).await?;
     while let Some(chunk) = chunks.next().await? {
         file = file_io(&path, move || file.write_all(&chunk).map(|()| file)).await?;
     }
+
     let commit = move || {
         file.as_file().sync_all()?;
         file.persist(target).map_err(|error| error.error)?;
+
         // The rename is durable only once the directory is synced.
         if cfg!(unix) {
             File::open(dir)?.sync_all()?;
         }
         Ok(())
     };
+
     file_io(&path, commit).await?;
     Ok(chunks.finish())
 }

@@ -114,17 +114,21 @@ impl Restore {
         if store.next_journal(0)?.is_some() {
             return Err(BackupError::NotEmpty);
         }
+
         let mut decoder = Decoder::new(&mut backup)?;
         // Until the last commit, the storage is a copy of a node of the old cluster.
         store.stage_restoring(true);
+
         while let Some(op) = decoder.next_op()? {
             store.stage(op);
             store.commit_if_large()?;
         }
+
         store.commit()?;
         let logs = self.convert(&mut store, &members)?;
         store.stage_restoring(false);
         store.commit()?;
+
         Ok(report(self.cluster_id, logs))
     }
 
@@ -133,6 +137,7 @@ impl Restore {
         if self.members.is_empty() {
             return Ok(BTreeMap::from([(self.node.clone(), MemberKind::Voter)]));
         }
+
         let members: BTreeMap<_, _> = self.members.iter().cloned().collect();
         let voters = members.values().filter(|kind| kind.is_voting()).count();
         if members.len() < self.members.len() {
@@ -181,14 +186,17 @@ impl Restore {
                     if let Some((CLUSTER_ID_INDEX, current)) = records.last() {
                         check_cluster_id(self.cluster_id, current.first().map_or(0, |id| *id))?;
                     }
+
                     let mut batch = WriteBatch::default();
                     batch.put(OWNER_KEYSPACE, CLUSTER_ID_INDEX, vec![self.cluster_id]);
                     store.stage_batch(id, batch);
                 }
                 (_, _, None) => {}
             }
+
             store.commit_if_large()?;
         }
+
         Ok(logs)
     }
 }
@@ -236,9 +244,11 @@ pub fn force_new_cluster(
             store.stage_batch(id, replica.recover(cluster_id, &node, &members)?);
         }
     }
+
     if logs.is_empty() {
         return invalid("the storage has no replicated log; check its path");
     }
+
     store.commit()?;
     Ok(report(cluster_id, logs))
 }
@@ -259,12 +269,14 @@ fn read_replica(
         tracing::warn!(journal, "skipping a log that never started on this node");
         return Ok(None);
     };
+
     if replica.last_index() == 0 {
         return invalid(format!(
             "journal {journal:?} does not have the state of its log, because the node had not \
              joined yet; recover from another node"
         ));
     }
+
     check_cluster_id(cluster_id, replica.cluster_id())?;
     Ok(Some(replica))
 }

@@ -93,12 +93,14 @@ impl LookupBatcher {
             batch.callers.push(caller);
             return answer;
         }
+
         let keys = vec![key];
         let callers = vec![caller];
         let open = Arc::new(Mutex::new(Some(Batch { keys, callers })));
         *newest = Arc::downgrade(&open);
         drop(newest);
         runtime.spawn(send(open, server.clone(), limit));
+
         answer
     }
 }
@@ -107,9 +109,11 @@ async fn send(open: Arc<OpenBatch>, server: ActorRef<Request>, limit: Duration) 
     let started_at = Instant::now();
     // Lets the callers that are ready to run add their keys.
     yield_now().await;
+
     let Some(Batch { keys, callers }) = open.lock().take() else {
         return;
     };
+
     let lookup = server.ask(|reply| Request::Lookup(keys, reply));
     let mut values = lookup.timeout(limit).await.map(Vec::into_iter);
     let remaining = limit.saturating_sub(started_at.elapsed());

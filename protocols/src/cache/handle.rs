@@ -95,6 +95,7 @@ where
             None => Ok(permit.await),
         }
         .map_err(|error| CacheError::Unavailable(error.to_string()))?;
+
         let invalidate = |reply| DriverMsg::Input(Input::Invalidate(key, reply));
         let limit = 2 * self.shared.config.invalidation_timeout();
         let result = self.driver.ask(invalidate).timeout(limit).await;
@@ -161,6 +162,7 @@ where
                 .boxed(),
             Err(error) => ready(Err(LoadError::Codec(error.to_string()))).boxed(),
         });
+
         let (shared, driver) = spawn(membership, name, config, loader).await?;
         Ok(Self {
             shared,
@@ -214,6 +216,7 @@ fn spawn<'a>(
             hits: AtomicU64::new(0),
             failovers: AtomicU64::new(0),
         });
+
         let host = CacheHost::new(Arc::clone(&shared), loader);
         let mut driver = Some(Driver::with_start_time(shared.started_at, machine, host));
         let factory = move || driver.take().expect("a temporary actor is created once");
@@ -226,6 +229,7 @@ fn spawn<'a>(
 async fn fetch(shared: &Shared, driver: &DriverRef, key: String) -> Result<Bytes, CacheError> {
     let placement = Arc::clone(&shared.placement.read());
     let owners = placement.owners(&key);
+
     // A node that has stopped no longer applies invalidations.
     if owners.clone().any(|owner| *owner == shared.node)
         && !driver.is_stopped()
@@ -233,10 +237,12 @@ async fn fetch(shared: &Shared, driver: &DriverRef, key: String) -> Result<Bytes
     {
         return Ok(value);
     }
+
     for owner in owners {
         if *owner == shared.node {
             break;
         }
+
         match ask_owner(shared, owner, &key).await {
             Ok(loaded) => return Ok(loaded?),
             // The owner is not at fault, and no time is left to ask another.
@@ -249,6 +255,7 @@ async fn fetch(shared: &Shared, driver: &DriverRef, key: String) -> Result<Bytes
             }
         }
     }
+
     let get = driver.ask(|reply| DriverMsg::Host(HostMsg::Request(Request::Get(key, reply))));
     let loaded = get.timeout(shared.config.request_timeout()).await;
     Ok(loaded.map_err(|error| CacheError::Unavailable(error.to_string()))??)
@@ -266,6 +273,7 @@ async fn ask_owner(shared: &Shared, owner: &NodeName, key: &str) -> Result<Loade
             server
         }
     };
+
     let batcher = shared.batchers.get(owner);
     // A batch has one timeout, so a get that has less time than the others is sent individually.
     if batcher.is_busy()
@@ -281,6 +289,7 @@ async fn ask_owner(shared: &Shared, owner: &NodeName, key: &str) -> Result<Loade
             Lookup::Miss(remaining) => limit = remaining,
         }
     }
+
     let get = server.ask(|reply| Request::Get(key.to_owned(), reply));
     Ok(get.timeout(limit).await?)
 }
@@ -291,6 +300,7 @@ impl<K: 'static, V: 'static> Statistics for DistributedCache<K, V> {
     async fn samples(&self) -> Option<Vec<Sample>> {
         let query = DriverMsg::query(|node: &Node, _| node.stats());
         let stats = self.driver.ask(query).await.ok()?;
+
         let shared = &self.shared;
         let (entries, bytes) = shared.store.usage();
         let hosts = shared.placement.read().hosts().len();

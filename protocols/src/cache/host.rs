@@ -99,6 +99,7 @@ impl Shared {
             hits += 1;
             Some(value)
         };
+
         let values = keys.iter().take(MAX_BATCH_KEYS).map(lookup).collect();
         self.hits.fetch_add(hits, Ordering::Relaxed);
         values
@@ -138,6 +139,7 @@ impl CacheHost {
             let result = result.unwrap_or_else(|panic| Err(load_failed(&panic)));
             DriverMsg::Input(Input::Loaded(id, result))
         })?;
+
         Ok(())
     }
 }
@@ -157,8 +159,10 @@ impl Host for CacheHost {
         self.shared.runtime.get_or_init(Handle::current);
         let server = ctx.adapt(|request| DriverMsg::Host(HostMsg::Request(request)))?;
         self.shared.servers.publish(&server);
+
         let receive = |Packet(from, message)| DriverMsg::Input(Input::Message(from, message));
         self.shared.peers.publish(&ctx.adapt(receive)?);
+
         self.shared
             .peers
             .follow_members(ctx, |change| match change {
@@ -191,6 +195,7 @@ impl Host for CacheHost {
             }
             HostMsg::Left => self.has_left = true,
         }
+
         Ok(None)
     }
 
@@ -226,6 +231,7 @@ impl Host for CacheHost {
                 shared.batchers.clear();
             }
         }
+
         Ok(())
     }
 }

@@ -42,6 +42,7 @@ impl Position {
         if self.is_foreign_to(other) {
             return self;
         }
+
         Self {
             log_id: self.log_id.max(other.log_id),
             sequence: self.sequence.max(other.sequence),
@@ -91,13 +92,16 @@ impl Frontier {
         if known.len() + added.count() >= MAX_LOGS {
             return Err(Rejection::TooManyLogs);
         }
+
         for (log, position) in dependencies {
             let known = known.entry(log).or_default();
             *known = position.join(*known);
         }
+
         if self.position.log_id == 0 {
             self.position.log_id = log_id;
         }
+
         self.position.sequence += 1;
         Ok(())
     }

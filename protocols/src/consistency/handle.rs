@@ -103,6 +103,7 @@ impl<A: StateMachine> ConsistentLog<A> {
     ) -> Result<A::Response, ConsistencyError> {
         let mut dependencies = token.positions.clone();
         let position = dependencies.remove(&*self.name).unwrap_or_default();
+
         // Every reader of this log inherits the dependencies, so a forged one would invalidate all
         // their tokens.
         let verify = async {
@@ -112,6 +113,7 @@ impl<A: StateMachine> ConsistentLog<A> {
             Ok(())
         };
         self.within_timeout(verify).await?;
+
         let session = SessionContext {
             new_log_id: self.set.system.random().max(1),
             position,
@@ -122,6 +124,7 @@ impl<A: StateMachine> ConsistentLog<A> {
             increment(&self.counters.rejected_tokens);
             ConsistencyError::rejected(&self.name, rejection)
         })?;
+
         token.observe(&self.name, frontier);
         token.last_log = Some(self.name.to_string());
         Ok(response)
@@ -152,13 +155,17 @@ impl<A: StateMachine> ConsistentLog<A> {
                 increment(&self.counters.local_reads);
                 return Ok(value);
             }
+
             let (frontier, value) = self.read_in_session(level, token, query).await?;
             *token = self.advance(token, frontier).await?;
+
             if level != Consistency::Causal {
                 token.last_log = Some(self.name.to_string());
             }
+
             Ok(value)
         };
+
         self.within_timeout(read).await
     }
 
@@ -173,6 +180,7 @@ impl<A: StateMachine> ConsistentLog<A> {
             state.frontier.check(position)?;
             Ok::<_, Rejection>((state.frontier.clone(), query(&state.state_machine)))
         };
+
         let changes_log = matches!(&token.last_log, Some(last) if **last != *self.name);
         let needs_leader =
             level == Consistency::Linearizable || (level == Consistency::Sequential && changes_log);
@@ -180,6 +188,7 @@ impl<A: StateMachine> ConsistentLog<A> {
         if !needs_leader {
             result = self.log.read_local(query.clone()).await?;
         }
+
         let mut counter = &self.counters.local_reads;
         // A linearizable read catches up with every position that was ever issued. Unlike waiting
         // for the position, it completes even if the log will never reach that position.
@@ -187,6 +196,7 @@ impl<A: StateMachine> ConsistentLog<A> {
             result = self.log.read(query).await?;
             counter = &self.counters.leader_reads;
         }
+
         let read = result.map_err(|rejection| ConsistencyError::rejected(&self.name, rejection))?;
         increment(counter);
         Ok(read)
@@ -206,8 +216,10 @@ impl<A: StateMachine> ConsistentLog<A> {
                 self.set.verify(log, *position).await?;
             }
         }
+
         let mut token = token.clone();
         token.observe(&self.name, frontier);
+
         match token.positions.len() <= MAX_LOGS {
             true => Ok(token),
             false => Err(ConsistencyError::TooManyLogs),
@@ -223,9 +235,11 @@ impl<A: StateMachine> ConsistentLog<A> {
             increment(&self.counters.timeouts);
             return Err(ConsistencyError::Timeout(self.timeout));
         };
+
         if matches!(&result, Err(error) if error.is_invalid_token()) {
             increment(&self.counters.rejected_tokens);
         }
+
         result
     }
 }

@@ -75,9 +75,11 @@ impl LogSet {
         if !is_valid_name(name) || logs.contains_key(name) {
             return Err(ConsistencyError::InvalidName(name.to_owned()));
         }
+
         if logs.len() == MAX_LOGS {
             return Err(ConsistencyError::TooManyLogs);
         }
+
         logs.insert(name.to_owned(), log);
         Ok(())
     }
@@ -92,10 +94,12 @@ impl LogSet {
         let Some(log) = log else {
             return self.verify_as_dependency(name, position).await;
         };
+
         let mut checked = log.frontier(false).await?.check(position);
         if checked == Err(Rejection::Ahead) {
             checked = log.frontier(true).await?.check(position);
         }
+
         checked.map_err(|rejection| ConsistencyError::rejected(name, rejection))
     }
 
@@ -118,6 +122,7 @@ impl LogSet {
                 }
             }
         }
+
         Err(ConsistencyError::UnknownLog(name.to_owned()))
     }
 }

@@ -58,6 +58,7 @@ impl fmt::Display for SessionToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(FORMAT_PREFIX)?;
         f.write_str(self.last_log.as_deref().unwrap_or_default())?;
+
         for (log, Position { log_id, sequence }) in &self.positions {
             write!(f, "~{log}.{log_id:x}.{sequence:x}")?;
         }
@@ -73,14 +74,17 @@ impl FromStr for SessionToken {
         if text.len() > Self::MAX_LEN {
             return Err(malformed("it is too long"));
         }
+
         let Some(text) = text.strip_prefix(FORMAT_PREFIX) else {
             return Err(malformed("it does not start with `v1~`"));
         };
+
         let mut fields = text.split('~');
         let last_log = fields.next().filter(|name| !name.is_empty());
         if last_log.is_some_and(|name| !is_valid_name(name)) {
             return Err(malformed("the name of a log is invalid"));
         }
+
         let mut positions = Positions::new();
         for field in fields {
             let Some((log, position)) = parse_position(field) else {
@@ -90,9 +94,11 @@ impl FromStr for SessionToken {
                 return Err(malformed("it has two positions in one log"));
             }
         }
+
         if positions.len() > MAX_LOGS {
             return Err(malformed("it has too many positions"));
         }
+
         Ok(Self {
             positions,
             last_log: last_log.map(str::to_owned),

@@ -58,6 +58,7 @@ impl AnyReplicator {
             let previous = id.generation.number().saturating_sub(1);
             let generation = NodeGeneration::new(now, previous, id.generation.nonce());
             let actor_name = format!("replicator-{}-{name}", id.name);
+
             let replica = CrdtReplicaId::new(id.name, generation);
             let mut machine = Replicator::new(replica, now, config.clone(), codec)?;
             let journal = match (config.values().is_durable, journal) {
@@ -75,9 +76,11 @@ impl AnyReplicator {
                             });
                         }
                     }
+
                     Some(journal)
                 }
             };
+
             // Otherwise the first request could count this node as the only one.
             let members = member_names(&membership.members().await?);
             machine.handle(Duration::ZERO, Input::Members(members));
@@ -88,6 +91,7 @@ impl AnyReplicator {
             let spawn = system.spawn(actor_name, once(Driver::new(machine, host)));
             let driver = spawn.restart(RestartType::Temporary).await?;
             system.watch_critical(&driver);
+
             Ok(Self {
                 driver,
                 traffic,
@@ -130,6 +134,7 @@ impl AnyReplicator {
                     "none was found within {limit:?}; see the readiness of this node"
                 ))
             });
+
         let voters = Input::Voters(voters.map_err(ReplicatorError::VotersUnknown)?);
         let sent = self.driver.tell(DriverMsg::Input(voters));
         let sent = sent.timeout(self.ask_timeout).await;
@@ -145,6 +150,7 @@ impl AnyReplicator {
             if consistency != CrdtConsistency::Local {
                 self.refresh_voters().await?;
             }
+
             let request = |reply| DriverMsg::Host(Command::Request(update, consistency, reply));
             let result = self.driver.ask(request).timeout(self.ask_timeout).await;
             result.map_err(|_| ReplicatorError::Unavailable)?
@@ -169,6 +175,7 @@ impl AnyReplicator {
             if consistency != CrdtConsistency::Local {
                 self.request(None, consistency).await?;
             }
+
             let query = DriverMsg::<ReplicatorHost>::query(|machine, _| query(machine));
             let result = self.driver.ask(query).timeout(self.ask_timeout).await;
             result.map_err(|_| ReplicatorError::Unavailable)
@@ -181,6 +188,7 @@ impl AnyReplicator {
                 let unreachable = machine.unreachable_nodes().count();
                 (machine.stats(), machine.keys().len(), unreachable)
             });
+
             let (stats, keys, unreachable) = state.await.ok()?;
             let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
             let errors = stats.errors + load(&self.traffic.malformed_packets);

@@ -100,6 +100,7 @@ impl ReplicatorHost {
             });
             self.subscriptions_until_sweep = self.subscribers.values().map(Vec::len).sum();
         }
+
         self.subscriptions_until_sweep = self.subscriptions_until_sweep.saturating_sub(1);
         self.subscribers.entry(key).or_default().push(subscriber);
     }
@@ -128,6 +129,7 @@ impl Host for ReplicatorHost {
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         let inbox = ctx.adapt(|packet| DriverMsg::Host(Command::Packet(packet)))?;
         self.peers.publish(&inbox);
+
         let voters = Arc::clone(&self.voters);
         self.peers.follow_members(ctx, move |change| match change {
             MemberChange::Members(names) => Some(DriverMsg::Input(Input::Members(names))),
@@ -149,6 +151,7 @@ impl Host for ReplicatorHost {
                 self.last_request += 1;
                 let id = self.last_request;
                 self.replies.insert(id, reply);
+
                 Some(match update {
                     None => Input::Read { id, consistency },
                     Some((key, op)) => Input::Update {
@@ -196,6 +199,7 @@ impl Host for ReplicatorHost {
                 let written = &self.traffic.written_bytes;
                 written.fetch_add(bytes.len() as u64, Ordering::Relaxed);
                 batch.put(KEYSPACE, index, bytes);
+
                 let write = self.journal().submit(batch).await?;
                 ctx.pipe_to_self(write, move |result| {
                     let result = result.and_then(|written| Ok(written?));
@@ -220,6 +224,7 @@ impl Host for ReplicatorHost {
             }
             Output::Error(error) => self.log_error(&error),
         }
+
         Ok(())
     }
 }

@@ -219,7 +219,9 @@ impl<H: Host> Driver<H> {
         while let Some(output) = self.machine.poll_output() {
             self.host.handle_output(output, ctx).await?;
         }
+
         self.host.after_outputs();
+
         // Most messages postpone the deadline. Firing early is harmless, so the timer is rearmed
         // only for an earlier deadline.
         if let Some(deadline) = self.machine.poll_timeout()
@@ -229,6 +231,7 @@ impl<H: Host> Driver<H> {
             let delay = deadline.saturating_sub(self.started_at.elapsed());
             ctx.set_timer("timeout", delay, DriverMsg::Timeout)?;
         }
+
         Ok(())
     }
 }
@@ -281,6 +284,7 @@ impl<H: Host> Actor for Driver<H> {
                 return self.flush(ctx).await;
             }
         }
+
         if self
             .machine
             .poll_timeout()
@@ -288,6 +292,7 @@ impl<H: Host> Actor for Driver<H> {
         {
             self.machine.handle_timeout(now);
         }
+
         // Flush after the messages that are already queued, so that their outputs are batched.
         match self.next_flush.defer(ctx, || DriverMsg::Flush) {
             true => Ok(()),
@@ -364,14 +369,17 @@ mod tests {
                 true => DriverMsg::Host(()),
                 false => DriverMsg::Query(Box::new(|_, _| ())),
             };
+
             while let Some(&is_input) = self.waiting.front()
                 && ctx.myself().try_tell(message(is_input)).is_ok()
             {
                 self.waiting.pop_front();
             }
+
             if self.stops {
                 ctx.myself().stop();
             }
+
             Ok(Some(()))
         }
 
@@ -396,10 +404,12 @@ mod tests {
                     waiting,
                     stops,
                 };
+
                 let driver = Driver::new(Counter(0), host);
                 let driver = system.spawn_value(driver).await.unwrap();
                 driver.tell(DriverMsg::Host(())).await.unwrap();
                 tokio::time::sleep(Duration::from_millis(2)).await;
+
                 let sizes: Vec<_> = std::iter::from_fn(|| batches.try_recv().ok()).collect();
                 assert_eq!(sizes.iter().sum::<usize>(), inputs);
                 assert!(sizes.len() <= inputs / 100, "{} batches", sizes.len());

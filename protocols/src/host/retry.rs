@@ -210,6 +210,7 @@ mod tests {
             let delays = [0, u64::MAX].map(|it| delay_after(failures, MS * 100..=MS * 1_000, it));
             assert_eq!(delays, [MS * shortest, MS * longest]);
         }
+
         let endless = Duration::MAX..=Duration::MAX;
         assert_eq!(delay_after(1, endless, u64::MAX), Duration::MAX);
     }

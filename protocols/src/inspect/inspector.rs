@@ -113,6 +113,7 @@ impl Inspector {
                 ("disconnected", PeerState::Disconnected),
                 ("lost", PeerState::Lost),
             ];
+
             let peers = peers.map(|(name, state)| {
                 let count = states.iter().filter(|other| **other == state).count();
                 (name.to_owned(), count)
@@ -121,6 +122,7 @@ impl Inspector {
                 let since_epoch = time.duration_since(UNIX_EPOCH);
                 since_epoch.unwrap_or_default().as_secs()
             };
+
             let validity = node.tls_identity().and_then(TlsIdentity::validity);
             let certificate = validity.map(|validity| CertificateInfo {
                 not_before: seconds(validity.start()),
@@ -128,6 +130,7 @@ impl Inspector {
             });
             Some((BTreeMap::from(peers), certificate))
         };
+
         self.with_collector("peers", "", node, query, |info, _, result| {
             (info.peers, info.certificate) = result;
         })
@@ -147,6 +150,7 @@ impl Inspector {
             });
             members.await.ok()
         };
+
         self.with_collector("members", "", membership, query, |info, _, members| {
             info.members = members
         })
@@ -162,11 +166,13 @@ impl Inspector {
                 Some(raft) => Some(raft.info().await.ok()?),
                 None => None,
             };
+
             // A healthy replica may have no state to read, for example during a snapshot.
             let samples = timeout(QUERY_TIMEOUT / 4, log.read_local(A::samples)).await;
             let samples = samples.ok().and_then(Result::ok).unwrap_or_default();
             Some((log.leader().await.ok()?, replica, samples))
         };
+
         self.with_collector("logs", name, log, query, add_log)
     }
 
@@ -202,6 +208,7 @@ impl Inspector {
                 info.local_shards.insert(name.clone(), local);
                 info.shards.insert(name, owners.collect());
             }
+
             for (name, stats) in sharding.router_stats() {
                 let samples = samples! {
                     /// Messages that wait for an owner, a connection or a full mailbox.
@@ -316,6 +323,7 @@ impl Inspector {
             "" => field.to_owned(),
             name => format!("{field}.{name}"),
         };
+
         let name = name.to_owned();
         let source = source.clone();
         let collector: Collector = Arc::new(move || {
@@ -328,8 +336,10 @@ impl Inspector {
                         as InfoUpdate,
                 )
             });
+
             result.boxed()
         });
+
         self.0.push((component, collector));
         self
     }
@@ -353,6 +363,7 @@ impl Inspector {
                     None => info.unresponsive.push(component.clone()),
                 }
             }
+
             info
         })
     }
@@ -403,6 +414,7 @@ fn add_log(
 ) {
     info.replicas
         .extend(replica.map(|replica| (name.clone(), replica)));
+
     if !samples.is_empty() {
         info.add_samples("logs", name.clone(), samples);
     }

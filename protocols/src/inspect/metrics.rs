@@ -76,11 +76,13 @@ impl Inspector {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut terminated = pin!(system.terminated());
         let labels = Labels(vec![Label::new("system", system.name().to_owned())]);
+
         // The latest state of each replica, from which the new histogram samples are derived.
         let mut previous = ClusterInfo::default().replicas;
         loop {
             let next = pin!(tick.tick());
             let is_terminated = matches!(select(&mut terminated, next).await, Either::Left(_));
+
             let inspector = current();
             let info = inspector.snapshot().await;
             for (component, _) in &inspector.0 {
@@ -89,22 +91,27 @@ impl Inspector {
                     "greenroom_component_up" => !info.unresponsive.contains(component),
                 });
             }
+
             report_node(&labels, &info);
             report_leaders(&labels, &info);
             report_shards(&labels, &info);
             report_sagas(&labels, &info);
             report_transactions(&labels, &info);
+
             previous.retain(|name, _| {
                 let is_registered = info.replicas.contains_key(name)
                     || info.unresponsive.contains(&format!("logs.{name}"));
                 if !is_registered {
                     report_removed_log(&labels, name);
                 }
+
                 is_registered
             });
+
             for (name, samples) in info.statistics.into_values().flatten() {
                 labels.with("name", &name).report(samples);
             }
+
             for (name, replica) in info.replicas {
                 let labels = labels.with("group", &name);
                 let previous = previous.entry(name).or_default();
@@ -112,6 +119,7 @@ impl Inspector {
                 report_fsyncs(&labels, &replica, previous);
                 *previous = replica;
             }
+
             if is_terminated {
                 return;
             }
@@ -138,6 +146,7 @@ impl Labels {
         {
             let mut labels = self.0.clone();
             labels.extend(label.map(|(key, value)| Label::new(key, value)));
+
             if name.ends_with("_total") {
                 describe_counter!(name.clone(), help);
                 counter!(name, labels).absolute(value);
@@ -160,12 +169,14 @@ fn report_node(labels: &Labels, info: &ClusterInfo) {
             });
         }
     }
+
     for (state, count) in &info.peers {
         labels.with("state", state).report(samples! {
             /// Peers of this node, by connection state.
             "greenroom_peers" => *count,
         });
     }
+
     if let Some(certificate) = &info.certificate {
         labels.report(samples! {
             /// Unix time from which the node's certificate chain is valid.
@@ -183,6 +194,7 @@ fn report_leaders(labels: &Labels, info: &ClusterInfo) {
             /// Whether this replica knows a leader.
             "greenroom_raft_has_leader" => leader.is_some(),
         });
+
         // Other backends reveal their term only through their leader.
         let term = info.replicas.get(name).map(|replica| replica.term);
         if let Some(term) = term.or_else(|| Some(leader.as_ref()?.term)) {
@@ -235,6 +247,7 @@ fn report_replica(labels: &Labels, replica: &ReplicaInfo) {
 fn report_fsyncs(labels: &Labels, replica: &ReplicaInfo, previous: &ReplicaInfo) {
     let name = "greenroom_raft_fsync_duration_seconds";
     describe_histogram!(name, "Time until a journal write is durable.");
+
     let histogram = histogram!(name, labels.0.clone());
     for (bound, bucket) in &replica.fsync_latency {
         let before = previous.fsync_latency.get(bound).copied();
@@ -257,6 +270,7 @@ fn report_shards(labels: &Labels, info: &ClusterInfo) {
             "greenroom_shards_unassigned" => owners.iter().filter(|owner| owner.is_none()).count(),
         });
     }
+
     for (name, count) in &info.local_shards {
         labels.with("name", name).report(samples! {
             /// Shards that this node owns.
@@ -276,6 +290,7 @@ fn report_sagas(labels: &Labels, info: &ClusterInfo) {
             /// Sagas that need an operator: a compensation failed, or they are suspended.
             "greenroom_sagas_stuck" => sagas.stuck.len(),
         });
+
         for (outcome, count) in [
             ("completed", sagas.completed),
             ("compensated", sagas.compensated),
@@ -285,6 +300,7 @@ fn report_sagas(labels: &Labels, info: &ClusterInfo) {
                 "greenroom_sagas_finished_total" => count,
             });
         }
+
         let admission = sagas.admission;
         labels.report(samples! {
             /// Requests and timers that were refused because too many sagas were in flight.
@@ -315,12 +331,14 @@ fn report_transactions(labels: &Labels, info: &ClusterInfo) {
             });
         }
     }
+
     for (name, count) in &info.in_doubt {
         labels.with("participant", name).report(samples! {
             /// Prepared transactions that await the coordinator's decision.
             "greenroom_transactions_in_doubt" => *count,
         });
     }
+
     // A sample cannot hold a fraction.
     for (participant, millis) in &info.in_doubt_max_age_millis {
         let name = "greenroom_transactions_in_doubt_max_age_seconds";

@@ -41,6 +41,7 @@ impl<S: Default + Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>
             checkpoint_bytes: 0,
             bytes_since_checkpoint: 0,
         };
+
         for (index, record) in journal.read_all(keyspace).await? {
             if index == 0 {
                 log.state = postcard::from_bytes(&record)?;
@@ -51,6 +52,7 @@ impl<S: Default + Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>
                 log.bytes_since_checkpoint += record.len();
             }
         }
+
         Ok(log)
     }
 
@@ -63,11 +65,13 @@ impl<S: Default + Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>
         (self.apply)(&mut self.state, event);
         let record = postcard::to_allocvec(event).expect("journal events are serializable");
         self.bytes_since_checkpoint += record.len();
+
         if self.bytes_since_checkpoint <= self.checkpoint_bytes.max(MIN_CHECKPOINT_BYTES) {
             batch.put(self.keyspace, self.next_index, record);
             self.next_index += 1;
             return;
         }
+
         let state = postcard::to_allocvec(&self.state).expect("journal state is serializable");
         self.checkpoint_bytes = state.len();
         self.bytes_since_checkpoint = 0;

@@ -33,15 +33,18 @@ pub fn run_conformance_suite<S: Storage>(mut open: impl FnMut() -> S) {
         read_all(&mut storage).is_empty(),
         "a new storage must be empty"
     );
+
     writes_are_applied_in_order(&mut storage);
     let before = read_all(&mut storage);
     drop(storage);
+
     let mut storage = open();
     assert_eq!(
         read_all(&mut storage),
         before,
         "records must survive reopening the storage"
     );
+
     reads_and_deletes_follow_key_order(&mut storage);
     reads_respect_byte_limit(&mut storage);
     single_records_are_read_and_deleted(&mut storage);
@@ -62,6 +65,7 @@ fn write(storage: &mut impl Storage, ops: &[WriteOp]) {
 fn writes_are_applied_in_order(storage: &mut impl Storage) {
     let key_at = |index| record_key(7, 1, index);
     write(storage, &[]);
+
     write(
         storage,
         &[
@@ -70,6 +74,7 @@ fn writes_are_applied_in_order(storage: &mut impl Storage) {
             put(key_at(3), "c"),
         ],
     );
+
     write(
         storage,
         &[
@@ -80,6 +85,7 @@ fn writes_are_applied_in_order(storage: &mut impl Storage) {
             put(key_at(4), "f"),
         ],
     );
+
     let records = [
         (key_at(1), b"a".into()),
         (key_at(2), b"d".into()),
@@ -105,14 +111,17 @@ fn reads_and_deletes_follow_key_order(storage: &mut impl Storage) {
         record_key(high_bit, 0, high_bit),
         record_key(max, 255, max),
     ];
+
     // Written in reverse key order, and some records are empty.
     let ops = keys
         .iter()
         .rev()
         .map(|key| WriteOp::Put(*key, vec![0; usize::from(key.keyspace)]));
     write(storage, &ops.collect::<Vec<_>>());
+
     let found: Vec<_> = read_all(storage).into_iter().map(|(key, _)| key).collect();
     assert_eq!(found, keys, "records must be returned in key order");
+
     let page = storage
         .read(keys[2]..=keys[4], usize::MAX)
         .expect("reading the storage must succeed");
@@ -122,6 +131,7 @@ fn reads_and_deletes_follow_key_order(storage: &mut impl Storage) {
         keys[2..=4],
         "a read must return exactly the keys in its range"
     );
+
     write(storage, &[WriteOp::DeleteRange(keys[1]..=keys[5])]);
     assert_eq!(
         read_all(storage).len(),
@@ -135,6 +145,7 @@ fn reads_respect_byte_limit(storage: &mut impl Storage) {
     let large = vec![7; 3 << 20];
     let ops = (0..4).map(|index| WriteOp::Put(record_key(1, 1, index), large.clone()));
     write(storage, &ops.collect::<Vec<_>>());
+
     let read = storage
         .read(RecordKey::ALL, 1_000)
         .expect("reading the storage must succeed");
@@ -149,6 +160,7 @@ fn reads_respect_byte_limit(storage: &mut impl Storage) {
         read.len() < 4,
         "a read must stop after it exceeds `max_bytes`"
     );
+
     let page = storage
         .read(RecordKey::ALL, 7 << 20)
         .expect("reading the storage must succeed");
@@ -164,9 +176,11 @@ fn single_records_are_read_and_deleted(storage: &mut impl Storage) {
     let delete = |index| WriteOp::DeleteRange(key_at(index)..=key_at(index));
     let old = [1, 2, 3, 5].map(|index| put(key_at(index), "old"));
     write(storage, &old);
+
     let restored = put(key_at(2), "new");
     let lost = put(key_at(4), "lost");
     write(storage, &[delete(1), delete(2), restored, lost, delete(4)]);
+
     let records = storage.read(key_at(1)..=key_at(4), 1 << 20);
     let records = records.expect("reading the storage must succeed");
     assert_eq!(

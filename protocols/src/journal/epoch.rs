@@ -37,9 +37,11 @@ where
             (id, epoch + 1)
         }
     };
+
     let header = (id, epoch.max(token_floor(journal.cluster_id())));
     let mut batch = WriteBatch::default();
     batch.put(keyspace, 0, postcard::to_allocvec(&header)?);
     journal.write(batch).await?;
+
     Ok(header)
 }

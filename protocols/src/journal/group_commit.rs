@@ -104,11 +104,13 @@ impl<S: Storage> GroupCommitWriter<S> {
             true => self.pending_ops = ops,
             false => self.pending_ops.extend(ops),
         }
+
         self.waiters.push(waiter);
         let is_deferred = self.next_flush.defer(ctx, || WriterMsg::Flush);
         if !is_deferred || self.pending_bytes > MAX_BATCH_BYTES {
             self.flush(ctx).await?;
         }
+
         Ok(())
     }
 
@@ -135,6 +137,7 @@ impl<S: Storage> GroupCommitWriter<S> {
     async fn flush(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         let ops = std::mem::take(&mut self.pending_ops);
         self.pending_bytes = 0;
+
         if self.failure.is_none() && !ops.is_empty() {
             self.scans.observe(&ops);
             let delay = self.storage.simulated_latency() / 2;
@@ -142,10 +145,12 @@ impl<S: Storage> GroupCommitWriter<S> {
             wait(delay).await;
             self.commit(ops, ctx);
             wait(delay).await;
+
             let last = start.elapsed();
             let started_at = None;
             *self.timing.lock() = WriteTiming { last, started_at };
         }
+
         let result = self.failure.clone().map_or(Ok(()), Err);
         for waiter in self.waiters.drain(..) {
             let result = result.clone();
@@ -162,6 +167,7 @@ impl<S: Storage> GroupCommitWriter<S> {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -211,6 +217,7 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
                 reply.send(self.read(keys, max_bytes, ctx));
             }
         }
+
         Ok(())
     }
 

@@ -116,10 +116,12 @@ impl Storage for MemoryStorage {
             state.refused_writes += 1;
             return Err(StorageError::new("no space left on the simulated disk"));
         }
+
         let fault = state.next_write_fault.take();
         if fault == Some(false) {
             return Err(StorageError::new("injected disk failure"));
         }
+
         for op in ops {
             match op {
                 WriteOp::Put(key, record) => {
@@ -134,6 +136,7 @@ impl Storage for MemoryStorage {
                 }
             }
         }
+
         fault.map_or(Ok(()), |_| Err(StorageError::new("injected disk failure")))
     }
 
@@ -151,6 +154,7 @@ impl Storage for MemoryStorage {
                 None => break,
             }
         }
+
         Ok(records)
     }
 

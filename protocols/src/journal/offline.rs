@@ -87,6 +87,7 @@ impl<'a> OfflineStore<'a> {
     pub(crate) fn open(storage: &'a mut impl Storage) -> Result<Self, JournalError> {
         let first = storage.read(RecordKey::ALL, 0)?;
         check_restore_finished(&first)?;
+
         Ok(Self {
             directory: storage.directory().map(StateDirectory::new),
             storage,
@@ -118,6 +119,7 @@ impl<'a> OfflineStore<'a> {
         let Some(key) = self.first_key(keyspace_range(after, u8::MAX).end().next())? else {
             return Ok(None);
         };
+
         let keys = keyspace_range(key.journal, OWNER_KEYSPACE);
         let mut texts = Vec::new();
         let mut is_replica = false;
@@ -125,6 +127,7 @@ impl<'a> OfflineStore<'a> {
             is_replica |= key.index == REPLICA_INDEX;
             texts.push(String::from_utf8_lossy(&verify_unnamed(key, record)?).into_owned());
         }
+
         let mut texts = texts.into_iter();
         Ok(Some(StoredJournal {
             id: key.journal,
@@ -150,6 +153,7 @@ impl<'a> OfflineStore<'a> {
                 next = key.next();
             }
         }
+
         Ok(())
     }
 
@@ -167,6 +171,7 @@ impl<'a> OfflineStore<'a> {
                 next = key.next();
             }
         }
+
         Ok(())
     }
 
@@ -209,6 +214,7 @@ impl<'a> OfflineStore<'a> {
             next = keys.end().next();
             self.push(WriteOp::DeleteRange(keys));
         }
+
         Ok(())
     }
 

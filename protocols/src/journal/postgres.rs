@@ -145,6 +145,7 @@ impl PostgresStorage {
             // undone, and a node with a wrong ID opens the database before it is refused.
             self.epoch = self.pool.new_epoch(0).await?;
         }
+
         Ok(())
     }
 
@@ -155,6 +156,7 @@ impl PostgresStorage {
         let row = transaction
             .query_typed_opt(SELECT_OWNER, &[(&journal, Type::TEXT)])
             .await?;
+
         // The observed write may have lost its connection before it reached the synchronous
         // standbys. Committing the row lock waits for them.
         transaction.finish("COMMIT").await?;
@@ -174,6 +176,7 @@ impl PostgresStorage {
                 ],
             )
             .await?;
+
         transaction.finish("COMMIT").await?;
         Ok(row.try_get(1)?)
     }
@@ -189,6 +192,7 @@ impl PostgresStorage {
         if unfenced.contains(&0) {
             return Ok(());
         }
+
         // An error of a node's own journal is fatal, so it waits for the restart instead.
         let moved = PostgresError::Moved(unfenced.end);
         Err(PostgresError::Unavailable(moved.to_string()))
@@ -201,6 +205,7 @@ impl PostgresStorage {
         if !self.pool.is_lazy() {
             return Ok(());
         }
+
         let journal = to_signed(journal);
         let shard = 0_i64;
         let transaction = self.pool.begin().await?;
@@ -208,6 +213,7 @@ impl PostgresStorage {
         transaction
             .execute_typed(REGISTER, &[(&journal, Type::INT8), (&shard, Type::INT8)])
             .await?;
+
         transaction.finish("COMMIT").await
     }
 
@@ -237,6 +243,7 @@ impl PostgresStorage {
         if start.journal == keys.end().journal && !self.sequences.contains_key(&name) {
             observed = Some(retry(self.reconnect_timeout, || self.read_owner(&name)).await?);
         }
+
         let records = retry(self.reconnect_timeout, || self.read_range(keys, max_bytes)).await?;
         // Ordinary writes do not change the recorded owner, so they must not defeat a claim.
         let is_claim = start.keyspace == OWNER_KEYSPACE && !records.is_empty();
@@ -248,6 +255,7 @@ impl PostgresStorage {
             self.unwritten.insert(name.clone());
             self.sequences.insert(name, sequence);
         }
+
         Ok(records)
     }
 
@@ -255,6 +263,7 @@ impl PostgresStorage {
         if self.epoch == 0 {
             self.epoch = retry(self.reconnect_timeout, || self.pool.new_epoch(0)).await?;
         }
+
         let mut journals = Vec::new();
         // Sorted, so that competing owners lock in the same order.
         for journal in ops.iter().map(WriteOp::journal).collect::<BTreeSet<_>>() {
@@ -264,18 +273,23 @@ impl PostgresStorage {
                 let sequence = retry(self.reconnect_timeout, || self.take_over(&name)).await?;
                 self.sequences.insert(name.clone(), sequence);
             }
+
             if self.unwritten.remove(&name) || is_new {
                 retry(self.reconnect_timeout, || self.register(journal)).await?;
             }
+
             journals.push(name);
         }
+
         retry(self.reconnect_timeout, || {
             self.try_write_ops(&journals, ops)
         })
         .await??;
+
         for journal in journals {
             *self.sequences.entry(journal).or_default() += 1;
         }
+
         Ok(())
     }
 
@@ -304,6 +318,7 @@ impl PostgresStorage {
                 return Ok(self.resolve_conflict(journal, &label, observed));
             }
         }
+
         // Consecutive changes of single records share statements, with the last one for each key.
         let mut records = BTreeMap::new();
         for op in ops {
@@ -325,6 +340,7 @@ impl PostgresStorage {
                 }
             }
         }
+
         apply(&transaction, records).await?;
         transaction.finish("COMMIT").await?;
         Ok(Ok(()))
@@ -341,6 +357,7 @@ impl PostgresStorage {
             keyspace: OWNER_KEYSPACE,
             index: 0,
         };
+
         let record = self.read_range(&(name_key..=name_key), 0).await?.pop();
         let name =
             record.and_then(|(_, record)| verify_and_strip_trailer(key, name_key, record).ok());
@@ -376,11 +393,13 @@ impl PostgresStorage {
         let start = columns(keys.start());
         let end = columns(keys.end());
         let max_bytes = i64::try_from(max_bytes).unwrap_or(i64::MAX);
+
         // Every record has a trailer with its key and checksum, so none is shorter than 16 bytes.
         let rows = max_bytes / 16 + 1;
         let mut parameters = range_parameters(&start, &end).to_vec();
         parameters.push((&rows, Type::INT8));
         parameters.push((&max_bytes, Type::INT8));
+
         self.select(&read_query(keys), &parameters).await
     }
 }
@@ -430,13 +449,16 @@ async fn apply(
             (&keyspaces, Type::INT2_ARRAY),
             (&indices, Type::INT8_ARRAY),
         ];
+
         if is_put {
             parameters.push((&values, Type::BYTEA_ARRAY));
         }
+
         if !journals.is_empty() {
             transaction.execute_typed(statement, &parameters).await?;
         }
     }
+
     Ok(())
 }
 
@@ -464,6 +486,7 @@ const fn columns(key: &RecordKey) -> Columns {
 fn block_on<T>(operation: impl Future<Output = T>) -> Result<T, StorageError> {
     let runtime = Handle::current();
     let (_waiting, finished) = oneshot::channel::<()>();
+
     // The runtime cancels its tasks before it stops its timers.
     let cancelled = runtime.spawn(finished);
     match runtime.block_on(select(cancelled, pin!(operation))) {

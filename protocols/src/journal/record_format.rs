@@ -72,22 +72,26 @@ pub(super) fn verify_and_strip_trailer(
     let Some(length) = record.len().checked_sub(TRAILER_LEN) else {
         return Err(corrupt(CorruptionKind::Truncated(record.len())));
     };
+
     let (body, checksum) = record
         .split_last_chunk()
         .expect("the trailer contains a checksum");
     let checksum = u32::from_le_bytes(*checksum);
     let computed = crc32c_append(CHECKSUM_SEED, body);
+
     if checksum != computed {
         return Err(corrupt(CorruptionKind::ChecksumMismatch {
             stored: checksum,
             computed,
         }));
     }
+
     let stored_key = body.last_chunk().expect("the trailer contains a key");
     let stored_key = RecordKey::from_bytes(*stored_key);
     if stored_key != key {
         return Err(corrupt(CorruptionKind::MisdirectedWrite(stored_key)));
     }
+
     record.truncate(length);
     Ok(record)
 }
@@ -108,6 +112,7 @@ mod tests {
             verify_and_strip_trailer("orders", key, record.clone()),
             Ok(b"some entries".to_vec())
         );
+
         for bit in 0..record.len() * 8 {
             let mut record = record.clone();
             record[bit / 8] ^= 1 << (bit % 8);

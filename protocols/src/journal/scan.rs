@@ -76,6 +76,7 @@ impl Scans {
                     WriteOp::Put(key, _) => *key,
                     WriteOp::DeleteRange(keys) => *keys.start(),
                 };
+
                 if state.written > MAX_SCAN_BACKLOG {
                     state.changes = Vec::new();
                 } else if Some(first) < state.next {
@@ -103,12 +104,14 @@ impl Scan {
         if written > MAX_SCAN_BACKLOG {
             return Ok(Page::Overrun);
         }
+
         let (first, last) = RecordKey::ALL.into_inner();
         // Reading more than was written keeps appends from outrunning the scan.
         let records = read(next.unwrap_or(first)..=last, PAGE_BYTES + written)?;
         let next = records.last().and_then(|(key, _)| key.next());
         let records = records.into_iter();
         changes.extend(records.map(|(key, record)| WriteOp::Put(key, record)));
+
         match next {
             Some(next) if !read(next..=last, 0)?.is_empty() => {
                 self.0.lock().next = Some(next);

@@ -49,9 +49,11 @@ impl StateDirectory {
         if self.retained.lock().iter().any(is_retained) {
             return Ok(false);
         }
+
         // Renamed first, so that a reader finds all of it or nothing.
         let mut name = std::ffi::OsString::from("deleted");
         name.extend(path.file_name());
+
         let renamed = path.with_file_name(name);
         let remove = |()| with_descriptor(|| fs::remove_dir_all(&renamed));
         match fs::rename(path, &renamed).and_then(remove) {

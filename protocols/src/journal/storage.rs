@@ -252,9 +252,11 @@ mod tests {
             &SpawnError::Failed(cause().into()),
             &AskError::Failed(cause().into()),
         ];
+
         for error in errors {
             assert!(error.source().unwrap().is::<io::Error>(), "{error}");
         }
+
         assert_eq!(errors[0].to_string(), "disk full");
     }
 }

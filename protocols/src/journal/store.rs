@@ -143,6 +143,7 @@ impl JournalStore {
     ) -> Result<Self, SpawnError> {
         let cluster_id = storage.cluster_id();
         let directory = storage.directory().map(StateDirectory::new);
+
         // The writer is never restarted: after a failure, the journals' owners must recover from
         // whatever the storage contains.
         let timing = Arc::default();
@@ -153,6 +154,7 @@ impl JournalStore {
         };
         let writer = spawn.restart(RestartType::Temporary).await?;
         system.watch_critical(&writer);
+
         Ok(Self {
             writer,
             timing,
@@ -203,6 +205,7 @@ impl JournalStore {
         if self.timing.lock().started_at.is_none() {
             let key = RecordKey::new("greenroom/probe", 0, 0);
             let waiter = WriteWaiter::Task(oneshot::channel().0);
+
             // With a full mailbox, other writes follow anyway.
             _ = (self.writer).try_tell(WriterMsg::Write(
                 vec![WriteOp::DeleteRange(key..=key)],
@@ -259,6 +262,7 @@ impl WriteBatch {
                 }
             }
         }
+
         self.0
     }
 
@@ -289,6 +293,7 @@ fn to_inclusive(indices: &impl RangeBounds<u64>) -> RangeInclusive<u64> {
         Bound::Excluded(before) => before + 1,
         Bound::Unbounded => 0,
     };
+
     let last = match indices.end_bound() {
         Bound::Included(last) => *last,
         // `..0` is empty.
@@ -318,20 +323,25 @@ impl Journal {
                 owner: current.to_owned(),
                 claimant: owner.to_owned(),
             };
+
             let claim: Arc<str> = owner.into();
             {
                 let mut claims = self.claims.lock();
                 claims.retain(|_, claim| claim.strong_count() > 0);
+
                 if let Some(current) = claims.get(&self.id).and_then(Weak::upgrade) {
                     return Err(claimed_error(&current));
                 }
+
                 claims.insert(self.id, Arc::downgrade(&claim));
             }
+
             let records = self.read(OWNER_KEYSPACE, ..=CLUSTER_ID_INDEX).await?;
             let cluster_id = match records.last() {
                 Some((CLUSTER_ID_INDEX, id)) => id.first().copied().unwrap_or_default(),
                 _ => 0,
             };
+
             if let [(_, name), (_, current), ..] = &records[..] {
                 let current = String::from_utf8_lossy(current).into_owned();
                 // The names differ only if their hashes collide.
@@ -339,10 +349,12 @@ impl Journal {
                     return Err(claimed_error(&current));
                 }
             }
+
             // Written even if unchanged: on a shared storage, this fences the previous process.
             batch.put(OWNER_KEYSPACE, 0, self.name.as_bytes().to_vec());
             batch.put(OWNER_KEYSPACE, 1, owner.as_bytes().to_vec());
             self.write(batch).await?;
+
             Ok(Self {
                 owner: Some(claim),
                 cluster_id: cluster_id.max(self.cluster_id),
@@ -525,11 +537,13 @@ impl JournalExt for Journal {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
+
         let read = ask(&self.writer, |reply| WriterMsg::Read {
             keys,
             max_bytes: READ_PAGE_BYTES,
             reply,
         });
+
         let records = read.await?.into_iter();
         records
             .map(|(key, record)| {
@@ -550,8 +564,10 @@ impl JournalExt for Journal {
             if more.is_empty() {
                 break;
             }
+
             records.extend(more);
         }
+
         Ok(records)
     }
 }
@@ -608,6 +624,7 @@ mod tests {
             let disk = MemoryDisk::default();
             let latency = Duration::from_millis(10);
             disk.set_latency(latency);
+
             let store = JournalStore::open(&system, "store", MemoryStorage::with_disk(&disk));
             let journal = store.await.unwrap().journal("stopped");
             let probe = Probe::<WriteCompleted>::start(&system, "probe").await;
@@ -617,13 +634,16 @@ mod tests {
                 let wait = journal.submit_from_actor(probe.actor_ref(), seq, batch);
                 assert!(wait.is_none());
             }
+
             // The last message is one that commits nothing.
             journal.writer.try_tell(WriterMsg::Reclaim).unwrap();
             journal.writer.stop();
             let start = tokio::time::Instant::now();
+
             for _ in 0..100 {
                 probe.expect().await.result.unwrap();
             }
+
             assert!(start.elapsed() < 2 * latency, "{:?}", start.elapsed());
         });
     }
@@ -631,10 +651,12 @@ mod tests {
     #[test]
     fn writes_of_an_actor_wait_for_a_full_queue_and_keep_their_order() {
         const WRITES: u64 = 3_000;
+
         testkit::run(1, async |system| {
             let disk = MemoryDisk::default();
             disk.set_latency(Duration::from_millis(10));
             let store = JournalStore::open(&system, "store", MemoryStorage::with_disk(&disk));
+
             let journal = store.await.unwrap().journal("full");
             let probe = Probe::<WriteCompleted>::start(&system, "probe").await;
             let mut waits = 0;
@@ -642,15 +664,18 @@ mod tests {
                 let mut batch = WriteBatch::default();
                 batch.delete_range(0, seq..);
                 batch.put(0, seq, Vec::new());
+
                 if let Some(submit) = journal.submit_from_actor(probe.actor_ref(), seq, batch) {
                     waits += 1;
                     submit.await.unwrap();
                 }
             }
+
             assert!(waits > 0, "the queue was never full");
             for _ in 0..WRITES {
                 probe.expect().await.result.unwrap();
             }
+
             assert_eq!(journal.read_all(0).await.unwrap().len() as u64, WRITES);
         });
     }

@@ -122,6 +122,7 @@ impl MembershipBuilder {
                 }
                 (None, bound) => bound.to_string(),
             };
+
             let name = format!("membership-{}", node.name());
             let id = super::local_member_id(&node);
             let local_member = Member {
@@ -130,6 +131,7 @@ impl MembershipBuilder {
                 metadata: self.metadata,
             };
             let rng = ChaCha8Rng::seed_from_u64(node.generation().nonce());
+
             let wanted = self.config.values();
             let config = self
                 .config
@@ -137,8 +139,10 @@ impl MembershipBuilder {
                 .max_piggyback_bytes(wanted.max_piggyback_bytes.min(MAX_PIGGYBACK_BYTES));
             let mut gossip = Gossip::new(local_member, config, rng)?;
             gossip.handle(Duration::ZERO, Input::Join(self.seeds));
+
             let events = system.topic(&name)?;
             let changed = Arc::default();
+
             let host_node = node.clone();
             let topic = events.clone();
             let notify = Arc::clone(&changed);
@@ -148,6 +152,7 @@ impl MembershipBuilder {
                     GossipHost::new(&host_node, &address, &topic, &notify),
                 )
             });
+
             let driver = driver.restart(RestartType::Temporary).await?;
             let membership = Membership {
                 system: system.clone(),
@@ -156,6 +161,7 @@ impl MembershipBuilder {
                 events,
                 changed,
             };
+
             let handle = membership.clone();
             // After the handoff of shards, which can outlast the time that peers give a member that
             // has left before they drop its connections.
@@ -168,6 +174,7 @@ impl MembershipBuilder {
                     let _ = handle.leave().await;
                 },
             );
+
             Ok(membership)
         })
     }

@@ -77,11 +77,13 @@ impl GossipHost {
                 // No cluster has this many members, so a peer must be sending bogus addresses.
                 return Ok(());
             }
+
             let node = self.node.clone();
             let address = to.clone();
             let queue = SendQueue::default();
             let sender_queue = Arc::clone(&queue);
             self.senders_spawned += 1;
+
             let sender = ctx.spawn(format!("peer-sender-{}", self.senders_spawned), move || {
                 PeerSender::new(&node, &address, &sender_queue)
             });
@@ -90,10 +92,12 @@ impl GossipHost {
             ctx.watch(&sender);
             self.senders.insert(to.clone(), (sender, queue));
         }
+
         let packet = GossipPacket {
             from: self.address.clone(),
             message: message.encode(),
         };
+
         // Gossip tolerates message loss, so a queue overflow is just another lost packet.
         let (sender, queue) = &self.senders[&to];
         let is_full = {
@@ -101,9 +105,11 @@ impl GossipHost {
             queue.push_back(packet);
             queue.len() > SEND_QUEUE_CAPACITY && queue.pop_front().is_some()
         };
+
         if !is_full {
             let _ = sender.try_tell(PeerSenderMsg::Send);
         }
+
         Ok(())
     }
 
@@ -112,6 +118,7 @@ impl GossipHost {
     fn schedule_mark_down(&self, id: MemberId, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         let node = self.node.clone();
         let timer = format!("mark-down-{}", id.name);
+
         let mark_down = DriverMsg::Query(Box::new(move |gossip: &Gossip<_>, _| {
             if !gossip.state(&id.name).is_some_and(MemberState::is_active) {
                 node.mark_down(id.name.as_str(), id.generation);
@@ -134,6 +141,7 @@ impl GossipHost {
             let is_running = matches!(result, Ok(Err(ConnectError::Duplicate { .. })));
             DriverMsg::Host(NameConflictProbe { member, is_running })
         })?;
+
         Ok(())
     }
 
@@ -147,6 +155,7 @@ impl GossipHost {
             MembershipEvent::Left(member) => (slice::from_ref(member), "left"),
             _ => return,
         };
+
         for member in members {
             tracing::info!(
                 node = %self.node.name(), member = %member.id.name, address = %member.address,
@@ -170,11 +179,13 @@ impl GossipHost {
             MembershipEvent::LeaveCompleted => ctx.stop(),
             _ => {}
         }
+
         self.changed.notify_waiters();
         if let Some(publisher) = &self.publisher {
             // If about a thousand events are already queued, this one becomes a dead letter.
             let _ = publisher.try_tell(event);
         }
+
         Ok(())
     }
 }
@@ -193,6 +204,7 @@ impl Host for GossipHost {
         let topic = self.topic.clone();
         let publisher = ctx.spawn("event-publisher", move || EventPublisher(topic.clone()));
         self.publisher = Some(publisher.await?);
+
         let inbox: ActorRef<GossipPacket> = ctx.adapt(|packet: GossipPacket| {
             let GossipPacket { from, message } = packet;
             DriverMsg::Input(match Message::decode(&message) {
@@ -202,7 +214,9 @@ impl Host for GossipHost {
         })?;
         self.node
             .publish_control(published_name_at(&self.address), &inbox);
+
         self.node.publish_control(PUBLISHED_NAME, &inbox);
+
         // Leave after a fatal error: the other nodes keep using a node as long as it is a member.
         ctx.pipe_to_self(ctx.system().failed(), |_| DriverMsg::Input(Input::Leave))?;
         Ok(())
@@ -217,14 +231,17 @@ impl Host for GossipHost {
         if !is_running {
             return Ok(Some(Input::Reclaim(member.id.generation)));
         }
+
         let failure = Failure::message(format!(
             "duplicate node name {}: the process at {} has replaced this one at {}; give each \
              process its own name",
             member.id.name, member.address, self.address
         ));
+
         if let Some(publisher) = &self.publisher {
             let _ = publisher.try_tell(MembershipEvent::NameConflict(member));
         }
+
         ctx.system().fail(failure);
         ctx.stop();
         Ok(None)

@@ -80,6 +80,7 @@ impl<M: RemoteMessage> PeerGroup<M> {
             while is_member {
                 let changes = group.next_changes(&mut known).await;
                 is_member = changes.is_ok();
+
                 for change in changes.unwrap_or_else(|_| vec![MemberChange::LocalLeft]) {
                     if let Some(message) = convert(change) {
                         // It fails only if the actor has stopped, which also aborts this task.
@@ -88,6 +89,7 @@ impl<M: RemoteMessage> PeerGroup<M> {
                 }
             }
         })?;
+
         Ok(())
     }
 
@@ -104,8 +106,10 @@ impl<M: RemoteMessage> PeerGroup<M> {
             if members != *known {
                 break members;
             }
+
             changed.await;
         };
+
         self.forget_stopped();
         let names = member_names(&members);
         let mut left = &member_names(&mem::replace(known, members)) - &names;
@@ -116,6 +120,7 @@ impl<M: RemoteMessage> PeerGroup<M> {
             });
             left = query.await?;
         }
+
         let left = left.into_iter().map(MemberChange::Left);
         Ok([MemberChange::Members(names)]
             .into_iter()
@@ -140,6 +145,7 @@ impl<M: RemoteMessage> PeerGroup<M> {
         {
             return Ok(actor.clone());
         }
+
         let actor = Box::pin(self.lookup(to)).await?;
         self.insert(to, &actor);
         Ok(actor)
@@ -153,12 +159,14 @@ impl<M: RemoteMessage> PeerGroup<M> {
             Some(Peer::Resolved(actor)) => Some(actor.clone()),
             _ => None,
         };
+
         if let Some(actor) = actor {
             match actor.try_tell(message) {
                 Err(TrySendError::Stopped(unsent)) => message = unsent,
                 _ => return,
             }
         }
+
         let mut peers = self.0.peers.lock();
         if let Some(Peer::Resolving(pending)) = peers.get_mut(to) {
             if pending.len() < MAX_PENDING {
@@ -166,6 +174,7 @@ impl<M: RemoteMessage> PeerGroup<M> {
             }
             return;
         }
+
         let stopped = peers.insert(to.clone(), Peer::Resolving(vec![message]));
         drop((peers, stopped));
         let resolve = self.clone().resolve_pending(to.clone());
@@ -179,6 +188,7 @@ impl<M: RemoteMessage> PeerGroup<M> {
                 tracing::debug!(actor = self.0.name, peer = %to, %error, "peer lookup failed");
                 let system = &self.0.membership.system;
                 crate::host::Retry::fixed(RETRY_DELAY, system).wait().await;
+
                 let mut peers = self.0.peers.lock();
                 if let Some(Peer::Resolving(_)) = peers.get(&to) {
                     let pending = peers.remove(&to);

@@ -70,6 +70,7 @@ impl PeerSender {
         let mut peers = self.node.connect_all(address).await.ok()?;
         while let Some(peer) = peers.next().await {
             let Ok(peer) = peer else { continue };
+
             let (lookup, is_owner) = match peer
                 .lookup::<GossipPacket>(&published_name_at(address))
                 .await
@@ -79,6 +80,7 @@ impl PeerSender {
                 }
                 lookup => (lookup, true),
             };
+
             match lookup {
                 Ok(inbox) => {
                     let _ = inbox.try_tell(packet.clone());
@@ -89,6 +91,7 @@ impl PeerSender {
                 Err(error) => tracing::debug!(%address, %error, "gossip lookup failed"),
             }
         }
+
         None
     }
 }
@@ -101,6 +104,7 @@ impl PeerSender {
         let Some(packet) = self.queue.lock().pop_front() else {
             return Ok(());
         };
+
         match &self.cached_peer {
             Some((peer, inbox)) if peer.state() == PeerState::Connected && !inbox.is_stopped() => {
                 // Gossip tolerates lost messages.
@@ -108,6 +112,7 @@ impl PeerSender {
             }
             _ => self.cached_peer = self.discover(packet).await,
         }
+
         Ok(())
     }
 

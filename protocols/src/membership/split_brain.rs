@@ -73,8 +73,10 @@ impl Membership {
                 {
                     return Ok(());
                 }
+
                 members.clone_from(&reachable);
             }
+
             sleep(POLL_INTERVAL).await;
         }
     }

@@ -59,6 +59,7 @@ impl<V: Serialize + DeserializeOwned> PaxosRegister<V> {
         if record.len() > MAX_VALUE_SIZE {
             return Err(PaxosError::TooLarge(record.len()));
         }
+
         self.shared.proposals.fetch_add(1, Ordering::Relaxed);
         let propose = async {
             if !self.shared.chosen.initialized() {
@@ -69,6 +70,7 @@ impl<V: Serialize + DeserializeOwned> PaxosRegister<V> {
             }
             self.wait_for_value().await
         };
+
         let chosen = tokio::time::timeout(timeout, propose).await;
         chosen.unwrap_or_else(|_| {
             let missing = self.shared.missing_voters.lock().clone();
@@ -178,9 +180,11 @@ fn spawn<'a>(
         if voters.is_empty() {
             return Err(StartError::NoVoters);
         }
+
         let system = &membership.system;
         let node = &membership.node;
         let journal = journal.claim(&format!("Paxos register {name:?}")).await?;
+
         // A system with a fixed seed draws the same number after each restart, so mix in the
         // node's generation.
         let empty = || RegisterState::new(system.random() ^ node.generation().number());
@@ -191,6 +195,7 @@ fn spawn<'a>(
         };
         let rng = ChaCha8Rng::seed_from_u64(system.random());
         let register = Register::open(Duration::ZERO, id.node.clone(), voters, state, rng);
+
         let host = PaxosHost {
             name: name.to_owned(),
             id,
@@ -198,6 +203,7 @@ fn spawn<'a>(
             peers: PeerGroup::new(membership, format!("greenroom/paxos/{name}")),
             shared,
         };
+
         let driver = system.spawn(format!("paxos-{name}"), once(Driver::new(register, host)));
         let driver = driver.restart(RestartType::Temporary).await?;
         system.watch_critical(&driver);
@@ -216,6 +222,7 @@ impl<V: 'static> Statistics for PaxosRegister<V> {
         if self.driver.is_stopped() {
             return None;
         }
+
         Some(samples! {
             /// 1 if this node knows the acceptors or the value
             "greenroom_paxos_joined" => self.shared.joined.initialized(),

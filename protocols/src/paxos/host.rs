@@ -74,6 +74,7 @@ impl PaxosHost {
         let shared = &self.shared;
         shared.is_acceptor.store(is_acceptor, Ordering::Relaxed);
         let _ = shared.joined.set(());
+
         let names: Vec<_> = acceptors.iter().map(|id| id.node.as_str()).collect();
         if !is_acceptor && names.contains(&self.id.node.as_str()) {
             tracing::warn!(
@@ -112,6 +113,7 @@ impl Host for PaxosHost {
                 "waiting for voters; a new Paxos register needs all voters to start it"
             );
         }
+
         Ok(None)
     }
 
@@ -140,6 +142,7 @@ impl Host for PaxosHost {
                 let _ = self.shared.chosen.set(value);
             }
         }
+
         Ok(())
     }
 }

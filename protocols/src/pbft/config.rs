@@ -110,6 +110,7 @@ impl PbftConfig {
         for (index, (member, key)) in members.iter().enumerate() {
             let is_replica = index < self.replicas.len();
             let setter = if is_replica { "replica" } else { "client" };
+
             let invalid =
                 |reason| ConfigError::new("PBFT", setter, &format!("member {member:?}: {reason}"));
             let member = member.parse::<NodeName>();
@@ -117,8 +118,10 @@ impl PbftConfig {
             if nodes.contains(&member) || !keys.insert(key) {
                 return Err(invalid("its name or its key is listed twice".to_owned()));
             }
+
             nodes.push(member);
         }
+
         let Some(index) = members.iter().position(|(member, _)| member == node) else {
             let reason = format!("node {node:?} is not a member; add it as a replica or a client");
             return Err(ConfigError::new("PBFT", "replica", &reason));
@@ -127,6 +130,7 @@ impl PbftConfig {
             let reason = format!("the signing key does not match the public key of {node:?}");
             return Err(ConfigError::new("PBFT", "key", &reason));
         }
+
         let sizes = (protocol.max_operation_size, protocol.chunk_size);
         let settings = (protocol.replicas, protocol.checkpoint_interval, sizes);
         let domain = ("greenroom/pbft@1", cluster, name, &members, settings);
@@ -136,6 +140,7 @@ impl PbftConfig {
             own: self.key,
             members: members.iter().map(|(_, key)| *key).collect(),
         };
+
         Ok(Group {
             id: MemberId(count(index)),
             nodes,

@@ -150,11 +150,13 @@ impl<A: StateMachine> PbftExt for Pbft<A> {
             keys,
             protocol,
         } = config.resolve(cluster_name, name, membership.node.name())?;
+
         let journal = journal.claim(&format!("PBFT group {name:?}")).await?;
         let generation = membership.node.generation().number();
         let session = begin_session(&journal, (keys.domain, id), generation).await?;
         let keys: Arc<dyn Crypto> = Arc::new(keys);
         let client = Client::new(id, protocol.clone(), Arc::clone(&keys), session)?;
+
         let counters = Arc::<Counters>::default();
         let mut replica = None;
         if id.0 < protocol.replicas {
@@ -162,6 +164,7 @@ impl<A: StateMachine> PbftExt for Pbft<A> {
             let service = AnyApplication::new(service.map_err(StartError::InitialState)?);
             replica = Some(recover(&journal, id, protocol.clone(), keys, session, service).await?);
         }
+
         let host = MemberHost {
             name: name.to_owned(),
             id,
@@ -171,8 +174,10 @@ impl<A: StateMachine> PbftExt for Pbft<A> {
             counters: Arc::clone(&counters),
             warnings: WarningLimiter::default(),
         };
+
         let actor = spawn(&membership.system, Member { client, replica }, host).await?;
         membership.system.watch_critical(&actor);
+
         Ok(Self {
             actor,
             counters,
@@ -198,12 +203,15 @@ fn begin_session(
             if stored != identity {
                 return Err(StartError::ConfigChanged);
             }
+
             session = session.max(last + 1);
         }
+
         let record = postcard::to_allocvec(&(identity, session)).expect("numbers are serializable");
         let mut batch = WriteBatch::default();
         batch.put(IDENTITY_KEYSPACE, 0, record);
         journal.write(batch).await?;
+
         Ok(session)
     })
 }
@@ -238,6 +246,7 @@ fn recover(
                 records.push(postcard::from_bytes(&record).map_err(undecodable)?);
             }
         }
+
         let mut replica = Replica::open(id, config, keys, service, session, records)?;
         while replica.is_halted()
             && let Some(output) = replica.poll_output()
@@ -246,6 +255,7 @@ fn recover(
                 return Err(StartError::Recovery(error));
             }
         }
+
         Ok(replica)
     })
 }
@@ -263,6 +273,7 @@ impl<A: StateMachine> Statistics for Pbft<A> {
             Ok(status) => status,
             Err(error) => return (error == PbftError::NotAReplica).then_some(samples),
         };
+
         samples.extend(samples! {
             /// The current view.
             "greenroom_pbft_view" => status.view,
@@ -281,6 +292,7 @@ impl<A: StateMachine> Statistics for Pbft<A> {
             /// Times that this replica's state was found to differ from that of its peers.
             "greenroom_pbft_divergences_total" => load(&self.counters.divergences),
         });
+
         Some(samples)
     }
 }

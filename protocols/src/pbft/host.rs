@@ -127,6 +127,7 @@ impl MemberHost {
             let packet = Packet(postcard::to_allocvec(&message)?.into());
             self.peers.send(node, packet);
         }
+
         Ok(())
     }
 
@@ -139,6 +140,7 @@ impl MemberHost {
             let (keyspace, index) = record.key();
             batch.put(keyspace, index, postcard::to_allocvec(record)?);
         }
+
         let journal = self.journal.clone();
         let write = async move { journal.write(batch).await };
         ctx.pipe_to_self(write, |result| match result {
@@ -146,6 +148,7 @@ impl MemberHost {
             Ok(Err(error)) => DriverMsg::Host(HostMsg::WriteFailed(error.into())),
             Err(failure) => DriverMsg::Host(HostMsg::WriteFailed(failure)),
         })?;
+
         Ok(())
     }
 
@@ -188,6 +191,7 @@ impl MemberHost {
                 return Err(Failure::message(format!("the replica halted: {error}")));
             }
         }
+
         Ok(())
     }
 }
@@ -233,6 +237,7 @@ impl Host for MemberHost {
             MemberOutput::Replica(Output::Persist(records)) => self.persist(&records, ctx)?,
             MemberOutput::Replica(Output::Event(event)) => self.report(event)?,
         }
+
         Ok(())
     }
 }

@@ -87,6 +87,7 @@ impl Crypto for GroupKeys {
         signature
             .as_flattened_mut()
             .copy_from_slice(signed.as_ref());
+
         Signature(signature)
     }
 

@@ -79,6 +79,7 @@ impl<A: StateMachine> Application<A> {
                  state machine has a bug"
             );
         }
+
         vec![code]
     }
 }
@@ -102,8 +103,10 @@ impl<A: StateMachine> Service for Application<A> {
             Ok(response) => response,
             Err(panic) => return self.roll_back(PANICKED, &panic.to_string()),
         };
+
         let record = catch_codec_panic(move || canonical_record(A::STATE_VERSION, &response));
         let encoded = record.and_then(|record| Ok((record, verified_snapshot(&self.state)?)));
+
         // A failure of this replica's disk is not the fault of the command.
         self.state.check().map_err(|error| error.to_string())?;
         let (record, snapshot) = match encoded {
@@ -111,6 +114,7 @@ impl<A: StateMachine> Service for Application<A> {
             Err(error) => return self.roll_back(UNENCODABLE, &error.to_string()),
         };
         self.snapshot = snapshot;
+
         Ok(match record.len() <= self.max_response_size {
             true => [&[APPLIED], record.as_slice()].concat(),
             false => vec![RESPONSE_TOO_LARGE],

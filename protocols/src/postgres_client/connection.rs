@@ -38,6 +38,7 @@ impl Connection {
     ) -> Self {
         let has_skipped_standby = Arc::<AtomicBool>::default();
         let flag = Arc::clone(&has_skipped_standby);
+
         // A warning is handled before the response that follows it is passed to the client.
         let run = async move {
             while let Some(message) = poll_fn(|cx| socket.poll_message(cx)).await {
@@ -48,6 +49,7 @@ impl Connection {
                 }
             }
         };
+
         let task = tokio::spawn(async move {
             tokio::select! {
                 biased;
@@ -55,6 +57,7 @@ impl Connection {
                 () = run => {}
             }
         });
+
         Self {
             client,
             has_skipped_standby,

@@ -50,6 +50,7 @@ impl CurrentHost {
             *position = to;
             self.changed.notify_waiters();
         }
+
         is_new
     }
 
@@ -61,6 +62,7 @@ impl CurrentHost {
             if current != seen && current != host {
                 return;
             }
+
             seen = current;
             changed.await;
         }
@@ -80,6 +82,7 @@ impl Connector {
         let first = self.0.current.get();
         let mut untried = (0..count).map(|offset| (first + offset) % count);
         let mut attempts = FuturesUnordered::new();
+
         let mut errors = BTreeMap::new();
         let mut failed = Vec::new();
         let attempt = async |host| (host, self.connect_to(host).await);
@@ -107,6 +110,7 @@ impl Connector {
                 }
             }
         }
+
         Err(self.combine(errors))
     }
 
@@ -124,6 +128,7 @@ impl Connector {
         let limit = config.get_connect_timeout().copied().unwrap_or_default();
         let limit = limit.saturating_mul(2);
         let abandoned = Arc::clone(&self.0.current).left(host, self.0.current.get());
+
         let connect = async {
             if let Some(source) = &self.0.password {
                 let password = source(&host_name(&self.0.config, host)).await;
@@ -131,9 +136,11 @@ impl Connector {
                     PostgresError::Unavailable(format!("cannot get the password: {error:#}"))
                 })?);
             }
+
             let connected = config.connect(self.0.tls.clone()).await;
             connected.map_err(|error| self.explain(error))
         };
+
         let late = |_| PostgresError::Unavailable(format!("no connection within {limit:?}"));
         let (client, socket) = timeout(limit, connect).await.map_err(late)??;
         Ok(Connection::spawn(client, socket, abandoned))
@@ -156,6 +163,7 @@ impl Connector {
             let causes: Vec<_> = errors.iter().map(describe).collect();
             return PostgresError::Unavailable(causes.join("; "));
         }
+
         let no_host = || PostgresError::config("the URL has no host");
         errors.pop_first().map_or_else(no_host, |(_, error)| error)
     }
@@ -199,6 +207,7 @@ fn with_one_host(all: &Config, host: usize) -> Config {
         .load_balance_hosts(all.get_load_balance_hosts())
         .keepalives(all.get_keepalives())
         .keepalives_idle(all.get_keepalives_idle());
+
     all.get_hostaddrs()
         .get(host)
         .map(|get_hostaddr| one.hostaddr(*get_hostaddr));
@@ -208,6 +217,7 @@ fn with_one_host(all: &Config, host: usize) -> Config {
     all.get_options().map(|it| one.options(it));
     all.get_application_name()
         .map(|it| one.application_name(it));
+
     all.get_connect_timeout().map(|it| one.connect_timeout(*it));
     all.get_tcp_user_timeout()
         .map(|it| one.tcp_user_timeout(*it));
@@ -215,6 +225,7 @@ fn with_one_host(all: &Config, host: usize) -> Config {
         .map(|it| one.keepalives_interval(it));
     all.get_keepalives_retries()
         .map(|retry| one.keepalives_retries(retry));
+
     one
 }
 
@@ -255,6 +266,7 @@ mod tests {
             sslmode=require sslnegotiation=direct channel_binding=require connect_timeout=7 \
             tcp_user_timeout=8 keepalives=0 keepalives_idle=9 keepalives_interval=10 \
             keepalives_retries=11 target_session_attrs=read-write load_balance_hosts=random";
+
         let parse = |hosts: &str| format!("{hosts} {rest}").parse::<Config>().unwrap();
         for (all, second) in [
             ("host=a,b port=1,2", "host=b port=2"),

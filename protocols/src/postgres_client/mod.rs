@@ -154,6 +154,7 @@ impl PostgresError {
         // Connection failures, conflicts, a lack of space or connections, shutdowns, lock timeouts,
         // a primary that has become read-only, and an idle transaction that the server has ended.
         const TRANSIENT: [&str; 7] = ["08", "40", "53", "57", "55P03", "25006", "25P03"];
+
         match self {
             Self::Config { .. } | Self::DataLost(_) => false,
             Self::Mismatch(_) | Self::Moved(_) => false,
@@ -195,19 +196,24 @@ impl Postgres {
         } = url::parse(url)?;
         let (mode, tls) = tls.connector()?;
         config.ssl_mode(mode);
+
         // The defaults would wait for hours on a server that has disappeared.
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(Duration::from_secs(5));
         }
+
         if config.get_tcp_user_timeout().is_none() {
             config.tcp_user_timeout(Duration::from_secs(3));
         }
+
         if config.get_keepalives_idle() == Config::new().get_keepalives_idle() {
             config.keepalives_idle(Duration::from_secs(1));
         }
+
         if config.get_keepalives_interval().is_none() {
             config.keepalives_interval(Duration::from_secs(1));
         }
+
         Ok(Self {
             config,
             tls,

@@ -77,6 +77,7 @@ impl Record {
         let Some(row) = client.query_typed_opt(query, &[]).await? else {
             return Ok(None);
         };
+
         let number = |column: usize| row.try_get::<_, i64>(column).map(|it| it as u32);
         Ok(Some(Self {
             store_id: row.try_get(0)?,
@@ -103,9 +104,11 @@ pub(crate) async fn check_schema_privilege(client: &Client) -> Result<(), Postgr
         SELECT quote_ident(nspname), quote_ident(current_user) FROM pg_catalog.pg_namespace
         WHERE current_setting('search_path') IN (quote_ident(nspname), '"' || nspname || '"')
             AND NOT has_schema_privilege(oid, 'USAGE')"#;
+
     let Some(row) = client.query_typed_opt(QUERY, &[]).await? else {
         return Ok(());
     };
+
     let schema: &str = row.try_get(0)?;
     let role: &str = row.try_get(1)?;
     Err(PostgresError::config(format!(
@@ -158,12 +161,14 @@ impl Placement {
         if self.is_verified() {
             return self.compare_store(&record.store_id);
         }
+
         self.compare(record)?;
         if record.state != ACTIVE {
             let reason = "no first start of the cluster has completed with it; correct the URL, or \
                           restart this node while all databases are available";
             return Err(PostgresError::Mismatch(reason.to_owned()));
         }
+
         self.is_verified.store(true, Ordering::Relaxed);
         Ok(())
     }
@@ -190,6 +195,7 @@ impl Placement {
         } else {
             return Ok(());
         };
+
         Err(PostgresError::Mismatch(reason))
     }
 
@@ -197,6 +203,7 @@ impl Placement {
         if store_id == self.store_id {
             return Ok(());
         }
+
         Err(PostgresError::Mismatch(format!(
             "it has another cluster's data, with the ID {store_id} instead of {}; correct the URL",
             self.store_id

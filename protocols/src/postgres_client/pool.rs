@@ -69,6 +69,7 @@ impl PostgresPool {
             pool.begin_sql().await?;
             pool.create_schema(postgres).await?;
         }
+
         Ok(pool)
     }
 
@@ -84,9 +85,11 @@ impl PostgresPool {
             on_begin_sql: String::new(),
             placement: postgres.placement.clone(),
         };
+
         if let Some(schema) = &postgres.schema {
             pool.on_begin(&format!("SET LOCAL search_path = {schema}"));
         }
+
         pool
     }
 
@@ -128,8 +131,10 @@ impl PostgresPool {
                 };
                 sql += &format!("; SET LOCAL {name} = '{value}'");
             }
+
             Ok::<_, PostgresError>(sql)
         };
+
         Ok(self.begin_sql.get_or_try_init(read).await?)
     }
 
@@ -137,6 +142,7 @@ impl PostgresPool {
         let Some(placement) = self.placement.as_ref().filter(|it| !it.is_verified()) else {
             return Ok(());
         };
+
         // Boxed, because it would otherwise enlarge the future of every request.
         Box::pin(async {
             let transaction = self.begin_unverified().await?;
@@ -158,12 +164,14 @@ impl PostgresPool {
             let pool = self.connections.clone();
             let mut timeouts = Timeouts::new();
             timeouts.wait = Some(DETACHED_WAIT);
+
             let attempt = tokio::spawn(async move { pool.timeout_get(&timeouts).await });
             let stopped = |error| PostgresError::Unavailable(format!("cannot connect: {error}"));
             attempt.await.map_err(stopped)?
         } else {
             self.connections.get().await
         };
+
         connection.map_err(|error| match error {
             PoolError::Backend(error) => error,
             error => PostgresError::Unavailable(error.to_string()),
@@ -214,6 +222,7 @@ impl PostgresPool {
         let connect = || async { Ok((self.begin_sql().await?, self.get().await?)) };
         let (begin, connection) = retry(reconnect_timeout, connect).await?;
         let transaction = PostgresTransaction(Some(connection));
+
         // After an error, `COMMIT` rolls back.
         let ((), row, ()) = try_join3(
             transaction.batch_execute(&[begin, &self.on_begin_sql].concat()),
@@ -221,6 +230,7 @@ impl PostgresPool {
             transaction.batch_execute("COMMIT"),
         )
         .await?;
+
         transaction.release()?;
         Ok(row)
     }
@@ -256,11 +266,13 @@ impl PostgresPool {
         let Some(placement) = &self.placement else {
             return Ok(0..u32::MAX);
         };
+
         let record = match locks {
             true => Record::lock(transaction).await?,
             false => Record::read(transaction).await?,
         };
         placement.verify(Some(&record))?;
+
         Ok(record.unfenced)
     }
 
@@ -283,6 +295,7 @@ impl PostgresPool {
         if self.is_lazy() {
             return Ok(());
         }
+
         let transaction = self.begin().await?;
         let is_missing = transaction
             .query_typed_one(
@@ -290,6 +303,7 @@ impl PostgresPool {
                 &[(&name, Type::TEXT)],
             )
             .await?;
+
         if is_missing.try_get(0)? {
             check_schema_privilege(&transaction).await?;
             // Concurrent `CREATE TABLE IF NOT EXISTS` statements can conflict.
@@ -300,6 +314,7 @@ impl PostgresPool {
             let statements = format!("{lock}; {refresh}; {sql}");
             transaction.batch_execute(&statements).await?;
         }
+
         transaction.finish("COMMIT").await
     }
 
@@ -315,6 +330,7 @@ impl PostgresPool {
             .query_typed_one(next, &[(&floor, Type::INT8)])
             .await?;
         transaction.finish("COMMIT").await?;
+
         Ok(row.try_get(0)?)
     }
 }
@@ -383,6 +399,7 @@ where
         attempt.map(move |result| result.map_err(timed_out)?)
     };
     let started = Instant::now();
+
     let mut warnings = WarningLimiter::default();
     let is_transient = |error: &PostgresError| {
         if error.is_transient()
@@ -392,6 +409,7 @@ where
         }
         error.is_transient()
     };
+
     #[allow(
         clippy::disallowed_methods,
         reason = "a pool belongs to no system, and a real database is never simulated"
@@ -400,9 +418,11 @@ where
     let delays = Duration::from_millis(25)..=Duration::from_secs(1);
     let retry = Retry::seeded(delays, seed).limit(timeout);
     let value = retry.run(attempt, is_transient).await?;
+
     if warnings.reset() {
         tracing::info!(outage = ?started.elapsed(), "reconnected to PostgreSQL");
     }
+
     Ok(value)
 }
 

@@ -61,6 +61,7 @@ impl ShardRange {
             );
             Err(ConfigError::new("PostgreSQL", "shards", &reason))
         };
+
         let mut next = 0;
         for range in ranges {
             if range.start != next {
@@ -68,6 +69,7 @@ impl ShardRange {
             }
             next = range.end;
         }
+
         match next == shard_count && next > 0 {
             true => Ok(()),
             false => invalid(format!("the list has {next} shards")),

@@ -36,6 +36,7 @@ impl TlsOptions {
         } else {
             "prefer"
         };
+
         let name = self.mode.as_deref().unwrap_or(default);
         let mode = match (name, root) {
             ("verify-ca" | "verify-full", None) => {
@@ -60,17 +61,20 @@ impl TlsOptions {
                 )));
             }
         };
+
         let provider = Arc::new(aws_lc_rs::default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| PostgresError::config_caused_by(error.to_string(), error))?;
+
         let builder = match root.map(load_roots).transpose()? {
             Some(roots) if name == "verify-full" => builder.with_root_certificates(roots),
             roots => builder
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(AnyHostName { roots, algorithms })),
         };
+
         let mut config = match (&self.certificate, &self.key) {
             (None, None) => builder.with_no_client_auth(),
             (Some(certificate), Some(path)) => {
@@ -80,6 +84,7 @@ impl TlsOptions {
                         error,
                     )
                 })?;
+
                 builder
                     .with_client_auth_cert(load("sslcert", certificate)?, key)
                     .map_err(|error| {
@@ -95,6 +100,7 @@ impl TlsOptions {
                 ));
             }
         };
+
         // Required by `sslnegotiation=direct`.
         config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok((mode, MakeRustlsConnect::new(config)))
@@ -118,6 +124,7 @@ fn load_roots(source: &str) -> Result<RootCertStore, PostgresError> {
         "system" => rustls_native_certs::load_native_certs().certs,
         path => load("sslrootcert", path)?,
     });
+
     match roots.is_empty() {
         true => Err(PostgresError::config(format!(
             "sslrootcert {source:?} contains no usable PEM certificate"
@@ -132,6 +139,7 @@ fn public_key(leaf: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'stat
     let mut store = RootCertStore::empty();
     store.add(leaf.clone())?;
     let key = &*store.roots[0].subject_public_key_info;
+
     // An anchor omits the header of the DER sequence. Lengths must use the shortest form.
     let header = match key.len().to_be_bytes() {
         [.., 0, length @ ..0x80] => vec![0x30, length],
@@ -169,6 +177,7 @@ impl ServerCertVerifier for AnyHostName {
                 algorithms,
             )?;
         }
+
         Ok(ServerCertVerified::assertion())
     }
 

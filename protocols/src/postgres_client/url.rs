@@ -26,12 +26,14 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
             "the URL must start with postgres:// or postgresql://",
         ));
     }
+
     let (base, query) = split_query(trimmed);
     let parameters = if is_url {
         query_parameters(query)
     } else {
         keyword_parameters(url)
     };
+
     let mut tls = TlsOptions::default();
     let mut password_file = None;
     let mut rest = Vec::new();
@@ -49,6 +51,7 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
             _ => rest.push(text),
         }
     }
+
     let rest = match is_url {
         // tokio-postgres takes everything before an `@` for credentials, even in the query.
         true => format!("{base}?{}", rest.join("&").replace('@', "%40")),
@@ -57,6 +60,7 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
     let mut config = rest
         .parse::<Config>()
         .map_err(|error| PostgresError::config_caused_by(format_chain(&error), error))?;
+
     // tokio-postgres refuses TLS without a host name, even if the name is not checked.
     if config.get_hosts().is_empty() {
         let addresses = config.get_hostaddrs().to_vec();
@@ -64,11 +68,13 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
             config.host(address.to_string());
         }
     }
+
     check_hosts(&config)?;
     if password_file.is_some() && config.get_password().is_some() {
         let reason = "the URL has both a password and `password_file`; remove one";
         return Err(PostgresError::config(reason));
     }
+
     Ok(Parsed {
         config,
         tls,
@@ -86,6 +92,7 @@ fn check_hosts(config: &Config) -> Result<(), PostgresError> {
     } else {
         return Ok(());
     };
+
     Err(PostgresError::config(reason))
 }
 
@@ -96,6 +103,7 @@ fn split_query(url: &str) -> (&str, &str) {
         Some((credentials, rest)) if !credentials.contains('/') => rest,
         _ => rest,
     };
+
     match rest.split_once('?') {
         Some((_, query)) => (&url[..url.len() - query.len() - 1], query),
         None => (url, ""),
@@ -108,6 +116,7 @@ fn query_parameters(query: &str) -> Vec<(&str, String)> {
         let (_, value) = text.split_once('=').unwrap_or_default();
         percent_decode_str(value).decode_utf8_lossy().into_owned()
     };
+
     query
         .split('&')
         .filter(|text| !text.is_empty())
@@ -131,9 +140,11 @@ fn keyword_parameters(mut input: &str) -> Vec<(&str, String)> {
                 _ => value.push(next),
             }
         }
+
         parameters.push((&input[..input.len() - chars.as_str().len()], value));
         input = chars.as_str();
     }
+
     parameters
 }
 
@@ -192,6 +203,7 @@ mod tests {
         let error = parse("postgres://ann:secret@db?sslmod=require").unwrap_err();
         assert!(std::error::Error::source(&error).is_some());
         assert!(!format!("{error:?}").contains("secret"), "{error:?}");
+
         let error = error.to_string();
         assert!(
             error.contains("sslmod") && !error.contains("secret"),

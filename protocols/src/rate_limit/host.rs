@@ -84,6 +84,7 @@ impl Host for RateLimitHost {
             ctx.adapt(|Packet(Opaque(message))| DriverMsg::Input(Input::Received(message)))?;
         self.peers.publish(&inbox);
         ctx.set_interval("renew", RENEW_INTERVAL, || DriverMsg::Host(Renew))?;
+
         self.peers.follow_members(ctx, |change| match change {
             MemberChange::Members(names) => {
                 Some(DriverMsg::Input(Input::Members(Vec::from_iter(names))))
@@ -104,6 +105,7 @@ impl Host for RateLimitHost {
         let Totals { admitted, rejected } = &*self.totals;
         admitted.fetch_add(usage.admitted, Ordering::Relaxed);
         rejected.fetch_add(usage.rejected, Ordering::Relaxed);
+
         Ok(Some(Input::Renew(Usage {
             demand: usage.admitted.saturating_add(usage.rejected),
             withdrawn: usage.withdrawn,

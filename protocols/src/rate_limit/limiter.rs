@@ -58,6 +58,7 @@ impl GlobalRateLimiter {
             let machine = RateLimitNode::new(node, config, members, Duration::ZERO)?;
             let local = LeasedRateLimiter::new(machine.max_cost(), RENEW_INTERVAL);
             let totals = Arc::default();
+
             let host = RateLimitHost::new(membership, name, &local, &totals);
             let system = &membership.system;
             let driver = system.spawn(actor_name, move || {
@@ -69,12 +70,14 @@ impl GlobalRateLimiter {
                 // The actor may already have stopped.
                 let _ = leaving.tell(DriverMsg::Input(Input::Leave)).await;
             };
+
             system.on_shutdown(
                 ShutdownPhase::Announce,
                 "rate limiter",
                 LEASE_DURATION,
                 leave,
             );
+
             Ok(Self {
                 local,
                 driver,

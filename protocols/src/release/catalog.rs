@@ -61,6 +61,7 @@ impl Catalog {
             if scans[0].keys.start.is_empty() {
                 catalog.sequence = page.sequence;
             }
+
             for (key, value) in page.records {
                 let text = |name| String::from_utf8_lossy(name).into_owned();
                 match &key[..] {
@@ -70,6 +71,7 @@ impl Catalog {
                 }
                 scans[0].keys.start = successor(&key);
             }
+
             if !page.has_more {
                 return Ok(catalog);
             }
@@ -94,10 +96,12 @@ impl Catalog {
         for key in stored.keys() {
             changes.entry(key.clone()).or_default();
         }
+
         changes.retain(|key, value| stored.get(key) != Some(value));
         if changes.is_empty() {
             return Ok(true);
         }
+
         // All claims have the same epoch, so each one fences the previous one.
         let token = runtime.sharding().unique_number(runtime.system());
         let store = runtime.store();
@@ -111,6 +115,7 @@ impl Catalog {
         {
             return Ok(false);
         }
+
         let write = Arc::new(ShardWrite {
             entity_type: NAME.into(),
             owner,
@@ -118,6 +123,7 @@ impl Catalog {
             changes,
             ..ShardWrite::default()
         });
+
         match store.write(&[write]).await?.pop().transpose() {
             Err(Rejection::Fenced(_)) => Ok(false),
             written => Ok(written?.is_some()),
@@ -143,6 +149,7 @@ impl Catalog {
         let mut former: Vec<_> = former.map(|(name, it)| (it.number, name.clone())).collect();
         former.sort_unstable();
         former.truncate(former.len().saturating_sub(MAX_FORMER_NODES));
+
         for (_, node) in former {
             let has_other = |name: &String| self.hosts_of(name).any(|(it, _)| *it != node);
             if self.nodes[&node].types.keys().all(has_other) {
@@ -178,6 +185,7 @@ impl Catalog {
         let Some(own) = self.nodes.get(node) else {
             return Names::new();
         };
+
         let types_of = |it: &NodeRecord| it.types.keys().cloned().collect::<Names>();
         let accepted = self.nodes.values().filter(|node| node.is_accepted);
         let mut types = types_of(own);
@@ -185,6 +193,7 @@ impl Catalog {
         if roles.contains(&types) {
             return types;
         }
+
         if types
             .iter()
             .any(|name| roles.iter().all(|role| !role.contains(name)))
@@ -194,6 +203,7 @@ impl Catalog {
             let replaced = similar.min_by_key(distance).cloned();
             types.extend(replaced.into_iter().flatten());
         }
+
         let is_unhosted = |name: &String| !self.hosts_of(name).any(|(it, _)| running.contains(it));
         types.extend(self.possible_types(node).into_iter().filter(is_unhosted));
         types
@@ -247,6 +257,7 @@ mod tests {
                 true,
             );
         }
+
         catalog.forget_former_nodes(&names("5"));
         assert_eq!(catalog.nodes.len(), MAX_FORMER_NODES + 2);
         assert!(catalog.nodes.contains_key("2") && catalog.nodes.contains_key("5"));

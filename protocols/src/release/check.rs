@@ -165,12 +165,14 @@ impl Shared {
             let entry = release.types.entry(host.name.to_string());
             entry.or_insert_with(|| Arc::clone(host));
         });
+
         let is_decided = |state: &State| {
             let lacks_nothing = |it| state.release.lacking(it, host).is_empty();
             state.error.is_some()
                 || state.checked >= Some(revision)
                 || state.catalog.as_ref().is_some_and(lacks_nothing)
         };
+
         loop {
             let progressed = self.progressed.notified();
             if is_decided(&self.state.lock()) {
@@ -211,6 +213,7 @@ impl Checker<'_> {
                     continue;
                 }
             };
+
             retry.reset();
             let pause = match verdict.awaited.is_empty() {
                 false => QUIET_TIME,
@@ -218,6 +221,7 @@ impl Checker<'_> {
                 true => Duration::MAX,
             };
             self.publish(revision, verdict);
+
             let changed = timeout(pause, self.shared.release_changed.notified());
             if changed.await.is_err() && !self.node.is_starting() {
                 self.quiet_revision = Some(revision);
@@ -245,15 +249,18 @@ impl Checker<'_> {
                 .iter()
                 .for_each(|finding| tracing::error!(node, "{finding}"));
         }
+
         self.node.set_strands_work(!findings.is_empty());
         let mut state = self.shared.state.lock();
         for host in state.release.types.values() {
             host.strands_work
                 .store(!findings.is_empty(), Ordering::Relaxed);
         }
+
         if findings.is_empty() && verdict.awaited.is_empty() {
             state.passed = Some(revision);
         }
+
         state.checked = Some(revision);
         state.verdict = verdict;
         state.error = None;
@@ -268,6 +275,7 @@ impl Checker<'_> {
         let catalog = catalog.map_err(|_| Failure::message("the store does not respond"))??;
         self.shared.state.lock().catalog = Some(catalog.clone());
         self.shared.progressed.notify_waiters();
+
         Ok(catalog)
     }
 
@@ -278,6 +286,7 @@ impl Checker<'_> {
         let node = self.node.name();
         let stored = self.read_catalog().await?;
         let running = self.node.members().await?;
+
         let release = self.shared.state.lock().release.clone();
         if stored.types.is_empty() {
             // A store of another format has no catalog, and must stay as it is.
@@ -285,6 +294,7 @@ impl Checker<'_> {
                 host.check_format(0).await.map_err(CommandError::from)?;
             }
         }
+
         let mut catalog = stored.clone();
         register(&mut catalog, node, &release);
         let (mut awaited, expected) = match self.quiet_revision == Some(release.revision) {
@@ -292,6 +302,7 @@ impl Checker<'_> {
             false => (catalog.possible_types(node), Names::new()),
         };
         awaited.retain(|name| release.lacks_type(name));
+
         // Before the scan, which must find all that the other releases have left.
         let upgraded = self.upgraded_types(&catalog, &release, &running);
         let survey = Survey::take(runtime, &catalog, &release, expected).await?;
@@ -299,6 +310,7 @@ impl Checker<'_> {
             forget_unused(&mut catalog, node, &survey, &upgraded);
             catalog.forget_former_nodes(&running);
         }
+
         let verdict = Verdict {
             findings: survey.findings(),
             awaited,
@@ -315,6 +327,7 @@ impl Checker<'_> {
         if self.quiet_revision != Some(release.revision) || !sharding.has_lease() {
             return Names::new();
         }
+
         let upgraded = release.types.iter().filter(|(name, host)| {
             let owners = sharding.owners(name);
             let own = checksum(host.capabilities());
@@ -331,9 +344,11 @@ fn register(catalog: &mut Catalog, node: &str, release: &Release) {
         // This drops the retired types. The started ones are added again.
         record.types.retain(|name, _| release.lacks_type(name));
     }
+
     for (name, host) in &release.types {
         let capabilities = catalog.types.entry(name.clone()).or_default();
         capabilities.extend(host.capabilities().iter().cloned());
+
         if !is_shared_by_choreographies(name) {
             let types = &mut catalog.node_mut(node).types;
             types.insert(name.clone(), checksum(host.capabilities()));
@@ -346,8 +361,10 @@ fn forget_unused(catalog: &mut Catalog, node: &str, survey: &Survey, upgraded: &
     let Some(record) = catalog.nodes.get_mut(node) else {
         return;
     };
+
     let mut missing_types = survey.gaps.iter().filter(|gap| gap.capability.is_none());
     record.is_accepted |= !missing_types.any(|missing_type| missing_type.has_work());
+
     for gap in survey.gaps.iter().filter(|gap| !gap.has_work()) {
         let name = &gap.entity_type;
         match (&gap.capability, catalog.types.get_mut(name)) {

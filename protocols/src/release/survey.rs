@@ -64,6 +64,7 @@ impl Release {
                 _ => false,
             })
         };
+
         let mut lacking = catalog.types.get(&*host.name).cloned().unwrap_or_default();
         lacking.retain(|it| !host.capabilities().contains(it) && !is_retired(it));
         lacking
@@ -86,6 +87,7 @@ impl Gap {
 
     fn is_needed_by(&self, work: StoredWork<'_>, release: &Release) -> bool {
         use StoredWork::{Message, Outcome, Saga, Task, Timer};
+
         match (&self.capability, work) {
             (None, _) => true,
             (Some(Capability::Definition { fingerprint, .. }), Saga(it)) => it == *fingerprint,
@@ -113,6 +115,7 @@ impl Gap {
                  `cluster.retire(Retired::Handler {{ entity_type: {name:?}, name: {method:?} }})`"
             )
         };
+
         match &self.capability {
             Some(Capability::Handler(method)) => missing_method("message", method),
             Some(Capability::Task(method)) => missing_method("task", method),
@@ -149,19 +152,23 @@ impl Survey {
             capability,
             counts: BTreeMap::new(),
         };
+
         let missing = expected.into_iter().filter(|it| release.lacks_type(it));
         let mut gaps: Vec<_> = missing.map(|name| gap(name, None)).collect();
         for (name, host) in &release.types {
             let lacking = release.lacking(catalog, host).into_iter();
             gaps.extend(lacking.map(|it| gap(name.clone(), Some(it))));
         }
+
         let mut survey = Self {
             gaps,
             is_complete: true,
         };
+
         if !survey.gaps.is_empty() {
             survey.scan(runtime, catalog, release).await?;
         }
+
         Ok(survey)
     }
 
@@ -176,10 +183,12 @@ impl Survey {
             .iter()
             .map(|gap| gap.entity_type.clone())
             .collect();
+
         let visit = &mut |name: &str, work: StoredWork<'_>| self.count(name, work, release);
         if affected.iter().any(|it| it.starts_with(STEP_TYPE_PREFIX)) {
             visit_choreographies(runtime, visit).await?;
         }
+
         // Any type can hold messages or outcomes for an affected one. The queues come last, because
         // a saga or a task that ends meanwhile leaves its outcome there.
         for name in catalog.types.keys() {
@@ -193,10 +202,12 @@ impl Survey {
                 }
                 runtime.visit_tasks(name, visit).await?;
             }
+
             runtime
                 .visit_queues(name, has_affected_entities, visit)
                 .await?;
         }
+
         Ok(())
     }
 
@@ -211,13 +222,16 @@ impl Survey {
                 StoredWork::Task(_) => ["task", "tasks"],
                 StoredWork::Saga(_) => ["unfinished saga", "unfinished sagas"],
             };
+
             let count = gap.counts.entry(nouns).or_default();
             *count += 1;
+
             if *count >= MAX_COUNT {
                 self.is_complete = false;
                 return ControlFlow::Break(());
             }
         }
+
         ControlFlow::Continue(())
     }
 
@@ -233,6 +247,7 @@ impl Survey {
                 gap.explain()
             )
         };
+
         self.gaps
             .iter()
             .filter(|gap| gap.has_work())

@@ -82,6 +82,7 @@ pub(super) async fn bootstrap(
         .cloned()
         .collect();
     let creator = members.iter().find(|(_, kind)| kind.is_voting());
+
     let creator = creator.map(|(name, _)| name);
     let started_at = Instant::now();
     let mut warnings = WarningLimiter::default();
@@ -89,6 +90,7 @@ pub(super) async fn bootstrap(
         let states = others
             .iter()
             .map(|name| query_bootstrap_state(resolver, name.clone()));
+
         let states = join_all(states).await;
         let mut missing = Vec::new();
         let mut uninitialized = BTreeMap::from([(local.clone(), members[&local.node])]);
@@ -107,15 +109,18 @@ pub(super) async fn bootstrap(
                 }
             }
         }
+
         let decides = creator == Some(&local.node) && uninitialized.len() == members.len();
         if decides && if_missing == IfMissing::Fail {
             return Err(StartError::NotFound);
         }
+
         if decides && if_missing == IfMissing::Create {
             let voters = members.values().filter(|kind| kind.is_voting()).count();
             if voters.is_multiple_of(2) {
                 return Err(StartError::EvenVoterCount(voters));
             }
+
             let members =
                 Configuration::new(uninitialized).expect("the initial members were validated");
             return Ok(PersistentState::bootstrap(
@@ -124,6 +129,7 @@ pub(super) async fn bootstrap(
                 members,
             ));
         }
+
         if started_at.elapsed() >= FIRST_WARNING_DELAY && warnings.admit().is_some() {
             if if_missing == IfMissing::Wait {
                 missing.push("a member that has the log, such as a restored node".to_owned());
@@ -132,11 +138,13 @@ pub(super) async fn bootstrap(
                     creator.map(|name| format!("{name} (it creates the log; see its warnings)")),
                 );
             }
+
             tracing::warn!(
                 log, node = %local.node, waiting_for = missing.join(", "),
                 "log is waiting for members: all of them must be running for its first start"
             );
         }
+
         sleep(POLL_INTERVAL).await;
     }
 }

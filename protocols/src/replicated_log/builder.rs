@@ -122,6 +122,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             #[cfg(feature = "testkit")]
             on_apply: None,
         };
+
         Self {
             options,
             state_machine: PhantomData,
@@ -322,6 +323,7 @@ impl ReplicaOptions {
                 "not sharing heartbeats: their interval does not suit this log's timeouts and lease"
             );
         }
+
         let resolver = self.resolver();
         let node = self.transport.local_name();
         let owner = describe_replica(&self.name, &node);
@@ -337,6 +339,7 @@ impl ReplicaOptions {
                 ReplicaJournal::create(journal.clone(), &self.name, state).await?
             }
         };
+
         recovered.delete_unfinished_snapshots().await?;
         let store = SnapshotStore {
             journal: journal.clone(),
@@ -346,6 +349,7 @@ impl ReplicaOptions {
         let raft = self.spawn_replica(system, recovered, store, resolver);
         let raft = Arc::new(raft.await?);
         set_backup_barrier(&journal, Arc::clone(&raft));
+
         let log: Arc<dyn AnyBackend> = raft;
         resign_on_shutdown(system, &log);
         Ok(log)
@@ -366,6 +370,7 @@ impl ReplicaOptions {
         let transport = self.transport.clone();
         let log_name = self.name.clone();
         let addresses = self.initial_members.iter();
+
         let addresses = addresses.map(|(name, _, address)| (name.clone(), address.clone()));
         let shared = Arc::new((transport, log_name, addresses.collect::<BTreeMap<_, _>>()));
         let lookup = Arc::clone(&self.address_lookup.0);
@@ -401,6 +406,7 @@ impl ReplicaOptions {
         {
             return Err(StartError::NotAMember(local.node.to_string()));
         }
+
         // The journal IDs are not known yet, but placeholders suffice to validate the members.
         let replica = |node: &NodeName| ReplicaId {
             node: node.clone(),
@@ -408,16 +414,19 @@ impl ReplicaOptions {
         };
         let members = self.initial_members.iter();
         Configuration::new(members.map(|(node, kind, _)| (replica(node), *kind)))?;
+
         let responder = local.clone();
         // The name is random because the responder of a cancelled attempt may still be stopping.
         let name = format!("{}-bootstrap-{:x}", self.actor_name(), system.random());
         let responder = system.spawn(name, move || BootstrapResponder(responder.clone()));
         let responder = KillOnDrop(responder.await?);
         self.transport.publish(&self.name, &responder.0);
+
         let members = self
             .initial_members
             .iter()
             .map(|(name, kind, _)| (name.clone(), *kind));
+
         let members = members.collect();
         let bootstrap_result = pin!(bootstrap(
             &self.name,
@@ -426,11 +435,13 @@ impl ReplicaOptions {
             self.if_missing,
             resolver
         ));
+
         let state = match select(pin!(system.failed()), bootstrap_result).await {
             Either::Left((failure, _)) => Err(StartError::SystemFailed(failure)),
             Either::Right((state, _)) => state,
         };
         self.transport.unpublish(&self.name);
+
         state
     }
 
@@ -439,6 +450,7 @@ impl ReplicaOptions {
         let local = self.transport.local_name();
         let members = self.initial_members.iter();
         let (own, others): (Vec<_>, Vec<_>) = members.partition(|member| member.0 == local);
+
         // The persisted configuration takes precedence over the initial members.
         let kind = raft.configuration().kind_of(raft.id());
         let kind = kind.or_else(|| own.first().map(|(_, kind, _)| *kind));
@@ -459,6 +471,7 @@ impl ReplicaOptions {
         let rng = ChaCha8Rng::seed_from_u64(system.random());
         let mut raft = Raft::open(Duration::ZERO, state.group, state, config, rng)?;
         raft.extend_startup_grace(Duration::ZERO, recorded_timeout);
+
         Ok((raft, own_timeout < recorded_timeout))
     }
 
@@ -486,6 +499,7 @@ impl ReplicaOptions {
         let (loaded, damage) = store.recover(journal.state().snapshot.clone()).await?;
         let mut schedule = SnapshotSchedule::new(self.snapshot_every, 0);
         schedule.on_loaded(&loaded);
+
         let (raft, has_lowered_timeout) = self.open_raft(system, &journal).await?;
         let repair = self.start_repair(damage, &raft)?;
         let started_at = Instant::now();
@@ -495,6 +509,7 @@ impl ReplicaOptions {
         let events = system.topic(&self.actor_name())?;
         let actor_name = self.actor_name();
         let local = self.transport.local_name();
+
         let join_as = self.join_as(&raft);
         let transport = self.transport;
         let name = self.name;
@@ -504,6 +519,7 @@ impl ReplicaOptions {
         let changed = Arc::default();
         let owner = describe_replica(&name, &local);
         let logger = ReplicaLogger::new(&name, local);
+
         let publish = Box::new(move |replica: &_| transport.publish(&name, replica));
         let peers = Peers::new(resolver, group, journal.initial_members().clone());
         let replica = ReplicaHost {
@@ -539,6 +555,7 @@ impl ReplicaOptions {
             #[cfg(feature = "testkit")]
             on_apply: self.on_apply,
         };
+
         let driver = Driver::with_start_time(started_at, raft, replica);
         Ok(RaftHandle {
             system: system.clone(),

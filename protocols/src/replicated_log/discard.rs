@@ -43,6 +43,7 @@ impl RaftHandle {
         Box::pin(async move {
             self.driver.stop();
             self.driver.terminated().await;
+
             // A snapshot that is being written could otherwise add records after the deletion.
             let retry = Retry::polling(RELEASE_INTERVAL).limit(RELEASE_TIMEOUT);
             let is_in_use = |error: &JournalError| match error {
@@ -51,12 +52,15 @@ impl RaftHandle {
             };
             let journal = retry.run(|| journal.claim(&self.owner), is_in_use).await?;
             journal.remove_barrier();
+
             let mut batch = WriteBatch::default();
             (0..=u8::MAX).for_each(|keyspace| batch.delete_range(keyspace, ..));
             journal.write(batch).await?;
+
             let Some((directory, snapshots)) = journal.directory() else {
                 return Ok(());
             };
+
             // A backup that has begun keeps its snapshot.
             loop {
                 let directory = Arc::clone(directory);
@@ -66,6 +70,7 @@ impl RaftHandle {
                 if removed.map_err(StorageError::from_error)? {
                     return Ok(());
                 }
+
                 sleep(RELEASE_INTERVAL).await;
             }
         })

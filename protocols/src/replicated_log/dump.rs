@@ -85,6 +85,7 @@ pub fn list_journals(storage: &mut impl Storage) -> Result<Vec<JournalInfo>, Dum
         let claim = journal.claim;
         journals.extend(claim.map(|(name, owner)| JournalInfo { name, owner }));
     }
+
     journals.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(journals)
 }
@@ -114,6 +115,7 @@ pub fn dump_journal(
     if claim.iter().any(|(index, _)| *index == REPLICA_INDEX) {
         return dump_replica(&mut store, name, &mut visit);
     }
+
     let mut exists = !claim.is_empty();
     for keyspace in 0..OWNER_KEYSPACE {
         store.for_each(name, keyspace, 0..=u64::MAX, |index, record| {
@@ -125,6 +127,7 @@ pub fn dump_journal(
             });
         })?;
     }
+
     match exists {
         true => Ok(()),
         false => Err(DumpError::NotFound(name.to_owned())),
@@ -139,26 +142,31 @@ fn dump_replica(
     let Some(replica) = StoredReplica::read(store, name, true)? else {
         return Ok(());
     };
+
     if let Some(snapshot) = &replica.state.snapshot {
         let index = snapshot.last_included.index;
         let (data, files) = replica.read_snapshot(store, name)?;
         if data.is_empty() {
             visit(JournalItem::Snapshot { index, state: &[] });
         }
+
         let mut source = &data[..];
         let mut reader = SnapshotReader::new(&mut source, data.len() as u64, Path::new(""));
         reader.linked_files = files;
+
         while !reader.is_at_end() {
             let state = &reader.next_record().map_err(StartError::from)?;
             visit(JournalItem::Snapshot { index, state });
         }
     }
+
     for entry in &replica.state.entries {
         let (command, members) = match &entry.payload {
             Payload::Noop | Payload::Evicted => (None, None),
             Payload::Command(command) => (Some(&command[..]), None),
             Payload::Configuration(members) => (None, Some(members)),
         };
+
         visit(JournalItem::Entry {
             index: entry.id.index,
             term: entry.id.term,
@@ -166,5 +174,6 @@ fn dump_replica(
             members,
         });
     }
+
     Ok(())
 }

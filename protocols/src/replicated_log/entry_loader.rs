@@ -75,6 +75,7 @@ impl EntryLoader {
                 }
             }
         }
+
         self.waiting.pop_front().map(LoaderStep::Send)
     }
 }
@@ -94,10 +95,12 @@ mod tests {
                 payload,
             })
         };
+
         let replica = ReplicaId {
             node: "ann".parse().unwrap(),
             journal_id: 0,
         };
+
         let append = |entry| Message {
             group: GroupId(1),
             from: replica.clone(),
@@ -109,10 +112,12 @@ mod tests {
                 leader_commit: 1,
             }),
         };
+
         let mut loader = EntryLoader::default();
         loader.on_read(vec![entry(1, Payload::Command("replaced".into()))]);
         loader.push(append(entry(2, Payload::Evicted)));
         assert!(matches!(loader.next_step(), Some(LoaderStep::Read(1))));
+
         let committed = entry(2, Payload::Command("committed".into()));
         loader.on_read(vec![Arc::clone(&committed)]);
         let step = loader.next_step();

@@ -44,6 +44,7 @@ impl ReplicaLogger {
         if configuration.is_joint() {
             return;
         }
+
         let members = configuration.members();
         let members: Vec<_> = members
             .map(|(id, kind)| format!("{}:{kind:?}", id.node))

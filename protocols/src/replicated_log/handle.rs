@@ -304,6 +304,7 @@ fn propose_with_retry(
                 Err(error) => return Err(error),
             }
         }
+
         Err(ProposeError::Unknown)
     })
 }
@@ -312,6 +313,7 @@ fn propose_in_background(log: Arc<dyn AnyBackend>, command: Bytes, limit: Durati
     let Ok(runtime) = Handle::try_current() else {
         return;
     };
+
     let propose = async move {
         let attempt = || propose_encoded(&*log, &command);
         let retry = Retry::seeded(BACKGROUND_RETRY_DELAYS, log.jitter_seed());
@@ -376,11 +378,13 @@ async fn retry_until_leader<R, F: Future<Output = Result<R, ProposeError>>>(
         if !matches!(result, Err(ProposeError::NoLeader)) {
             return result;
         }
+
         let start = || Retry::seeded(RETRY_DELAY..=RETRY_DELAY, log.jitter_seed()).limit(limit);
         let retry = retry.get_or_insert_with(start);
         if retry.is_expired() {
             return result;
         }
+
         retry.wait().await;
     }
 }

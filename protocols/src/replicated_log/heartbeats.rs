@@ -124,6 +124,7 @@ impl SharedHeartbeats {
                 interval,
                 is_timer_set: false,
             });
+
             let actor = system.spawn(format!("heartbeats-{}", node.name()), actor);
             Ok(Self {
                 actor: actor.restart(RestartType::Temporary).await?,
@@ -224,6 +225,7 @@ impl HeartbeatActor {
                 }
             }
         }
+
         has_idle
     }
 
@@ -236,6 +238,7 @@ impl HeartbeatActor {
             else {
                 continue;
             };
+
             let mut send = |to: &_, message| batches.push(to, message);
             match core.receive(Box::new(message), &mut send) {
                 Ok(Step::Done) => {}
@@ -271,12 +274,15 @@ impl Actor for HeartbeatActor {
                 self.tick(&mut batches)
             }
         };
+
         batches.send();
+
         // Set after the round, so that each log's own heartbeat timer is due at the next one.
         if needs_timer {
             ctx.set_timer("tick", self.interval, HeartbeatMsg::Tick)?;
             self.is_timer_set = true;
         }
+
         Ok(())
     }
 
@@ -310,6 +316,7 @@ mod tests {
             node: names.last().unwrap(),
             journal_id: u64::MAX,
         };
+
         let heartbeat = Heartbeat {
             round: u64::MAX,
             leader_commit: u64::MAX,
@@ -318,6 +325,7 @@ mod tests {
             revoked_transfer: u64::MAX,
             is_damaged: false,
         };
+
         let message = Message {
             group: GroupId(u64::MAX),
             from: replica.clone(),
@@ -325,6 +333,7 @@ mod tests {
             term: u64::MAX,
             body: Body::Immediate(ImmediateMessage::Heartbeat(heartbeat)),
         };
+
         let batch = Batch(Opaque(vec![message; MAX_BATCH_LEN]));
         let size = codec::encode_unverified(1, &batch).unwrap().len();
         assert!(size < 15 << 10, "{size} bytes");

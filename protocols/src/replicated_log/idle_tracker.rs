@@ -32,6 +32,7 @@ impl IdleTracker {
         let is_due = |(seen_at, _): &(Instant, u64)| seen_at.elapsed() >= IDLE_TIMEOUT;
         let (_, count) = [newest, oldest].into_iter().find(is_due)?;
         *seen = (!is_due(&newest)).then_some([newest; 2]);
+
         Some(count)
     }
 }

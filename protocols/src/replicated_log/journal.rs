@@ -221,6 +221,7 @@ impl StoredReplica {
                 ));
             }
         };
+
         let (log, initial_members) = decode(bootstrap_record)?;
         Ok(Some(Self {
             log,
@@ -239,6 +240,7 @@ impl StoredReplica {
             .into_iter()
             .filter(|entry| entry.id.index > compacted.index);
         self.state.entries.extend(retained);
+
         Ok(())
     }
 
@@ -252,6 +254,7 @@ impl StoredReplica {
             );
             return Err(StartError::JournalIncomplete(reason));
         }
+
         Ok(())
     }
 
@@ -271,6 +274,7 @@ impl StoredReplica {
         let Some(mut this) = Self::decode(&store.read_all(name, META_KEYSPACE)?, name)? else {
             return Ok(None);
         };
+
         let snapshot = this.state.snapshot.as_ref().filter(|_| !keeps_all);
         let included = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
         let mut added = Ok(());
@@ -282,9 +286,11 @@ impl StoredReplica {
                 evict(&mut this.state, &mut evicted, included.min(last));
             }
         })?;
+
         added?;
         this.check_end()?;
         let state = &this.state;
+
         let last = this.last_entry().index;
         let snapshot = state.snapshot.as_ref();
         let index = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
@@ -295,6 +301,7 @@ impl StoredReplica {
             let reason = format!("entries before entry {last} are missing");
             return Err(StartError::JournalIncomplete(reason));
         }
+
         if let Some(expected) = snapshot.map(|snapshot| snapshot.digest) {
             let mut actual = SnapshotDigest::default();
             let mut extend = |bytes: &[u8]| extend_digest(&mut actual, bytes);
@@ -302,11 +309,13 @@ impl StoredReplica {
                 Some(files) => files.visit(0..u64::MAX, extend).map_err(file_error)?,
                 None => this.read_chunks(store, name, &mut extend)?,
             }
+
             if actual != expected {
                 let reason = format!("the snapshot at entry {index} is incomplete");
                 return Err(StartError::JournalIncomplete(reason));
             }
         }
+
         Ok(Some(this))
     }
 
@@ -330,6 +339,7 @@ impl StoredReplica {
         let Some(snapshot) = &self.state.snapshot else {
             return Ok(());
         };
+
         let index = snapshot.last_included.index;
         let chunks = chunk_index(index, 0)..=chunk_index(index + 1, 0) - 1;
         store.for_each(name, SNAPSHOTS_KEYSPACE, chunks, |_, chunk| visit(&chunk))
@@ -346,6 +356,7 @@ impl StoredReplica {
             let (records, files) = directory.split().map_err(file_error)?;
             return Ok((records, Some(files)));
         }
+
         let mut state = Vec::new();
         self.read_chunks(store, name, &mut |chunk| state.extend_from_slice(chunk))?;
         Ok((state, None))
@@ -364,12 +375,14 @@ impl StoredReplica {
         let mut batch = WriteBatch::default();
         batch.put(META_KEYSPACE, 1, encode(&(&self.log, &members)));
         batch.put(META_KEYSPACE, 2, encode(&replica));
+
         let entry = Entry::<Bytes> {
             id: EntryId { term, index },
             command_size: 0,
             payload: Payload::Configuration(members),
         };
         batch.put(ENTRIES_KEYSPACE, index, encode(&vec![entry]));
+
         let voted_for = None;
         let state = PersistentState {
             group,
@@ -379,13 +392,16 @@ impl StoredReplica {
             entries: Vec::new(),
             ..self.state
         };
+
         let snapshot = state.snapshot.as_ref();
         let snapshot = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
         batch.delete_range(SNAPSHOTS_KEYSPACE, chunk_index(snapshot + 1, 0)..);
+
         let header = encode::<PersistentState<Bytes>>(&state);
         let end: EndMarker = (index, crc32c(&header));
         batch.put(META_KEYSPACE, 0, header);
         batch.put(META_KEYSPACE, 3, encode(&end));
+
         batch
     }
 }
@@ -402,15 +418,18 @@ impl ReplicaJournal {
         let Some(mut stored) = StoredReplica::decode(&metadata, name)? else {
             return Ok(None);
         };
+
         if stored.log != name {
             return Err(StartError::journal_mismatch(format!(
                 "it was written for log {:?}",
                 stored.log
             )));
         }
+
         check_owner(&stored.state.replica, node)?;
         let snapshot = stored.state.snapshot.as_ref();
         let snapshot = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
+
         let mut first_indices = VecDeque::new();
         let mut evicted_index = 0;
         let mut next = 0;
@@ -419,11 +438,13 @@ impl ReplicaJournal {
                 if (1..=snapshot).contains(first) {
                     evict(&mut stored.state, &mut evicted_index, first - 1);
                 }
+
                 stored.add_entries(record)?;
                 first_indices.push_back(*first);
                 next = first + 1;
             }
         }
+
         stored.check_end()?;
         Ok(Some(Self {
             journal,
@@ -448,11 +469,13 @@ impl ReplicaJournal {
         {
             return Ok(());
         }
+
         let partial = self.state.partial_snapshot.as_ref();
         let partial = partial.map_or(0, |partial| partial.snapshot.last_included.index);
         let mut batch = WriteBatch::default();
         batch.delete_range(SNAPSHOTS_KEYSPACE, first..chunk_index(partial, 0));
         batch.delete_range(SNAPSHOTS_KEYSPACE, first.max(chunk_index(partial + 1, 0))..);
+
         self.journal.write(batch).await
     }
 
@@ -468,10 +491,12 @@ impl ReplicaJournal {
             check_owner(&stored, &node)?;
             return Ok(stored);
         }
+
         let id = ReplicaId { node, journal_id };
         let mut batch = WriteBatch::default();
         batch.put(META_KEYSPACE, 2, encode(&id));
         journal.write(batch).await?;
+
         Ok(id)
     }
 
@@ -490,11 +515,13 @@ impl ReplicaJournal {
             evicted_index: 0,
             next_eviction: (0, 0),
         };
+
         let mut batch = WriteBatch::default();
         this.put_header(&mut batch);
         batch.put(META_KEYSPACE, 1, encode(&(name, &this.initial_members)));
         this.put_end_marker(&mut batch);
         this.journal.write(batch).await?;
+
         Ok(this)
     }
 
@@ -507,9 +534,11 @@ impl ReplicaJournal {
             [(_, record)] => decode(record)?,
             _ => Duration::ZERO,
         };
+
         if timeout > recorded {
             self.record_election_timeout(timeout).await?;
         }
+
         Ok(recorded.max(timeout))
     }
 
@@ -586,8 +615,10 @@ impl ReplicaJournal {
             .compaction
             .as_ref()
             .map(|compaction| compaction.compacted.index);
+
         let header_changed =
             write.hard_state.is_some() || compacted.is_some() || !write.chunks.is_empty();
+
         for chunk in &write.chunks {
             let index = chunk.snapshot.last_included.index;
             if chunk.offset == 0 {
@@ -597,25 +628,31 @@ impl ReplicaJournal {
                     chunk_index(index, 0)..chunk_index(index + 1, 0),
                 );
             }
+
             let first = chunk_index(index, chunk.offset);
             for (data, record_index) in chunk.bytes.chunks(CHUNK_SIZE).zip(first..) {
                 batch.put(SNAPSHOTS_KEYSPACE, record_index, data.to_vec());
             }
         }
+
         self.state
             .apply(write)
             .expect("Raft writes entries without gaps");
+
         if header_changed {
             self.put_header(&mut batch);
         }
+
         if let Some(compacted) = compacted {
             let oldest = compacted.max(previous_snapshot);
             batch.delete_range(SNAPSHOTS_KEYSPACE, ..chunk_index(oldest, 0));
             self.compact(&mut batch);
         }
+
         if let Some(first) = first {
             self.put_entries(first, first <= last, &mut batch);
         }
+
         self.put_end_marker(&mut batch);
         self.journal.submit_from_actor(notify, seq, batch)
     }
@@ -628,6 +665,7 @@ impl ReplicaJournal {
             self.first_indices.clear();
             return batch.delete_range(ENTRIES_KEYSPACE, ..);
         }
+
         while self
             .first_indices
             .get(1)
@@ -635,6 +673,7 @@ impl ReplicaJournal {
         {
             self.first_indices.pop_front();
         }
+
         if let Some(first) = self.first_indices.front() {
             batch.delete_range(ENTRIES_KEYSPACE, ..*first);
         }
@@ -650,6 +689,7 @@ impl ReplicaJournal {
             }
             first = self.first_indices.pop_back().unwrap_or(first);
         }
+
         self.first_indices.push_back(first);
         let offset = first.saturating_sub(self.state.compacted.index + 1);
         let entries = &self.state.entries[offset as usize..];
@@ -674,6 +714,7 @@ impl ReplicaJournal {
         if self.next_eviction.1 < EVICTION_INTERVAL_BYTES {
             return None;
         }
+
         let (previous, _) = std::mem::replace(&mut self.next_eviction, (index, 0));
         // The record with the last applied entry stays, because `put_entries` may rewrite it.
         let last = previous.min(self.record_of(index)? - 1);

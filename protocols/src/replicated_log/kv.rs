@@ -124,6 +124,7 @@ impl StateMachine for KeyValue {
                 (key, value)
             }
         };
+
         self.revision += 1;
         let version = self.revision;
         match value {
@@ -133,6 +134,7 @@ impl StateMachine for KeyValue {
             ),
             None => drop(self.entries.remove(key.as_str())),
         }
+
         Ok(version)
     }
 }

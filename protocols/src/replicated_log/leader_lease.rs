@@ -127,6 +127,7 @@ impl Leadership {
             else {
                 return;
             };
+
             select(pin!(sleep_until(expires_at)), pin!(changed)).await;
         }
     }
@@ -222,6 +223,7 @@ impl LeaderLease {
     pub async fn stop_singletons(&self) {
         self.state.lock().must_stop_singletons = true;
         self.changed.notify_waiters();
+
         let stop_grace = self.state.lock().stop_grace;
         let stopped = self.wait_for(|state| state.singletons == 0);
         if timeout(stop_grace, stopped).await.is_err() {

@@ -167,9 +167,11 @@ impl LeaderElection {
             if let Some(leadership) = self.leadership() {
                 return Ok(leadership);
             }
+
             if self.lease.is_closed() {
                 return Err(ProposeError::Stopped);
             }
+
             changed.await;
         }
     }
@@ -207,15 +209,18 @@ impl LeaderElection {
         factory: impl Fn(Leadership) -> B + Clone + Send + 'static,
     ) -> Result<(), SpawnError> {
         const RESTART_DELAY: Duration = Duration::from_secs(1);
+
         let mut has_cancelled_start = false;
         while let Ok(leadership) = self.wait_for_leadership().await {
             let Some(_running) = self.lease.start_singleton(system.stop_grace()) else {
                 break;
             };
+
             let factory = factory.clone();
             let current = leadership.clone();
             let start = system.spawn(name, move || factory(current.clone()));
             let start = pin!(start.into_future());
+
             // Leadership can be lost while a slow actor is still starting.
             match select(start, pin!(leadership.lost())).await {
                 Either::Left((Ok(actor), lost)) => {
@@ -231,6 +236,7 @@ impl LeaderElection {
                             }
                         }
                     };
+
                     select(lost, pin!(restart)).await;
                     guard.0.kill();
                     guard.0.terminated().await;
@@ -249,6 +255,7 @@ impl LeaderElection {
                 Either::Right(_) => has_cancelled_start = true,
             }
         }
+
         Ok(())
     }
 }

@@ -34,9 +34,11 @@ impl LearnerExpiry {
     ) -> Option<Configuration> {
         let current = raft.configuration();
         let previous = std::mem::take(&mut self.absent_ticks);
+
         if !raft.is_leader() {
             return None;
         }
+
         for (replica, kind) in current.members() {
             let node = &replica.node;
             if kind == MemberKind::Learner && replica != raft.id() && !is_connected(node) {
@@ -44,11 +46,13 @@ impl LearnerExpiry {
                 self.absent_ticks.insert(node.clone(), ticks);
             }
         }
+
         let has_expired =
             |node: &NodeName| self.absent_ticks.get(node) >= Some(&self.timeout_ticks);
         if current.is_joint() || !self.absent_ticks.keys().any(has_expired) {
             return None;
         }
+
         let remaining = current
             .members()
             .filter(|(replica, _)| !has_expired(&replica.node));

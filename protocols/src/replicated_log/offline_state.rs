@@ -33,6 +33,7 @@ impl StoppedReplica {
                 .enumerate()
                 .filter_map(|(index, it)| Some((index, &it.as_ref()?.0)))
         };
+
         let latest = found().max_by_key(|(_, it)| (it.last_entry().term, it.last_entry().index));
         let Some((index, StoredReplica { log, state, .. })) = latest else {
             return Ok(None);
@@ -40,6 +41,7 @@ impl StoppedReplica {
         if found().any(|(_, it)| it.state.group != state.group) {
             return Err("the data directories belong to different clusters".into());
         }
+
         let changed = state
             .entries
             .iter()
@@ -48,6 +50,7 @@ impl StoppedReplica {
                 Payload::Configuration(members) => Some(members),
                 _ => None,
             });
+
         let members = changed.unwrap_or(&state.configuration);
         let voters = members.members().filter(|(_, kind)| kind.is_voting());
         let (given, missing): (Vec<_>, Vec<_>) =
@@ -55,6 +58,7 @@ impl StoppedReplica {
         if given.len() > missing.len() && (missing.is_empty() || !members.is_joint()) {
             return Ok(Some(index));
         }
+
         let missing: Vec<_> = missing.iter().map(|(id, _)| id.node.as_str()).collect();
         Err(Failure::message(format!(
             "the latest writes to the log {log:?} may be only on other voters ({}); add the data \
@@ -89,6 +93,7 @@ impl StoppedReplica {
                 }
             })?;
             written.and_then(|()| file.rewind())?;
+
             let source = &mut BufReader::new(file);
             read_state(
                 &mut SnapshotReader::new(source, snapshot.length(), scratch),
@@ -97,6 +102,7 @@ impl StoppedReplica {
         } else {
             A::create(scratch)
         };
+
         for entry in self
             .0
             .state
@@ -108,6 +114,7 @@ impl StoppedReplica {
                 apply_command(&mut state, command)?;
             }
         }
+
         StateMachine::check(&state)?;
         Ok(state)
     }
@@ -121,6 +128,7 @@ impl StoppedReplica {
         let root = store.directory(log);
         let mut digest = SnapshotDigest::default();
         let mut pending = Vec::new();
+
         let mut stage = |bytes: &[u8]| {
             for chunk in bytes.chunks(CHUNK_SIZE) {
                 let index = chunk_index(FIRST_ENTRY.index, digest.length);
@@ -130,6 +138,7 @@ impl StoppedReplica {
             }
             store.commit_if_large()
         };
+
         let mut sink = |block: Vec<u8>| {
             pending.extend(block);
             let full = pending.drain(..pending.len() - pending.len() % CHUNK_SIZE);
@@ -138,9 +147,11 @@ impl StoppedReplica {
         let mut writer = SnapshotWriter::new(&mut sink);
         writer.root = root.as_deref();
         AnyState::write(state, &mut writer)?;
+
         if let Some(directory) = writer.directory {
             return Ok(directory.finish(FIRST_ENTRY.index)?.0);
         }
+
         stage(&pending)?;
         Ok(digest)
     }
@@ -158,6 +169,7 @@ impl StoppedReplica {
             node: node.clone(),
             journal_id: group.0,
         };
+
         let configuration = Configuration::new([(id.clone(), MemberKind::Voter)])?;
         let mut state = PersistentState::bootstrap(group, id, configuration.clone());
         if let Some(digest) = snapshot {
@@ -168,12 +180,14 @@ impl StoppedReplica {
                 digest,
             }));
         }
+
         let members = [(node.clone(), MemberKind::Voter)].into();
         let mut batch =
             Self(StoredReplica::unwritten(log, state)).recover(cluster_id, node, &members)?;
         batch.put(OWNER_KEYSPACE, 0, log.into());
         batch.put(OWNER_KEYSPACE, REPLICA_INDEX, Vec::new());
         store.stage_batch(RecordKey::new(log, 0, 0).journal, batch);
+
         Ok(store.commit()?)
     }
 }

@@ -44,6 +44,7 @@ impl PendingRequest {
             ProposeError::Unknown if is_read => ProposeError::NoLeader,
             error => error,
         };
+
         match self {
             Self::Propose(reply) => reply.send(Err(error)),
             Self::Read(read) => read(Err(error)),
@@ -72,10 +73,12 @@ impl PendingRequests {
     pub(super) fn take(&mut self, id: u64) -> Option<PendingRequest> {
         let offset = usize::try_from(id.checked_sub(self.first_id)?).ok()?;
         let request = self.queue.get_mut(offset)?.take();
+
         while let Some(None) = self.queue.front() {
             self.queue.pop_front();
             self.first_id += 1;
         }
+
         request
     }
 

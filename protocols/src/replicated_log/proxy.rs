@@ -120,6 +120,7 @@ impl<A: StateMachine> LogProxy<A> {
                 return result;
             }
         }
+
         let command = handle::encode::<A>(command)?;
         check_size(&command)?;
         decode_response::<A>(&self.call(ProxyCall::Propose(command)).await?)
@@ -132,16 +133,19 @@ impl<A: StateMachine> LogProxy<A> {
         if let Some(replica) = self.replica() {
             let result = Arc::clone(query).run(&replica).await;
             let has_bad_files = matches!(result, Ok(Err(_)) | Err(ProposeError::Damaged(_)));
+
             let has_other_voter = || {
                 self.client
                     .as_ref()
                     .is_some_and(|client| client.voter_count() > 0)
             };
+
             let is_forwarded = has_bad_files && has_other_voter() || self.was_withdrawn(&result);
             if !is_forwarded {
                 return result;
             }
         }
+
         decode(&self.call(ProxyCall::Query(encode(&**query)?)).await?).map(Ok)
     }
 
@@ -164,6 +168,7 @@ impl<A: StateMachine> LogProxy<A> {
         let Some(client) = &self.client else {
             return Ok(());
         };
+
         let replica = Arc::clone(&self.replica);
         let server = Server {
             node: client.node.name().to_owned(),
@@ -176,6 +181,7 @@ impl<A: StateMachine> LogProxy<A> {
                 ))
             }),
         };
+
         let name = format!("log-proxy-{}-{}", client.log, client.node.name());
         let server = system.spawn(name, move || server.clone()).await?;
         client.node.publish(&client.published_name, &server);

@@ -73,6 +73,7 @@ impl Client {
         // A node does not expose its system, but its identity differs from that of all others.
         let mut hasher = DefaultHasher::new();
         (node.name(), node.generation(), log).hash(&mut hasher);
+
         Self {
             node: node.clone(),
             log: log.to_owned(),
@@ -86,6 +87,7 @@ impl Client {
     pub(super) fn set_voters(&self, names: &[&str]) {
         let voters = &mut self.state.lock().voters;
         voters.retain(|voter| names.contains(&voter.name.as_str()));
+
         for &name in names {
             if name != self.node.name() && voters.iter().all(|voter| voter.name != name) {
                 voters.push(Voter {
@@ -109,6 +111,7 @@ impl Client {
             ProxyCall::Propose(_) => ProposeError::Unknown,
             _ => ProposeError::NoLeader,
         };
+
         loop {
             let voter = self.state.lock().voters.first().cloned();
             let cause = match &voter {
@@ -118,14 +121,17 @@ impl Client {
                 },
                 None => Failure::message("this node knows no other voter"),
             };
+
             // The caller's deadline says nothing about the voter.
             if Deadline::current().is_some_and(Deadline::is_expired) {
                 return Err(error);
             }
+
             let voter = voter.map(|voter| voter.name);
             if let Some(voter) = &voter {
                 self.fail_over(voter);
             }
+
             if retry.is_expired() {
                 let suppressed = self.state.lock().warnings.admit();
                 if let Some(suppressed) = suppressed {
@@ -134,8 +140,10 @@ impl Client {
                         "no voter serves the log; check that a majority of them is reachable"
                     );
                 }
+
                 return Err(error);
             }
+
             retry.wait().await;
         }
     }
@@ -149,6 +157,7 @@ impl Client {
         if !voter.server.is_connected() {
             return Err(Failure::message("the voter is not connected"));
         }
+
         match select(pin!(self.send(voter, call)), pin!(self.abandon(voter))).await {
             Either::Left((result, _)) => result,
             Either::Right((cause, _)) => Err(Failure::message(cause)),
@@ -165,6 +174,7 @@ impl Client {
         if let Some(leader) = leader {
             self.follow(&leader);
         }
+
         match result {
             Ok(Payload::Whole(bytes)) => Ok(Ok(bytes)),
             Ok(Payload::Chunks(mut chunks)) => {
@@ -192,9 +202,11 @@ impl Client {
             if !voter.server.is_connected() {
                 return "the connection was lost";
             }
+
             if let Some(other) = self.next_to_probe() {
                 drop(timeout(PROBE_TIMEOUT, self.send(&other, ProxyCall::Leader)).await);
             }
+
             if !self.state.lock().is_first(&voter.name) {
                 return "the leader has changed";
             }
@@ -209,12 +221,15 @@ impl Client {
             if last.is_some_and(|last| last.elapsed() < PROBE_INTERVAL) {
                 return None;
             }
+
             state.probes = (count.wrapping_add(1), Some(Instant::now()));
             let mut others = state.voters.get(1..)?.to_vec();
             let start = count.checked_rem(others.len())?;
             others.rotate_left(start);
+
             others
         };
+
         others.into_iter().find(|it| it.server.is_connected())
     }
 
@@ -224,11 +239,13 @@ impl Client {
         if leader.term < state.term {
             return;
         }
+
         state.term = leader.term;
         let position = state
             .voters
             .iter()
             .position(|voter| voter.name == leader.node);
+
         if let Some(position @ 1..) = position
             && state.voters[position].server.is_connected()
         {

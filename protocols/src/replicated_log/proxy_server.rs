@@ -97,10 +97,12 @@ impl Actor for Server {
             reply.send((None, Err(ProposeError::Overloaded)));
             return Ok(());
         };
+
         let Some((replica, result)) = (self.execute)(call) else {
             reply.send((None, Err(ProposeError::NoLeader)));
             return Ok(());
         };
+
         let node = self.node.clone();
         ctx.spawn_task(async move {
             let result = result.await.map(|bytes| Payload::new(bytes, permit));
@@ -114,6 +116,7 @@ impl Actor for Server {
             };
             reply.send((leader, result));
         })?;
+
         Ok(())
     }
 
@@ -128,6 +131,7 @@ impl Payload {
         if bytes.len() <= MAX_COMMAND_SIZE {
             return Self::Whole(bytes);
         }
+
         let chunks = std::iter::from_fn(move || {
             let _permit = &permit;
             (!bytes.is_empty()).then(|| bytes.split_to(bytes.len().min(CHUNK_SIZE)))

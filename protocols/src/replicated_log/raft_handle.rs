@@ -140,6 +140,7 @@ impl RaftHandle {
                     commit_index: raft.commit_index(),
                 }
             });
+
             let status = self.driver.ask(status).await;
             status.map_err(|_| ProposeError::Stopped)
         })
@@ -225,10 +226,12 @@ impl AnyBackend for RaftHandle {
         if let Err(error) = check_size(&command) {
             return ready(Err(error)).boxed();
         }
+
         let response = self.ask(|reply| ReplicaMsg::Propose(command, reply));
         let Some(leader_changed) = self.lease.leader_changed() else {
             return response;
         };
+
         // A command forwarded to a failed leader never gets a response, and the leader change
         // reveals that sooner than a timeout.
         Box::pin(async {

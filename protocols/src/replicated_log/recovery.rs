@@ -108,6 +108,7 @@ impl StoppedReplica {
         let term = token_floor(cluster_id);
         let original = toggle_cluster_id(state.group, state.hard_state.term);
         let group = toggle_cluster_id(original, term);
+
         // Each member derives the same IDs if it starts from the same entries.
         let journal_id = stable_hash(&format!("{:x}/{}/{}", group.0, last.term, last.index));
         let replica = |node: &NodeName| ReplicaId {
@@ -115,10 +116,12 @@ impl StoppedReplica {
             journal_id,
         };
         let members = members.iter().map(|(node, kind)| (replica(node), *kind));
+
         let members = Configuration::new(members)?;
         let owner = describe_replica(&self.0.log, node);
         let mut batch = self.0.move_to_group(group, replica(node), members, term);
         batch.put(OWNER_KEYSPACE, 1, owner.into_bytes());
+
         Ok(batch)
     }
 }

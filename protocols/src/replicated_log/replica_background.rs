@@ -27,9 +27,11 @@ impl ReplicaHost {
             && !snapshots.is_postponed
             && !self.repair.is_state_lost()
             && index > snapshots.latest_index;
+
         let Some(state_machine) = self.state_machine.take_if(|_| is_due) else {
             return Ok(());
         };
+
         snapshots.schedule.reset();
         let (release, released) = oneshot::channel();
         let myself = ctx.myself();
@@ -40,16 +42,19 @@ impl ReplicaHost {
                 let _ = myself.tell(message).timeout(Duration::MAX).await;
             }
         })?;
+
         let indices = (snapshots.latest_index, index);
         let save = snapshots
             .store
             .clone()
             .save(state_machine, release, indices);
+
         snapshots.save = Some(ctx.pipe_to_self(save, move |result| match result {
             Ok(Err(_)) => DriverMsg::Input(Input::PersistFailed(0)),
             Ok(Ok(saved)) => Background::into_message(Ok(Background::Saved(index, saved))),
             Err(panic) => Background::into_message(Err(panic)),
         })?);
+
         Ok(())
     }
 
@@ -88,9 +93,11 @@ impl ReplicaHost {
                 self.applied_index = index;
                 self.snapshots.is_restoring = false;
                 self.logger.snapshot_installed(index);
+
                 if self.repair.on_restored() {
                     tracing::info!(log = &*self.logger.group, "the damaged state is repaired");
                 }
+
                 self.resume(loaded.state, ctx)?;
             }
             Background::Cleaned(index) => self.snapshots.cleaned_index = Some(index),
@@ -102,6 +109,7 @@ impl ReplicaHost {
                     }
                     entries.clear();
                 }
+
                 self.entry_loader.on_read(entries);
                 self.advance_entry_loader(ctx)?;
             }
@@ -119,6 +127,7 @@ impl ReplicaHost {
             }
             Background::Failed(failure) => return Err(failure),
         }
+
         Ok(None)
     }
 
@@ -133,6 +142,7 @@ impl ReplicaHost {
             && !snapshots.is_restoring
             // Otherwise, Raft has adopted a snapshot that it has not begun to persist.
             && self.journal.snapshot_index() == raft.snapshot_index();
+
         // Raft may have ignored the last snapshot that was saved.
         let latest = self.journal.state().snapshot.as_deref();
         let latest = latest.map_or(0, |latest| latest.last_included.index);
@@ -145,6 +155,7 @@ impl ReplicaHost {
                 Background::into_message(index.map(Background::Cleaned))
             })?;
         }
+
         Ok(())
     }
 
@@ -157,6 +168,7 @@ impl ReplicaHost {
         self.pending.on_applied(self.applied_index, &*state_machine);
         self.state_machine = Some(state_machine);
         self.snapshots.backlog = 0;
+
         for output in std::mem::take(&mut self.snapshots.deferred) {
             match output {
                 Output::Apply(committed) => self.apply(committed, ctx)?,
@@ -164,6 +176,7 @@ impl ReplicaHost {
                 _ => unreachable!("only outputs for the state machine are deferred"),
             }
         }
+
         Ok(())
     }
 
@@ -181,6 +194,7 @@ impl ReplicaHost {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -196,6 +210,7 @@ impl ReplicaHost {
                 let damaged = Background::ChunkDamaged(request, Damage::of_file(reason));
                 return Background::into_message(Ok(damaged));
             }
+
             let chunk = chunk.map_err(|error| error.to_string());
             let chunk = chunk.and_then(|chunk| chunk.map_err(|error| error.to_string()));
             let chunk = chunk.unwrap_or_else(|error| {
@@ -204,6 +219,7 @@ impl ReplicaHost {
             });
             DriverMsg::Input(Input::SnapshotChunkLoaded(request, chunk))
         })?;
+
         Ok(())
     }
 
@@ -221,15 +237,18 @@ impl ReplicaHost {
                 .push_back(Output::RestoreSnapshot(snapshot));
             return Ok(());
         };
+
         // An older snapshot is now useless, and would keep the previous state in memory.
         if let Some(save) = snapshots.save.take() {
             save.abort();
         }
+
         let index = snapshot.last_included.index;
         let load = snapshots.store.clone().restore(snapshot, previous);
         ctx.pipe_to_self(load, move |state_machine| {
             Background::into_message(state_machine.map(|it| Background::Restored(index, it)))
         })?;
+
         Ok(())
     }
 }

@@ -21,6 +21,7 @@ pub(super) fn check_size(command: &[u8]) -> Result<(), ProposeError> {
         let limit = MAX_COMMAND_SIZE as u64;
         return Err(ProposeError::TooLarge { bytes, limit });
     }
+
     Ok(())
 }
 
@@ -36,12 +37,14 @@ impl ReplicaHost {
         let Some(leader) = raft.leader().filter(|_| !raft.is_leader()) else {
             return Ok(self.propose_local(command, reply));
         };
+
         let decode = self.state_type.decode_response;
         let reply = reply.adapt(move |response: Result<Bytes, _>| decode(&response?));
         let rpc = ReplicaRpc::Propose(command, reply);
         if let Some(ReplicaRpc::Propose(_, reply)) = self.send(&leader.node, rpc, ctx)? {
             reply.send(Err(ProposeError::NoLeader));
         }
+
         Ok(None)
     }
 
@@ -75,6 +78,7 @@ impl ReplicaHost {
             reply.send(Err(ProposeError::Overloaded));
             return None;
         }
+
         Some(Input::Propose {
             id: self.pending.add(PendingRequest::Propose(reply)),
             size: command.len().try_into().unwrap_or(u32::MAX),
@@ -95,18 +99,22 @@ impl ReplicaHost {
             read(Err(error));
             return Ok(None);
         }
+
         if self.state_machine.is_none() {
             self.snapshots.backlog += REQUEST_OVERHEAD;
         }
+
         if raft.is_leader() {
             return Ok(Some(Input::Read(
                 self.pending.add(PendingRequest::Read(read)),
             )));
         }
+
         self.queued_reads.push(read);
         if !self.read_index_in_flight {
             self.request_read_index(raft, ctx)?;
         }
+
         Ok(None)
     }
 
@@ -116,9 +124,11 @@ impl ReplicaHost {
         if let Some(error) = self.repair.refusal().or(overload) {
             return read(Err(error));
         }
+
         if self.state_machine.is_none() {
             self.snapshots.backlog += REQUEST_OVERHEAD;
         }
+
         self.read_at(0, read);
     }
 
@@ -134,6 +144,7 @@ impl ReplicaHost {
             .values()
             .election_timeout_max
             .max(Duration::from_secs(1));
+
         let reads = std::mem::take(&mut self.queued_reads);
         let leader = raft.leader();
         let Some(channels) = leader.and_then(|leader| self.peers.get(&leader.node)) else {
@@ -142,6 +153,7 @@ impl ReplicaHost {
             reads.into_iter().for_each(reject);
             return Ok(());
         };
+
         self.read_index_in_flight = true;
         let request = async move {
             channels
@@ -150,6 +162,7 @@ impl ReplicaHost {
                 .timeout(timeout)
                 .await
         };
+
         ctx.pipe_to_self(request, |index| {
             let index = index.ok().and_then(Result::ok);
             DriverMsg::Host(ReplicaMsg::ReadIndexReceived(
@@ -157,6 +170,7 @@ impl ReplicaHost {
                 reads,
             ))
         })?;
+
         Ok(())
     }
 
@@ -180,6 +194,7 @@ impl ReplicaHost {
         if let Some(error) = self.repair.refusal() {
             return read(Err(error));
         }
+
         match self.state_machine.as_deref() {
             Some(state_machine) if index <= self.applied_index => read(Ok(state_machine)),
             _ => self.pending.read_when_applied(index, read),

@@ -208,6 +208,7 @@ impl DiskWatchdog {
             self.stalled_ticks + 1
         };
         self.persisted_seq = persisted_seq;
+
         self.stalled_ticks >= 10
     }
 }
@@ -255,9 +256,11 @@ impl ReplicaHost {
             .iter()
             .filter(|name| self.peers.group_mismatches.contains(name));
         let names: Vec<_> = mismatched.map(NodeName::as_str).collect();
+
         if names.len() <= initial_members.len() / 2 {
             return Ok(());
         }
+
         Err(StartError::journal_mismatch(format!(
             "peers {} belong to a different log with the same name; start this node with an empty \
              journal to join it",
@@ -275,6 +278,7 @@ impl ReplicaHost {
                 ))
             })?;
         }
+
         Ok(())
     }
 
@@ -291,6 +295,7 @@ impl ReplicaHost {
             .expect("`started` sets the recipient");
         self.disk_watchdog.submitted_seq = write.seq;
         self.stats.write_submitted(write.seq);
+
         Some(self.journal.write(write, notify)?.err_into().boxed())
     }
 
@@ -310,6 +315,7 @@ impl ReplicaHost {
                 ctx.pipe_to_self(ready(released), Background::into_message)?;
             }
         }
+
         self.apply_batch(committed, ctx)
     }
 
@@ -326,12 +332,14 @@ impl ReplicaHost {
             self.snapshots.deferred.push_back(Output::Apply(committed));
             return Ok(());
         };
+
         let mut proposals = committed.proposals.into_iter().peekable();
         if self.repair.is_state_lost() {
             // The snapshot that repairs the state includes these entries.
             self.pending.abandon(proposals.map(|(_, id)| id));
             return Ok(());
         }
+
         for entry in committed.entries {
             let index = entry.id.index;
             let proposal = proposals.next_if(|(proposal_index, _)| *proposal_index == index);
@@ -345,6 +353,7 @@ impl ReplicaHost {
                             return Err(self.halt(error.in_record(entry)));
                         }
                     };
+
                     self.repair.check(state_machine)?;
                     if self.repair.is_state_lost() {
                         (request.into_iter()).for_each(|it| it.reject(ProposeError::Unknown));
@@ -354,6 +363,7 @@ impl ReplicaHost {
                         _ = ctx.myself().try_tell(DriverMsg::Host(ReplicaMsg::Damaged));
                         return Ok(());
                     }
+
                     response
                 }
                 Payload::Configuration(configuration) => {
@@ -365,18 +375,22 @@ impl ReplicaHost {
                 }
                 _ => None,
             };
+
             #[cfg(feature = "testkit")]
             if let Some(observer) = &self.on_apply {
                 observer.observe(&entry);
             }
+
             self.applied_index = index;
             self.snapshots.schedule.record_applied(entry.command_size);
+
             match (request, response) {
                 (Some(PendingRequest::Propose(reply)), Some(response)) => reply.send(Ok(response)),
                 (Some(PendingRequest::ChangeMembership(reply)), _) => reply.send(Ok(())),
                 _ => {}
             }
         }
+
         self.pending.on_applied(self.applied_index, state_machine);
         self.evict_if_due(bytes, ctx);
         self.snapshot_if_due(ctx)
@@ -442,6 +456,7 @@ impl ReplicaHost {
                 unreachable!("`handle_output` handles the asynchronous outputs")
             }
         }
+
         Ok(())
     }
 
@@ -456,9 +471,11 @@ impl ReplicaHost {
             Event::SteppedDown(_) | Event::Halted(_) => self.lease.revoke(),
             _ => {}
         }
+
         if matches!(&event, Event::BecameLeader(_) | Event::LeaderChanged(_)) {
             self.lease.notify_leader_changed();
         }
+
         match &event {
             Event::Removed(_) => tracing::warn!(
                 "this replica was removed from its Raft group; to rejoin, restart the node \
@@ -466,19 +483,23 @@ impl ReplicaHost {
             ),
             event => self.logger.event(event),
         }
+
         if let Event::Halted(reason) = &event {
             let reason = reason.clone();
             if let raft::FatalError::JournalRolledBack(index) = reason {
                 self.journal.mark_rolled_back(index).await?;
             }
+
             let halted = RaftEvent::Halted(reason.to_string());
             self.events.publish(halted).await;
             return Err(reason.into());
         }
+
         if let (Some(publisher), Some(event)) = (&self.publisher, RaftEvent::from_machine(event)) {
             // If about a thousand events are already queued, this one becomes a dead letter.
             let _ = publisher.try_tell(event);
         }
+
         Ok(())
     }
 
@@ -492,6 +513,7 @@ impl ReplicaHost {
                         learners.has_received = true;
                     }
                 }
+
                 let is_accepted = self.snapshots.accepts(&message.0, self.repair.lacks_room);
                 is_accepted.then_some(Input::Received(*message.0))
             }
@@ -506,6 +528,7 @@ impl ReplicaHost {
                     group,
                     initial_members,
                 ))));
+
                 None
             }
             ReplicaRpc::Join(request) => match raft.leader().filter(|_| !raft.is_leader()) {
@@ -553,23 +576,29 @@ impl ReplicaHost {
         if let Some(state_machine) = self.state_machine.as_deref() {
             self.repair.check(state_machine)?;
         }
+
         self.observe_repair(raft);
         self.verify_if_due(ctx)?;
+
         // Not after each entry, which would repeat a snapshot that fails without a pause.
         if raft.is_snapshot_requested() && self.snapshots.save.is_none() {
             self.take_snapshot(ctx)?;
         }
+
         self.entry_loader.shrink();
         self.lower_recorded_timeout(raft, ctx)?;
         self.remove_obsolete_snapshots(raft, ctx)?;
+
         // Connect to all members in advance: the leader may not know this node's address, and an
         // election needs all connections at once.
         let members = raft.configuration().members();
         for (other, _) in members.filter(|(it, _)| it.node != raft.id().node) {
             self.peers.ensure_resolved(&other.node);
         }
+
         self.resolve_initial_members(ctx)?;
         self.request_join(raft, ctx)?;
+
         // `HealthChanged` is dropped if the mailbox is full.
         let input = self.report_damage(raft)?;
         let input = input.or_else(|| self.update_health(raft));
@@ -621,6 +650,7 @@ impl ReplicaHost {
             }
             ReplicaMsg::Tick => return self.tick(raft, ctx),
         }
+
         Ok(None)
     }
 }
@@ -641,6 +671,7 @@ impl Host for ReplicaHost {
         if let Some(heartbeats) = &self.heartbeats {
             heartbeats.register(self.journal.state().group, &self.core, ctx.myself());
         }
+
         let events = self.events.clone();
         let publisher = ctx.spawn("event-publisher", move || EventPublisher(events.clone()));
         self.publisher = Some(publisher.await?);
@@ -650,12 +681,14 @@ impl Host for ReplicaHost {
         self.resolve_initial_members(ctx)?;
         self.journal
             .watch(ctx, DriverMsg::Input(Input::PersistFailed(0)));
+
         self.write_completions = Some(ctx.adapt(|WriteCompleted { seq, result }| {
             DriverMsg::Input(match result {
                 Ok(()) => Input::Persisted(seq),
                 Err(_) => Input::PersistFailed(seq),
             })
         })?);
+
         Ok(ctx.set_interval("tick", TICK_INTERVAL, || DriverMsg::Host(ReplicaMsg::Tick))?)
     }
 
@@ -714,6 +747,7 @@ fn split_long_batch(committed: &mut CommittedEntries<Bytes>) -> Option<Committed
         size += u64::from(entry.command_size) + REQUEST_OVERHEAD;
         is_full
     })?;
+
     let entries = committed.entries.split_off(count);
     let proposals = &mut committed.proposals;
     let count = proposals.partition_point(|(index, _)| *index < entries[0].id.index);
@@ -732,6 +766,7 @@ mod tests {
             !(0..20).any(|_| watchdog.check_stalled(0, || false)),
             "an idle journal should not count as stalled"
         );
+
         watchdog.submitted_seq = 3;
         assert!(!(0..10).any(|_| watchdog.check_stalled(1, || false)));
         assert!(

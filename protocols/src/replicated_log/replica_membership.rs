@@ -31,9 +31,11 @@ impl ReplicaHost {
             reply.send(Err(ProposeError::MembershipChange(reason)));
             return None;
         }
+
         let retained = current.members();
         let retained = retained
             .filter_map(|(replica, _)| Some((replica.clone(), *members.get(&replica.node)?)));
+
         // A joint configuration lists retained members twice, so deduplicate them.
         match Configuration::new(retained.collect::<BTreeMap<_, _>>()) {
             Ok(members) => {
@@ -59,6 +61,7 @@ impl ReplicaHost {
         if !raft.is_leader() || current.is_joint() || current.kind_of(joiner).is_some() {
             return None;
         }
+
         let kind = match requested_kind {
             MemberKind::Voter => MemberKind::Staging,
             kind => *kind,
@@ -68,6 +71,7 @@ impl ReplicaHost {
             .filter(|(replica, _)| replica.node != joiner.node);
         let others = others.map(|(replica, kind)| (replica.clone(), kind));
         let members = Configuration::new(others.chain([(joiner.clone(), kind)])).ok()?;
+
         // No reply is needed: the joiner learns the result from the log.
         let ignore_result = PendingRequest::Read(Box::new(|_| {}));
         let id = self.pending.add(ignore_result);
@@ -94,12 +98,14 @@ impl ReplicaHost {
         if raft.configuration().kind_of(raft.id()) == Some(MemberKind::Learner) {
             self.join_as.0 = MemberKind::Learner;
         }
+
         // The leader does not tell a learner that it was removed, but only stops sending to it.
         let may_have_expired = self.learners.as_mut().is_some_and(|learners| {
             let has_received = std::mem::take(&mut learners.has_received);
             !(self.core.take_has_received() || has_received)
                 && self.join_as.0 == MemberKind::Learner
         });
+
         if raft.is_awaiting_join() || may_have_expired {
             // The leader may have become a voter after this replica started.
             let mut names: BTreeSet<_> = self.join_as.1.iter().cloned().collect();
@@ -107,12 +113,14 @@ impl ReplicaHost {
             let voters = members.filter(|(_, kind)| *kind == MemberKind::Voter);
             names.extend(voters.map(|(replica, _)| replica.node.clone()));
             names.remove(&raft.id().node);
+
             for name in names {
                 let request = Opaque((raft.id().clone(), self.join_as.0));
                 // Some peers may be unreachable. Only the leader needs to receive the request.
                 let _ = self.send(&name, ReplicaRpc::Join(request), ctx)?;
             }
         }
+
         Ok(())
     }
 }

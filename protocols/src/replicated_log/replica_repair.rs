@@ -114,6 +114,7 @@ impl Repair {
         self.generation += 1;
         self.reminders = WarningLimiter::new(REMINDER_INTERVAL);
         self.repairs += u64::from(was_damaged);
+
         was_damaged
     }
 }
@@ -145,9 +146,11 @@ impl ReplicaHost {
         if self.awaits_restore(raft) {
             return Ok(None);
         }
+
         let missing = self.repair.damage.as_ref().map(|_| self.missing_room());
         let repair = &mut self.repair;
         repair.lacks_room = missing > Some(0);
+
         let integrity = match &repair.damage {
             None => Integrity::Intact,
             Some(damage) if damage.is_state_valid => Integrity::Damaged {
@@ -156,11 +159,13 @@ impl ReplicaHost {
             Some(_) if has_other_voter(raft) => Integrity::Lost,
             Some(damage) => return Err(damage.clone().into()),
         };
+
         if let Some(damage) = &repair.damage
             && repair.reminders.admit().is_some()
         {
             let log = &*self.logger.group;
             tracing::error!(log, %damage, "the state of the replica is damaged");
+
             if repair.lacks_room && has_other_voter(raft) {
                 let missing_mib = missing.unwrap_or_default().div_ceil(1 << 20);
                 tracing::error!(
@@ -170,6 +175,7 @@ impl ReplicaHost {
                 );
             }
         }
+
         Ok((integrity != raft.integrity()).then_some(Input::SetIntegrity(integrity)))
     }
 
@@ -181,6 +187,7 @@ impl ReplicaHost {
             .snapshot
             .as_ref()
             .map_or(0, |snapshot| snapshot.length());
+
         let partial = state.partial_snapshot.as_ref();
         let partial = partial.filter(|it| it.snapshot.last_included.index > self.applied_index);
         let needed = partial.map_or(own, |partial| {
@@ -189,6 +196,7 @@ impl ReplicaHost {
                 .length()
                 .saturating_sub(partial.digest.length)
         });
+
         let available = fs4::available_space(&self.snapshots.store.scratch_directory);
         let needed = needed.saturating_add(self.repair.disk_reserve);
         needed.saturating_sub(available.unwrap_or(u64::MAX))
@@ -220,6 +228,7 @@ impl ReplicaHost {
         let (sender, tables) = oneshot::channel();
         let list = |state: Result<&dyn AnyState, _>| drop(sender.send(state.map(AnyState::files)));
         self.read_at(0, Box::new(list));
+
         let snapshot = self.journal.state().snapshot.as_deref();
         let store = self.snapshots.store.clone();
         let snapshot = snapshot.map(SnapshotId::of);
@@ -227,6 +236,7 @@ impl ReplicaHost {
             .is_none()
             .then_some(self.repair.config.bytes_per_second);
         let generation = self.repair.generation;
+
         let pass = async move {
             let tables = tables.await.map_err(|_| ProposeError::Stopped)??;
             let result = store.verify(snapshot, tables, rate).await;
@@ -235,6 +245,7 @@ impl ReplicaHost {
                 ProposeError::Overloaded
             })
         };
+
         ctx.pipe_to_self(pass, move |result| {
             Background::into_message(result.map(|result| {
                 Background::Verified(Verified {
@@ -244,6 +255,7 @@ impl ReplicaHost {
                 })
             }))
         })?;
+
         Ok(())
     }
 
@@ -265,9 +277,11 @@ impl ReplicaHost {
                     repair.record(damage);
                     self.snapshots.schedule.expedite();
                 }
+
                 Err(error)
             }
         });
+
         match verified.reply {
             Some(reply) => reply.send(result),
             None => repair.idle_since = Some(Instant::now()),

@@ -58,12 +58,15 @@ async fn resign(log: &dyn AnyBackend) {
     if had_successor {
         lease.stop_singletons().await;
     }
+
     lease.resign();
     log.health_changed();
+
     let hand_over = wait_while(|| lease.changed(), must_hand_over);
     if timeout(limit, hand_over).await.is_err() {
         tracing::warn!(?log, "no other node has taken over the leadership");
     }
+
     // The election may need this node's vote.
     let is_vacant = async || had_successor && matches!(log.leader().await, Ok(None));
     _ = timeout(limit, wait_while(|| log.changed(), is_vacant)).await;

@@ -37,6 +37,7 @@ impl ReplicaRpc {
         let Self::Raft(message) = self else {
             return false;
         };
+
         match &message.0.body {
             Body::Immediate(
                 ImmediateMessage::AppendEntries { .. }

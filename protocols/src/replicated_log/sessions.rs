@@ -146,8 +146,10 @@ impl<R: Clone> SessionTable<R> {
                     command_count,
                 };
             };
+
             self.remove(idle);
         }
+
         self.insert(command_count, None);
         SessionResponse::Opened(command_count)
     }
@@ -162,6 +164,7 @@ impl<R: Clone> SessionTable<R> {
         let Some(session) = self.remove(client) else {
             return SessionResponse::SessionExpired;
         };
+
         let last = match session.last_response {
             Some(last) if seq <= last.0 => last,
             _ => (seq, apply()),
@@ -171,6 +174,7 @@ impl<R: Clone> SessionTable<R> {
             false => SessionResponse::StaleSequence,
         };
         self.insert(client, Some(last));
+
         response
     }
 }
@@ -184,6 +188,7 @@ impl<A: StateMachine> Sessions<A> {
             limit: DEFAULT_LIMIT,
             refused: 0,
         };
+
         let table = SessionTable {
             clients: BTreeMap::new(),
             usage,
@@ -223,6 +228,7 @@ fn migrate_table<A: StateMachine>(
         };
         clients.insert(id, session);
     }
+
     Ok(SessionTable {
         clients,
         usage: table.usage,
@@ -294,6 +300,7 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
             /// Client sessions that were refused because the log was at its limit.
             "greenroom_sessions_refused_total" => usage.refused,
         });
+
         samples
     }
 
@@ -333,6 +340,7 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
     fn apply(&mut self, request: Self::Command) -> Self::Response {
         let table = &mut self.table;
         table.usage.command_count += 1;
+
         match request {
             SessionRequest::Open => return table.open(),
             SessionRequest::Command {
@@ -348,6 +356,7 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
                 usage.idle_until = usage.idle_until.max(count.min(usage.command_count));
             }
         }
+
         SessionResponse::Done
     }
 }
@@ -378,6 +387,7 @@ impl<A: StateMachine<Response: Clone>> ReplicatedLog<Sessions<A>> {
             let marked = self.propose_with_retry(&SessionRequest::MarkIdle(count));
             marked.await?;
         }
+
         let opened = self.propose_with_retry(&SessionRequest::Open);
         let (command_count, result) = match opened.await?.response {
             SessionResponse::Opened(client) => (client, Ok(client)),
@@ -387,6 +397,7 @@ impl<A: StateMachine<Response: Clone>> ReplicatedLog<Sessions<A>> {
             } => (command_count, Err(ProposeError::TooManySessions { limit })),
             _ => unreachable!("`Open` returns `Opened` or `Full`"),
         };
+
         tracker.observe(command_count);
         result
     }
@@ -413,15 +424,18 @@ impl<A: StateMachine<Response: Clone>> Session<A> {
         };
         let proposal = self.log.propose_with_retry(&request);
         let mut result = proposal.await?;
+
         // A repeat may already have been applied in the former session.
         if matches!(result.response, SessionResponse::SessionExpired) && !result.is_repeat {
             self.client = self.log.open_session().await?;
             if let SessionRequest::Command { client, .. } = &mut request {
                 *client = self.client;
             }
+
             let proposal = self.log.propose_with_retry(&request);
             result = proposal.await?;
         }
+
         match result.response {
             SessionResponse::Applied(response) => Ok(response),
             _ => Err(ProposeError::Unknown),
@@ -447,6 +461,7 @@ mod tests {
         let SessionResponse::Opened(client) = sessions.apply(SessionRequest::Open) else {
             panic!("expected `Registered`")
         };
+
         let mut put = |seq, value| {
             let command = KvCommand::Put("price".to_owned(), vec![value]);
             sessions.apply(SessionRequest::Command {

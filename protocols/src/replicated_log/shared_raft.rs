@@ -82,6 +82,7 @@ impl SharedRaft {
             quiet_rounds: 0,
             peers: BTreeMap::new(),
         });
+
         let core = Arc::new(ReplicaCore {
             state,
             started_at,
@@ -111,10 +112,12 @@ impl Machine for SharedRaft {
         let now = state.advance(now);
         state.is_flushed = false;
         state.raft.handle(now, input);
+
         if is_work || !state.raft.is_leader() || state.raft.shorter_follower_timeout().is_some() {
             state.quiet_rounds = 0;
             self.core.end_idle();
         }
+
         self.deadline = state.raft.poll_timeout();
     }
 
@@ -131,11 +134,13 @@ impl Machine for SharedRaft {
         let mut state = self.core.state.lock();
         let output = state.next_output.take();
         let output = output.or_else(|| state.raft.poll_output());
+
         // The driver asks for an output only when it has executed the previous one.
         state.is_flushed = output.is_none();
         if output.is_none() {
             self.deadline = state.raft.poll_timeout();
         }
+
         output
     }
 
@@ -170,6 +175,7 @@ impl ReplicaCore {
         if state.quiet_rounds < ROUNDS_UNTIL_IDLE || self.is_idle() || !state.raft.is_leader() {
             return false;
         }
+
         state.quiet_rounds = 0;
         let last_index = state.raft.last_entry_id().index;
         let is_idle = state.raft.commit_index() == last_index
@@ -177,6 +183,7 @@ impl ReplicaCore {
             && (state.raft.match_indices())
                 .all(|(peer, index)| index == last_index && state.channel(&peer.node).is_some());
         self.is_idle.store(is_idle, Ordering::Relaxed);
+
         is_idle
     }
 
@@ -193,6 +200,7 @@ impl ReplicaCore {
         let Some(mut state) = self.lock_if_flushed() else {
             return Step::Wake;
         };
+
         let now = state.advance(self.started_at.elapsed());
         state.raft.handle_timeout(now);
         self.flush(&mut state, send)
@@ -208,16 +216,19 @@ impl ReplicaCore {
         let Some(mut state) = self.lock_if_flushed() else {
             return Err(message);
         };
+
         let raft = &state.raft;
         let is_current = message.to == *raft.id() && message.term == raft.term();
         if !is_heartbeat(&message) || !is_current || raft.leader().is_none() {
             return Err(message);
         }
+
         self.has_received.store(true, Ordering::Relaxed);
         let now = self.started_at.elapsed();
         let deadline = raft.poll_timeout();
         let now = state.advance(now);
         state.raft.handle(now, Input::Received(*message));
+
         let step = self.flush(&mut state, send);
         // The timer of the replica's actor may fire early, but must not fire late.
         let is_earlier = |new| deadline.is_none_or(|deadline| new < deadline);
@@ -226,6 +237,7 @@ impl ReplicaCore {
             true => state.raft.shorter_follower_timeout().is_some(),
             false => state.raft.poll_timeout().is_some_and(is_earlier),
         };
+
         match must_wake {
             true => Ok(Step::Wake),
             false => Ok(step),
@@ -243,6 +255,7 @@ impl ReplicaCore {
                 Output::Send(message) if is_heartbeat(message) => state.channel(&message.to.node),
                 _ => None,
             };
+
             match (output, channel) {
                 (Output::Send(message), Some(channel)) => send(channel, message),
                 (Output::Event(Event::LeaseExtended(expiry)), _) => self.lease.extend(expiry),
@@ -253,6 +266,7 @@ impl ReplicaCore {
                 }
             }
         }
+
         Step::Done
     }
 }

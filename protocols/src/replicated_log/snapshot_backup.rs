@@ -68,6 +68,7 @@ impl SnapshotBackup {
         let WriteOp::Put(key, record) = op else {
             return;
         };
+
         match (key.keyspace, key.index) {
             (META_KEYSPACE, 0) => {
                 let snapshot = snapshot_in_header(record);
@@ -87,11 +88,14 @@ impl SnapshotBackup {
         if let Some(_retained) = self.all_retained.take() {
             self.open_snapshots()?;
         }
+
         let is_done = |it: &mut PendingSnapshot| it.offset >= it.id.digest.length;
         self.pending.pop_if(is_done);
+
         let Some(snapshot) = self.pending.last_mut() else {
             return Ok(Vec::new());
         };
+
         let start = snapshot.offset;
         snapshot.offset += PAGE_BYTES;
         let bytes = snapshot.files.read(start..snapshot.offset)?;
@@ -106,6 +110,7 @@ impl SnapshotBackup {
             if !self.replicas.contains(&journal) || id.digest.length == 0 {
                 continue;
             }
+
             let root = self.directory.of_journal(journal);
             match SnapshotDirectory::open(Some(&root), id)? {
                 Some(files) => self.pending.push(PendingSnapshot {
@@ -119,6 +124,7 @@ impl SnapshotBackup {
                 None => return Err(corrupt(&id.path(&root), 0, "the snapshot is missing")),
             }
         }
+
         Ok(())
     }
 }

@@ -69,6 +69,7 @@ impl SnapshotDirectory {
         let Some(directory) = root.map(|root| id.path(root)) else {
             return Ok(None);
         };
+
         let path = directory.join(MANIFEST);
         let manifest = match with_descriptor(|| fs::read(&path)) {
             Err(_) if !directory.try_exists().map_err(at(&directory))? => return Ok(None),
@@ -78,12 +79,14 @@ impl SnapshotDirectory {
             let is_intact = crc32c(parts) == u32::from_le_bytes(*checksum);
             is_intact.then(|| postcard::from_bytes::<Vec<Part>>(parts).ok())?
         });
+
         let parts = parts.ok_or_else(|| corrupt(&path, 0, "the checksum does not match"))?;
         let files = parts.into_iter().enumerate().map(|(number, part)| {
             let path = directory.join(number.to_string());
             let (checksums, is_linked) = part;
             (SnapshotFile { path, checksums }, is_linked)
         });
+
         let this = Self(files.collect());
         match this.0.iter().map(|(file, _)| file.length()).sum::<u64>() == id.digest.length {
             true => Ok(Some(this)),
@@ -98,6 +101,7 @@ impl SnapshotDirectory {
             digest.checksum = crc32c_combine(digest.checksum, checksum, length as usize);
             digest.length += length;
         }
+
         digest
     }
 
@@ -112,6 +116,7 @@ impl SnapshotDirectory {
             })?;
             offset += file.length();
         }
+
         Ok(())
     }
 
@@ -135,6 +140,7 @@ impl SnapshotDirectory {
                 false => file.visit(0..u64::MAX, |bytes| records.write_all(bytes))?,
             }
         }
+
         Ok((records, files))
     }
 }
@@ -155,6 +161,7 @@ impl DirectoryWriter {
             fs::create_dir_all(root)?;
             tempfile::Builder::new().prefix("partial").tempdir_in(root)
         };
+
         Ok(Self {
             root: root.to_owned(),
             directory: create().map_err(at(root))?,
@@ -196,13 +203,16 @@ impl DirectoryWriter {
         manifest.extend(crc32c(&manifest).to_le_bytes());
         SnapshotFile::create(&self.directory.path().join(MANIFEST), &manifest[..])?;
         sync_directory(self.directory.path())?;
+
         let digest = self.files.digest();
         if chunk_index(0, digest.length) >= chunk_index(1, 0) {
             // No follower and no backup could store it.
             return Err(io::Error::other(TOO_LARGE));
         }
+
         let path = SnapshotId { index, digest }.path(&self.root);
         fs::rename(self.directory.path(), &path).map_err(at(&path))?;
+
         // The first snapshot has also created the two directories above it.
         self.root.ancestors().take(3).try_for_each(sync_directory)?;
         let records = parts.iter().filter(|(_, is_linked)| !is_linked);

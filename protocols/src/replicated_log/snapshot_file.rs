@@ -44,6 +44,7 @@ impl Checksums {
             sink.write_all(&block)?;
             block.clear();
         }
+
         Ok(this)
     }
 }
@@ -103,11 +104,13 @@ impl SnapshotFile {
             let offset = length.min(self.length());
             return Err(corrupt(&self.path, offset, "the length does not match"));
         }
+
         if fs::hard_link(&self.path, path).is_err() {
             let mut copy = with_descriptor(|| File::create_new(path)).map_err(at(path))?;
             self.visit(0..length, |bytes| copy.write_all(bytes).map_err(at(path)))?;
             copy.sync_all().map_err(at(path))?;
         }
+
         Ok(Self {
             path: path.to_owned(),
             checksums: Arc::clone(&self.checksums),
@@ -125,13 +128,16 @@ impl SnapshotFile {
         if range.start >= end {
             return Ok(());
         }
+
         let mut file = with_descriptor(|| File::open(&self.path)).map_err(at(&self.path))?;
         let mut block = Vec::with_capacity(BLOCK_SIZE as usize);
         file.seek(SeekFrom::Start(first * BLOCK_SIZE))?;
+
         for number in first..end.div_ceil(BLOCK_SIZE) {
             let offset = number * BLOCK_SIZE;
             let length = BLOCK_SIZE.min(self.length() - offset);
             block.clear();
+
             let read = (&file).take(length).read_to_end(&mut block);
             // A disk reports a bad sector as an error.
             let read = read.map_err(|error| corrupt(&self.path, offset, &error.to_string()))?;
@@ -140,9 +146,11 @@ impl SnapshotFile {
             {
                 return Err(corrupt(&self.path, offset, "the checksum does not match"));
             }
+
             let start = range.start.saturating_sub(offset);
             visit(&block[start as usize..length.min(end - offset) as usize])?;
         }
+
         Ok(())
     }
 }

@@ -85,10 +85,12 @@ impl<'a> SnapshotWriter<'a> {
             false => codec::encode(version, value)?,
         };
         self.block.extend((record.len() as u64).to_le_bytes());
+
         if record.len() >= BLOCK_SIZE {
             self.flush()?;
             return self.send(record);
         }
+
         self.block.extend_from_slice(&record);
         match self.block.len() >= BLOCK_SIZE {
             true => self.flush(),
@@ -103,10 +105,12 @@ impl<'a> SnapshotWriter<'a> {
             let lengths = files.iter().map(|file| file.length());
             let header = [FILES | files.len() as u64].into_iter().chain(lengths);
             self.block.extend(header.flat_map(u64::to_le_bytes));
+
             for file in files {
                 if let Some(root) = self.root.take() {
                     self.directory = Some(DirectoryWriter::create(root)?);
                 }
+
                 self.flush().map_err(io::Error::other)?;
                 match &mut self.directory {
                     Some(directory) => directory.link(file)?,
@@ -115,8 +119,10 @@ impl<'a> SnapshotWriter<'a> {
                     })?,
                 }
             }
+
             Ok(())
         };
+
         write().map_err(|error: io::Error| CodecError::new(error.to_string()))
     }
 
@@ -126,6 +132,7 @@ impl<'a> SnapshotWriter<'a> {
             Some(directory) => directory.write(&block),
             None => (self.sink)(block)?,
         }
+
         Ok(())
     }
 
@@ -182,6 +189,7 @@ impl<'a> SnapshotReader<'a> {
             _ => Err(unknown_format()),
         };
         let lengths = read_lengths().map_err(io::Error::other)?;
+
         let restore = |(path, length): (&PathBuf, u64)| {
             let file = match &mut self.linked_files {
                 Some(files) => files.pop_front().map(|file| file.link(path)).transpose()?,
@@ -191,9 +199,11 @@ impl<'a> SnapshotReader<'a> {
                     Some(SnapshotFile::create(path, (&mut self.source).take(length))?)
                 }
             };
+
             let file = file.filter(|file| file.length() == length);
             file.ok_or_else(|| io::Error::other(truncated(())))
         };
+
         paths.iter().zip(lengths).map(restore).collect()
     }
 
@@ -210,6 +220,7 @@ impl<'a> SnapshotReader<'a> {
             }
             length = self.next_number()?;
         }
+
         self.consume(length)?;
         let mut record = vec![0; length as usize];
         self.source.read_exact(&mut record).map_err(truncated)?;

@@ -98,6 +98,7 @@ impl SnapshotStore {
         if !self.journal.is_blocking() {
             return Ok(work());
         }
+
         let result = spawn_blocking(work).await;
         result.map_err(|error| match error.try_into_panic() {
             Ok(panic) => resume_unwind(panic),
@@ -123,8 +124,10 @@ impl SnapshotStore {
                 }
                 .ok_or_else(|| CodecError::new("the snapshot was abandoned"))
             };
+
             let mut writer = SnapshotWriter::new(&mut send);
             writer.root = root.as_deref();
+
             if let Some(fork) = state.fork() {
                 drop(release.send(state));
                 fork.write(&mut writer)?;
@@ -133,12 +136,15 @@ impl SnapshotStore {
                 drop(release.send(state));
                 result?;
             }
+
             let linked = writer.directory.map(|it| it.finish(index)).transpose();
             linked.map_err(|error| CodecError::new(error.to_string()))
         });
+
         let mut cleanup = WriteBatch::default();
         let unused = chunk_index(latest + 1, 0)..chunk_index(index + 1, 0);
         cleanup.delete_range(SNAPSHOTS_KEYSPACE, unused);
+
         let write = self.write_chunks(cleanup.clone(), index, receiver);
         let (encoded, written) = join(encode, write).await;
         let encoded = encoded?;
@@ -146,9 +152,11 @@ impl SnapshotStore {
             let (digest, cost) = encoded?.unwrap_or((copied, copied.length));
             Ok(Saved { digest, cost })
         });
+
         if result.is_err() {
             self.journal.write(cleanup).await?;
         }
+
         Ok(result)
     }
 
@@ -170,10 +178,12 @@ impl SnapshotStore {
                 if next == chunk_index(index + 1, 0) {
                     return Ok(Err(CodecError::new(TOO_LARGE)));
                 }
+
                 let part;
                 (part, rest) = rest.split_at(rest.len().min(CHUNK_SIZE - chunk.len()));
                 extend_digest(&mut digest, part);
                 chunk.extend_from_slice(part);
+
                 if chunk.len() == CHUNK_SIZE {
                     batch.put(SNAPSHOTS_KEYSPACE, next, replace(&mut chunk, new_chunk()));
                     next += 1;
@@ -183,9 +193,11 @@ impl SnapshotStore {
                 }
             }
         }
+
         if !chunk.is_empty() {
             batch.put(SNAPSHOTS_KEYSPACE, next, chunk);
         }
+
         self.journal.write(batch).await?;
         Ok(Ok(digest))
     }
@@ -207,6 +219,7 @@ impl SnapshotStore {
                 return Ok((self.clone().load(None, None).await?, Some(damage)));
             }
         };
+
         // Only now, so that a damaged journal is left as it is.
         let latest = latest.map_or(0, |latest| latest.index);
         self.clone().remove_obsolete(latest, None).await?;
@@ -240,6 +253,7 @@ impl SnapshotStore {
                 can_link: false,
             });
         };
+
         let directory = Arc::clone(&self.scratch_directory);
         let read_state = self.state_type.read;
         let has_root = self.root().is_some();
@@ -247,6 +261,7 @@ impl SnapshotStore {
             drop(previous);
             let mut reader = SnapshotReader::new(source, cost, &directory);
             reader.linked_files = linked_files;
+
             Ok::<_, StartError>(Loaded {
                 state: read_state(&mut reader, index)?,
                 length: digest.length,
@@ -254,6 +269,7 @@ impl SnapshotStore {
                 can_link: has_root && reader.has_copied_files,
             })
         };
+
         if let Some(snapshot) = self.open(id).await? {
             let load = move || {
                 let (records, files) = snapshot.split().map_err(file_error)?;
@@ -261,6 +277,7 @@ impl SnapshotStore {
             };
             return self.run(load).await?;
         }
+
         let (pages, receiver) = self.channel();
         let decode = self.run(move || {
             let mut source = ChunkReader {
@@ -270,6 +287,7 @@ impl SnapshotStore {
             };
             decode(&mut source, digest.length, None)
         });
+
         // `join` polls in order, so without a thread `decode` must start after the last chunk.
         let read = self.read_chunks(index, digest, pages);
         let (read, state) = match self.journal.is_blocking() {
@@ -277,6 +295,7 @@ impl SnapshotStore {
             false => (read.await, decode.await),
         };
         read?;
+
         state?
     }
 
@@ -299,12 +318,15 @@ impl SnapshotStore {
                     next += 1;
                 }
             }
+
             if page.is_empty() {
                 break;
             }
+
             // If decoding has failed, the digest tells whether the journal is the cause.
             let _ = pages.send(page).await;
         }
+
         if actual != expected {
             let digest = expected;
             let reason = match self.root().filter(|_| actual.length == 0) {
@@ -316,8 +338,10 @@ impl SnapshotStore {
                     format!("snapshot at entry {index} has digest {actual:?}, expected {digest:?}")
                 }
             };
+
             return Err(StartError::JournalIncomplete(reason));
         }
+
         Ok(())
     }
 
@@ -334,6 +358,7 @@ impl SnapshotStore {
             let read = move || snapshot.read(request.offset..request.offset + length as u64);
             return Ok(Some(self.run(read).await?.map_err(file_error)?.into()));
         }
+
         let first = chunk_index(request.snapshot.last_included.index, request.offset);
         let extra_chunks = (request.length / CHUNK_SIZE).saturating_sub(1) as u64;
         let chunks = self
@@ -356,11 +381,13 @@ impl SnapshotStore {
         let Some((directory, root)) = self.journal.directory() else {
             return Ok(true);
         };
+
         let header = self.journal.read(META_KEYSPACE, 0..=0).await?;
         let latest = header.first().and_then(|(_, it)| snapshot_in_header(it));
         if latest.map_or(0, |latest| latest.index) != index {
             return Ok(false);
         }
+
         let directory = Arc::clone(directory);
         let latest = latest.map(|latest| latest.path(&root));
         let remove = move || {
@@ -369,6 +396,7 @@ impl SnapshotStore {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((false, true)),
                 entries => entries.map_err(at(&root))?,
             };
+
             let paths = entries.map(|entry| Ok(entry?.path()));
             let (kept, others): (Vec<_>, _) = (paths.collect::<io::Result<Vec<_>>>()?.into_iter())
                 .partition(|path| Some(path) == latest.as_ref());
@@ -378,14 +406,17 @@ impl SnapshotStore {
                     is_complete &= directory.remove(&path).map_err(at(&path))?;
                 }
             }
+
             Ok((!kept.is_empty(), is_complete))
         };
+
         let (is_linked, is_complete) = self.run(remove).await?.map_err(file_error)?;
         if is_linked {
             let mut batch = WriteBatch::default();
             batch.delete_range(SNAPSHOTS_KEYSPACE, ..chunk_index(index, 0));
             self.journal.write(batch).await?;
         }
+
         Ok(is_complete)
     }
 }
@@ -404,13 +435,16 @@ impl Read for ChunkReader {
                 self.chunk = chunk.into();
                 continue;
             }
+
             let page = match self.pages.try_recv() {
                 Err(TryRecvError::Empty) => self.pages.blocking_recv(),
                 page => page.ok(),
             };
             let Some(page) = page else { return Ok(0) };
+
             self.page = page.into_iter();
         }
+
         let length = buffer.len().min(self.chunk.len());
         self.chunk.copy_to_slice(&mut buffer[..length]);
         Ok(length)

@@ -41,9 +41,11 @@ impl StaleJournalDetector {
             && raft.leader().is_none()
             && !raft.is_awaiting_join();
         self.checks = if is_replaced { self.checks + 1 } else { 0 };
+
         if self.checks < CHECKS {
             return Ok(());
         }
+
         Err(Failure::message(format!(
             "the leader expects a different journal on node {}: this one is an old copy, or was \
              replaced by an empty one; start this node with an empty journal to rejoin the log",

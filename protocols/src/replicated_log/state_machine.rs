@@ -249,6 +249,7 @@ pub(crate) fn encode_canonical_state<A: StateMachine>(state: &A) -> Result<Vec<u
     writer.is_canonical = true;
     state.write_snapshot(&mut writer)?;
     writer.flush()?;
+
     Ok(snapshot)
 }
 

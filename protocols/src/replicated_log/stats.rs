@@ -73,6 +73,7 @@ impl ReplicaStats {
             self.leader_term = raft.term();
             self.elections += 1;
         }
+
         let is_durable = |(seq, _): &mut (u64, Instant)| *seq <= raft.persisted_seq();
         while let Some((_, submitted_at)) = self.pending_writes.pop_front_if(is_durable) {
             self.record_fsync(submitted_at.elapsed());

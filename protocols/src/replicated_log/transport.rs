@@ -81,6 +81,7 @@ impl Transport {
                 heartbeats: None,
             });
         }
+
         let data = self.lookup(target, address, &data_name(log)).await?;
         let control = self.lookup(target, address, &control_name(log)).await?;
         let heartbeats = match self.heartbeats {
@@ -93,10 +94,12 @@ impl Transport {
                 });
             }
         };
+
         let heartbeats = match heartbeats {
             Err(ResolveError::Lookup(RemoteLookupError::NotFound { .. })) => None,
             result => Some(result?),
         };
+
         Ok(PeerChannels {
             data,
             control,
@@ -203,6 +206,7 @@ impl Peers {
             Some(None) => return Err(Some(rpc)),
             None => rpc,
         };
+
         self.schedule_resolve(to);
         Err(Some(rpc))
     }
@@ -250,6 +254,7 @@ impl Peers {
         let name = self.unresolved.pop()?;
         let resolver = Arc::clone(&self.resolver);
         let target = name.clone();
+
         let group = self.group;
         let ours = self.initial_members.clone();
         let mut retry = Retry::fixed(RESOLVE_RETRY_DELAY, system);
@@ -267,17 +272,21 @@ impl Peers {
                 if peer_group == group && !has_other_origin {
                     return Resolution::Resolved(channels);
                 }
+
                 resolution = Resolution::GroupMismatch;
             }
+
             retry.wait().await;
             resolution
         };
+
         Some((name, resolve))
     }
 
     pub(super) fn on_resolved(&mut self, name: NodeName, resolution: Resolution) {
         self.group_mismatches.remove(&name);
         self.channels.remove(&name);
+
         let held = self.held.remove(&name).unwrap_or_default();
         match resolution {
             Resolution::Resolved(channels) => {

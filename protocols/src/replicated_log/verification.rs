@@ -55,6 +55,7 @@ impl SnapshotStore {
             Ok(files) => files,
             Err(error) => return classify(error),
         };
+
         let mut total = 0;
         for file in files {
             for start in (0..file.length()).step_by(STEP as usize) {
@@ -66,11 +67,13 @@ impl SnapshotStore {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => break,
                     Err(error) => return classify(error),
                 }
+
                 if let Some(rate) = bytes_per_second {
                     sleep(Duration::from_secs_f64(length as f64 / rate.get() as f64)).await;
                 }
             }
         }
+
         Ok(Ok(total))
     }
 }
@@ -92,6 +95,7 @@ fn distinct_files(
     let Some((root, id)) = root.zip(snapshot) else {
         return Ok(tables);
     };
+
     // A snapshot is renamed before it is deleted.
     let exists = || id.path(root).exists();
     let snapshot = match SnapshotDirectory::open(Some(root), id) {
@@ -102,6 +106,7 @@ fn distinct_files(
         Err(error) if exists() => return Err(error),
         _ => return Ok(tables),
     };
+
     let identify = |table: &SnapshotFile| identity(&fs::metadata(&table.path).ok()?);
     let linked: BTreeSet<_> = tables.iter().filter_map(identify).collect();
     let mut files = Vec::new();
@@ -118,6 +123,7 @@ fn distinct_files(
             _ => files.push(file),
         }
     }
+
     files.extend(tables);
     Ok(files)
 }

@@ -98,8 +98,10 @@ pub(super) async fn run_coordinator(
 ) {
     /// The delay before the coordinator is restarted.
     const RETRY_DELAY: Duration = Duration::from_millis(100);
+
     /// The time without a leader lease after which another node has most likely been elected.
     const LEADERSHIP_GRACE_PERIOD: Duration = Duration::from_secs(1);
+
     let mut retry = Retry::fixed(RETRY_DELAY, &system);
     let mut warnings = WarningLimiter::default();
     while let Ok(leadership) = log.wait_for_leadership().await {
@@ -111,6 +113,7 @@ pub(super) async fn run_coordinator(
             pending_grants: BTreeMap::new(),
             warnings: WarningLimiter::default(),
         };
+
         let serve = async {
             match host.spawn(&system).await {
                 Ok((actor, _registration)) => {
@@ -124,9 +127,11 @@ pub(super) async fn run_coordinator(
                 }
                 Err(_) => {}
             }
+
             retry.wait().await;
             ControlFlow::Continue(())
         };
+
         // Tolerate a brief loss of the leader lease: the coordinator grants nothing meanwhile, and
         // a restart would make all nodes wait for a full shard lease.
         let lost = pin!(leadership.lost_for(LEADERSHIP_GRACE_PERIOD));
@@ -171,6 +176,7 @@ impl CoordinatorHost {
             .log
             .propose(&ShardMapCommand::ClaimCoordinator)
             .await??;
+
         let shard_map = self.log.read(ShardMap::clone).await?;
         let mut coordinator = ShardCoordinator::new(
             Duration::ZERO,
@@ -178,12 +184,14 @@ impl CoordinatorHost {
             shard_map,
             self.routing.config.clone(),
         );
+
         // This process has the only journal that can grant leases, and has locked it. So the
         // earlier processes of this node have exited.
         if self.is_sole_voter().await? {
             let own = &self.routing.local_id;
             coordinator.end_leases(|member| member.name == own.name && member != own);
         }
+
         let name = format!("{}-coordinator-{epoch}", self.name);
         // Before the start, which can fail or be cancelled after it has published the name.
         let registration = Registration::new(&self);
@@ -197,6 +205,7 @@ impl CoordinatorHost {
         let Some(raft) = self.log.raft_handle() else {
             return Ok(false);
         };
+
         let status = raft.status().await?;
         let mut members = status.members.members();
         Ok(members.all(|(replica, kind)| !kind.is_voting() || *replica == status.id))
@@ -214,7 +223,9 @@ impl CoordinatorHost {
         let (Some(reports), limit) = (reports.as_mut(), config.values().max_clock_offset) else {
             return;
         };
+
         reports.record(member.name(), wall_time);
+
         // A node that has just restarted also has the lease of its previous run.
         let names = || coordinator.live_nodes().map(MemberId::name);
         let node_count = || names().collect::<BTreeSet<_>>().len();
@@ -247,6 +258,7 @@ impl CoordinatorHost {
             }
             Ok(epoch)
         };
+
         ctx.pipe_to_self(
             propose,
             |result: Result<Result<u64, CoordinatorError>, Failure>| match result {
@@ -257,6 +269,7 @@ impl CoordinatorHost {
                 }
             },
         )?;
+
         Ok(())
     }
 }
@@ -270,6 +283,7 @@ impl Host for CoordinatorHost {
         ctx.system().tolerate_loss::<DriverMsg<Self>>();
         let inbox: ActorRef<RenewLease> =
             ctx.adapt(|request| DriverMsg::Host(CoordinatorMsg::RenewLease(request)))?;
+
         // This also runs if the start was cancelled, which has dropped the `Registration`.
         let reports = self.routing.reports.lock();
         if reports.is_some() {
@@ -277,6 +291,7 @@ impl Host for CoordinatorHost {
             *self.routing.local_coordinator.lock() = Some(inbox);
             self.routing.coordinator_started.notify_waiters();
         }
+
         Ok(())
     }
 
@@ -299,17 +314,21 @@ impl Host for CoordinatorHost {
                              shard coordinator's, or it has too many actor types"
                         );
                     }
+
                     return Ok(None);
                 }
+
                 // No real cluster has this many nodes, so a peer must be fabricating member IDs.
                 let is_known = self.pending_grants.contains_key(&member);
                 if !is_known && coordinator.nodes().count() > Node::MAX_PEERS {
                     return Ok(None);
                 }
+
                 self.record_clock(&member, request.wall_time, coordinator);
                 if self.routing.is_log_slow.load(Ordering::Relaxed) {
                     renewal.health = renewal.health.min(Health::Suspect);
                 }
+
                 self.pending_grants.insert(member.clone(), request.reply);
                 Ok(Some(Input::RenewLease(member, renewal)))
             }
@@ -340,6 +359,7 @@ impl Host for CoordinatorHost {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -394,6 +414,7 @@ mod tests {
             pending_grants: BTreeMap::new(),
             warnings: WarningLimiter::default(),
         };
+
         let (actor, _registration) = host.spawn(&system).await.unwrap();
 
         let levels = DeadLetterLevels::default();
@@ -402,6 +423,7 @@ mod tests {
         let _guard = tracing::subscriber::set_default(levels.clone().with_subscriber(registry()));
         let message = CoordinatorMsg::ProposeFailed(ProposeError::Stopped.into());
         assert!(actor.0.try_tell(DriverMsg::Host(message)).is_ok());
+
         actor.0.kill();
         actor.0.terminated().await;
         assert_eq!(*levels.0.lock(), [Level::DEBUG]);
@@ -415,6 +437,7 @@ mod tests {
         let (routing, log) = sole_voter(&system).await;
         let patience = Duration::from_secs(10);
         stopped.shutdown().await.unwrap();
+
         let run = run_coordinator(stopped, routing, "shop".into(), log);
         tokio::time::timeout(patience, run).await.unwrap();
     }
@@ -425,6 +448,7 @@ mod tests {
         let (routing, log) = sole_voter(&system).await;
         let run = run_coordinator(system.clone(), Arc::clone(&routing), "shop".into(), log);
         let mut run = Box::pin(run);
+
         // The poll that registers the coordinator also spawns its actor, which has not run yet.
         let registered = poll_fn(|cx| {
             assert!(run.as_mut().poll(cx).is_pending());

@@ -248,10 +248,12 @@ impl Sharding {
             let lease = ShardLease::new(&routing, &actor_type, routing.shard_of(key));
             factory(key, lease)
         };
+
         let actors = configure(self.system.keyed_actors(name, factory));
         let (actors, router) = self.routing.route(actors).await?;
         let host = host_shards(self.region.clone(), name.to_owned(), router);
         self.system.spawn_task(host);
+
         Ok(actors)
     }
 
@@ -262,6 +264,7 @@ impl Sharding {
         if name.len() <= max_len && self.routing.routers().len() < max_types {
             return Ok(());
         }
+
         Err(SpawnError::Failed(Failure::message(format!(
             "cannot start the type {name:?}: a node can have {max_types} types, with \
              names of up to {max_len} bytes"
@@ -303,6 +306,7 @@ fn host_shards(
             drop(tell.timeout(Duration::MAX).await);
         };
         report(RegionInput::Host(actor_type.clone())).await;
+
         while let Some(released) = Arc::clone(&router).release_moving().await {
             for (shard, epoch) in released {
                 let actor_type = actor_type.clone();
@@ -373,14 +377,17 @@ impl ShardingBuilder {
                 weight,
                 config,
             } = self;
+
             let leave_timeout =
                 (config.values().handoff_timeout).saturating_add(LEAVE_MARGIN + RESIGN_TIMEOUT);
+
             let routing = Arc::new(RoutingTable::new(&node, weight, config));
             let sharding = Sharding {
                 system: system.clone(),
                 region: RegionHost::spawn(system, &routing, name, log.clone()).await?,
                 routing,
             };
+
             let handle = sharding.clone();
             system.on_shutdown(
                 ShutdownPhase::Announce,
@@ -395,6 +402,7 @@ impl ShardingBuilder {
                     handle.leave().await;
                 },
             );
+
             Ok(sharding)
         })
     }

@@ -24,9 +24,11 @@ impl Sharding {
     pub async fn set_health(&self, health: Health) {
         let routing = &self.routing;
         (routing.is_impaired).store(health == Health::Impaired, Ordering::Relaxed);
+
         for (_, router) in routing.routers() {
             router.force_handoffs(routing.forced_handoff_limit());
         }
+
         let input = DriverMsg::Input(RegionInput::SetHealth(health));
         // A stopped region hosts no shards.
         let _ = self.region.tell(input).timeout(Duration::MAX).await;
@@ -84,10 +86,12 @@ impl Sharding {
             _ => false,
         };
         let peers = self.routing.node.peers();
+
         let cut = peers.iter().filter(is_cut);
         let mut names: Vec<_> = cut.map(|peer| peer.name().to_owned()).collect();
         let region = self.routing.region.lock();
         names.retain(|name| region.has_owner(|owner| owner.name() == name));
+
         names
     }
 
@@ -122,6 +126,7 @@ impl RoutingTable {
         let is_ahead = offset > 0;
         let is_skewed = by > self.config.values().max_clock_offset;
         let was_skewed = &self.is_clock_skewed;
+
         // The load keeps the usual case from writing to shared memory.
         if was_skewed.load(Ordering::Relaxed) != is_skewed
             && was_skewed.swap(is_skewed, Ordering::Relaxed) != is_skewed
@@ -136,6 +141,7 @@ impl RoutingTable {
                 false => tracing::info!(node, "this node's wall clock agrees with most nodes"),
             }
         }
+
         match (is_skewed, is_ahead) {
             (false, _) => local,
             (true, true) => local.checked_sub(by).unwrap_or(local),

@@ -78,6 +78,7 @@ mod tests {
             owners: [("carts".to_owned(), owners)].into(),
             ..LeaseGrant::default()
         };
+
         region.handle(duration / 2, RegionInput::Granted(1, grant));
 
         // The region's actor has read the clock, and is preempted before it handles the grant.
@@ -85,6 +86,7 @@ mod tests {
         tokio::time::advance(duration).await;
         let lease = ShardLease::new(&routing, &Arc::from("carts"), 0);
         assert_eq!(lease.epoch(), None);
+
         let changed = routing.changed.notified();
         region.handle(read_at, RegionInput::Granted(2, LeaseGrant::default()));
         assert_eq!(lease.epoch(), Some(Epoch::new(0, 7)));

@@ -60,6 +60,7 @@ impl RegionHost {
             };
             Driver::with_start_time(routing.started_at, SharedRegion::new(&routing), host)
         });
+
         spawn.restart(RestartType::Temporary).await
     }
 
@@ -73,9 +74,11 @@ impl RegionHost {
         let name = self.coordinator_name.clone();
         let lease = routing.lease_duration();
         let system = ctx.system();
+
         // Look up an unresponsive coordinator again, because the leader may have changed.
         self.coordinator
             .take_if(|(_, responded_at)| responded_at.elapsed() >= lease / 3);
+
         let coordinator = self.coordinator.clone();
         let last_sent = Arc::clone(&self.last_sent);
         let renew = async move {
@@ -83,22 +86,26 @@ impl RegionHost {
                 Some((coordinator, _)) => coordinator,
                 None => await_coordinator(&routing, &name, lease).await?,
             };
+
             // The coordinator answers only the renewal that it received last. One that was
             // overtaken during its lookup would displace the newer one, and its grant be ignored.
             if last_sent.fetch_max(seq, Ordering::Relaxed) > seq {
                 return None;
             }
+
             let request = coordinator.ask(|reply| RenewLease {
                 member: routing.local_id.clone(),
                 renewal,
                 wall_time: to_millis(system.wall_time()),
                 reply,
             });
+
             let sent_at = Instant::now();
             let (grant, time) = request
                 .timeout(routing.config.values().lease_duration)
                 .await
                 .ok()?;
+
             if let Some(millis) = time {
                 *routing.cluster_time.lock() = Some(ClusterTime {
                     millis,
@@ -108,8 +115,10 @@ impl RegionHost {
                 // Reports a skewed clock even if nothing reads it.
                 routing.wall_time(&system);
             }
+
             Some((coordinator, grant))
         };
+
         ctx.pipe_to_self(renew, move |result| {
             DriverMsg::Host(RenewalResult(seq, result.ok().flatten()))
         })?;
@@ -139,6 +148,7 @@ async fn await_coordinator(
             find_coordinator(routing, name).await.ok_or(())
         })
     });
+
     let (coordinator, _) = timeout(lease / 2, select_ok(lookups)).await.ok()?.ok()?;
     Some(coordinator)
 }
@@ -150,6 +160,7 @@ async fn find_coordinator(routing: &RoutingTable, name: &str) -> Option<ActorRef
         .lock()
         .clone()
         .filter(|coordinator| !coordinator.is_stopped());
+
     let peers = routing.node.peers().into_iter();
     let lookups = peers.map(|peer| {
         let name = name.to_owned();
@@ -160,6 +171,7 @@ async fn find_coordinator(routing: &RoutingTable, name: &str) -> Option<ActorRef
                 .ok_or(())
         })
     });
+
     let lookups: Vec<_> = lookups.collect();
     match local {
         Some(coordinator) => Some(coordinator),
@@ -178,15 +190,18 @@ impl Host for RegionHost {
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         // A renewal is always in flight, also when the region stops.
         ctx.system().tolerate_loss::<DriverMsg<Self>>();
+
         // A node that has had a fatal error cannot serve its actors.
         ctx.pipe_to_self(ctx.system().failed(), |_| {
             DriverMsg::Input(RegionInput::SetWeight(0))
         })?;
+
         if let Some(log) = self.coordinator_log.take() {
             let routing = Arc::clone(&self.routing);
             let name = self.coordinator_name.clone();
             ctx.spawn_task(run_coordinator(ctx.system().clone(), routing, name, log))?;
         }
+
         Ok(())
     }
 

@@ -94,6 +94,7 @@ impl RoutingTable {
             buffer_size: self.config.values().buffer_size.max(1),
             handoff_timeout: self.config.values().handoff_timeout,
         };
+
         let (actors, router) = route_keyed_actors(&self.node, actors, config).await?;
         self.add_router(actors.name(), &router);
         Ok((actors, router))
@@ -117,6 +118,7 @@ impl RoutingTable {
             }),
             is_moving: region.is_moving(actor_type, shard),
         };
+
         let routes: Vec<_> = (0..self.config.values().shard_count).map(route).collect();
         let live_nodes = region.live_nodes().iter();
         let timeout = |is_impaired| match is_impaired {
@@ -126,6 +128,7 @@ impl RoutingTable {
         let live_nodes =
             live_nodes.map(|(it, impaired)| (it.name().to_owned(), timeout(*impaired)));
         let live_nodes = live_nodes.collect();
+
         drop(region);
         router.force_handoffs(self.forced_handoff_limit());
         Arc::clone(router).set_routes(routes, live_nodes);
@@ -205,9 +208,11 @@ impl RoutingTable {
             if self.region.lock().can_leave(self.started_at.elapsed()) {
                 break;
             }
+
             let expired = sleep_until(self.lease_expiry());
             select(pin!(changed), pin!(expired)).await;
         }
+
         // A sender that has not learned of the move within a lease has stopped sending.
         let routers = self.routers();
         let grace = self.config.values().lease_duration;
@@ -232,9 +237,11 @@ impl RoutingTable {
             let changed = self.changed.notified();
             let epoch = self.last_epoch(actor_type, shard);
             first = first.or(epoch);
+
             if epoch != first {
                 return;
             }
+
             changed.await;
         }
     }
@@ -246,6 +253,7 @@ impl RoutingTable {
             for owner in owners.values() {
                 *counts.entry(owner.name()).or_default() += 1;
             }
+
             tracing::info!(
                 %actor_type, node = %self.local_id, shards = owners.len(), to = ?counts,
                 "shards assigned"
@@ -268,6 +276,7 @@ impl SharedRegion {
             renewals: VecDeque::new(),
         };
         region.step(|_| {});
+
         region
     }
 
@@ -283,13 +292,16 @@ impl SharedRegion {
         };
         let mut region = routing.region.lock();
         let old_expiry = region.lease_expiry();
+
         change(&mut region);
+
         // The lease can expire after the driver has read the clock. The region then overlooks the
         // lapse, but other threads may have seen it, and wait for its end.
         let mut has_changed =
             region.lease_expiry() > old_expiry && routing.started_at.elapsed() >= old_expiry;
         let outputs: Vec<_> = std::iter::from_fn(|| region.poll_output()).collect();
         drop(region);
+
         for output in outputs {
             match output {
                 RegionOutput::RenewLease(..) => self.renewals.push_back(output),
@@ -297,6 +309,7 @@ impl SharedRegion {
                 RegionOutput::RefreshRoutes => has_changed = true,
             }
         }
+
         let expiry = routing.lease_expiry();
         for (actor_type, router) in routers() {
             if has_changed {
@@ -304,6 +317,7 @@ impl SharedRegion {
             }
             router.set_lease(expiry);
         }
+
         if has_changed {
             routing.changed.notify_waiters();
         }

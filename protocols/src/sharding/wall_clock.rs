@@ -74,14 +74,17 @@ impl Reports {
         if (self.median).is_some_and(|(at, _)| at.elapsed() < MEDIAN_LIFETIME) {
             return false;
         }
+
         self.nodes.retain(|_, (at, _)| at.elapsed() < lease);
         let mut offsets: Vec<_> = self.nodes.values().map(|(_, offset)| *offset).collect();
         offsets.sort_unstable();
+
         let median = offsets.get(offsets.len() / 2).copied().filter(|median| {
             let agrees = |it: &&i64| u128::from(it.abs_diff(*median)) <= limit.as_millis();
             offsets.iter().filter(agrees).count() * 2 > node_count().max(offsets.len())
         });
         self.median = Some((Instant::now(), median));
+
         true
     }
 

@@ -99,6 +99,7 @@ fn would_prepare(log: ParticipantLog, number: u64) -> bool {
         Duration::ZERO,
         ParticipantInput::Received("bank".into(), prepare),
     );
+
     matches!(machine.poll_output(), Some(ParticipantOutput::Prepare(..)))
 }
 
@@ -148,6 +149,7 @@ where
     async fn prepared_writes_are_visible_only_after_commit(&self) {
         let (resource, log) = self.open().await;
         assert_eq!(in_doubt(log), [].into(), "expected an empty log initially");
+
         let operations = [("a", 5), ("b", 1), ("a", 2)];
         let vote = self.prepare(&resource, prepared(1), &operations).await;
         assert_eq!(vote, Vote::Yes);
@@ -156,6 +158,7 @@ where
             !resource.locks(&id(1)).await.is_empty(),
             "expected a prepared transaction to hold locks"
         );
+
         drop(resource);
 
         let (resource, log) = self.open().await;
@@ -168,8 +171,10 @@ where
             !resource.locks(&id(1)).await.is_empty(),
             "expected a prepared transaction to hold its locks after recovery"
         );
+
         self.finish(&resource, 1, Decision::Commit).await;
         assert_eq!(self.values(&resource, ["a", "b"]).await, [7, 1]);
+
         drop(resource);
 
         let (resource, log) = self.open().await;
@@ -185,21 +190,26 @@ where
         let (resource, _) = self.open().await;
         let vote = self.prepare(&resource, prepared(2), &[("a", 5)]).await;
         assert_eq!(vote, Vote::Yes);
+
         self.finish(&resource, 2, Decision::Abort).await;
+
         // Abort a transaction that was never prepared.
         self.finish(&resource, 3, Decision::Abort).await;
         assert_eq!(self.values(&resource, ["a", "b"]).await, [7, 1]);
+
         drop(resource);
 
         let (resource, log) = self.open().await;
         assert_eq!(self.values(&resource, ["a", "b"]).await, [7, 1]);
         assert_eq!(in_doubt(log.clone()), [].into());
+
         for number in [2, 3] {
             assert!(
                 !would_prepare(log.clone(), number),
                 "expected an aborted transaction not to be prepared"
             );
         }
+
         assert!(
             would_prepare(log, 4),
             "expected a new transaction to be prepared"
@@ -220,6 +230,7 @@ where
             resource.locks(&id(4)).await.is_empty(),
             "expected no locks after a no vote"
         );
+
         // Adding zero changes nothing, so the operation is read-only.
         let vote = self.prepare(&resource, prepared(5), &[("a", 0)]).await;
         assert_eq!(vote, Vote::ReadOnly);
@@ -233,14 +244,18 @@ where
         let (resource, _) = self.open().await;
         let vote = self.prepare(&resource, prepared(6), &[("a", 1)]).await;
         assert_eq!(vote, Vote::Yes);
+
         let vote = self.prepare(&resource, prepared(7), &[("a", 1)]).await;
         assert_eq!(vote, Vote::No(NoVoteReason::LockConflict));
+
         let vote = self.prepare(&resource, prepared(8), &[("b", 1)]).await;
         assert_eq!(vote, Vote::Yes, "expected no conflict on another key");
+
         self.finish(&resource, 6, Decision::Commit).await;
         self.finish(&resource, 8, Decision::Commit).await;
         let vote = self.prepare(&resource, prepared(9), &[("a", 1)]).await;
         assert_eq!(vote, Vote::Yes, "expected the commit to release the lock");
+
         self.finish(&resource, 9, Decision::Commit).await;
         assert_eq!(self.values(&resource, ["a", "b"]).await, [9, 2]);
     }
@@ -252,6 +267,7 @@ where
             self.prepare(&resource, one_phase, &[("a", 1)]).await,
             Vote::Yes
         );
+
         drop(resource);
         let (resource, log) = self.open().await;
         assert_eq!(self.values(&resource, ["a", "b"]).await, [10, 2]);

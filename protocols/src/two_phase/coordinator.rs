@@ -147,6 +147,7 @@ impl Coordinator {
             config,
             new_journal_id: system.random(),
         };
+
         Ok(Self {
             supervisor: RecoverySupervisor::spawn(system, name, factory).await?,
             system: system.clone(),
@@ -176,6 +177,7 @@ impl Coordinator {
                 reply,
             })))
         };
+
         let response = self.supervisor.ask(request).timeout(Duration::MAX).await;
         match response {
             Ok(outcome) => Ok(outcome?),
@@ -282,6 +284,7 @@ impl<'a> Transaction<'a> {
             }
             Err(error) => self.error = Some(error),
         }
+
         self
     }
 
@@ -314,12 +317,15 @@ impl<'a> Transaction<'a> {
                 conflict_retry_timeout: retry_timeout,
                 ..
             } = self.coordinator;
+
             for name in self.operations.keys() {
                 validate_name(name)?;
             }
+
             if let Some(error) = self.error {
                 return Err(error.into());
             }
+
             let mut retry = Retry::new(CONFLICT_BACKOFF, system)
                 .full_jitter()
                 .limit(*retry_timeout);
@@ -332,6 +338,7 @@ impl<'a> Transaction<'a> {
                     let conflict = NoVoteReason::LockConflict;
                     matches!(error, TransactionError::Refused { reason, .. } if *reason == conflict)
                 };
+
                 if !outcome.as_ref().is_err_and(is_conflict) || retry.is_expired() {
                     let mut outcomes = self.coordinator.outcomes.lock();
                     match outcome {
@@ -341,6 +348,7 @@ impl<'a> Transaction<'a> {
                     }
                     return outcome;
                 }
+
                 retry.wait().await;
             }
         })
@@ -416,6 +424,7 @@ impl Recover for CoordinatorFactory {
             config,
         )
         .with_jitter(jitter_seed);
+
         let host = CoordinatorHost {
             directory: EndpointDirectory::new(EndpointName::clone(&recovered.qualified_name)),
             store: recovered.store,
@@ -453,6 +462,7 @@ impl Host for CoordinatorHost {
             }) => {
                 self.last_request_id += 1;
                 self.waiters.insert(self.last_request_id, reply);
+
                 let id = self.last_request_id;
                 Some(CoordinatorInput::Begin {
                     id,
@@ -481,6 +491,7 @@ impl Host for CoordinatorHost {
                     .for_each(|reply| reply.send(outcome.clone()));
             }
         }
+
         Ok(())
     }
 }

@@ -104,6 +104,7 @@ impl StateMachine for DecisionLog {
                         ..CoordinatorState::default()
                     });
                 state.epoch += 1;
+
                 Some(state.clone())
             }
             DecisionLogCommand::Append(name, epoch, record) => {
@@ -112,6 +113,7 @@ impl StateMachine for DecisionLog {
                     .get_mut(&name)
                     .filter(|state| state.epoch == epoch)?;
                 state.log.apply(&record);
+
                 Some(CoordinatorState::default())
             }
             DecisionLogCommand::Retire(name, epoch) => {
@@ -119,6 +121,7 @@ impl StateMachine for DecisionLog {
                 if state.epoch != epoch || state.log != CoordinatorLog::default() {
                     return None;
                 }
+
                 self.retired_epoch = self.retired_epoch.max(epoch);
                 self.coordinators.remove(&name)
             }
@@ -198,6 +201,7 @@ impl DecisionStore {
                 let Some(state) = propose_with_retry(log, &command).await? else {
                     return Err(CoordinatorFenced(name.into()).into());
                 };
+
                 let epoch = state.epoch;
                 let coordinator_log = state.log;
                 let log = log.clone();
@@ -214,16 +218,19 @@ impl DecisionStore {
                 });
             }
         };
+
         let (journal_id, epoch) =
             begin_epoch::<_, Failure>(&journal, HEADER_KEYSPACE, || new_journal_id).await?;
         let records =
             CheckpointedLog::open(&journal, RECORDS_KEYSPACE, CoordinatorLog::apply).await?;
         let coordinator_log = records.state().clone();
+
         let store = Self::Journal {
             journal,
             records,
             write_completions: None,
         };
+
         Ok(RecoveredCoordinator {
             qualified_name: qualified_name(name, journal_id),
             epoch,
@@ -242,6 +249,7 @@ impl DecisionStore {
         {
             let failed = JournalError::Closed.into();
             journal.watch(ctx, DriverMsg::Host(CoordinatorMsg::StoreFailed(failed)));
+
             *write_completions =
                 Some(ctx.adapt(|WriteCompleted { seq, result }| match result {
                     Ok(()) => DriverMsg::Input(CoordinatorInput::Persisted(seq)),
@@ -250,6 +258,7 @@ impl DecisionStore {
                     )),
                 })?);
         }
+
         Ok(())
     }
 
@@ -268,6 +277,7 @@ impl DecisionStore {
             } => {
                 let mut batch = WriteBatch::default();
                 records.append(&record, &mut batch);
+
                 let notify = write_completions.clone().expect("`attach` has been called");
                 if let Some(submit) = journal.submit_from_actor(notify, seq, batch) {
                     submit.await?;
@@ -282,6 +292,7 @@ impl DecisionStore {
                 };
                 let command =
                     DecisionLogCommand::Append(EndpointName::clone(&name), *epoch, record);
+
                 // Under presumed commit, an abort record is written before voting starts. A delayed
                 // duplicate of it could be applied after the commit record and be taken as the
                 // outcome.
@@ -295,6 +306,7 @@ impl DecisionStore {
                         .map(drop)
                         .ok_or_else(|| CoordinatorFenced(name).into())
                 };
+
                 ctx.pipe_to_self(write, move |result| match result {
                     Ok(Ok(())) => DriverMsg::Input(CoordinatorInput::Persisted(seq)),
                     Ok(Err(failure)) | Err(failure) => {
@@ -303,6 +315,7 @@ impl DecisionStore {
                 })?;
             }
         }
+
         Ok(())
     }
 }

@@ -100,6 +100,7 @@ pub(super) fn validate_name(name: &str) -> Result<EndpointName, ConfigError> {
     if is_valid_name(name) && name.len() <= 30 {
         return Ok(name.into());
     }
+
     let name: String = name.chars().take(80).collect();
     let reason = format!(
         "{name:?} is not a participant or coordinator name: use 1 to 30 ASCII letters, digits, \
@@ -217,6 +218,7 @@ impl EndpointDirectory {
                  is not running; start it on any node that can reach its storage"
             );
         }
+
         self.undeliverable = Some((first, now));
     }
 

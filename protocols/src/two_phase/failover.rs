@@ -88,18 +88,22 @@ async fn replace_lost_coordinators(
     loop {
         sleep(FAILOVER_POLL_INTERVAL).await;
         retire_oldest(log, &mut replacements).await;
+
         // A local read sends no messages, and the next one finds what it has missed.
         let names =
             log.read_local(|decisions: &DecisionLog| decisions.coordinators().collect::<Vec<_>>());
         let Ok(names) = names.await else { continue };
+
         let registered = registered_names(system);
         let instance_count =
             |name: &EndpointName| registered.iter().filter(|other| *other == name).count();
+
         // A second instance means that the original coordinator has returned.
         replacements.retain(|name, replacement| {
             instance_count(name) < 2 && !replacement.actor.0.is_stopped()
         });
         missing_since.retain(|name, _| instance_count(name) == 0);
+
         for (base_name, name, epoch) in names
             .into_iter()
             .filter(|(_, name, _)| instance_count(name) == 0)
@@ -110,6 +114,7 @@ async fn replace_lost_coordinators(
             if since.elapsed() < FAILOVER_TIMEOUT {
                 continue;
             }
+
             match spawn_replacement(system, log, config, &base_name).await {
                 Ok(actor) => {
                     let replacement = Replacement {
@@ -140,6 +145,7 @@ async fn retire_oldest(
     let Some((name, oldest)) = due.min_by_key(|(_, replacement)| replacement.keep_until) else {
         return;
     };
+
     oldest.keep_until = now + MIN_REPLACEMENT_AGE;
     if let Ok(Some(_)) = log.propose(&oldest.retire).await {
         tracing::info!(%name, "retired the replacement for a missing two-phase commit coordinator");
@@ -160,6 +166,7 @@ async fn spawn_replacement(
         config: config.clone(),
         new_journal_id: system.random(),
     };
+
     let (name, driver) = factory.recover(name, system.random()).await?;
     let driver = system
         .spawn(&*name, once(driver))

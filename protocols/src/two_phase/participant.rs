@@ -101,13 +101,16 @@ impl<P: ResourceManager> Participant<P> {
             });
             in_doubt.collect::<Vec<_>>()
         });
+
         let mut in_doubt = self
             .supervisor
             .ask(|reply| RecoveryMsg::Forward(query(reply)))
             .await?;
+
         for transaction in &mut in_doubt {
             transaction.locks = self.resource.locks(&transaction.id).await;
         }
+
         in_doubt.sort_by_key(|transaction| std::cmp::Reverse(transaction.age));
         Ok(in_doubt)
     }
@@ -120,6 +123,7 @@ impl<P: ResourceManager> Participant<P> {
             .supervisor
             .ask(|reply| RecoveryMsg::Forward(query(reply)));
         let (count, limit) = usage.await?;
+
         Ok(samples! {
             /// Coordinators whose transactions the participant remembers.
             "greenroom_participant_coordinators" => count,
@@ -237,6 +241,7 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
         let max_in_flight = config.values().max_in_flight.min(MAX_IN_FLIGHT);
         let config = config.clone().max_in_flight(max_in_flight);
         let machine = Machine::open(Duration::ZERO, log, config).with_jitter(jitter_seed);
+
         let host = ParticipantHost {
             resource: Arc::clone(resource),
             directory: EndpointDirectory::new(Arc::clone(name)),
@@ -284,6 +289,7 @@ impl<P: ResourceManager> ParticipantHost<P> {
             };
             Ok(Some(ParticipantInput::Prepared(id, vote)))
         };
+
         self.spawn_task(prepare, ctx)
     }
 }
@@ -355,6 +361,7 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
                     resource.finish(record, is_forced).await?;
                     Ok(is_forced.then_some(ParticipantInput::Finished(id)))
                 };
+
                 match self.tasks_in_flight >= MAX_IN_FLIGHT && !is_forced {
                     true => drop(finish.await?),
                     false => self.spawn_task(finish, ctx)?,
@@ -367,6 +374,7 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
                  `Participant::resolve_heuristically`"
             ),
         }
+
         Ok(())
     }
 }

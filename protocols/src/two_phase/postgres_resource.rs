@@ -149,12 +149,14 @@ async fn open_phase_two(postgres: &Postgres) -> Result<PostgresPool, Failure> {
     let plain = PostgresPool::open(postgres, PHASE_TWO_CONNECTIONS, "10s").await?;
     let current = plain.setting("synchronous_commit").await?;
     let commit = if current == "off" { "on" } else { &current };
+
     // Set even if the current values are safe: a configuration reload cannot override these.
     let pinned = postgres
         .clone()
         .with_setting("statement_timeout=0")
         .with_setting("client_min_messages=warning")
         .with_setting(&format!("synchronous_commit={commit}"));
+
     // A pooler rejects or ignores the parameters, unless it is configured to forward them.
     let mut pool = PostgresPool::open(&pinned, PHASE_TWO_CONNECTIONS, "10s")
         .await
@@ -162,6 +164,7 @@ async fn open_phase_two(postgres: &Postgres) -> Result<PostgresPool, Failure> {
     if let Some(setting) = missing_setting(&pool).await? {
         return Err(DatabaseError::UnsafeSetting(setting).into());
     }
+
     pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
     Ok(pool)
 }
@@ -170,13 +173,16 @@ async fn missing_setting(pool: &PostgresPool) -> Result<Option<&'static str>, Po
     if pool.setting("statement_timeout").await? != "0" {
         return Ok(Some("statement_timeout=0"));
     }
+
     // `COMMIT PREPARED` always flushes locally, so this matters only with standbys.
     if pool.setting("synchronous_standby_names").await?.is_empty() {
         return Ok(None);
     }
+
     if pool.setting("synchronous_commit").await? == "off" {
         return Ok(Some("synchronous_commit=on"));
     }
+
     let hides_warnings = pool.setting("client_min_messages").await? == "error";
     Ok(hides_warnings.then_some("client_min_messages=warning"))
 }
@@ -195,9 +201,11 @@ async fn claim_participant(
             &[(&participant, Type::TEXT), (&epoch, Type::INT8)],
         )
         .await?;
+
     let Some(row) = claimed else {
         return Ok(None);
     };
+
     transaction.finish("COMMIT").await?;
     Ok(Some(row.try_get(0)?))
 }
@@ -215,9 +223,11 @@ async fn wait_for_running(client: &Client, participant: &str) -> Result<(), toki
                 "two-phase commit recovery is waiting for running transactions; see pg_locks"
             );
         }
+
         sleep(Duration::from_millis(20)).await;
         pending = &pending & &running_transactions(client).await?;
     }
+
     Ok(())
 }
 
@@ -237,15 +247,18 @@ impl Session {
         if phase_one.setting("max_prepared_transactions").await? == "0" {
             return Err(DatabaseError::PreparedTransactionsDisabled.into());
         }
+
         let mut phase_two = open_phase_two(postgres).await?;
         phase_two
             .create_table("greenroom_transactions", SCHEMA_SQL)
             .await?;
+
         let epoch = epoch.get_or_try_init(|| phase_two.new_epoch(0)).await?;
         let sequence = claim_participant(&phase_two, participant, *epoch).await?;
         let sequence = sequence.ok_or_else(|| DatabaseError::Fenced(participant.to_owned()))?;
         phase_one.on_begin(MARK_RUNNING);
         phase_two.on_begin(MARK_RUNNING);
+
         Ok(Self {
             participant: participant.to_owned(),
             sequence,
@@ -260,6 +273,7 @@ impl Session {
         let connection = self.phase_two.get().await?;
         wait_for_running(&connection, &self.participant).await?;
         drop(connection);
+
         // Not the default isolation level: after a crash, a prepared serializable transaction makes
         // serializable reads of its tables fail until it is resolved.
         let client = self.phase_two.begin().await?;
@@ -271,6 +285,7 @@ impl Session {
                 &[(&gid_prefix(&self.participant), Type::TEXT)],
             )
             .await?;
+
         let mut log = ParticipantLog::default();
         for row in client
             .query_typed(SELECT_OUTCOMES, &[(&self.participant, Type::TEXT)])
@@ -278,10 +293,12 @@ impl Session {
         {
             apply_outcome_row(&row, &mut log)?;
         }
+
         // What was read may be only local. A commit with a change waits until it is replicated.
         let participant = (&self.participant as _, Type::TEXT);
         client.execute_typed(TOUCH_OWNER, &[participant]).await?;
         client.finish("COMMIT").await?;
+
         for row in prepared {
             let gid: String = row.try_get(0)?;
             if let Some(record) = decode_gid(&self.participant, &gid) {
@@ -289,6 +306,7 @@ impl Session {
                 self.prepared.lock().insert(record.id().clone(), gid);
             }
         }
+
         Ok(log)
     }
 
@@ -310,6 +328,7 @@ impl Session {
             BranchOutcome::Decided(Decision::Abort) => "aborted",
             BranchOutcome::ReadOnly => "read",
         };
+
         let row = client
             .query_typed_one(
                 RECORD_OUTCOME,
@@ -325,6 +344,7 @@ impl Session {
                 ],
             )
             .await?;
+
         match (row.try_get(0)?, row.try_get(1)?) {
             (_, false) => Err(DatabaseError::Fenced(self.participant.clone()).into()),
             (false, _) => Err(DatabaseError::TransactionEnded.into()),
@@ -342,6 +362,7 @@ impl Session {
     ) -> Result<Vote, Failure> {
         let id = record.id();
         let branch_outcome = BranchOutcome::Decided(Decision::Commit);
+
         let (low_watermark, gid) = match record {
             ParticipantRecord::Prepared(_, info) => (
                 info.low_watermark,
@@ -349,6 +370,7 @@ impl Session {
             ),
             ParticipantRecord::Finished(..) => (0, None),
         };
+
         let has_written = async {
             for operation in operations {
                 let result = AssertUnwindSafe(operation.execute(&transaction)).catch_unwind();
@@ -360,6 +382,7 @@ impl Session {
             self.record_outcome(&transaction, id, low_watermark, branch_outcome, false)
                 .await
         };
+
         let has_written = has_written.await;
         match (has_written, gid) {
             (Ok(true), Some(gid)) => {
@@ -375,6 +398,7 @@ impl Session {
                 return result.map(|_| Vote::ReadOnly);
             }
         }
+
         Ok(Vote::Yes)
     }
 
@@ -397,6 +421,7 @@ impl Session {
             client.check_replicated()?;
             self.prepared.lock().remove(id);
         }
+
         // A committed transaction contains its own record.
         if is_forced && !(is_committed && prepared.is_some()) {
             let transaction = self.phase_two.begin().await?;
@@ -404,6 +429,7 @@ impl Session {
                 .await?;
             transaction.finish("COMMIT").await?;
         }
+
         Ok(self.prune().await?)
     }
 
@@ -422,8 +448,10 @@ impl Session {
                     ],
                 )
                 .await?;
+
             transaction.finish("COMMIT").await?;
         }
+
         Ok(())
     }
 }
@@ -470,6 +498,7 @@ impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
             Ok(vote) => vote,
             Err(failure) => Vote::No(no_vote_reason(&failure).ok_or(failure)?),
         };
+
         session.prune().await?;
         Ok(vote)
     }
@@ -495,6 +524,7 @@ impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
                 .await
                 .ok()
         };
+
         let rows = rows.await.unwrap_or_default();
         rows.iter().filter_map(|row| row.try_get(0).ok()).collect()
     }
@@ -603,16 +633,19 @@ fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
         );
         return (!is_fenced && !is_unknown).then(|| NoVoteReason::Declined(format!("{failure:#}")));
     };
+
     let is_disconnected = error.is_closed()
         || error
             .source()
             .is_some_and(|source| source.is::<std::io::Error>());
+
     let severity = error
         .as_db_error()
         .and_then(|db_error| db_error.parsed_severity());
     if is_disconnected || matches!(severity, Some(Severity::Fatal | Severity::Panic)) {
         return None;
     }
+
     Some(match error.code() {
         Some(
             &SqlState::LOCK_NOT_AVAILABLE
@@ -634,6 +667,7 @@ fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_po
         epoch: number(1)?,
         number: number(2)?,
     };
+
     let info = PrepareInfo {
         // The outcomes of earlier transactions may have been pruned.
         low_watermark: number(3)?.max(id.number.saturating_sub(MIN_RETAINED_OUTCOMES)),
@@ -641,6 +675,7 @@ fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_po
         presumption: Presumption::Abort,
         other_participants: [].into(),
     };
+
     let outcome = match row.try_get(4)? {
         "committed" => BranchOutcome::Decided(Decision::Commit),
         "aborted" => BranchOutcome::Decided(Decision::Abort),
@@ -648,6 +683,7 @@ fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_po
     };
     log.apply(&ParticipantRecord::Prepared(id.clone(), info));
     log.apply(&ParticipantRecord::Finished(id, outcome));
+
     Ok(())
 }
 
@@ -666,6 +702,7 @@ fn encode_gid(participant: &str, id: &TransactionId, info: &PrepareInfo<Endpoint
         Presumption::Abort => 'a',
         Presumption::Commit => 'c',
     };
+
     let prefix = gid_prefix(participant);
     let mut gid = format!("{prefix}{id}/{}/{presumption}/", info.low_watermark);
     for other in &info.other_participants {
@@ -674,6 +711,7 @@ fn encode_gid(participant: &str, id: &TransactionId, info: &PrepareInfo<Endpoint
             gid.push(',');
         }
     }
+
     gid
 }
 
@@ -686,11 +724,13 @@ fn decode_gid(participant: &str, gid: &str) -> Option<ParticipantRecord> {
         number: parts.next()?.parse().ok()?,
     };
     let low_watermark = parts.next()?.parse().ok()?;
+
     let presumption = match parts.next()? {
         "a" => Presumption::Abort,
         "c" => Presumption::Commit,
         _ => return None,
     };
+
     let others = parts.next()?.split(',').filter(|name| !name.is_empty());
     let others: BTreeSet<EndpointName> = others.map(EndpointName::from).collect();
     let info = PrepareInfo {
@@ -714,14 +754,17 @@ mod tests {
             epoch: u64::MAX,
             number: u64::MAX,
         };
+
         let info = PrepareInfo {
             low_watermark: u64::MAX,
             conflict_retries: 0,
             presumption: Presumption::Commit,
             other_participants: [name("x"), name("y")].into(),
         };
+
         let gid = encode_gid(&name("p"), &id, &info);
         assert!(gid.len() <= MAX_GID_LEN, "{gid}");
+
         let others = [name("x")].into();
         let record = ParticipantRecord::Prepared(
             id,

@@ -66,6 +66,7 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
             retry: Retry::new(RECOVERY_RETRY_DELAYS, &random),
             warnings: WarningLimiter::default(),
         };
+
         let supervisor = system.spawn(format!("two-phase-{name}"), supervisor);
         let supervisor = supervisor.restart(RestartType::Temporary).await?;
         system.watch_critical(&supervisor);
@@ -75,6 +76,7 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
     async fn recover(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         let jitter_seed = ctx.system().random();
         let (name, driver) = self.factory.recover(&self.name, jitter_seed).await?;
+
         // Discovery identifies an endpoint by its actor name.
         let child = ctx.spawn(&*name, once(driver));
         let child = child.restart(RestartType::Temporary).await?;
@@ -82,6 +84,7 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
         self.child = Some(child);
         self.retry.reset();
         self.warnings.reset();
+
         Ok(())
     }
 }
@@ -110,6 +113,7 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
                         (*failure).downcast_ref(),
                         Some(ProposeError::Stopped | ProposeError::Halted(_))
                     );
+
                     #[cfg(feature = "postgres")]
                     let is_fatal = is_fatal
                         || matches!(
@@ -119,6 +123,7 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
                     if is_fatal || (*failure).downcast_ref::<JournalError>().is_some() {
                         return Err(failure);
                     }
+
                     if let Some(suppressed) = self.warnings.admit() {
                         tracing::error!(
                             endpoint = &*self.name,
@@ -127,10 +132,12 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
                             "two-phase commit recovery failed; retrying"
                         );
                     }
+
                     ctx.set_timer("recover", self.retry.next_delay(), RecoveryMsg::Recover)?;
                 }
             }
         }
+
         Ok(())
     }
 

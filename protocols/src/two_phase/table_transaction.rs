@@ -73,9 +73,11 @@ impl<'a, R: Clone> TableTransaction<'a, R> {
             self.blocked = Some(self.owner.may_wait_for(holder));
             return Err(RowLocked);
         }
+
         if !self.accessed_keys.contains(key) {
             self.accessed_keys.insert(key.to_owned());
         }
+
         Ok(())
     }
 

@@ -133,12 +133,14 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
             log: CheckpointedLog::open(journal, LOG_KEYSPACE, ParticipantLog::apply).await?,
             next_index: 0,
         };
+
         for (index, row) in journal.read_all(ROWS_KEYSPACE).await? {
             let (key, row): (String, &[u8]) = postcard::from_bytes(&row)?;
             let row = decode_row::<W>(&key, row)?;
             state.rows.insert(key, (index, row));
             state.next_index = index + 1;
         }
+
         for (index, write_set) in journal.read_all(PREPARED_KEYSPACE).await? {
             let (id, write_set): (TransactionId, WriteSet) = postcard::from_bytes(&write_set)?;
             for (key, row) in &write_set.changes {
@@ -146,10 +148,12 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
                     .map(|row| decode_row::<W>(key, row))
                     .transpose()?;
             }
+
             state.lock(&id, &write_set);
             state.prepared.insert(id, (index, write_set));
             state.next_index = state.next_index.max(index + 1);
         }
+
         Ok(state)
     }
 
@@ -183,6 +187,7 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
             let result = catch_unwind(AssertUnwindSafe(|| operation.execute(&mut rows)));
             result.unwrap_or_else(|_| Err(Failure::message("the operation panicked")))
         });
+
         match (rows.blocked, result) {
             (Some(true), _) => ExecutionResult::Blocked,
             (Some(false), _) => ExecutionResult::Vote(Vote::No(NoVoteReason::LockConflict)),
@@ -221,6 +226,7 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
                 self.rows.remove(&key);
             }
         }
+
         Ok(())
     }
 }
@@ -270,6 +276,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
             // If the journal was already claimed under another name, `claim` has failed above.
             drop(self.claim.set((journal, owner)));
         }
+
         // Test with an empty write: after a failure, a journal can be readable but not writable.
         self.journal.write(WriteBatch::default()).await?;
         let mut guard = self.state.lock().await;
@@ -284,6 +291,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
     ) -> Result<Vote, Failure> {
         let deadline = Instant::now() + LOCK_TIMEOUT;
         let id = record.id().clone();
+
         let conflict_retries = match &record {
             ParticipantRecord::Prepared(_, info) => info.conflict_retries,
             // A one-phase transaction holds no locks, so it can always wait without deadlock.
@@ -293,10 +301,12 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
             conflict_retries,
             id,
         };
+
         let (mut guard, write_set) = loop {
             let mut released = pin!(self.released.notified());
             // Register before checking the locks, so that no release is missed in between.
             released.as_mut().enable();
+
             let guard = self.state.lock().await;
             match guard
                 .as_ref()
@@ -313,13 +323,16 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
                 ExecutionResult::Vote(vote) => return Ok(vote),
                 ExecutionResult::Blocked => drop(guard),
             }
+
             if timeout_at(deadline, released).await.is_err() {
                 return Ok(Vote::No(NoVoteReason::LockConflict));
             }
         };
+
         let state = guard.as_mut().ok_or_else(not_open)?;
         let mut batch = WriteBatch::default();
         state.log.append(&record, &mut batch);
+
         if matches!(record, ParticipantRecord::Finished(..)) {
             state.apply::<W>(write_set.changes, &mut batch)?;
         } else {
@@ -332,6 +345,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
             state.lock(&owner.id, &write_set);
             state.prepared.insert(owner.id, (index, write_set));
         }
+
         // Submit while holding the lock, so that writes reach the journal in execution order.
         let pending_write = self.journal.submit(batch).await?;
         drop(guard);
@@ -348,12 +362,14 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
         let state = guard.as_mut().ok_or_else(not_open)?;
         let mut batch = WriteBatch::default();
         state.log.append(&record, &mut batch);
+
         if let Some((index, write_set)) = state.prepared.remove(record.id()) {
             batch.delete_range(PREPARED_KEYSPACE, index..=index);
             write_set
                 .locked_keys
                 .iter()
                 .for_each(|key| drop(state.locks.remove(key)));
+
             if matches!(
                 record,
                 ParticipantRecord::Finished(_, BranchOutcome::Decided(Decision::Commit))
@@ -361,6 +377,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
                 state.apply::<W>(write_set.changes, &mut batch)?;
             }
         }
+
         let pending_write = self.journal.submit(batch).await?;
         drop(guard);
         self.released.notify_waiters();

@@ -122,18 +122,22 @@ impl FaultyDisk {
                 true => new.is_some(),
                 false => state.linked.contains(name),
             };
+
             let new = new.unwrap_or(old);
             let mut content = old.clone();
             if is_persisted() {
                 content.resize(new.len(), 0);
             }
+
             for (sector, new) in content.chunks_mut(SECTOR).zip(new.chunks(SECTOR)) {
                 if is_persisted() && sector.len() == new.len() {
                     sector.copy_from_slice(new);
                 }
             }
+
             files.extend(exists.then(|| (name.clone(), content)));
         }
+
         state.linked = files.keys().cloned().collect();
         state.synced.clone_from(&files);
         state.visible = files;
@@ -157,6 +161,7 @@ impl Directory for FaultyDisk {
         let mut state = self.0.lock();
         state.count_operation()?;
         assert!(!state.visible.contains_key(file), "{file} exists");
+
         state.visible.insert(file.to_owned(), Vec::new());
         state.synced.insert(file.to_owned(), Vec::new());
         Ok(())
@@ -175,6 +180,7 @@ impl Directory for FaultyDisk {
         state.syncs += 1;
         state.linked = state.visible.keys().cloned().collect();
         state.synced.retain(|name, _| state.linked.contains(name));
+
         Ok(())
     }
 
@@ -191,12 +197,15 @@ impl Directory for FaultyDisk {
         let start = offset as usize;
         let mut state = self.0.lock();
         state.count_operation()?;
+
         let free = state.capacity.saturating_sub(used);
         let file = state.file(file)?;
+
         // A full disk still takes the part that fits.
         let end = (start + data.len()).min(file.len().saturating_add(free));
         file.extend_from_slice(&vec![0; end.saturating_sub(file.len())]);
         file[start..end].copy_from_slice(&data[..end - start]);
+
         match end == start + data.len() {
             true => Ok(()),
             false => Err(io::ErrorKind::StorageFull.into()),
@@ -214,6 +223,7 @@ impl Directory for FaultyDisk {
         let mut state = self.0.lock();
         state.count_operation()?;
         state.syncs += 1;
+
         let content = state.file(file)?.clone();
         state.synced.insert(file.to_owned(), content);
         Ok(())

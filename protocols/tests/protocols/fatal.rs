@@ -10,12 +10,14 @@ pub(crate) fn run<T>(seed: u64, test: impl AsyncFnOnce(System) -> T) -> T {
             .shutdown_on_fatal_error(false)
             .build();
         let result = test(system.clone()).await;
+
         if let Err(error) = system.shutdown().await {
             assert!(
                 error.abandoned.is_empty() && error.failed_hooks.is_empty(),
                 "{error}"
             );
         }
+
         result
     })
 }

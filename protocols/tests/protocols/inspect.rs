@@ -35,12 +35,14 @@ async fn start_stuck_saga(system: &System, sharding: &Sharding) -> Sagas<u8> {
         .config(SagaConfig::default().steps(StepConfig::default().max_compensation_attempts(1)))
         .compensatable("hotel", [], |_: StepContext<u8>| ready(Ok(())), unknown)
         .compensatable("flight", ["hotel"], refused, unknown);
+
     let definition = definition.build().expect("the definition is valid");
     let runtime = EntityRuntime::new(system, sharding, Arc::new(CustomStore::default()));
     let sagas = Sagas::open(&runtime, "trips", definition).await;
     let sagas = sagas.expect("the sagas open");
     let run = timeout(SETTLE_TIME, sagas.run("ann's", 1)).await;
     assert!(run.is_err(), "the saga should be stuck");
+
     sagas
 }
 
@@ -50,6 +52,7 @@ async fn start_inspected_node(system: &System, node: NodeBuilder) -> Inspector {
         .advertise_address("ann")
         .start(system)
         .await;
+
     let store = JournalStore::open(system, "journals", MemoryStorage::default()).await;
     let store = store.expect("the store opens");
     let name = "ann".parse().expect("valid name");
@@ -62,6 +65,7 @@ async fn start_inspected_node(system: &System, node: NodeBuilder) -> Inspector {
         .coordinator_log(&log)
         .start(system)
         .await;
+
     let sharding = sharding.expect("sharding starts");
     let trips = start_stuck_saga(system, &sharding).await;
     let sharding = crate::sharding::idle::host_idle(sharding).await;
@@ -106,11 +110,13 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
                 .seeds(["ann"]);
             membership.start(&system).await.expect("membership starts");
         };
+
         cluster.start("bob", start).await;
         sleep(SETTLE_TIME).await;
 
         let info = get_cluster_info(&inspector).await;
         let json = serde_json::to_value(&info).expect("`ClusterInfo` serializes");
+
         // The descriptions of samples are not serialized.
         assert_eq!(
             json,
@@ -121,8 +127,10 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
             serde_json::json!({ "ann": "alive", "bob": "alive" })
         );
         assert_eq!(json["logs"]["shards"]["node"], "ann");
+
         let owners = &info.shards["idle"];
         assert!(owners.iter().all(|owner| owner.as_deref() == Some("ann")) && !owners.is_empty());
+
         let trips = serde_json::json!({
             "in_flight": 1, "stuck": ["*"], "completed": 0, "compensated": 0, "throttled": 0,
             "failed_attempts": 2,
@@ -138,6 +146,7 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
             was_suspected |= state == "suspect";
             sleep(Duration::from_millis(100)).await;
         }
+
         assert!(
             was_suspected,
             "bob should be suspected before it is removed"
@@ -145,6 +154,7 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
 
         system.shutdown().await.expect("shutdown succeeds");
         let info = get_cluster_info(&inspector).await;
+
         let stopped = [
             "members",
             "logs.shards",

@@ -44,6 +44,7 @@ impl Bank {
             *balance += delta;
             delta
         });
+
         match applied_delta {
             0 => Err(StepError::Refused(format!(
                 "{account} has too little money"
@@ -75,19 +76,23 @@ fn transfer_definition(bank: &Bank) -> SagaDefinition<i64, i64> {
         resolve_bank,
         notify_bank,
     ] = [(); 5].map(|()| bank.clone());
+
     let debit = async move |ctx: StepContext<i64>| {
         debit_bank
             .adjust("ann", -ctx.input(), &ctx.idempotency_key().to_string())
             .await
     };
+
     let compensate = async move |ctx: StepContext<i64>| {
         refund_bank
             .compensate("ann", &ctx.idempotency_key().to_string())
             .await;
         Ok(())
     };
+
     let credit = async move |ctx: StepContext<i64>| {
         assert_eq!(ctx.output_of::<i64>("take")?, Some(-ctx.input()));
+
         match *ctx.input() {
             101.. => Err(StepError::Refused("amount exceeds the limit".to_owned())),
             amount => {
@@ -97,11 +102,13 @@ fn transfer_definition(bank: &Bank) -> SagaDefinition<i64, i64> {
             }
         }
     };
+
     let resolve = async move |ctx: StepContext<i64>| {
         resolve_bank
             .adjust("bob", 0, &ctx.idempotency_key().to_string())
             .await
     };
+
     let notify = async move |ctx: StepContext<i64>| {
         notify_bank
             .adjust("told", 1, &ctx.idempotency_key().to_string())
@@ -111,6 +118,7 @@ fn transfer_definition(bank: &Bank) -> SagaDefinition<i64, i64> {
         .compensatable("take", [], debit, compensate)
         .pivot("give", ["take"], credit, resolve)
         .retriable("tell", ["give"], notify);
+
     definition.build().expect("the definition is valid")
 }
 
@@ -120,6 +128,7 @@ fn transfers_complete_once_or_are_compensated_across_crashes() {
         let bank = Bank::default();
         let disk = MemoryDisk::default();
         bank.0.lock().balances.insert("ann", 1_000);
+
         // Crashes the first run after `seed` ms and the second soon after it starts. The third run
         // completes.
         for (run_index, millis) in [seed % 40, seed * 7 % 20, 600_000].into_iter().enumerate() {
@@ -137,21 +146,26 @@ fn transfers_complete_once_or_are_compensated_across_crashes() {
                     {
                         sleep(Duration::from_millis(10)).await;
                     }
+
                     assert_eq!(bank.balance("ann") + bank.balance("bob"), 1_000);
                 }
+
                 let amounts = [50, 200, 70, 60, 5_000];
                 let runs = amounts.map(|amount| sagas.run(format!("transfer of {amount}"), amount));
                 let Ok(outcomes) = timeout(crash_after, join_all(runs)).await else {
                     return;
                 };
+
                 for (amount, outcome) in amounts.into_iter().zip(outcomes) {
                     let is_completed = matches!(outcome, Ok(Ok(1)));
                     assert_eq!(is_completed, amount <= 100, "{amount}: {outcome:?}");
                 }
+
                 let in_flight = sagas.in_flight().await.expect("the query succeeds");
                 assert!(in_flight.is_empty(), "{in_flight:?}");
             });
         }
+
         let balances = ["ann", "bob", "told"].map(|account| bank.balance(account));
         assert_eq!(balances, [820, 180, 3]);
     });
@@ -203,11 +217,13 @@ fn cancelled_saga_is_compensated_and_recorded_in_history() {
             !sagas.cancel("ann's").await.expect("cancel succeeds"),
             "a finished saga cannot be cancelled"
         );
+
         let history = sagas.history("ann's").await.expect("history loads");
         let history = history
             .expect("the saga has a history")
             .into_iter()
             .map(|event| event.kind);
+
         let hotel = || "hotel".to_owned();
         let flight = || "flight".to_owned();
         let expected = [
@@ -237,6 +253,7 @@ fn older_sagas_resume_with_the_previous_definition() {
         let run = timeout(Duration::from_secs(1), sagas.run("ann's", 1)).await;
         assert!(run.is_err(), "the saga should still be in flight");
     });
+
     testkit::run(2, async |system| {
         let new = SagaDefinition::builder("trip").retriable("payment", [], succeed);
         let new = new
@@ -272,6 +289,7 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
                 ready(Ok::<_, StepError>(()))
             }
         };
+
         let seats = async |ctx: StepContext<usize>| {
             assert_eq!(
                 ctx.output_of::<()>("flight"),
@@ -280,6 +298,7 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
             );
             Ok(())
         };
+
         let travel = SagaDefinition::<usize>::builder("travel")
             .compensatable(
                 "flight",
@@ -288,8 +307,10 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
                 recording_step("cancel"),
             )
             .compensatable("seats", ["flight"], seats, recording_step("cancel"));
+
         let travel = travel.build().expect("the definition is valid");
         let refuse = async |_| Err::<(), _>(StepError::Refused("no".to_owned()));
+
         let trip = SagaDefinition::<String>::builder("trip")
             .subsaga("travel", [], travel, String::len)
             .pivot("payment", ["travel"], refuse, refuse);
@@ -299,8 +320,10 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
             .expect("the sagas open");
         let outcome = sagas.run("one", "ann".to_owned()).await;
         let step = "payment".to_owned();
+
         let reason = "no".to_owned();
         assert_eq!(outcome.ok(), Some(Err(Aborted::Refused { step, reason })));
+
         let expected = [
             "book travel/flight 3",
             "cancel travel/seats 3",
@@ -313,6 +336,7 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
 #[test]
 fn sagas_that_wait_or_retry_do_not_stop_the_pruning_of_idempotency_tables() {
     const PAID: SagaSignal<()> = SagaSignal::new("paid");
+
     testkit::run(1, async |system| {
         // The idempotency table, and the number of reservations.
         let stock = Arc::new(tokio::sync::Mutex::new((IdempotencyTable::default(), 0)));
@@ -327,18 +351,22 @@ fn sagas_that_wait_or_retry_do_not_stop_the_pruning_of_idempotency_tables() {
                         *reserved += count;
                         Ok(())
                     };
+
                     match (is_release, step.input()) {
                         (true, _) => table.compensate(key, |_| ready(add(-1))).await?,
                         (false, ..65) => return Err(StepError::unknown("not yet")),
                         (false, _) => table.execute_once(key, async { add(1) }).await?,
                     }
+
                     Ok(())
                 }
             }
         };
+
         let order = SagaDefinition::builder("order")
             .compensatable("reserve", [], step(false), step(true))
             .wait_for(PAID, ["reserve"], Duration::from_secs(3_600));
+
         let orders = open(&system, &MemoryDisk::default(), order.build().unwrap()).await;
         let orders = orders.unwrap();
         let mut sizes = Vec::new();
@@ -347,16 +375,19 @@ fn sagas_that_wait_or_retry_do_not_stop_the_pruning_of_idempotency_tables() {
             if order >= 65 && order % 2 == 0 {
                 orders.signal(order.to_string(), PAID, ()).await.unwrap();
             }
+
             if order % 500 == 64 {
                 sizes.push(codec::encode(1, &stock.lock().await.0).unwrap().len());
             }
         }
+
         assert_eq!(orders.in_flight().await.unwrap().len(), 65);
         assert!(sizes[2] < sizes[1] * 5 / 4, "{sizes:?}");
 
         // The table has forgotten these reservations, and still releases each once.
         let waiting = orders.waiting("", usize::MAX).await.unwrap();
         assert_eq!((waiting.len(), stock.lock().await.1), (500, 1_000));
+
         for saga in waiting {
             assert!(orders.cancel(&saga.id).await.unwrap());
             assert_eq!(
@@ -364,6 +395,7 @@ fn sagas_that_wait_or_retry_do_not_stop_the_pruning_of_idempotency_tables() {
                 Err(Aborted::Cancelled)
             );
         }
+
         assert_eq!(stock.lock().await.1, 500);
     });
 }
@@ -379,9 +411,11 @@ fn panicking_step_is_compensated_and_stuck_saga_waits_for_resume() {
                 false => Err(StepError::Unknown("the hotel is closed".to_owned())),
             })
         };
+
         let panicking_step = |_: StepContext<u8>| -> std::future::Ready<Result<(), StepError>> {
             panic!("deliberate panic in the flight step")
         };
+
         let config = SagaConfig::default().steps(
             StepConfig::default()
                 .max_attempts(2)
@@ -391,20 +425,25 @@ fn panicking_step_is_compensated_and_stuck_saga_waits_for_resume() {
             .config(config)
             .compensatable("hotel", [], succeed, compensate)
             .compensatable("flight", ["hotel"], panicking_step, succeed);
+
         let definition = definition.build().expect("the definition is valid");
         let sagas = open(&system, &MemoryDisk::default(), definition)
             .await
             .expect("the sagas open");
         let run = timeout(Duration::from_secs(10), sagas.run("ann's", 1)).await;
         assert!(run.is_err(), "the saga should be stuck");
+
         let in_flight = sagas.in_flight().await.expect("the query succeeds");
         assert_eq!(in_flight[0].failed_compensations, ["hotel"]);
+
         *is_repaired.lock() = true;
         assert!(sagas.resume("ann's").await.expect("resume succeeds"));
+
         let aborted = sagas.run("ann's", 1).await.unwrap().unwrap_err();
         let expected = "step `flight` failed too often: ";
         assert!(aborted.to_string().starts_with(expected), "{aborted}");
         assert!(aborted.to_string().contains("deliberate panic"));
+
         let other = sagas.run("ann's", 2).await;
         assert!(matches!(other, Err(SagaError::DuplicateId)), "{other:?}");
     });
@@ -419,6 +458,7 @@ fn cancel_and_resume_wait_for_a_full_mailbox() {
         let orders = orders.unwrap();
         let run = timeout(Duration::from_secs(1), orders.run("a", 1));
         run.await.unwrap_err();
+
         let requests = (0..5_000).map(|index| {
             let orders = orders.clone();
             tokio::spawn(async move {
@@ -428,6 +468,7 @@ fn cancel_and_resume_wait_for_a_full_mailbox() {
                 }
             })
         });
+
         for is_as_expected in join_all(requests).await {
             assert!(is_as_expected.unwrap().unwrap());
         }

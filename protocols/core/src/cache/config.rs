@@ -116,17 +116,21 @@ impl DistributedCacheConfig {
         let copies = self.replication_factor as u128;
         check("ttl", ttl, 1, 365 * 86_400_000, "1 ms to 365 days")?;
         check("replication_factor", copies, 1, 16, "1 to 16")?;
+
         let size = self.max_value_bytes as u128;
         let capacity = self.max_bytes.into();
         check("max_value_bytes", size, 1, 3 << 20, "1 byte to 3 MiB")?;
+
         let range = "at least 1 KiB more than `max_value_bytes`";
         check("max_bytes", capacity, size + 1_024, u128::MAX, range)?;
         let timeout = self.load_timeout.as_millis();
         check("load_timeout", timeout, 1, 3_600_000, "1 ms to 1 hour")?;
         check("max_loads", self.max_loads as u128, 1, 8_192, "1 to 8,192")?;
+
         let interval = self.heartbeat_interval.as_millis();
         let range = "10 ms to 1 minute";
         check("heartbeat_interval", interval, 10, 60_000, range)?;
+
         let retained = self.retained_invalidations as u128;
         let shards = self.shard_count.into();
         check("retained_invalidations", retained, 1, 8_192, "1 to 8,192")?;

@@ -58,6 +58,7 @@ impl Peer {
         if self.live_since.is_none() || is_in_flight || self.confirmed >= log.last() {
             return None;
         }
+
         self.sent = log.last();
         let after = self.confirmed.max(log.discarded);
         let keys = log.keys.range((after - log.discarded) as usize..);

@@ -160,9 +160,11 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         if let Some(value) = self.store.get(now, &key) {
             return self.outputs.push_back(Output::Respond(caller, Ok(value)));
         }
+
         let is_full = self.loads.len() >= self.config.max_loads;
         let current = self.current_loads.get(&key);
         let current = current.and_then(|id| self.loads.get_mut(id));
+
         // The value of a load that began more than one TTL ago is too old for a new caller.
         let current = current.filter(|load| now < load.expires_at);
         if self.waiter_count >= MAX_WAITERS || (is_full && current.is_none()) {
@@ -170,11 +172,13 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
             let refusal = Output::Respond(caller, Err(LoadError::Overloaded));
             return self.outputs.push_back(refusal);
         }
+
         self.waiter_count += 1;
         if let Some(load) = current {
             self.stats.coalesced += 1;
             return load.waiters.push(caller);
         }
+
         let id = self.next_id();
         let others = self.placement.owners(&key).filter(|node| **node != self.id);
         let awaited: Vec<_> = others.cloned().collect();
@@ -182,8 +186,10 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
             let key = key.clone();
             self.send(owner.clone(), Body::RequestLease { key, load: id });
         }
+
         let is_ready = awaited.is_empty();
         self.current_loads.insert(key.clone(), id);
+
         let load = Load {
             key,
             expires_at: now + self.config.ttl,
@@ -192,6 +198,7 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
             tokens: Vec::new(),
         };
         self.loads.insert(id, load);
+
         match is_ready {
             true => self.begin_load(id),
             false => self.lease_timers.set(id, now + self.config.lease_wait()),
@@ -212,10 +219,12 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         let Some(load) = self.loads.remove(&id) else {
             return;
         };
+
         let is_current = self.current_loads.get(&load.key) == Some(&id);
         if is_current {
             self.current_loads.remove(&load.key);
         }
+
         match result {
             Ok(value) if is_current => {
                 for (owner, token) in load.tokens {
@@ -223,6 +232,7 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
                     let value = value.clone();
                     self.send(owner, Body::Replicate { key, token, value });
                 }
+
                 let value = value.clone();
                 let expires_at = load.expires_at;
                 self.store.insert(load.key, Entry { value, expires_at });
@@ -230,6 +240,7 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
             Ok(_) => self.stats.discarded += 1,
             Err(_) => self.stats.failed_loads += 1,
         }
+
         self.waiter_count -= load.waiters.len();
         let respond = |caller| Output::Respond(caller, result.clone());
         self.outputs.extend(load.waiters.into_iter().map(respond));
@@ -246,16 +257,19 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         self.remove(&key);
         self.stats.invalidations += 1;
         self.log.push(key, self.config.retained_invalidations);
+
         let peers = self.peers.iter();
         let live = peers.filter(|(_, peer)| peer.live_since.is_some());
         let peers: Vec<_> = live.map(|(node, _)| node.clone()).collect();
         peers.iter().for_each(|node| self.send_invalidations(node));
+
         self.pending.push_back(PendingInvalidation {
             sequence: self.log.last(),
             deadline: now + self.config.invalidation_timeout(),
             peers,
             caller,
         });
+
         self.complete_invalidations(now);
     }
 
@@ -275,11 +289,13 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
             let mut peers = pending.peers.iter();
             pending.deadline <= now || peers.all(|node| has_confirmed(node, pending.sequence))
         };
+
         while let Some(pending) = self.pending.pop_front_if(is_finished) {
             let peers = pending.peers.into_iter();
             let (confirmed, unconfirmed): (Vec<_>, Vec<_>) =
                 peers.partition(|node| has_confirmed(node, pending.sequence));
             self.stats.unconfirmed_invalidations += u64::from(!unconfirmed.is_empty());
+
             self.outputs.push_back(Output::Invalidated {
                 caller: pending.caller,
                 confirmed,
@@ -300,16 +316,19 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
                 ..Peer::default()
             };
         }
+
         peer.heard_at = now;
         match body {
             Body::Heartbeat(applied) => {
                 if let Some((_, applied)) = applied.filter(|(id, _)| *id == self.generation) {
                     peer.confirmed = peer.confirmed.max(applied.min(self.log.last()));
                 }
+
                 // A peer that has not heard from this generation learns of it without waiting.
                 if applied.is_none_or(|(id, _)| id != self.generation) || is_new {
                     self.send_heartbeat(from.clone());
                 }
+
                 self.update_hosts(now);
                 self.send_invalidations(&from);
                 self.complete_invalidations(now);
@@ -317,6 +336,7 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
             Body::Invalidate { after, keys } => {
                 let applied = peer.applied;
                 peer.applied = applied.max(after.saturating_add(keys.len() as u64));
+
                 match applied.checked_sub(after) {
                     Some(known) => keys
                         .iter()
@@ -324,6 +344,7 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
                         .for_each(|key| self.remove(key)),
                     None => self.clear(),
                 }
+
                 self.send_heartbeat(from);
             }
             Body::RequestLease { key, load } if self.leases.len() < MAX_LEASES => {
@@ -379,6 +400,7 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
             let since = peer.live_since.unwrap_or_else(|| self.log.last());
             peer.live_since = (is_heard && self.members.contains(node)).then_some(since);
         }
+
         let hosts = self.peers.iter().filter(|(_, peer)| peer.is_host());
         let hosts = hosts.map(|(node, _)| node);
         let known = self.placement.hosts().iter();
@@ -393,6 +415,7 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
 
     fn heartbeat(&mut self, now: Duration) {
         self.next_heartbeat = now + self.config.heartbeat_interval;
+
         // A peer that returns after it was forgotten may cause a clear. By then, every value that
         // it could have invalidated has expired.
         let retention = self.config.ttl + self.config.host_timeout();
@@ -401,9 +424,11 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         self.leases
             .retain(|_, lease| now < lease.granted_at + lifetime);
         self.update_hosts(now);
+
         for peer in self.peers.values_mut() {
             peer.sent = peer.confirmed;
         }
+
         for member in self.members.clone() {
             self.send_invalidations(&member);
             self.send_heartbeat(member);
@@ -433,6 +458,7 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> Machine for CacheNode<N, S, G, I> {
         while let Some(id) = self.lease_timers.pop_expired(now) {
             self.begin_load(id);
         }
+
         self.complete_invalidations(now);
         if self.next_heartbeat <= now {
             self.heartbeat(now);

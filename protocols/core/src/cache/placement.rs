@@ -23,6 +23,7 @@ impl<N: Hash> Placement<N> {
             owners.truncate(config.replication_factor);
             owners.shrink_to_fit();
         }
+
         Self { hosts, shards }
     }
 

@@ -103,6 +103,7 @@ impl Host {
                     if unconfirmed.is_empty() {
                         self.invalidated[key].1 = version;
                     }
+
                     let event =
                         Event::Invalidated((key, version), confirmed, unconfirmed.is_empty());
                     self.effects.push_back(Effect::Event(event));
@@ -133,6 +134,7 @@ impl Machine for Host {
             };
             self.cache.handle(now, Input::Loaded(id, result));
         }
+
         self.cache.handle_timeout(now);
         self.execute_outputs(now);
     }
@@ -180,6 +182,7 @@ impl Scenario {
         let link = Link::datagram(ms(0)..ms(60)).loss(0.03).duplicates(0.05);
         let mut world = World::new(seed, link);
         let source = Source::default();
+
         let config = DistributedCacheConfig {
             ttl: TTL,
             replication_factor: 2 + seed as usize % 2,
@@ -189,12 +192,14 @@ impl Scenario {
             shard_count: 8,
             ..DistributedCacheConfig::default()
         };
+
         for _ in NODES {
             let source = Rc::clone(&source);
             world.add(move |boot| {
                 let cache = CacheNode::new(boot.node, boot.seed, config, MapStore::default());
                 let mut cache = cache.expect("a valid configuration");
                 cache.handle(boot.now, Input::Members(NODES.into()));
+
                 Host {
                     cache,
                     source: Rc::clone(&source),
@@ -205,6 +210,7 @@ impl Scenario {
                 }
             });
         }
+
         Self {
             world,
             source,
@@ -230,6 +236,7 @@ impl Scenario {
                 self.written_at[key].push(self.world.now());
                 let version = self.written_at[key].len();
                 self.source.borrow_mut()[key] = version;
+
                 // The last key that is written relies on the TTL alone.
                 if key != 2 {
                     let invalidate = Input::Invalidate(KEYS[key].to_owned(), (key, version));
@@ -269,6 +276,7 @@ impl Scenario {
                         version >= get.unexpired.max(get.not_invalidated),
                         "at {at:?}, {node} served version {version} for {get:?}"
                     );
+
                     served += 1;
                     if version < self.written_at[get.key].len() {
                         self.coverage.add("stale value within the bound", 1);
@@ -284,6 +292,7 @@ impl Scenario {
                 }
             }
         }
+
         served
     }
 
@@ -295,6 +304,7 @@ impl Scenario {
             }
             self.world.input(from, Input::Members(NODES.into()));
         }
+
         self.run(3 * HEARTBEAT_INTERVAL);
         for (node, host) in self.world.nodes() {
             assert_eq!(host.cache.placement().hosts(), NODES, "{node}");
@@ -310,12 +320,14 @@ impl Scenario {
     fn check_single_load(&mut self) {
         let key = 3;
         let name = KEYS[3];
+
         let loads = |world: &World<Host>| -> u64 {
             world
                 .nodes()
                 .map(|(_, host)| host.cache.stats().loads)
                 .sum()
         };
+
         let before = loads(&self.world);
         let mut owners = BTreeSet::new();
         for node in NODES {
@@ -324,8 +336,10 @@ impl Scenario {
             let primary = *placement.owners(name).next().expect("a key has an owner");
             self.get(node, primary, key);
         }
+
         assert!(self.run(ms(250)) >= NODES.len());
         assert_eq!(loads(&self.world) - before, 1);
+
         for (node, host) in self.world.nodes() {
             let is_stored = host.cache.store().entry(name).is_some();
             assert_eq!(is_stored, owners.contains(&node), "{node}");
@@ -336,14 +350,17 @@ impl Scenario {
 fn scenario(seed: u64, schedule: &Schedule) -> Coverage {
     let mut scenario = Scenario::new(seed);
     scenario.world.apply_schedule(schedule);
+
     while scenario.world.now() <= FAULT_DURATION {
         scenario.random_operation();
         scenario.run(STEP);
     }
+
     scenario.check_repair();
     scenario.check_single_load();
     let mut coverage = scenario.coverage;
     coverage += scenario.world.coverage();
+
     for (_, host) in scenario.world.nodes() {
         let stats = host.cache.stats();
         coverage.add("coalesced get", stats.coalesced);
@@ -352,6 +369,7 @@ fn scenario(seed: u64, schedule: &Schedule) -> Coverage {
         coverage.add("unconfirmed invalidation", stats.unconfirmed_invalidations);
         coverage.add("clear", stats.clears);
     }
+
     coverage
 }
 
@@ -366,6 +384,7 @@ fn staleness_is_bounded_under_random_faults() {
         .with(1, |sampler| {
             Fault::ClockDrift(sampler.node(), sampler.integer(-500..500))
         });
+
     for_schedules(0..100, &mix, scenario).require([
         ("restart", 50),
         ("pause", 50),

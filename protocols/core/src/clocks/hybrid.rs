@@ -81,11 +81,13 @@ impl HybridClock {
             millis: wall_millis,
             counter: 0,
         };
+
         self.last = if wall > self.last {
             wall
         } else {
             successor(self.last)
         };
+
         self.last
     }
 
@@ -106,6 +108,7 @@ impl HybridClock {
             let max_offset = self.max_offset;
             return Err(ClockSkewError { offset, max_offset });
         }
+
         self.last = self.last.max(remote);
         Ok(self.tick(wall_millis))
     }

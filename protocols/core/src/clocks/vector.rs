@@ -114,11 +114,13 @@ mod tests {
                 nodes[*node].0.merge(&clock);
                 nodes[*node].1.extend(history);
             }
+
             let (clock, history) = &mut nodes[*node];
             clock.tick(*node);
             history.insert((*node, clock.get(node)));
             events.push((clock.clone(), history.clone()));
         }
+
         events
     }
 

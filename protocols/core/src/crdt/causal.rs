@@ -128,14 +128,17 @@ impl<S: DotStore> Crdt for Causal<S> {
             number = number.checked_add(1).ok_or(CounterOverflow)?;
             let dot = Dot(writer.replica.clone(), number);
             delta.store.index(dot, &entry);
+
             let writes = delta.writers.entry(writer.replica.clone()).or_default();
             writes.seen.insert(number, number);
             writes.live.insert(number, entry);
         }
+
         for Dot(replica, number) in removed {
             let writes = delta.writers.entry(replica).or_default();
             writes.seen.insert(number, number);
         }
+
         Ok(delta)
     }
 
@@ -149,6 +152,7 @@ impl<S: DotStore> Crdt for Causal<S> {
                     ours.live.insert(number, entry.clone());
                 }
             }
+
             for (first, last) in theirs.seen.iter() {
                 let is_removed = |number: &u64, _: &mut _| !theirs.live.contains_key(number);
                 for (number, entry) in ours.live.extract_if(first..=last, is_removed) {
@@ -158,6 +162,7 @@ impl<S: DotStore> Crdt for Causal<S> {
                 is_changed |= ours.seen.insert(first, last);
             }
         }
+
         is_changed
     }
 
@@ -203,9 +208,11 @@ impl<'de, S: DotStore> Deserialize<'de> for Causal<S> {
             if seen.is_empty() || seen.iter().any(|(first, last)| first > last) {
                 return Err(D::Error::custom("a causal context has an empty range"));
             }
+
             for (first, last) in seen {
                 writes.seen.insert(first, last);
             }
+
             for (number, entry) in live {
                 causal.store.index(Dot(replica.clone(), number), &entry);
                 if !writes.seen.contains(number) || writes.live.insert(number, entry).is_some() {
@@ -214,6 +221,7 @@ impl<'de, S: DotStore> Deserialize<'de> for Causal<S> {
                 }
             }
         }
+
         Ok(causal)
     }
 }

@@ -62,12 +62,14 @@ impl Crdt for GCounter {
     fn merge(&mut self, other: &Self) -> bool {
         let mut is_changed = other.base > self.base;
         self.base = self.base.max(other.base);
+
         for (replica, &count) in &other.slots {
             if count > self.slot(replica) {
                 self.slots.insert(replica.clone(), count);
                 is_changed = true;
             }
         }
+
         is_changed
     }
 

@@ -30,10 +30,12 @@ impl DotRanges {
             if start <= first && last <= end {
                 return false;
             }
+
             self.0.remove(&start);
             first = first.min(start);
             last = last.max(end);
         }
+
         self.0.insert(first, last);
         true
     }

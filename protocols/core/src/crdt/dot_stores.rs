@@ -103,6 +103,7 @@ impl<E: Data + Ord> DotStore for SetStore<E> {
                 return Vec::new();
             }
         };
+
         // An add also replaces the observed dots, so that repeating it does not grow the set.
         let observed = elements.iter().filter_map(|element| self.0.get(element));
         removed.extend(observed.flatten().cloned());
@@ -234,6 +235,7 @@ impl<K: Data + Ord, S: DotStore> DotStore for MapStore<K, S> {
             }
             MapOp::Clear => self.collect_dots(removed),
         }
+
         Vec::new()
     }
 

@@ -39,6 +39,7 @@ impl Pruned {
     pub(super) fn union(&self, other: &Self) -> Self {
         let default_floor = self.default_floor.max(other.default_floor);
         let nodes = self.floors.keys().chain(other.floors.keys());
+
         let floors = nodes.map(|node| (node.clone(), self.floor(node).max(other.floor(node))));
         let except = self.except.union(&other.except);
         let except = except.filter(|replica| !self.contains(replica) && !other.contains(replica));
@@ -62,11 +63,13 @@ impl Pruned {
             default_floor: self.default_floor,
             except: BTreeSet::new(),
         };
+
         for replica in prune {
             let floor = added.floors.get_mut(replica.node());
             let floor = floor.unwrap_or(&mut added.default_floor);
             *floor = replica.started().saturating_add(1).max(*floor);
         }
+
         let covered = keep.iter().filter(|replica| added.contains(replica));
         added.except = covered.cloned().collect();
         self.union(&added)

@@ -46,10 +46,12 @@ impl<A: Clone + Eq> Gossip<A> {
         if self.timers.get(&Timer::FormerMembers).is_none() {
             return Vec::new();
         }
+
         let mut addresses = self.rejoin_addresses.clone();
         addresses.retain(|address| {
             !self.table.has_address(address) && self.seeds.iter().all(|(seed, _)| seed != address)
         });
+
         addresses
     }
 
@@ -107,6 +109,7 @@ impl<A: Clone + Eq> Gossip<A> {
                 }
             }
         }
+
         let mut reply = SyncReplyBuilder {
             table: &self.table,
             cursor: 0,
@@ -114,11 +117,13 @@ impl<A: Clone + Eq> Gossip<A> {
             ranges: Vec::new(),
             updates: Vec::new(),
         };
+
         for range in ranges {
             if reply.remaining_bytes > 0 {
                 reply.add_range(range);
             }
         }
+
         reply.finish();
         let SyncReplyBuilder {
             ranges, updates, ..
@@ -152,6 +157,7 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
         let end = self.table.position(end_name.as_ref()).max(self.cursor);
         let span = self.cursor..end;
         self.cursor = end;
+
         match range.summary {
             RangeSummary::InSync => self.push(end_name, RangeSummary::InSync),
             RangeSummary::Full(remote) => self.push_missing_updates(span, end_name, &remote),
@@ -182,6 +188,7 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
         if span.len() > BRANCHING_FACTOR {
             return None;
         }
+
         let is_single = span.len() <= 1;
         let updates: Vec<_> = self
             .table
@@ -202,6 +209,7 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
                 RANGE_OVERHEAD + updates.iter().map(Update::size).sum::<usize>()
             }
         };
+
         self.remaining_bytes = self.remaining_bytes.saturating_sub(size);
         match self.ranges.last_mut() {
             Some(last)
@@ -247,8 +255,10 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
                 self.cursor = position;
                 return self.push(self.name_at(position), RangeSummary::InSync);
             }
+
             let name = Some(&entry.member.id.name);
             let mut remote = remote.iter();
+
             let remote = remote.find(|update| update.subject().map(|id| &id.name) == name);
             let update = entry.to_update();
             let is_active = entry.state().is_active();
@@ -257,6 +267,7 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
                 self.updates.push(update);
             }
         }
+
         self.push(end_name, RangeSummary::InSync);
     }
 }

@@ -67,9 +67,11 @@ impl BroadcastQueue {
         self.queue
             .insert(priority, QueuedUpdate::Broadcast(broadcast));
         self.broadcast_count += 1;
+
         if self.broadcast_count <= MAX_QUEUED_BROADCASTS {
             return true;
         }
+
         let is_broadcast =
             |(_, queued): &(_, &QueuedUpdate)| matches!(queued, QueuedUpdate::Broadcast(_));
         let last = self.queue.iter().rev().find(is_broadcast);
@@ -77,6 +79,7 @@ impl BroadcastQueue {
             self.queue.remove(&priority);
             self.broadcast_count -= 1;
         }
+
         false
     }
 
@@ -108,6 +111,7 @@ impl BroadcastQueue {
             updates.push(next);
             taken.push((priority, queued));
         }
+
         for ((transmits, seq), queued) in taken {
             let priority = (transmits + 1, seq);
             let is_exhausted = priority.0 >= retransmit_limit;
@@ -116,10 +120,12 @@ impl BroadcastQueue {
                 QueuedUpdate::Member(member) => drop(self.members.insert(*member, priority)),
                 QueuedUpdate::Broadcast(_) => self.broadcast_count -= usize::from(is_exhausted),
             }
+
             if !is_exhausted {
                 self.queue.insert(priority, queued);
             }
         }
+
         updates
     }
 }
@@ -132,18 +138,21 @@ impl<A: Clone + Eq> Gossip<A> {
             Phase::Leaving => !self.broadcast_queue.contains_member(LOCAL_INDEX),
             Phase::Active | Phase::Stopped => self.broadcast_queue.is_empty(),
         };
+
         if is_drained || self.peer_count() == 0 {
             if self.phase == Phase::Leaving {
                 self.stop(MembershipEvent::LeaveCompleted);
             }
             return;
         }
+
         for index in self.random_members(self.config.fanout, MemberState::is_active) {
             if !self.broadcast_queue.is_empty() {
                 let to = self.table.get(index).member.address.clone();
                 self.send(to, Body::Gossip);
             }
         }
+
         self.timers
             .set(Timer::Gossip, now + self.config.gossip_interval);
     }
@@ -174,6 +183,7 @@ impl<A: Clone + Eq> Gossip<A> {
         let Some(index) = self.table.find(&broadcast.from.name) else {
             return;
         };
+
         let entry = self.table.get_mut(index);
         if entry.member.id == broadcast.from
             && entry.dedup.get_or_insert_default().insert(broadcast.seq)
@@ -197,6 +207,7 @@ impl BroadcastQueue {
         assert_eq!(self.broadcast_count, broadcasts);
         assert_eq!(self.queue.len(), self.members.len() + broadcasts);
         assert!(broadcasts <= MAX_QUEUED_BROADCASTS);
+
         for (member, priority) in &self.members {
             assert_eq!(
                 self.queue.get(priority),

@@ -163,21 +163,26 @@ impl GossipConfig {
             ("reconnect_interval", self.reconnect_interval.is_zero()),
             ("max_members", self.max_members == 0),
         ];
+
         if let Some((name, _)) = zero_checks.iter().find(|(_, is_zero)| *is_zero) {
             return refuse(name, "must be greater than zero");
         }
+
         /// An upper bound well above any useful interval.
         const MAX_INTERVAL: Duration = Duration::from_hours(24);
+
         let intervals = [
             ("probe_interval", self.probe_interval),
             ("gossip_interval", self.gossip_interval),
         ];
+
         if let Some((name, _)) = intervals
             .iter()
             .find(|(_, interval)| *interval > MAX_INTERVAL)
         {
             return refuse(name, "must not exceed 24 hours");
         }
+
         let probe_interval = self.probe_interval;
         let probe_timeout = self.probe_timeout;
         if probe_interval < probe_timeout.saturating_mul(2) {
@@ -187,6 +192,7 @@ impl GossipConfig {
             );
             return refuse("probe_interval", &reason);
         }
+
         let max_suspicion_timeout = Suspicion::new(Duration::ZERO).deadline(self.max_members, self);
         if self.tombstone_timeout <= max_suspicion_timeout {
             let reason = format!(
@@ -196,6 +202,7 @@ impl GossipConfig {
             );
             return refuse("tombstone_timeout", &reason);
         }
+
         Ok(())
     }
 

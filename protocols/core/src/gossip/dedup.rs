@@ -21,10 +21,12 @@ impl DedupWindow {
             (oldest.max(self.highest_seq + 1)..=seq).for_each(|new| *self.word(new) &= !bit(new));
             self.highest_seq = seq;
         }
+
         let is_new = self.highest_seq - seq < WINDOW_SIZE && *self.word(seq) & bit(seq) == 0;
         if is_new {
             *self.word(seq) |= bit(seq);
         }
+
         is_new
     }
 

@@ -31,6 +31,7 @@ impl<A: Clone + Eq> Gossip<A> {
         if self.pending_down.0.is_empty() {
             return;
         }
+
         if !force && self.table.suspect_count() > 0 {
             if self.timers.get(&Timer::FlushDownEvents).is_none() {
                 self.timers
@@ -38,6 +39,7 @@ impl<A: Clone + Eq> Gossip<A> {
             }
             return;
         }
+
         self.timers.cancel(&Timer::FlushDownEvents);
         let members = std::mem::take(&mut self.pending_down.0);
         self.emit(MembershipEvent::Down(members));

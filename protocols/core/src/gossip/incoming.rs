@@ -16,22 +16,26 @@ impl<A: Clone + Eq> Gossip<A> {
         if let Body::Refused(reason) = message.body {
             return self.emit(MembershipEvent::Refused(from, reason.to_string()));
         }
+
         if let Some(reason) = self.reject_reason(&message) {
             self.stats.refused_messages += 1;
             self.emit(MembershipEvent::Refused(from.clone(), reason.to_string()));
             return self.send_with_updates(from, Body::Refused(reason), Vec::new());
         }
+
         let sender = message.from;
         if sender == self.local_member().id {
             // The seed list includes this node's own address.
             return;
         }
+
         // Only requests get a corrective reply. Otherwise two nodes with conflicting views would
         // reply to each other forever.
         let is_request = matches!(
             message.body,
             Body::Ping { .. } | Body::PingReq { .. } | Body::Sync(_)
         );
+
         if let Some(index) = self.table.find(&sender.name) {
             let entry = self.table.get(index);
             match (sender.cmp_generation(&entry.member.id), entry.state()) {
@@ -53,11 +57,13 @@ impl<A: Clone + Eq> Gossip<A> {
                 (Ordering::Greater, _) => {}
             }
         }
+
         // Updates arrive newest first. Reverse them, so that a member's join is applied before its
         // broadcasts.
         for update in message.updates.into_iter().rev() {
             self.apply_update(now, update);
         }
+
         let index = self.table.find(&sender.name);
         let entry = index.map(|index| self.table.get(index));
         match entry.filter(|entry| entry.member.id == sender) {
@@ -70,6 +76,7 @@ impl<A: Clone + Eq> Gossip<A> {
             }
             _ => {}
         }
+
         self.handle_body(now, from, &sender, message.body);
     }
 
@@ -77,11 +84,13 @@ impl<A: Clone + Eq> Gossip<A> {
         if message.version != PROTOCOL_VERSION {
             return Some(RejectReason::VersionMismatch(PROTOCOL_VERSION));
         }
+
         if *message.cluster != *self.config.cluster_name {
             return Some(RejectReason::ClusterMismatch(
                 self.config.cluster_name.clone(),
             ));
         }
+
         let is_full = self.is_full() && self.table.find(&message.from.name).is_none();
         is_full.then_some(RejectReason::ClusterFull(self.config.max_members as u32))
     }
@@ -135,6 +144,7 @@ impl<A: Clone + Eq> Gossip<A> {
         if id.name == self.local_member().id.name {
             return self.apply_local_update(now, &id, &update);
         }
+
         let Some(index) = self.table.find(&id.name) else {
             // Only `Alive` can introduce an unknown member.
             if let Update::Alive(incarnation, member) = update {
@@ -142,6 +152,7 @@ impl<A: Clone + Eq> Gossip<A> {
             }
             return;
         };
+
         let existing = self.table.get(index);
         match id.cmp_generation(&existing.member.id) {
             Ordering::Greater => {
@@ -190,9 +201,11 @@ impl<A: Clone + Eq> Gossip<A> {
             self.stats.refused_messages += 1;
             return;
         }
+
         if self.table.known_count() >= self.config.max_members {
             self.evict_oldest_tombstone();
         }
+
         let index = self.add_member(now, Arc::clone(&member), incarnation);
         self.disseminate(now, index);
         self.emit(MembershipEvent::Joined(member));
@@ -227,9 +240,11 @@ impl<A: Clone + Eq> Gossip<A> {
             self.pending_down
                 .push(Arc::clone(&self.table.get(index).member));
         }
+
         self.flush_down_events(now, true);
         self.timers.cancel(&Timer::Suspicion(index));
         self.timers.cancel(&Timer::Tombstone(index));
+
         let phi_accrual = self.new_phi_accrual(now);
         self.table
             .replace(index, Arc::clone(&member), incarnation, phi_accrual);
@@ -253,9 +268,11 @@ impl<A: Clone + Eq> Gossip<A> {
         });
         self.table.set_state(index, MemberState::Alive);
         self.disseminate(now, index);
+
         if was_suspect {
             self.emit(MembershipEvent::Refuted(Arc::clone(&member)));
         }
+
         if previous != member {
             self.emit(MembershipEvent::Updated(member));
         }
@@ -274,24 +291,29 @@ impl<A: Clone + Eq> Gossip<A> {
         let member_count = self.table.active_count();
         let existing = self.table.get(index);
         let was_suspect = existing.state() == MemberState::Suspect;
+
         // A higher incarnation means that the earlier suspicion was refuted, so start over.
         let is_new = !was_suspect || incarnation > existing.incarnation;
         self.table.set_state(index, MemberState::Suspect);
+
         let (has_changed, deadline) = self.table.modify(index, |entry| {
             if is_new {
                 entry.incarnation = incarnation;
                 entry.suspicion = None;
             }
+
             let suspicion = entry
                 .suspicion
                 .get_or_insert_with(|| Box::new(Suspicion::new(now)));
             let has_changed = modify(suspicion, config);
             (has_changed, suspicion.deadline(member_count, config))
         });
+
         if is_new || has_changed {
             self.timers.set(Timer::Suspicion(index), deadline);
             self.disseminate(now, index);
         }
+
         if !was_suspect {
             let member = Arc::clone(&self.table.get(index).member);
             self.emit(MembershipEvent::Suspect(member));

@@ -412,6 +412,7 @@ impl<A: Clone + Eq> Machine for Gossip<A> {
         if self.phase == Phase::Stopped && !matches!(input, Input::Reclaim(_)) {
             return;
         }
+
         match input {
             Input::Join(seeds) => {
                 self.replace_seeds(seeds);
@@ -432,6 +433,7 @@ impl<A: Clone + Eq> Machine for Gossip<A> {
             Input::Reclaim(generation) => self.reclaim(now, generation),
             Input::SetSeeds(seeds) => self.update_seeds(seeds),
         }
+
         self.flush(now);
     }
 

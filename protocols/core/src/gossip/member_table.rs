@@ -90,9 +90,11 @@ impl<A> Entry<A> {
         if !self.state.is_active() {
             return 0;
         }
+
         let id = &self.member.id;
         let mut hasher = SipHasher13::new();
         hasher.write(id.name.as_str().as_bytes());
+
         for word in [
             id.generation.number(),
             id.generation.nonce(),
@@ -103,6 +105,7 @@ impl<A> Entry<A> {
         ] {
             hasher.write(&word.to_le_bytes());
         }
+
         hasher.finish()
     }
 }
@@ -117,11 +120,13 @@ impl<A> MemberTable<A> {
             suspect_count: 0,
             digest: 0,
         };
+
         table.add(
             Arc::new(local_member),
             0,
             PhiAccrual::new(Duration::ZERO, Duration::ZERO),
         );
+
         table
     }
 
@@ -182,9 +187,11 @@ impl<A> MemberTable<A> {
         let Err(position) = self.search(&member.id.name) else {
             unreachable!("member names in the table are unique");
         };
+
         let entry = Entry::new(member, incarnation, phi_accrual);
         self.active_count += 1;
         self.digest = self.digest.wrapping_add(entry.digest());
+
         let index = match self.free.pop() {
             Some(index) => {
                 self.entries[index as usize] = entry;
@@ -195,6 +202,7 @@ impl<A> MemberTable<A> {
                 self.slot_count() - 1
             }
         };
+
         self.by_name.insert(position, index);
         index
     }
@@ -235,6 +243,7 @@ impl<A> MemberTable<A> {
         let entry = &self.entries[index as usize];
         let active = entry.state.is_active();
         let suspect = entry.state == MemberState::Suspect;
+
         let active = usize::from(active);
         let suspect = usize::from(suspect);
         let digest = entry.digest();
@@ -259,6 +268,7 @@ impl<A> MemberTable<A> {
     pub(super) fn remove(&mut self, index: u32) {
         let entry = &mut self.entries[index as usize];
         assert!(!entry.state.is_active(), "only tombstones may be removed");
+
         entry.state = MemberState::Left;
         if let Ok(position) = self.search(&self.get(index).member.id.name.clone()) {
             self.by_name.remove(position);
@@ -307,6 +317,7 @@ impl<A> MemberTable<A> {
         assert_eq!(self.digest, self.range_digest(0..self.by_name.len()));
         assert_eq!(self.entries.len(), self.by_name.len() + self.free.len());
         assert!(self.iter().is_sorted_by_key(|entry| &entry.member.id.name));
+
         for entry in self.iter() {
             assert_eq!(
                 entry.suspicion.is_some(),

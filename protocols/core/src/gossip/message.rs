@@ -234,6 +234,7 @@ impl<A: Serialize + DeserializeOwned> Message<A> {
             length: bytes.len(),
             reason: error.to_string(),
         };
+
         from_bytes(bytes).or_else(|error| match take_from_bytes(bytes) {
             Ok(((version, cluster, from), _)) if version != PROTOCOL_VERSION => Ok(Self {
                 version,
@@ -262,6 +263,7 @@ impl<A> Update<A> {
         /// The approximate encoded size, in bytes, of an update's node generation, address and
         /// integer fields.
         const OVERHEAD: usize = 40;
+
         let name_size = self.subject().map_or(0, |id| id.name.as_str().len());
         let payload_size = match self {
             Self::Alive(_, member) => member.metadata.size(),

@@ -88,6 +88,7 @@ impl<A> Prober<A> {
                 self.add(index, rng);
             }
         }
+
         None
     }
 }
@@ -114,6 +115,7 @@ impl<A: Clone + Eq> Gossip<A> {
             index != LOCAL_INDEX && predicate(gossip.table.get(index).state())
         };
         let mut chosen = Vec::with_capacity(count);
+
         // Most members are active, so a few random draws usually suffice. A full scan is slow with
         // thousands of members.
         for _ in 0..count * 4 {
@@ -122,16 +124,20 @@ impl<A: Clone + Eq> Gossip<A> {
                 chosen.push(index);
             }
         }
+
         if chosen.len() < count {
             chosen = (0..slot_count)
                 .filter(|index| is_eligible(self, *index))
                 .collect();
+
             for position in 0..count.min(chosen.len()) {
                 let other = position + self.random_below(chosen.len() - position);
                 chosen.swap(position, other);
             }
+
             chosen.truncate(count);
         }
+
         chosen
     }
 
@@ -140,17 +146,21 @@ impl<A: Clone + Eq> Gossip<A> {
         if let Some(probe) = self.prober.probe.take() {
             self.finish_probe(now, &probe);
         }
+
         let multiplier = self.health.multiplier();
         self.timers.set(
             Timer::ProbeInterval,
             now + self.config.probe_interval * multiplier,
         );
+
         let Some(index) = self.prober.next_target(&self.table, &mut self.rng) else {
             return self.contact_seeds();
         };
+
         let seq = self.prober.next_seq();
         let target = self.table.get(index);
         let id = target.member.id.clone();
+
         let to = target.member.address.clone();
         let generation = id.generation;
         let ping = Body::Ping { seq, generation };
@@ -162,6 +172,7 @@ impl<A: Clone + Eq> Gossip<A> {
             }
             _ => self.send(to, ping),
         }
+
         self.stats.probes += 1;
         self.prober.probe = Some(Probe {
             seq,
@@ -169,6 +180,7 @@ impl<A: Clone + Eq> Gossip<A> {
             is_acked: false,
             missing_nacks: 0,
         });
+
         let deadline = now + self.config.probe_timeout * multiplier;
         self.timers.set(Timer::ProbeTimeout, deadline);
     }
@@ -192,13 +204,16 @@ impl<A: Clone + Eq> Gossip<A> {
             }
             return self.health.improve();
         }
+
         self.stats.failed_probes += 1;
+
         // Missing nacks point to a local problem rather than to the target. If no indirect probes
         // were sent, there is no evidence either way.
         self.health.degrade(probe.missing_nacks);
         let Some(index) = self.table.find(&probe.target.name) else {
             return;
         };
+
         let entry = self.table.get(index);
         if entry.member.id == probe.target && entry.state().is_active() {
             let incarnation = entry.incarnation;
@@ -216,18 +231,23 @@ impl<A: Clone + Eq> Gossip<A> {
         let Some(probe) = probe.filter(|probe| !probe.is_acked) else {
             return;
         };
+
         let seq = probe.seq;
         let generation = probe.target.generation;
+
         let Some(target) = self.table.find(&probe.target.name) else {
             return;
         };
+
         let mut helpers =
             self.random_members(self.config.indirect_checks + 1, MemberState::is_active);
         helpers.retain(|helper| *helper != target);
         helpers.truncate(self.config.indirect_checks);
+
         for helper in &helpers {
             let address = self.table.get(target).member.address.clone();
             let to = self.table.get(*helper).member.address.clone();
+
             let ping = Body::PingReq {
                 seq,
                 address,
@@ -235,6 +255,7 @@ impl<A: Clone + Eq> Gossip<A> {
             };
             self.send(to, ping);
         }
+
         if let Some(probe) = &mut self.prober.probe {
             probe.missing_nacks = helpers.len();
         }
@@ -252,6 +273,7 @@ impl<A: Clone + Eq> Gossip<A> {
             self.send_ack(relay.requester, relay.seq);
             return false;
         }
+
         let probe = self.prober.probe.as_mut();
         let probe = probe.filter(|pending| pending.seq == seq);
         probe.is_some_and(|probe| !std::mem::replace(&mut probe.is_acked, true))
@@ -268,8 +290,10 @@ impl<A: Clone + Eq> Gossip<A> {
         if self.prober.relays.len() >= MAX_RELAYS {
             return;
         }
+
         let seq = self.prober.next_seq();
         self.prober.relays.insert(seq, relay);
+
         // Time out early, so that the nack reaches the requester before its probe ends.
         let deadline = now + self.config.probe_timeout * 4 / 5;
         self.timers.set(Timer::Relay(seq), deadline);

@@ -92,6 +92,7 @@ impl<A: Clone + Eq> Gossip<A> {
         for timer in [Timer::ProbeInterval, Timer::ProbeTimeout, Timer::Reconnect] {
             self.timers.cancel(&timer);
         }
+
         self.table.set_state(LOCAL_INDEX, MemberState::Left);
         self.broadcast_queue.push_member(LOCAL_INDEX);
         self.timers.set(Timer::Gossip, now);
@@ -134,6 +135,7 @@ impl<A: Clone + Eq> Gossip<A> {
         /// The number of acked probes after which this node concludes that the rest of the cluster
         /// disagrees with the peer that declared it down.
         const MIN_ACKED_PROBES: u32 = 3;
+
         match &self.declared_down_by {
             _ if self.peer_count() < 2 => self.rejoin_via(now, from),
             Some((declarer, acked_probes)) if *declarer == sender.name => {
@@ -173,6 +175,7 @@ impl<A: Clone + Eq> Gossip<A> {
         let fanout = self.config.fanout;
         let active = self.random_members(fanout, MemberState::is_active);
         let down = self.random_members(fanout, |state| state == MemberState::Down);
+
         // Keep room for the members that are still missing since an earlier rejoin.
         self.rejoin_addresses
             .retain(|address| !self.table.has_address(address));
@@ -180,10 +183,12 @@ impl<A: Clone + Eq> Gossip<A> {
         let addresses = indexes.map(|index| self.table.get(index).member.address.clone());
         self.rejoin_addresses.splice(..0, addresses);
         self.rejoin_addresses.truncate(fanout * 3);
+
         let members: Vec<_> = self.members().cloned().collect();
         let mut local = self.local_member().clone();
         let highest = previous.number().max(local.id.generation.number());
         local.id.generation = NodeGeneration::new(0, highest, self.rng.next_u64());
+
         let peers = members
             .into_iter()
             .filter(|member| member.id.name != local.id.name);
@@ -194,6 +199,7 @@ impl<A: Clone + Eq> Gossip<A> {
         self.seeds
             .iter_mut()
             .for_each(|(_, index)| *index = LOCAL_INDEX);
+
         self.broadcast_queue = BroadcastQueue::default();
         self.prober = Prober::new(self.rng.next_u32());
         self.timers = Timers::new();
@@ -205,6 +211,7 @@ impl<A: Clone + Eq> Gossip<A> {
             Timer::Reconnect,
             now.saturating_add(self.config.reconnect_interval),
         );
+
         self.timers.set(
             Timer::FormerMembers,
             now.saturating_add(self.config.tombstone_timeout),

@@ -33,6 +33,7 @@ impl Suspicion {
                 self.accusers.push(accuser.clone());
             }
         }
+
         self.accusers.len() > previous_len
     }
 
@@ -53,6 +54,7 @@ impl Suspicion {
             config.probe_interval.as_secs_f64() * f64::from(config.suspicion_mult) * scale;
         let max_timeout = min_timeout * f64::from(config.suspicion_max_timeout_mult);
         let confirmations = self.accusers.len().saturating_sub(1) as f64;
+
         // The suspect and the first accuser cannot provide confirmations.
         let expected = config.indirect_checks.min(member_count.saturating_sub(2));
         let fraction = match expected {

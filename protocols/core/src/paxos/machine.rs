@@ -99,12 +99,15 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
             .promised
             .as_ref()
             .map_or(0, |ballot| ballot.round);
+
         // Incrementing never reaches the maximum round in practice, but a peer can send it.
         let Some(round) = last_round.checked_add(1) else {
             return;
         };
+
         let node = self.local_id.clone();
         let ballot = Ballot { round, node };
+
         // This persists the ballot before `Prepare` is sent, so it is never reused for another
         // value after a crash.
         self.acceptor.promised = Some(ballot.clone());
@@ -116,6 +119,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
             responders: BTreeSet::new(),
             retry_timeout,
         });
+
         self.send_requests(now);
     }
 
@@ -124,6 +128,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
         let Some(proposer) = &self.proposer else {
             return;
         };
+
         let members = self.quorum.members();
         for member in members.filter(|member| !proposer.responders.contains(member)) {
             let to = member.clone();
@@ -137,6 +142,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
                     .send_after_persist(to, PersistedMessage::Prepare(ballot));
             }
         }
+
         // Jitter keeps dueling proposers from preempting each other forever (section 2.4).
         let timeout = proposer.retry_timeout + self.rng.duration_up_to(proposer.retry_timeout);
         self.timers.set((), now.saturating_add(timeout));
@@ -147,6 +153,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
         let Some(proposer) = &mut self.proposer else {
             return;
         };
+
         proposer.retry_timeout = MAX_RETRY_TIMEOUT.min(proposer.retry_timeout * 2);
         if self.acceptor.promised.as_ref() > Some(&proposer.ballot) {
             let value = proposer.value.clone();
@@ -165,6 +172,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
             }
             return;
         }
+
         match message {
             Message::AfterPersist(PersistedMessage::Prepare(ballot)) => {
                 if self.try_promise(&from, &ballot) {
@@ -226,6 +234,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
                 .into_iter()
                 .for_each(|proposal| proposer.adopt(proposal));
             proposer.responders.insert(from);
+
             if self.quorum.is_reached(&proposer.responders) {
                 proposer.in_accept_phase = true;
                 proposer.responders.clear();
@@ -287,6 +296,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Machine for Paxos<N, V> {
             Input::Received(from, message) => self.handle_message(now, from, message),
             Input::Persisted => self.outputs.handle_persisted(),
         }
+
         self.flush(now);
     }
 

@@ -54,11 +54,13 @@ impl<N: Ord + Clone, V: Clone + Eq> OutputQueue<N, V> {
         if self.inflight_write.is_some() {
             return;
         }
+
         if self.persisted != *state {
             self.inflight_write = Some(state.clone());
             self.queue.push_back(Output::Persist(state.clone()));
             return;
         }
+
         for (to, message) in std::mem::take(&mut self.awaiting_persist) {
             self.route(to, Message::AfterPersist(message));
         }

@@ -90,6 +90,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
             rng: rng.into(),
             outputs: VecDeque::new(),
         };
+
         register.resume(now);
         register.flush(now);
         register
@@ -106,6 +107,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
     fn resume(&mut self, now: Duration) {
         self.bootstrap = None;
         self.decision = None;
+
         let local = self.local.clone();
         let rng = self.fork_rng();
         match self.progress.clone() {
@@ -120,6 +122,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
                 self.decision = quorum.map(|quorum| Paxos::open(local, quorum, state, rng));
                 self.last_heard = now;
                 self.outputs.push_back(RegisterOutput::Joined(acceptors));
+
                 if let Some(value) = self.deferred.take() {
                     self.propose(now, value);
                 }
@@ -138,6 +141,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
         let Progress::Joining(state) = &self.progress else {
             return;
         };
+
         if !self.voters.contains(&id.node)
             || self.journal_ids.insert(id.node.clone(), id.journal_id) == Some(id.journal_id)
             || self.journal_ids.len() < self.voters.len()
@@ -145,6 +149,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
         {
             return;
         }
+
         let ids = self.journal_ids.clone().into_iter();
         let acceptors: Acceptors<N> = ids
             .map(|(node, journal_id)| AcceptorId { node, journal_id })
@@ -154,6 +159,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
         let state = state.clone();
         let mut paxos = Paxos::open(self.local.clone(), quorum, state, self.fork_rng());
         paxos.handle(now, Input::Propose(acceptors));
+
         self.bootstrap = Some(paxos);
     }
 
@@ -170,6 +176,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
         if let Body::Joined(acceptors) | Body::Decision(acceptors, _) = &body {
             self.join(now, acceptors);
         }
+
         match (body, &self.progress) {
             (Body::Chosen(_), Progress::Decided(_)) => {}
             (Body::Chosen(value), _) => self.advance(now, Progress::Decided(value)),
@@ -239,6 +246,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
                 Output::Chosen(acceptors) => self.join(now, &acceptors),
             }
         }
+
         while let (Some(paxos), Progress::Deciding(acceptors, _)) =
             (&mut self.decision, &self.progress)
             && let Some(output) = paxos.poll_output()
@@ -278,8 +286,10 @@ impl<N: Ord + Clone, V: Clone + Eq> Machine for Register<N, V> {
             for voter in self.voters.clone() {
                 self.send(voter, Body::Query);
             }
+
             self.next_query = now.saturating_add(self.query_interval);
             self.query_interval = MAX_QUERY_INTERVAL.min(self.query_interval * 2);
+
             if now.saturating_sub(self.last_heard) >= TAKEOVER_TIMEOUT
                 && let Progress::Deciding(_, state) = &self.progress
                 && let Some(accepted) = &state.accepted
@@ -287,12 +297,15 @@ impl<N: Ord + Clone, V: Clone + Eq> Machine for Register<N, V> {
                 self.propose(now, accepted.value.clone());
             }
         }
+
         if let Some(paxos) = &mut self.bootstrap {
             paxos.handle_timeout(now);
         }
+
         if let Some(paxos) = &mut self.decision {
             paxos.handle_timeout(now);
         }
+
         self.flush(now);
     }
 

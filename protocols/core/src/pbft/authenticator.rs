@@ -118,6 +118,7 @@ impl Authenticator {
         let Certificate { vote, signatures } = certificate;
         ensure(vote.phase == phase, "the certificate is of another phase")?;
         self.verify_quorum(signatures.iter().map(|(signer, _)| *signer))?;
+
         let bytes = encode(&(Vote::KIND, vote));
         let mut signatures = signatures.iter();
         signatures.try_for_each(|(signer, signature)| self.verify_bytes(*signer, &bytes, signature))
@@ -128,6 +129,7 @@ impl Authenticator {
         if let Some(stable) = &message.body.stable {
             self.verify_certificate(stable, Phase::Checkpoint)?;
         }
+
         let mut previous = seq_of(message.body.stable.as_ref());
         let high_watermark = previous.saturating_add(self.config.window());
         for certificate in &message.body.prepared {
@@ -137,6 +139,7 @@ impl Authenticator {
             self.verify_certificate(certificate, Phase::Prepare)?;
             previous = seq;
         }
+
         Ok(())
     }
 
@@ -151,6 +154,7 @@ impl Authenticator {
         ensure(is_primary, "the new view is not from its primary")?;
         self.verify_quorum(view_changes.iter().map(|change| change.signer))?;
         self.verify(message)?;
+
         for change in view_changes {
             let is_same_view = change.body.view == *view;
             ensure(is_same_view, "a view change is for another view")?;
@@ -158,6 +162,7 @@ impl Authenticator {
                 self.verify_view_change(change)?;
             }
         }
+
         Ok(())
     }
 }

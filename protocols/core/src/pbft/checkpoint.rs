@@ -21,6 +21,7 @@ impl<S: Service> Replica<S> {
             Ok(state) => bytes.extend(state),
             Err(error) => return self.halt(error),
         }
+
         let chunks = bytes.chunks(self.config().chunk_size);
         let chunks: Vec<_> = chunks.map(|chunk| Payload(chunk.into())).collect();
         let digests = chunks.iter().map(|chunk| self.auth.crypto.digest(&chunk.0));
@@ -31,6 +32,7 @@ impl<S: Service> Replica<S> {
             seq: self.executed,
             digest: self.auth.snapshot_digest(&digests),
         };
+
         // Store the snapshot before voting, because the vote lets other replicas discard their
         // logs.
         self.store_snapshot(Arc::new(Snapshot {
@@ -38,6 +40,7 @@ impl<S: Service> Replica<S> {
             digests,
             chunks,
         }));
+
         let vote = self.auth.sign(vote);
         self.broadcast(&Body::Vote(vote.clone()));
         self.count_vote(vote);
@@ -55,6 +58,7 @@ impl<S: Service> Replica<S> {
         let (Some(own), Some(slot)) = (self.snapshots.get(&seq), self.slots.get(&seq)) else {
             return;
         };
+
         let votes = slot.votes.iter().map(|vote| vote.body);
         let mut votes = votes.filter(|vote| vote.phase == Phase::Checkpoint);
         let differing = votes.clone().filter(|vote| *vote != own.vote).count();
@@ -76,6 +80,7 @@ impl<S: Service> Replica<S> {
                 .verify_certificate(&certificate, Phase::Checkpoint)?;
             self.stabilize(certificate);
         }
+
         Ok(())
     }
 
@@ -85,6 +90,7 @@ impl<S: Service> Replica<S> {
         if seq <= self.low_watermark() {
             return;
         }
+
         self.outputs.persist(Entry::Stable(certificate.clone()));
         self.outputs.emit(Event::CheckpointStable(seq));
         self.stable = Some(certificate);
@@ -125,6 +131,7 @@ impl<S: Service> Replica<S> {
         self.service.restore(snapshot.vote.seq, state)?;
         self.replies = replies;
         self.executed = snapshot.vote.seq;
+
         Ok(())
     }
 
@@ -155,21 +162,25 @@ impl<S: Service> Replica<S> {
         {
             return Ok(());
         }
+
         let Chunk { digests, data, .. } = chunk;
         let is_valid = self.auth.snapshot_digest(&digests) == vote.digest
             && digests.get(chunk.index) == Some(&self.auth.crypto.digest(&data.0));
         ensure(is_valid, "the chunk does not match the stable checkpoint")?;
         self.transfer.push(data);
+
         if self.transfer.len() < digests.len() {
             self.fetch_chunk();
             return Ok(());
         }
+
         let chunks = take(&mut self.transfer);
         self.install(Arc::new(Snapshot {
             vote,
             digests,
             chunks,
         }));
+
         Ok(())
     }
 
@@ -177,18 +188,22 @@ impl<S: Service> Replica<S> {
         if let Err(error) = self.restore(&snapshot) {
             return self.halt(error);
         }
+
         self.store_snapshot(snapshot);
         self.outputs.emit(Event::StateTransferred(self.executed));
+
         let oldest = self.pending.front();
         if self.is_active && oldest.is_some_and(|oldest| self.is_executed(&oldest.request)) {
             self.view_timer = ViewTimer::Stopped;
         }
+
         for mut pending in take(&mut self.pending) {
             pending.is_proposed = false;
             if !self.is_executed(&pending.request) {
                 self.pending.push_back(pending);
             }
         }
+
         self.broadcast_progress();
     }
 }

@@ -102,15 +102,19 @@ impl<T> Client<T> {
         let Some(in_flight) = &mut self.in_flight else {
             return;
         };
+
         let expected = (self.auth.id, in_flight.request.body.timestamp);
         if (reply.body.client, reply.body.timestamp) != expected {
             return;
         }
+
         if let Err(reason) = self.auth.verify(&reply) {
             return self.outputs.push_back(ClientOutput::Rejected(reason));
         }
+
         let digest = self.auth.crypto.digest(&reply.body.result.0);
         in_flight.results.insert(reply.signer, digest);
+
         let matching = in_flight.results.values().filter(|other| **other == digest);
         if matching.count() > self.auth.config.max_faulty()
             && let Some(in_flight) = self.in_flight.take()
@@ -124,6 +128,7 @@ impl<T> Client<T> {
         if let Some(expired) = self.in_flight.take_if(|request| request.deadline <= now) {
             self.complete(expired.token, Err(InvokeError::Unknown));
         }
+
         while self.in_flight.is_none()
             && let Some((token, operation, deadline)) = self.queue.pop_front()
         {
@@ -131,10 +136,12 @@ impl<T> Client<T> {
                 self.complete(token, Err(InvokeError::Overloaded));
                 continue;
             }
+
             let request = Arc::new(self.auth.sign(Request {
                 timestamp: self.timestamp.advance(),
                 operation: Payload(operation.into()),
             }));
+
             self.in_flight = Some(InFlight {
                 token,
                 request,
@@ -143,6 +150,7 @@ impl<T> Client<T> {
                 deadline,
             });
         }
+
         if let Some(in_flight) = &mut self.in_flight
             && in_flight.send_at <= now
         {
@@ -177,6 +185,7 @@ impl<T> Machine for Client<T> {
                 self.outputs.push_back(ClientOutput::Rejected(reason));
             }
         }
+
         self.advance(now);
     }
 

@@ -72,6 +72,7 @@ impl Config {
             ("request_timeout", self.request_timeout),
         ];
         let refuse = |key, reason| Err(ConfigError::new("PBFT", key, reason));
+
         // The keys are the setters of `PbftConfig`, through which users configure a group.
         if !(4..=MAX_REPLICAS).contains(&self.replicas) || self.replicas % 3 != 1 {
             refuse(

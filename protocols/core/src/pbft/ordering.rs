@@ -29,6 +29,7 @@ impl Slot {
         if matching.clone().count() < quorum {
             return None;
         }
+
         let signatures = matching.map(|vote| (vote.signer, vote.signature));
         let mut signatures: Vec<_> = signatures.take(quorum).collect();
         signatures.sort_by_key(|(signer, _)| *signer);
@@ -85,6 +86,7 @@ impl<S: Service> Replica<S> {
                 is_proposed: false,
             });
         }
+
         Ok(())
     }
 
@@ -104,11 +106,13 @@ impl<S: Service> Replica<S> {
         if !self.is_active || !self.is_primary() {
             return;
         }
+
         while let Some(index) = self.pending.iter().position(|next| !next.is_proposed) {
             let seq = self.assigned.max(self.low_watermark()) + 1;
             if !self.is_in_window(seq) {
                 return;
             }
+
             self.pending[index].is_proposed = true;
             self.propose(seq, Some(Arc::clone(&self.pending[index].request)));
         }
@@ -119,6 +123,7 @@ impl<S: Service> Replica<S> {
         let digest = self.auth.request_digest(request.as_ref());
         let message = self.auth.sign(PrePrepare { view, seq, request });
         let request = message.body.request.clone();
+
         // The pre-prepare is not sent until the record that `accept` writes is durable.
         self.broadcast(&Body::PrePrepare(message));
         self.accept(seq, digest, request);
@@ -130,9 +135,11 @@ impl<S: Service> Replica<S> {
         if view != self.view || !self.is_active || !self.is_in_window(seq) {
             return Ok(());
         }
+
         let is_primary = message.signer == self.config().primary(view);
         ensure(is_primary, "the pre-prepare is not from the primary")?;
         self.auth.verify(&message)?;
+
         let request = message.body.request;
         let digest = self.auth.request_digest(request.as_ref());
         if let Some(accepted) = &self.slot(seq).accepted
@@ -141,11 +148,14 @@ impl<S: Service> Replica<S> {
             let is_duplicate = accepted.vote.digest == digest;
             return ensure(is_duplicate, "the primary has equivocated");
         }
+
         let is_allowed = self.required.get(&seq).is_none_or(|only| *only == digest);
         ensure(is_allowed, "the pre-prepare contradicts the new view")?;
+
         if let Some(request) = &request {
             self.auth.verify_request(request)?;
         }
+
         self.accept(seq, digest, request);
         Ok(())
     }
@@ -157,11 +167,13 @@ impl<S: Service> Replica<S> {
             seq,
             digest,
         };
+
         let accepted = Accepted { vote, request };
         self.outputs.persist(Entry::Accepted(accepted.clone()));
         let prepare = self.set_accepted(accepted);
         self.broadcast(&Body::Vote(prepare));
         self.check_prepared(vote);
+
         // The commits may have overtaken the pre-prepare.
         let phase = Phase::Commit;
         self.check_committed(Vote { phase, ..vote });
@@ -173,6 +185,7 @@ impl<S: Service> Replica<S> {
         if vote.view == self.view {
             self.assigned = self.assigned.max(vote.seq);
         }
+
         self.slot(vote.seq).accepted = Some(accepted);
         let prepare = self.auth.sign(vote);
         self.add_vote(prepare.clone());
@@ -192,6 +205,7 @@ impl<S: Service> Replica<S> {
             self.auth.verify(&vote)?;
             self.count_vote(vote);
         }
+
         Ok(())
     }
 
@@ -207,6 +221,7 @@ impl<S: Service> Replica<S> {
         if !self.is_in_window(body.seq) {
             return;
         }
+
         self.add_vote(vote);
         match body.phase {
             Phase::Prepare => self.check_prepared(body),
@@ -226,6 +241,7 @@ impl<S: Service> Replica<S> {
         if vote.view != self.view || !self.is_active {
             return;
         }
+
         let quorum = self.config().quorum();
         let slot = self.slot(vote.seq);
         let known = slot.prepared.as_ref();
@@ -239,8 +255,10 @@ impl<S: Service> Replica<S> {
             });
             slot.prepared = Some(Arc::clone(&prepared));
             self.outputs.persist(Entry::Prepared(prepared));
+
             let commit = Body::Vote(self.sign_commit(vote));
             self.broadcast(&commit);
+
             // The replica's own commit also counts only once the certificate is durable.
             self.outputs.send(self.auth.id, commit);
         }
@@ -272,6 +290,7 @@ impl<S: Service> Replica<S> {
             self.auth.verify_certificate(certificate, Phase::Commit)?;
             self.commit(committed);
         }
+
         Ok(())
     }
 
@@ -290,9 +309,11 @@ impl<S: Service> Replica<S> {
             {
                 return self.halt(error);
             }
+
             let Vote { seq, digest, .. } = committed.certificate.vote;
             self.executed = seq;
             self.outputs.emit(Event::Executed(seq, digest));
+
             if seq.is_multiple_of(self.config().checkpoint_interval) {
                 self.take_checkpoint();
             }
@@ -305,24 +326,29 @@ impl<S: Service> Replica<S> {
         if let Some(index) = index {
             self.pending[index].is_proposed = false;
         }
+
         // A request can be ordered twice, after a view change or by a faulty primary.
         if self.is_executed(request) {
             return Ok(());
         }
+
         let result = self.service.execute(&request.body.operation.0)?;
         let reply = (request.body.timestamp, Payload(result.into()));
         self.replies.insert(client, reply);
         self.send_reply(client);
+
         // Only the oldest request resets the timer, so a primary cannot starve one client.
         if self.is_active && index == Some(0) {
             self.view_timer = ViewTimer::Stopped;
             self.failed_views = 0;
         }
+
         if let Some(pending) = index.and_then(|index| self.pending.remove(index))
             && !self.is_executed(&pending.request)
         {
             self.pending.push_back(pending);
         }
+
         Ok(())
     }
 }

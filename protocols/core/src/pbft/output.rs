@@ -88,10 +88,12 @@ impl OutputQueue {
                 self.in_flight = Some(take(&mut self.held));
                 return Some(Output::Persist(take(&mut self.unwritten)));
             }
+
             let sends = self.held.drain(..);
             self.ready
                 .extend(sends.map(|(to, body)| Output::Send(to, Message(body))));
         }
+
         self.ready.pop_front()
     }
 }

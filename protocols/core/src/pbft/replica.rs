@@ -135,6 +135,7 @@ impl<S: Service> Replica<S> {
     ) -> Result<Self, ConfigError> {
         config.validate()?;
         assert!(id.0 < config.replicas, "expected the ID of a replica");
+
         let mut replica = Self {
             auth: Authenticator { id, config, crypto },
             service,
@@ -158,11 +159,13 @@ impl<S: Service> Replica<S> {
             transfer: Vec::new(),
             queries: Queries::new(id, session),
         };
+
         let records = records.into_iter().map(|record| (record.key(), record.0));
         // In key order, the view and the low watermark precede the records that depend on them.
         for entry in records.collect::<BTreeMap<_, _>>().into_values() {
             replica.recover(entry);
         }
+
         replica.recover_state();
         replica.execute_committed();
         Ok(replica)
@@ -298,6 +301,7 @@ impl<S: Service> Machine for Replica<S> {
                 }
             }
         }
+
         self.advance(now);
     }
 
@@ -305,15 +309,18 @@ impl<S: Service> Machine for Replica<S> {
         if self.is_halted {
             return;
         }
+
         if self.view_timer.deadline().is_some_and(|at| at <= now) {
             self.start_view_change(self.view.saturating_add(1));
         }
+
         if self.queries.next_tick <= now {
             self.queries.next_tick = now + self.config().retransmit_interval;
             if !self.outputs.is_backlogged() {
                 self.tick();
             }
         }
+
         self.advance(now);
     }
 

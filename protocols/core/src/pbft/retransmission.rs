@@ -52,11 +52,13 @@ impl Queries {
             Wanted::Requests(..) => (1, MAX_LOG_QUERIES),
             Wanted::Chunk { .. } => (2, MAX_CHUNK_QUERIES),
         };
+
         let entry = self.received.entry((query.signer, kind));
         let (latest, count) = entry.or_insert_with(|| (Timestamp::new(0), 0));
         if query.body.timestamp <= *latest {
             return false;
         }
+
         *latest = query.body.timestamp;
         *count = count.saturating_add(1);
         *count <= quota
@@ -74,15 +76,19 @@ impl<S: Service> Replica<S> {
         let config = &self.auth.config;
         let queries = &mut self.queries;
         queries.is_stalled = replace(&mut queries.executed_at_tick, self.executed) == self.executed;
+
         for (_, count) in queries.received.values_mut() {
             *count = 0;
         }
+
         // Rotate the source, in case the current one is faulty or lacks the snapshot.
         let next = |source: MemberId| MemberId((source.0 + 1) % config.replicas);
         queries.state_source = next(queries.state_source);
+
         if queries.state_source == id {
             queries.state_source = next(id);
         }
+
         // A client that omits the primary must not be able to cause a view change. The timeout is
         // at least two ticks, so the first tick leaves the primary at least one to order it.
         let primary = config.primary(self.view);
@@ -92,8 +98,10 @@ impl<S: Service> Replica<S> {
                 self.outputs.send(primary, request);
             }
         }
+
         self.broadcast_progress();
         self.fetch_chunk();
+
         // A new stable checkpoint may have made missing requests unnecessary.
         self.try_start_view();
         self.fetch_requests();
@@ -116,10 +124,12 @@ impl<S: Service> Replica<S> {
             let is_recipient = recipient == self.auth.id;
             ensure(is_recipient, "the query is for another replica")?;
         }
+
         self.auth.verify(query)?;
         if query.signer == self.auth.id || !self.queries.admit(query) {
             return Ok(());
         }
+
         let answers = match &query.body.wanted {
             Wanted::Progress(peer) => self.messages_after(peer),
             Wanted::Requests(_, wanted) => {
@@ -131,9 +141,11 @@ impl<S: Service> Replica<S> {
                 Vec::from_iter(self.chunk(*seq, *index).map(Body::Chunk))
             }
         };
+
         for answer in answers {
             self.outputs.send(query.signer, answer);
         }
+
         Ok(())
     }
 
@@ -144,20 +156,24 @@ impl<S: Service> Replica<S> {
         if peer.stable < self.low_watermark() {
             messages.extend(self.stable.clone().map(Body::Stable));
         }
+
         if !self.is_active && peer.view <= self.view {
             messages.extend(self.view_changes.get(&id).cloned().map(Body::ViewChange));
         } else if (peer.view, peer.is_active) < (self.view, true) {
             messages.extend(self.new_view.clone().map(Body::NewView));
         }
+
         let is_same_view = self.is_active && peer.view == self.view;
         let mut remaining = MAX_RESPONSE_SLOTS;
         for (&seq, slot) in self.slots.range(peer.stable.saturating_add(1)..) {
             let own = slot.votes.iter().filter(|vote| vote.signer == id);
             let checkpoint = own.clone().find(|own| own.body.phase == Phase::Checkpoint);
             messages.extend(checkpoint.cloned().map(Body::Vote));
+
             if seq <= peer.executed || remaining == 0 {
                 continue;
             }
+
             remaining -= 1;
             if let Some(committed) = &slot.committed {
                 messages.push(Body::Committed(Arc::clone(committed)));
@@ -171,10 +187,12 @@ impl<S: Service> Replica<S> {
                     let message = self.auth.sign(PrePrepare { view, seq, request });
                     messages.push(Body::PrePrepare(message));
                 }
+
                 let votes = own.filter(|vote| vote.body.view == self.view);
                 messages.extend(votes.cloned().map(Body::Vote));
             }
         }
+
         messages
     }
 }

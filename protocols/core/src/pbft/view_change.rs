@@ -52,6 +52,7 @@ impl NewView {
                 *known = *vote;
             }
         }
+
         let last = latest.keys().next_back().copied().unwrap_or(0);
         let digest = |seq| latest.get(&seq).map_or(Digest::NULL, |vote| vote.digest);
         let seqs = seq_of(self.stable()) + 1..=last;
@@ -70,6 +71,7 @@ impl<S: Service> Replica<S> {
             let changes = changes.filter(|change| change.body.view >= self.view);
             changes.count() >= self.config().quorum()
         };
+
         let remaining = match self.view_timer {
             ViewTimer::Stopped => {
                 let factor = 1 << self.failed_views.saturating_sub(1).min(MAX_DOUBLINGS);
@@ -78,6 +80,7 @@ impl<S: Service> Replica<S> {
             ViewTimer::Running { deadline } => deadline.saturating_sub(now),
             ViewTimer::Paused { remaining } => remaining,
         };
+
         self.view_timer = if !is_waiting {
             ViewTimer::Stopped
         } else if self.is_active && self.is_fetching_state() {
@@ -102,6 +105,7 @@ impl<S: Service> Replica<S> {
         self.outputs.emit(Event::ViewChangeStarted(view));
         self.outputs
             .persist(Entry::ViewChange(Arc::clone(&message)));
+
         self.broadcast(&Body::ViewChange(Arc::clone(&message)));
         self.set_view_change(message);
         self.try_start_view();
@@ -129,6 +133,7 @@ impl<S: Service> Replica<S> {
         if self.has_reached(view) || known.is_some_and(|known| known.body.view >= view) {
             return Ok(());
         }
+
         self.auth.verify_view_change(&message)?;
         self.view_changes.insert(message.signer, message);
 
@@ -136,12 +141,14 @@ impl<S: Service> Replica<S> {
         let views = self.view_changes.values().map(|change| change.body.view);
         let mut views: Vec<_> = views.filter(|view| *view > self.view).collect();
         views.sort_unstable();
+
         if let Some(view) = views.iter().nth_back(self.config().max_faulty()) {
             self.start_view_change(*view);
         } else {
             self.try_start_view();
             self.fetch_requests();
         }
+
         Ok(())
     }
 
@@ -173,6 +180,7 @@ impl<S: Service> Replica<S> {
         for change in changes {
             let mut missing = self.missing_requests(&change.body);
             missing.truncate(MAX_RESPONSE_SLOTS);
+
             if !missing.is_empty() {
                 let query = self.sign_query(Wanted::Requests(change.signer, missing));
                 self.outputs.send(change.signer, query);
@@ -186,6 +194,7 @@ impl<S: Service> Replica<S> {
             .received_view_changes()
             .flat_map(|change| self.missing_requests(&change.body))
             .any(|(_, missing)| missing == digest);
+
         if is_missing {
             self.fetched.insert(digest, request);
             self.try_start_view();
@@ -201,6 +210,7 @@ impl<S: Service> Replica<S> {
         if view_changes.len() < quorum {
             return;
         }
+
         let view = self.view;
         let message = Arc::new(self.auth.sign(NewView { view, view_changes }));
         let required = message.body.required_digests().into_iter();
@@ -209,6 +219,7 @@ impl<S: Service> Replica<S> {
             .collect();
         self.enter_view(&message);
         self.broadcast(&Body::NewView(message));
+
         for (seq, request) in requests {
             if self.is_in_window(seq) {
                 self.propose(seq, request);
@@ -229,6 +240,7 @@ impl<S: Service> Replica<S> {
     fn enter_view(&mut self, message: &Arc<Signed<NewView>>) {
         self.outputs.persist(Entry::NewView(Arc::clone(message)));
         self.outputs.emit(Event::ViewEntered(message.body.view));
+
         // The low watermark keeps the new primary from reassigning the numbers below it.
         if let Some(stable) = message.body.stable() {
             self.stabilize(stable.clone());
@@ -244,6 +256,7 @@ impl<S: Service> Replica<S> {
         self.new_view = Some(message);
         self.view_timer = ViewTimer::Stopped;
         self.fetched.clear();
+
         for pending in &mut self.pending {
             pending.is_proposed = false;
         }

@@ -50,6 +50,7 @@ impl<C> Raft<C> {
         let Some(last_included) = self.log.entry_id(index) else {
             return;
         };
+
         if index > self.applied_index
             || index <= previous_index
             // A write applies its compaction before its entries.
@@ -58,11 +59,13 @@ impl<C> Raft<C> {
         {
             return;
         }
+
         let snapshot = Arc::new(SnapshotMeta {
             last_included,
             configuration: Configuration::clone(self.log.configuration_at(index)),
             digest,
         });
+
         // Snapshots of a large state can be frequent, but are far more to send than these entries.
         let retained = self.config.max_uncommitted_size;
         self.log.compact(match digest.length > retained as u64 {
@@ -81,10 +84,12 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return false;
         };
+
         let length = self
             .snapshot
             .as_ref()
             .map_or(0, |snapshot| snapshot.length());
+
         let max_retained_size = self.config.max_uncommitted_size.max(length as usize);
         let mut peers = leader.peers.values();
         self.log.resident_size() < max_retained_size
@@ -104,10 +109,12 @@ impl<C> Raft<C> {
         let (Some(progress), Some(latest)) = (leader.peers.get_mut(to), &self.snapshot) else {
             return;
         };
+
         if self.repair_index.is_some() {
             // This leader has lost its state, and has no snapshot data to send.
             return;
         }
+
         let max_inflight_bytes = self
             .config
             .max_size_per_msg
@@ -115,11 +122,13 @@ impl<C> Raft<C> {
         let Some((snapshot, offset)) = progress.next_chunk(latest, max_inflight_bytes) else {
             return;
         };
+
         let length = snapshot.length();
         if length == 0 {
             let chunk = SnapshotChunk::new(snapshot, 0, Arc::default());
             return self.send(to, ImmediateMessage::InstallSnapshot(chunk));
         }
+
         let remaining = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX);
         self.outputs.load_snapshot_chunk(SnapshotChunkRequest {
             to: to.clone(),
@@ -142,6 +151,7 @@ impl<C> Raft<C> {
             offset,
             ..
         } = request;
+
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -151,6 +161,7 @@ impl<C> Raft<C> {
         let Some(transfer) = progress.transfer_awaiting_chunk(&snapshot, offset) else {
             return;
         };
+
         match bytes.filter(|bytes| !bytes.is_empty()) {
             Some(bytes) => {
                 transfer.record_sent(bytes.len() as u64);
@@ -174,6 +185,7 @@ impl<C> Raft<C> {
         if !self.accept_leader(now, from) || !chunk.has_valid_checksum() {
             return;
         }
+
         let term = self.hard_state.term;
         let last_included = chunk.snapshot.last_included;
         let offset = chunk.offset;
@@ -182,6 +194,7 @@ impl<C> Raft<C> {
             && self
                 .repair_index
                 .is_some_and(|repair_index| repair_index <= last_included.index);
+
         if (has_entry || last_included.index <= self.commit_index) && !is_repair {
             // This replica already has the entries, and a snapshot covers only committed ones.
             self.commit_index = self.commit_index.max(last_included.index);
@@ -189,18 +202,22 @@ impl<C> Raft<C> {
             let accepted = PersistedMessage::AppendAccepted(last_included.index);
             return self.outputs.send_after_persist(term, from, accepted);
         }
+
         let mut partial = match self.partial_snapshot.take() {
             Some(partial) if partial.snapshot == chunk.snapshot => partial,
             _ => PartialSnapshot::new(Arc::clone(&chunk.snapshot)),
         };
+
         if partial.append(&chunk) {
             self.outputs.write_chunk(chunk);
         }
+
         let response = |length, has_gap| PersistedMessage::InstallSnapshotResponse {
             last_included,
             length,
             has_gap,
         };
+
         let SnapshotDigest { length, .. } = partial.digest;
         if length < partial.snapshot.length() {
             self.partial_snapshot = Some(partial);
@@ -208,6 +225,7 @@ impl<C> Raft<C> {
                 .outputs
                 .send_after_persist(term, from, response(length, offset > length));
         }
+
         if partial.digest == partial.snapshot.digest {
             self.install_snapshot(partial.snapshot);
             self.outputs.send_after_persist(
@@ -233,6 +251,7 @@ impl<C> Raft<C> {
                 self.outputs.discard_log();
             }
         }
+
         self.commit_index = self.commit_index.max(last_included.index);
         let received_index = self.received_index.min(self.log.last_entry_id().index);
         self.received_index = received_index.max(last_included.index);

@@ -21,6 +21,7 @@ impl<C> Raft<C> {
         if let Err(reason) = self.validate_membership_change(&next) {
             return self.outputs.refuse(id, reason);
         }
+
         self.enter_joint(next);
         if let Role::Leader(leader) = &mut self.role {
             leader.pending_change = Some(id);
@@ -43,6 +44,7 @@ impl<C> Raft<C> {
         let next = staging
             .map(|(replica, _)| current.with_promoted(replica.clone()))
             .find(|next| self.validate_membership_change(next).is_ok());
+
         if let Some(next) = next {
             self.enter_joint(next);
         }
@@ -55,6 +57,7 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return Err(RequestError::NotLeader(self.leader.clone()));
         };
+
         let current = self.log.configuration();
         // A change left by a previous leader can still be overwritten until this leader has
         // committed an entry in its own term.
@@ -63,14 +66,17 @@ impl<C> Raft<C> {
         {
             return Err(RequestError::MembershipChangeInProgress);
         }
+
         let mut voters = next
             .members()
             .filter(|(_, kind)| *kind == MemberKind::Voter);
+
         // A replica counts as caught up if its lag fits within the in-flight window.
         let max_lag_bytes = self
             .config
             .max_size_per_msg
             .saturating_mul(self.config.max_inflight_msgs);
+
         let has_caught_up = |replica: &ReplicaId| {
             let match_index = leader
                 .peers
@@ -81,6 +87,7 @@ impl<C> Raft<C> {
                 || match_index >= leader.term_start_index
                     && self.log.is_lag_within(match_index, max_lag_bytes)
         };
+
         match voters.find(|(replica, _)| !has_caught_up(replica)) {
             Some((replica, _)) => Err(RequestError::LearnerNotCaughtUp(replica.clone())),
             None => Ok(()),
@@ -94,12 +101,15 @@ impl<C> Raft<C> {
         if !configuration.is_joint() || self.commit_index < self.log.configuration_index() {
             return;
         }
+
         let final_configuration = configuration.leave_joint();
         let index = self.append_entry(0, Payload::Configuration(final_configuration));
         self.sync_progress();
+
         if !self.can_hold_lease() {
             self.end_lease(now);
         }
+
         if let Role::Leader(leader) = &mut self.role
             && let Some(id) = leader.pending_change.take()
         {
@@ -119,6 +129,7 @@ impl<C> Raft<C> {
             true => self.best_transferee(),
             false => self.healthier_transferee(now),
         };
+
         if let Some(transferee) = transferee {
             self.transfer_leader(now, transferee);
         }
@@ -147,6 +158,7 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &mut self.role else {
             return None;
         };
+
         let last_index = self.log.last_entry_id().index;
         let indexes = [
             self.outputs.persisted_index(),
@@ -157,9 +169,11 @@ impl<C> Raft<C> {
             true => self.health.min(Health::Impaired),
             false => self.health,
         };
+
         if health >= Health::Suspect && !is_damaged || leader.transfer.is_some() {
             return None;
         }
+
         let round = leader.confirmed_round;
         let index = leader.term_start_index;
         let mut ready = self.successors(health).filter(|(_, progress)| {
@@ -177,12 +191,14 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return None;
         };
+
         let configuration = self.log.configuration();
         let voters = leader.peers.iter().filter(|(peer, progress)| {
             configuration.is_voting(peer)
                 && progress.repair_index.is_none()
                 && progress.match_index >= leader.term_start_index
         });
+
         let is_responsive = |progress: &Progress| progress.acked_round >= leader.confirmed_round;
         let best =
             voters.max_by_key(|(_, progress)| (is_responsive(progress), progress.match_index));
@@ -203,6 +219,7 @@ impl<C> Raft<C> {
                     to,
                     timeout_now_sent,
                 });
+
                 let deadline = now.saturating_add(self.config.election_timeout_max);
                 self.timers.set(Timer::Transfer, deadline);
             }
@@ -223,12 +240,14 @@ impl<C> Raft<C> {
         else {
             return;
         };
+
         let progress = leader.peers.get(&transfer.to);
         if progress.is_none_or(|progress| progress.match_index < self.log.last_entry_id().index)
             || leader.proposals.last_index() > self.commit_index
         {
             return;
         }
+
         transfer.timeout_now_sent = true;
         leader.transfer_seq += 1;
         let to = transfer.to.clone();
@@ -245,6 +264,7 @@ impl<C> Raft<C> {
         {
             self.revoked_transfer = Some(leader.transfer_seq);
             leader.first_lease_round = leader.heartbeat_round + 1;
+
             if let Some(progress) = leader.peers.get_mut(&transfer.to) {
                 progress.record_failed_transfer();
             }

@@ -178,27 +178,33 @@ impl RaftConfig {
             ("max_inflight_msgs", self.max_inflight_msgs == 0),
             ("max_inflight_writes", self.max_inflight_writes == 0),
         ];
+
         if let Some((name, _)) = zero_checks.iter().find(|(_, is_zero)| *is_zero) {
             return refuse(name, "must be greater than zero");
         }
+
         let heartbeat = self.heartbeat_interval;
         let min = self.election_timeout_min;
         let max = self.election_timeout_max;
+
         // Otherwise, one lost heartbeat could trigger an election.
         if min < heartbeat.saturating_mul(3) {
             let reason =
                 format!("{min:?} must be at least 3 times `heartbeat_interval` ({heartbeat:?})");
             return refuse("election_timeout_min", &reason);
         }
+
         // A narrower range would cause repeated split votes.
         if max < min.saturating_add(min / 2) {
             let reason =
                 format!("{max:?} must be at least 1.5 times `election_timeout_min` ({min:?})");
             return refuse("election_timeout_max", &reason);
         }
+
         if max > Duration::from_hours(24) {
             return refuse("election_timeout_max", "must not exceed one day");
         }
+
         if self.lease_duration() <= heartbeat {
             let reason = format!(
                 "the leader lease is too short: {min:?} minus {:?} for `max_clock_drift_ppm` and \
@@ -207,6 +213,7 @@ impl RaftConfig {
             );
             return refuse("election_timeout_min", &reason);
         }
+
         if (self.max_command_size as usize) > self.max_uncommitted_size {
             let reason = format!(
                 "{} bytes must be at least `max_command_size` ({} bytes)",
@@ -214,6 +221,7 @@ impl RaftConfig {
             );
             return refuse("max_uncommitted_size", &reason);
         }
+
         Ok(())
     }
 

@@ -57,12 +57,14 @@ impl<C> Raft<C> {
     pub(super) fn reset_election_timer(&mut self, now: Duration) {
         let min_timeout = self.config.election_timeout_min;
         let max_timeout = self.config.election_timeout_max;
+
         let mut delay = self.rng.duration_up_to(max_timeout - min_timeout);
         let is_voter = self.log.configuration().is_voting(&self.local_id);
         let is_last_resort = !is_voter || self.is_damaged();
         if is_last_resort && !matches!(self.role, Role::Candidate { .. }) {
             delay = delay.saturating_add(max_timeout);
         }
+
         self.timers.set(Timer::Election, now.saturating_add(delay));
     }
 
@@ -89,10 +91,12 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return;
         };
+
         let pending = leader.pending_request_ids();
         for round in leader.confirmed_round..=leader.heartbeat_round {
             self.timers.cancel(&Timer::HeartbeatRound(round));
         }
+
         self.timers.cancel(&Timer::Heartbeat);
         self.timers.cancel(&Timer::CheckQuorum);
         self.timers.cancel(&Timer::LeaseExpiry);
@@ -109,9 +113,11 @@ impl<C> Raft<C> {
     pub(super) fn become_pre_candidate(&mut self, now: Duration) {
         self.defer_election(now);
         self.leader = None;
+
         if !self.may_campaign() {
             return;
         }
+
         self.pre_vote_round += 1;
         let round = self.pre_vote_round;
         let last_entry = self.log.last_entry_id();
@@ -203,6 +209,7 @@ impl<C> Raft<C> {
             votes: BTreeSet::new(),
         };
         self.defer_election(now);
+
         let term = self.hard_state.term;
         let last_entry = self.log.last_entry_id();
         self.for_each_other_voter(|raft, voter| {
@@ -231,11 +238,13 @@ impl<C> Raft<C> {
         if !can_vote || last_entry < self.log.last_entry_id() {
             return;
         }
+
         self.role = Role::Follower;
         if self.hard_state.voted_for.is_none() {
             self.hard_state.voted_for = Some(from.clone());
             self.outputs.write_hard_state(&self.hard_state);
         }
+
         self.defer_election(now);
         self.outputs
             .send_after_persist(self.hard_state.term, from, PersistedMessage::VoteGranted);

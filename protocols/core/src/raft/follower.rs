@@ -27,6 +27,7 @@ impl<C> Raft<C> {
                 self.outputs.emit(Event::LeaderChanged(from.clone()));
             }
         }
+
         self.reset_leader_lease(now);
         true
     }
@@ -44,9 +45,11 @@ impl<C> Raft<C> {
         if !is_contiguous(prev, &entries) || !self.accept_leader(now, &from) {
             return;
         }
+
         if self.has_no_room_until_repair(leader_commit) {
             return;
         }
+
         let compacted_index = self.log.compacted().index;
         // Compacted entries are committed, so they are known to match the leader's.
         if prev.index >= compacted_index && self.log.term(prev.index) != Some(prev.term) {
@@ -54,19 +57,23 @@ impl<C> Raft<C> {
             self.send(&from, ImmediateMessage::AppendRejected { prev, hint });
             return;
         }
+
         let last_index = prev.index + entries.len() as u64;
         for entry in entries {
             let EntryId { term, index } = entry.id;
             if index < compacted_index || self.log.term(index) == Some(term) {
                 continue;
             }
+
             if index <= self.commit_index.max(compacted_index) {
                 return self.halt(FatalError::SafetyViolation(from));
             }
+
             self.log.truncate(index);
             self.outputs.write_entry(Arc::clone(&entry));
             self.log.push(entry);
         }
+
         self.received_index = self.received_index.max(last_index);
         self.commit_index = self.commit_index.max(leader_commit.min(last_index));
         let response = PersistedMessage::AppendAccepted(last_index);
@@ -97,13 +104,16 @@ impl<C> Raft<C> {
         if !self.accept_leader(now, from) {
             return;
         }
+
         if self.has_lost_entries(heartbeat) {
             return self.halt(FatalError::JournalRolledBack(heartbeat.match_index));
         }
+
         // Entries acknowledged before a restart count only if their term could be verified.
         if heartbeat.match_term.is_some() {
             self.received_index = self.received_index.max(heartbeat.match_index);
         }
+
         self.update_repair(!heartbeat.is_damaged);
         let round = heartbeat.round;
         let received_index = self.received_index;
@@ -111,6 +121,7 @@ impl<C> Raft<C> {
         self.commit_index = self
             .commit_index
             .max(heartbeat.leader_commit.min(received_index));
+
         self.send(
             from,
             ImmediateMessage::HeartbeatResponse {
@@ -126,6 +137,7 @@ impl<C> Raft<C> {
                 repair_index: self.repair_index,
             },
         );
+
         if received_index > heartbeat.match_index {
             let response = PersistedMessage::AppendAccepted(received_index);
             self.outputs

@@ -145,10 +145,12 @@ impl Progress {
         if index > self.match_index && !self.is_being_repaired() {
             self.stalled_ticks = 0;
         }
+
         self.match_index = self.match_index.max(index);
         self.next_index = self.next_index.max(self.match_index + 1);
         self.is_probing = false;
         self.end_useless_transfer();
+
         while self
             .inflight
             .front()
@@ -214,8 +216,10 @@ impl Progress {
                 is_loading: false,
                 recovery_offset: 0,
             });
+
         let length = transfer.snapshot.length();
         let has_more = transfer.sent_bytes < length || length == 0;
+
         let can_pipeline = is_progressing && transfer.acked_bytes >= transfer.recovery_offset;
         let window = if can_pipeline {
             max_inflight_bytes as u64
@@ -225,6 +229,7 @@ impl Progress {
         let has_capacity = transfer.sent_bytes - transfer.acked_bytes < window;
         let should_load = !transfer.is_loading && has_more && has_capacity;
         transfer.is_loading |= should_load;
+
         should_load.then(|| (Arc::clone(&transfer.snapshot), transfer.sent_bytes))
     }
 
@@ -256,16 +261,20 @@ impl Progress {
         if length >= transfer.snapshot.length() {
             return;
         }
+
         // Every in-flight chunk after a lost one reports the gap, so rewind only for the first.
         let has_missed_chunk =
             has_gap && length == transfer.acked_bytes && length >= transfer.recovery_offset;
         let has_lost_all = length == 0 && (transfer.acked_bytes > 0 || !has_gap);
+
         if length > transfer.acked_bytes {
             self.stalled_ticks = 0;
         }
+
         if length > transfer.acked_bytes || has_lost_all {
             transfer.acked_bytes = length;
         }
+
         // `length` can exceed `sent_bytes` if a previous leader sent part of the same snapshot.
         if has_missed_chunk || has_lost_all || length > transfer.sent_bytes {
             transfer.rewind();
@@ -302,7 +311,9 @@ impl Progress {
             self.repair_index = state.repair_index;
             self.end_useless_transfer();
         }
+
         self.silent_ticks = 0;
+
         // Entries that have arrived but are waiting for a slow disk need no retransmission. A probe
         // without entries does, because the follower has nothing new to acknowledge.
         let unpersisted = self.match_index + 1..=received_index;
@@ -324,6 +335,7 @@ impl Progress {
         if self.inflight.is_empty() && transfer.is_none() {
             return;
         }
+
         self.stalled_ticks = self.stalled_ticks.saturating_add(1);
         if self.stalled_ticks.is_multiple_of(RETRANSMIT_TICKS) {
             if let Some(transfer) = transfer {
@@ -331,6 +343,7 @@ impl Progress {
                 transfer.acked_bytes = 0;
                 transfer.rewind();
             }
+
             match self.is_probing {
                 // The match point is still unknown, so repeat the probe at the same index.
                 true => self.inflight.clear(),

@@ -26,6 +26,7 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return None;
         };
+
         let timeouts = leader.peers.values().map(|peer| peer.election_timeout);
         timeouts
             .min()
@@ -48,6 +49,7 @@ impl<C> Raft<C> {
         self.leader = Some(self.local_id.clone());
         self.timers.cancel(&Timer::Election);
         self.timers.cancel(&Timer::LeaderLease);
+
         let deadline = now.saturating_add(self.config.election_timeout_max);
         self.timers.set(Timer::CheckQuorum, deadline);
         let epoch = Epoch::new(self.group, self.hard_state.term);
@@ -61,9 +63,11 @@ impl<C> Raft<C> {
     pub(super) fn tick_heartbeat(&mut self, now: Duration) {
         let next_heartbeat = now.saturating_add(self.heartbeat_interval());
         self.timers.set(Timer::Heartbeat, next_heartbeat);
+
         if let Role::Leader(leader) = &mut self.role {
             leader.peers.values_mut().for_each(Progress::tick);
         }
+
         self.broadcast_heartbeat(now);
         self.maybe_promote_staging();
         self.update_throttle();
@@ -74,11 +78,13 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
+
         let configuration = self.log.configuration();
         let next_index = self.log.last_entry_id().index + 1;
         leader
             .peers
             .retain(|peer, _| configuration.kind_of(peer).is_some());
+
         for (replica, _) in configuration.members() {
             if *replica != self.local_id && !leader.peers.contains_key(replica) {
                 leader
@@ -94,6 +100,7 @@ impl<C> Raft<C> {
             term: self.hard_state.term,
             index: self.log.last_entry_id().index + 1,
         };
+
         let entry = Arc::new(Entry {
             id,
             command_size,
@@ -101,6 +108,7 @@ impl<C> Raft<C> {
         });
         self.outputs.write_entry(Arc::clone(&entry));
         self.log.push(entry);
+
         id.index
     }
 
@@ -116,6 +124,7 @@ impl<C> Raft<C> {
             }
             _ => self.refuse_not_leader(id),
         }
+
         false
     }
 
@@ -124,14 +133,17 @@ impl<C> Raft<C> {
         let (true, Role::Leader(leader)) = (self.accepts_proposal(id), &self.role) else {
             return;
         };
+
         let limit = self.config.max_command_size;
         let max_uncommitted_size = self.config.max_uncommitted_size;
         let uncommitted_size = leader.proposals.uncommitted_size + self.throttle.waiting_size;
+
         if size > limit {
             return self
                 .outputs
                 .refuse(id, RequestError::TooLarge { size, limit });
         }
+
         if uncommitted_size + size as usize > max_uncommitted_size {
             let size = uncommitted_size;
             let limit = max_uncommitted_size;
@@ -139,6 +151,7 @@ impl<C> Raft<C> {
                 .outputs
                 .refuse(id, RequestError::UncommittedLimit { size, limit });
         }
+
         self.admit(now, id, size, command);
     }
 
@@ -157,6 +170,7 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
+
         leader.heartbeat_round += 1;
         let round = leader.heartbeat_round;
         for (peer, progress) in &leader.peers {
@@ -171,8 +185,10 @@ impl<C> Raft<C> {
                 revoked_transfer: self.revoked_transfer.unwrap_or_default(),
                 is_damaged,
             });
+
             self.outputs.send(self.hard_state.term, peer, heartbeat);
         }
+
         let deadline = now.saturating_add(self.config.election_timeout_max);
         self.timers.set(Timer::HeartbeatRound(round), deadline);
         self.confirm_leadership(now);
@@ -198,18 +214,22 @@ impl<C> Raft<C> {
         let can_hold_lease = self.can_hold_lease();
         let timeout = self.shorter_follower_timeout();
         let lease = (self.config).lease_for(timeout.unwrap_or(self.config.election_timeout_min));
+
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
+
         let acked_round = |replica: &ReplicaId| match leader.peers.get(replica) {
             Some(progress) => progress.acked_round,
             None if *replica == self.local_id => leader.heartbeat_round,
             None => 0,
         };
+
         let round = self.log.configuration().quorum_value(acked_round);
         if round <= leader.confirmed_round {
             return;
         }
+
         if let Some(quorum_deadline) = self.timers.get(&Timer::HeartbeatRound(round)) {
             self.timers.set(Timer::CheckQuorum, quorum_deadline);
             let lease_expiry = quorum_deadline + lease - self.config.election_timeout_max;
@@ -218,9 +238,11 @@ impl<C> Raft<C> {
                 self.outputs.emit(Event::LeaseExtended(lease_expiry));
             }
         }
+
         for round in leader.confirmed_round..=round {
             self.timers.cancel(&Timer::HeartbeatRound(round));
         }
+
         leader.confirmed_round = round;
         leader.reads.confirm_round(round);
     }
@@ -258,12 +280,14 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return self.advance_throttle(now);
         };
+
         let awaited_round = leader.reads.last_awaited_round();
         if leader.confirmed_round == leader.heartbeat_round
             && awaited_round.is_some_and(|round| round > leader.heartbeat_round)
         {
             self.broadcast_heartbeat(now);
         }
+
         self.maybe_leave_joint(now);
         self.maybe_transfer_leader(now);
         self.send_timeout_now(now);
@@ -279,6 +303,7 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
+
         // The transfer target needs the whole log.
         let last_index = match leader.transfer.is_some() || self.commit_index >= leader.batch_end {
             true => self.log.last_entry_id().index,
@@ -288,6 +313,7 @@ impl<C> Raft<C> {
             .max(leader.batch_end),
         };
         leader.batch_end = last_index;
+
         let term = self.hard_state.term;
         let snapshot_index = self.snapshot.as_ref().map(|it| it.last_included.index);
         let mut need_snapshot = Vec::new();
@@ -295,17 +321,20 @@ impl<C> Raft<C> {
             if progress.repair_index.is_some() && progress.repair_index <= snapshot_index {
                 need_snapshot.push(peer.clone());
             }
+
             while progress.should_send(last_index, self.config.max_inflight_msgs) {
                 let Some(prev) = self.log.entry_id(progress.next_index - 1) else {
                     need_snapshot.push(peer.clone());
                     break;
                 };
+
                 let entries = self.log.range(
                     progress.next_index,
                     last_index,
                     self.config.max_size_per_msg,
                 );
                 progress.record_sent(prev.index + entries.len() as u64);
+
                 let append = ImmediateMessage::AppendEntries {
                     prev,
                     entries,
@@ -314,6 +343,7 @@ impl<C> Raft<C> {
                 self.outputs.send(term, peer, append);
             }
         }
+
         // These followers are damaged, or need entries that have been compacted.
         need_snapshot
             .iter()
@@ -336,11 +366,13 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return;
         };
+
         let match_index = |replica: &ReplicaId| match leader.peers.get(replica) {
             Some(progress) => progress.match_index,
             None if *replica == self.local_id => self.outputs.persisted_index(),
             None => 0,
         };
+
         let index = self.log.configuration().quorum_value(match_index);
         if index > self.commit_index && self.log.term(index) == Some(self.hard_state.term) {
             self.commit_index = index;
@@ -378,6 +410,7 @@ impl<C> Raft<C> {
             let round = round.min(leader.heartbeat_round);
             let timeout = progress.election_timeout;
             progress.handle_heartbeat_response(round, received_index, state);
+
             if progress.election_timeout < timeout {
                 let due = now.saturating_add(self.heartbeat_interval());
                 let due = self
@@ -386,6 +419,7 @@ impl<C> Raft<C> {
                     .map_or(due, |timer| timer.min(due));
                 self.timers.set(Timer::Heartbeat, due);
             }
+
             self.confirm_leadership(now);
             self.append_for_repair(state.repair_index);
         }

@@ -59,6 +59,7 @@ impl<C> RaftLog<C> {
             Entry::evict(entry, min_size);
             self.evicted_size += entry.evicted_size();
         }
+
         self.evicted_index = self.evicted_index.max(last_index);
     }
 
@@ -127,6 +128,7 @@ impl<C> RaftLog<C> {
         let term_count = self
             .entries
             .partition_point(|entry| entry.id.term <= id.term);
+
         match term_count
             .min(max_count)
             .min(self.entries.len())
@@ -149,6 +151,7 @@ impl<C> RaftLog<C> {
         let Some(offset) = self.offset(from) else {
             return Vec::new();
         };
+
         let first = offset.min(self.entries.len());
         let mut remaining = max_size;
         let fitting = self.entries.range(first..).take_while(|entry| {
@@ -157,6 +160,7 @@ impl<C> RaftLog<C> {
             remaining = remaining.saturating_sub(entry.size());
             fits
         });
+
         let count = fitting.count();
         self.entries.range(first..first + count).cloned().collect()
     }
@@ -198,11 +202,13 @@ impl<C> RaftLog<C> {
             "log must be contiguous: {:?} cannot follow {last:?}",
             entry.id
         );
+
         if let Payload::Configuration(configuration) = &entry.payload {
             let configuration = Arc::new(configuration.clone());
             self.configurations
                 .push_back((entry.id.index, configuration));
         }
+
         self.total_size += entry.size();
         self.evicted_size += entry.evicted_size();
         self.entries.push_back(entry);
@@ -229,6 +235,7 @@ impl<C> RaftLog<C> {
         else {
             return;
         };
+
         let configuration = Arc::clone(self.configuration_at(last_index));
         let removed = self
             .entries
@@ -237,6 +244,7 @@ impl<C> RaftLog<C> {
             self.total_size -= entry.size();
             self.evicted_size -= entry.evicted_size();
         }
+
         self.configurations
             .retain(|(start_index, _)| *start_index > last_index);
         self.configurations.push_front((last_index, configuration));

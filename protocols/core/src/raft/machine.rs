@@ -131,13 +131,16 @@ impl<C> Raft<C> {
                 expected: group,
             });
         }
+
         state.validate()?;
         let mut log = RaftLog::new(state.compacted, Arc::new(state.configuration));
         state.entries.into_iter().for_each(|entry| log.push(entry));
+
         let applied_index = state
             .snapshot
             .as_ref()
             .map_or(0, |snapshot| snapshot.last_included.index);
+
         let mut raft = Self {
             outputs: OutputQueue::new(group, state.replica.clone(), log.last_entry_id().index),
             local_id: state.replica,
@@ -161,6 +164,7 @@ impl<C> Raft<C> {
             pre_vote_round: 0,
             timers: Timers::new(),
         };
+
         raft.extend_startup_grace(now, Duration::ZERO);
         Ok(raft)
     }
@@ -172,6 +176,7 @@ impl<C> Raft<C> {
             self.timers.set(Timer::Election, now);
             return;
         }
+
         let grace = previous_timeout.max(self.config.election_timeout_min);
         self.timers
             .set(Timer::StartupGrace, now.saturating_add(grace));
@@ -297,6 +302,7 @@ impl<C> Raft<C> {
         if message.group != self.group || message.to != self.local_id || !message.is_valid() {
             return;
         }
+
         let Message {
             from, term, body, ..
         } = message;
@@ -305,6 +311,7 @@ impl<C> Raft<C> {
             Body::Immediate(ImmediateMessage::PreVote { .. })
                 | Body::AfterPersist(PersistedMessage::RequestVote { .. })
         );
+
         // A replica with a live leader ignores vote requests and their terms, unless the election
         // is part of a leadership transfer (thesis, 4.2.3).
         let is_transfer_vote = matches!(
@@ -312,10 +319,12 @@ impl<C> Raft<C> {
             Body::AfterPersist(PersistedMessage::RequestVote { transfer_seq: Some(seq), .. })
                 if term == self.hard_state.term + 1 && self.is_transfer_valid(now, seq)
         );
+
         let should_ignore = is_vote_request && !is_transfer_vote && self.in_leader_lease(now);
         if should_ignore {
             return self.reject_non_member(&from);
         }
+
         if term > self.hard_state.term {
             self.become_follower(now, term);
         } else if term < self.hard_state.term {
@@ -327,11 +336,14 @@ impl<C> Raft<C> {
                         | ImmediateMessage::InstallSnapshot(_)
                 )
             );
+
             if is_vote_request || is_from_leader {
                 self.send(&from, ImmediateMessage::StaleTerm);
             }
+
             return;
         }
+
         match body {
             Body::Immediate(message) => self.handle_immediate(now, from, message),
             Body::AfterPersist(PersistedMessage::RequestVote { last_entry, .. }) => {
@@ -428,6 +440,7 @@ impl<C> Raft<C> {
         if self.repair_index.is_some() || !self.outputs.is_installation_durable() {
             return;
         }
+
         let applicable_index = self.applicable_index();
         let compacted_index = self.log.compacted().index;
         if self.applied_index < compacted_index
@@ -436,17 +449,20 @@ impl<C> Raft<C> {
             self.applied_index = compacted_index;
             self.outputs.restore_snapshot(Arc::clone(snapshot));
         }
+
         if applicable_index > self.applied_index {
             let entries = self
                 .log
                 .range(self.applied_index + 1, applicable_index, usize::MAX);
             self.applied_index = applicable_index;
+
             let proposals = match &mut self.role {
                 Role::Leader(leader) => leader.proposals.take_committed(applicable_index),
                 _ => Vec::new(),
             };
             self.outputs.apply(CommittedEntries { entries, proposals });
         }
+
         if let Role::Leader(leader) = &mut self.role {
             let ready_reads = leader.reads.take_ready(self.applied_index);
             if !ready_reads.is_empty() {
@@ -464,6 +480,7 @@ impl<C> Machine for Raft<C> {
         if matches!(self.role, Role::Halted) {
             return;
         }
+
         match input {
             Input::Received(message) => self.handle_message(now, message),
             Input::Persisted(seq) => {
@@ -485,6 +502,7 @@ impl<C> Machine for Raft<C> {
             }
             Input::SnapshotChunkLoaded(request, bytes) => self.handle_chunk_loaded(request, bytes),
         }
+
         self.advance_leader(now);
     }
 
@@ -502,6 +520,7 @@ impl<C> Machine for Raft<C> {
                 | Timer::Throttle => {}
             }
         }
+
         self.advance_leader(now);
     }
 

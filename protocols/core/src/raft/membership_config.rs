@@ -91,9 +91,11 @@ impl Configuration {
             }
             kinds.insert(replica, kind);
         }
+
         if !kinds.values().any(|kind| *kind == MemberKind::Voter) {
             return Err(ConfigurationError::NoVoter);
         }
+
         Ok(Self {
             members: kinds,
             outgoing: BTreeMap::new(),

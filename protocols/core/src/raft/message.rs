@@ -65,6 +65,7 @@ impl<C> Message<C> {
             }
             _ => [zero; 2],
         };
+
         let mut ids = ids.iter();
         self.term < MAX_TERM_OR_INDEX
             && !self.has_evicted_entries()

@@ -265,10 +265,12 @@ impl<C> OutputQueue<C> {
             let retained = first.map_or(0, |first| prev_index.saturating_sub(first.id.index - 1));
             self.staged.entries.truncate(retained as usize);
             self.persisted_index = self.persisted_index.min(prev_index);
+
             for (_, last_index) in &mut self.inflight_writes {
                 *last_index = prev_index.min(*last_index);
             }
         }
+
         self.last_index = entry.id.index;
         self.staged.entries.push(entry);
     }
@@ -318,6 +320,7 @@ impl<C> OutputQueue<C> {
             entries,
             ..
         } = &self.staged;
+
         let is_empty = chunks.is_empty() && entries.is_empty();
         hard_state.is_some() || compaction.is_some() || !is_empty
     }
@@ -351,6 +354,7 @@ impl<C> OutputQueue<C> {
         if !self.can_flush(max_inflight_writes) {
             return;
         }
+
         // Assume that the next batch will be about the same size.
         let next = StorageWrite::with_capacity(self.staged.seq + 1, self.staged.entries.len());
         let write = std::mem::replace(&mut self.staged, next);
@@ -367,6 +371,7 @@ impl<C> OutputQueue<C> {
             self.persisted_index = *last_index;
             self.inflight_writes.pop_front();
         }
+
         while let Some((write_seq, _)) = self.awaiting_persist.front()
             && *write_seq <= self.persisted_seq
             && let Some((_, message)) = self.awaiting_persist.pop_front()

@@ -134,32 +134,39 @@ impl<C> PersistentState<C> {
         if let Some(hard_state) = write.hard_state {
             self.hard_state = hard_state;
         }
+
         for chunk in &write.chunks {
             let partial = self.partial_snapshot.take();
             let partial =
                 partial.filter(|partial| partial.snapshot == chunk.snapshot && chunk.offset > 0);
             let mut partial =
                 partial.unwrap_or_else(|| PartialSnapshot::new(Arc::clone(&chunk.snapshot)));
+
             if !partial.append(chunk) {
                 let last = partial.digest.length;
                 let next = chunk.offset;
                 return Err(LogGapError { last, next });
             }
+
             self.partial_snapshot = Some(partial);
         }
+
         if let Some(compaction) = write.compaction {
             self.compact(*compaction);
         }
+
         if let Some(first) = write.entries.first() {
             let next = first.id.index;
             let last = self.compacted.index + self.entries.len() as u64;
             if next <= self.compacted.index || next > last + 1 {
                 return Err(LogGapError { last, next });
             }
+
             self.entries
                 .truncate((next - self.compacted.index - 1) as usize);
             self.entries.extend(write.entries);
         }
+
         Ok(())
     }
 
@@ -173,6 +180,7 @@ impl<C> PersistentState<C> {
             }
             last = next;
         }
+
         Ok(())
     }
 
@@ -191,6 +199,7 @@ impl<C> PersistentState<C> {
             compacted,
             configuration,
         } = compaction;
+
         match self.entry_id(compacted.index) {
             Some(id) if id == compacted => {
                 let discarded = compacted.index - self.compacted.index;
@@ -198,6 +207,7 @@ impl<C> PersistentState<C> {
             }
             _ => self.entries.clear(),
         }
+
         self.compacted = compacted;
         self.configuration = configuration;
         self.partial_snapshot = self

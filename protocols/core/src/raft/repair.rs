@@ -56,6 +56,7 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return false;
         };
+
         let possible = self.snapshot_index() + 1..=self.applied_index;
         let responsive = leader.peers.values().filter(|peer| peer.is_responsive());
         let mut requests = responsive.filter_map(|progress| progress.repair_index);

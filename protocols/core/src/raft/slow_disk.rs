@@ -44,12 +44,14 @@ impl DiskMonitor {
             if committed >= sample.index {
                 sample.commit_time.get_or_insert(elapsed);
             }
+
             let is_slow = sample.commit_time.is_some_and(|commit_time| {
                 elapsed
                     > config
                         .heartbeat_interval
                         .max(commit_time.saturating_mul(SLOWDOWN))
             });
+
             if persisted >= sample.index {
                 self.slow_for = (self.slow_for.saturating_add(elapsed)) * u32::from(is_slow);
                 self.sample = None;
@@ -57,6 +59,7 @@ impl DiskMonitor {
                 pending = elapsed;
             }
         }
+
         // An entry that is committed already would seem to have taken no time.
         if self.sample.is_none() && last > persisted.max(committed) {
             self.sample = Some(Sample {
@@ -65,6 +68,7 @@ impl DiskMonitor {
                 commit_time: None,
             });
         }
+
         self.slow_for.saturating_add(pending) >= config.election_timeout_max
     }
 }

@@ -94,6 +94,7 @@ impl PartialSnapshot {
             *length += chunk.bytes.len() as u64;
             *checksum = crc32c_append(*checksum, &chunk.bytes);
         }
+
         is_next
     }
 }

@@ -55,6 +55,7 @@ impl<C> Raft<C> {
         let (Role::Leader(leader), Some(limit)) = (&self.role, self.config.max_follower_lag) else {
             return;
         };
+
         let limit = if self.throttle.is_active { 0 } else { limit };
         let log = &self.log;
         let committed = self.commit_index;
@@ -72,6 +73,7 @@ impl<C> Raft<C> {
         if !throttle.is_active {
             return self.append_proposal(id, size, command);
         }
+
         throttle.waiting.push_back((id, size, command));
         throttle.waiting_size += size as usize + PROPOSAL_OVERHEAD;
         self.advance_throttle(now);
@@ -82,6 +84,7 @@ impl<C> Raft<C> {
     pub(super) fn advance_throttle(&mut self, now: Duration) {
         let throttle = &mut self.throttle;
         throttle.is_active &= matches!(&self.role, Role::Leader(it) if it.transfer.is_none());
+
         let mut room = usize::MAX;
         if throttle.is_active {
             if let Some((_, start)) = throttle
@@ -92,17 +95,21 @@ impl<C> Raft<C> {
                 let pause = (now.saturating_sub(start)).min(self.config.election_timeout_min);
                 self.timers.set(Timer::Throttle, now.saturating_add(pause));
             }
+
             if throttle.window.is_some() || self.timers.get(&Timer::Throttle).is_some() {
                 return;
             }
+
             room = (self.config.max_size_per_msg).saturating_mul(self.config.max_inflight_msgs);
         }
+
         throttle.window = None;
         while room > 0
             && let Some((id, size, command)) = self.throttle.waiting.pop_front()
         {
             self.throttle.waiting_size -= size as usize + PROPOSAL_OVERHEAD;
             room = room.saturating_sub(size as usize + PROPOSAL_OVERHEAD);
+
             if self.accepts_proposal(id) {
                 self.append_proposal(id, size, command);
                 let window = (self.log.last_entry_id().index, now);

@@ -86,9 +86,11 @@ impl GlobalRateLimitConfig {
             ("max_cost", self.max_cost == 0),
             ("min_nodes", self.min_nodes == 0),
         ];
+
         if let Some((name, _)) = settings.into_iter().find(|(_, is_zero)| *is_zero) {
             return refuse(name, "must be greater than zero");
         }
+
         let leased = u128::from(self.permits) * RENEW_INTERVAL.as_nanos() * MIN_BURST_RENEWALS;
         let leased = leased.div_ceil(self.period.as_nanos());
         let burst = self.burst;
@@ -100,6 +102,7 @@ impl GlobalRateLimitConfig {
             );
             return refuse("burst", &reason);
         }
+
         Ok(())
     }
 }

@@ -100,7 +100,9 @@ impl RateLimitNode {
             wanted: 0,
             outputs: VecDeque::new(),
         };
+
         node.handle(now, Input::Members(members));
+
         // Without an initial batch, the first calls of a node would always be rejected.
         node.outputs.push_back(Output::Supply(node.reserve()));
         node.send_heartbeats();
@@ -152,6 +154,7 @@ impl RateLimitNode {
         let total = total + self.remainder;
         let period = self.config.period.as_nanos();
         self.remainder = total % period;
+
         // A valid configuration replenishes at most twice its burst, so this fits.
         self.credit = self.credit.saturating_add((total / period) as u64);
     }
@@ -159,11 +162,13 @@ impl RateLimitNode {
     fn renew(&mut self, now: Duration, usage: Usage) {
         self.replenish(now);
         self.add_credit(usage.withdrawn);
+
         // A node that has left the cluster no longer hears from the others. They are still running,
         // so it must not reclaim their shares.
         if !self.is_leaving {
             self.peers.reclaim(now);
         }
+
         let lowest = self.peers.reachable(now).next();
         let coordinator = lowest.map_or(&self.name, |peer| peer.min(&self.name));
         self.coordinator = coordinator.clone();
@@ -179,12 +184,14 @@ impl RateLimitNode {
         let kept = (self.credit / UNITS_PER_PERMIT).min(room.into()) as u32;
         self.credit -= u64::from(kept) * UNITS_PER_PERMIT;
         self.outputs.push_back(Output::Supply(kept));
+
         let available = usage.available + kept;
         self.wanted = self.batch_size().saturating_sub(available);
         let surplus = match available < self.reserve() {
             true => 0,
             false => std::mem::take(&mut self.credit),
         };
+
         let request = Request {
             sent_at: now,
             surplus,

@@ -44,6 +44,7 @@ impl Peers {
                 share.reserved_until = share.reserved_until.max(now + JOIN_TIMEOUT);
             }
         }
+
         self.members = members;
     }
 
@@ -53,6 +54,7 @@ impl Peers {
         let Some(share) = self.share(peer) else {
             return false;
         };
+
         share.reachable_until = now + LEASE_DURATION;
         share.reserved_until = now.saturating_add(reservation.max(LEASE_DURATION));
         true

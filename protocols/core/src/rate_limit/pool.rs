@@ -40,6 +40,7 @@ impl Pool {
         };
         self.leases.insert(from.clone(), lease);
         self.leases.retain(|_, lease| now < lease.expires_at);
+
         let (held, wanted) = self.leases.values().fold((0, 0), |(held, wanted), lease| {
             (
                 held + u64::from(lease.held),
@@ -59,9 +60,11 @@ impl Pool {
         let portion = (pooled * u64::from(request.wanted)).div_ceil(wanted.max(1));
         let granted = portion.min(request.wanted.into()) as u32;
         self.units -= u64::from(granted) * UNITS_PER_PERMIT;
+
         if let Some(lease) = self.leases.get_mut(from) {
             lease.held = lease.held.saturating_add(granted);
         }
+
         granted
     }
 }

@@ -49,14 +49,17 @@ impl<R: Clone> Progress<R> {
         let Some(current) = self.0.get_mut(step) else {
             return false;
         };
+
         let is_new = match (&current, &status) {
             (None, _) => true,
             (Some(StepStatus::Completed(_)), StepStatus::Compensated) => true,
             (Some(_), _) => false,
         };
+
         if is_new {
             *current = Some(status);
         }
+
         is_new
     }
 
@@ -80,11 +83,13 @@ impl<R: Clone> Progress<R> {
             Some(StepStatus::Compensated) => compensated,
             None => false,
         };
+
         let is_compensating = self
             .0
             .iter()
             .flatten()
             .any(|status| matches!(status, StepStatus::Compensated));
+
         match self.get(step) {
             None if !is_compensating => node
                 .dependencies
@@ -111,6 +116,7 @@ impl<R: Clone> Progress<R> {
         if all_steps(|status| matches!(status, StepStatus::Completed(_))) {
             return Some(SagaOutcome::Completed);
         }
+
         all_steps(|status| matches!(status, StepStatus::Compensated))
             .then_some(SagaOutcome::Compensated)
     }

@@ -85,6 +85,7 @@ fn intersect(ours: &[(u64, u64)], theirs: impl Iterator<Item = (u64, u64)>) -> V
         let overlapping = later.iter().take_while(|it| it.0 < end && start < end);
         both.extend(overlapping.map(|it| (it.0.max(start), it.1.min(end))));
     }
+
     both
 }
 
@@ -104,7 +105,9 @@ impl<R: Clone> IdempotencyTable<R> {
         if key.epoch < state.epoch || !contains(&state.open_runs, key.run) {
             return Err(ReceiverError::Stale);
         }
+
         state.epoch = key.epoch;
+
         // A key can list runs that are known to have ended, because it is old, coarse or from a
         // backup. Their outcomes are gone, so reopening them would execute their steps again.
         let listed = key.open_below_watermark.iter().copied();
@@ -113,6 +116,7 @@ impl<R: Clone> IdempotencyTable<R> {
             state.outcomes.retain(|(run, _), _| contains(&open, *run));
             state.open_runs = open;
         }
+
         Ok(state)
     }
 
@@ -145,6 +149,7 @@ impl<R: Clone> IdempotencyTable<R> {
                 result
             }
         };
+
         result.map_err(ReceiverError::Refused)
     }
 
@@ -204,15 +209,18 @@ impl<R: Clone> IdempotencyTable<R> {
             Some(outcome) => outcome.clone().ok().map(Some),
             None => key.completed_earlier.then_some(None),
         };
+
         if let Some(result) = executed {
             compensation(result)
                 .await
                 .map_err(ReceiverError::CompensationFailed)?;
         }
+
         let compensated = Err("step was compensated".to_owned());
         self.executor_state(key)?
             .outcomes
             .insert(step_key, compensated);
+
         Ok(())
     }
 }

@@ -138,26 +138,32 @@ impl<R: Clone> Saga<R> {
             timers: Timers::new(),
             outputs: OutputQueue::new(),
         };
+
         records.into_iter().for_each(|record| saga.apply(record));
         if saga.outcome.is_none() {
             let is_late = saga.plan.deadline.is_some_and(|deadline| deadline <= now);
             if is_late && saga.steps.iter().any(StepState::is_unsettled) {
                 saga.request_abort(AbortCause::Deadline);
             }
+
             // Check this first, to avoid retrying steps that are about to be compensated.
             if saga.abort_requested && !saga.is_compensating {
                 saga.maybe_start_compensation();
             }
+
             for step in 0..saga.steps.len() {
                 if !saga.is_compensating && matches!(saga.steps[step], StepState::Executing(_)) {
                     saga.attempt(step);
                 }
             }
+
             if let Some(deadline) = saga.plan.deadline {
                 saga.timers.set(Timer::Deadline, deadline);
             }
+
             saga.advance(now);
         }
+
         saga
     }
 
@@ -189,6 +195,7 @@ impl<R: Clone> Saga<R> {
                 return self.outcome = Some(outcome);
             }
         };
+
         self.set_state(step, state);
     }
 
@@ -196,11 +203,14 @@ impl<R: Clone> Saga<R> {
         let Some(slot) = self.steps.get_mut(step) else {
             return;
         };
+
         self.timers.cancel(&Timer::Retry(step));
         self.timers.cancel(&Timer::Wait(step));
+
         if let StepState::Waiting(until) = state {
             self.timers.set(Timer::Wait(step), until);
         }
+
         *slot = state;
     }
 
@@ -244,6 +254,7 @@ impl<R: Clone> Saga<R> {
         if self.outcome.is_some() || self.steps.iter().any(StepState::is_unsettled) {
             return None;
         }
+
         let ends = (0..self.steps.len())
             .map(Timer::Wait)
             .chain([Timer::Deadline]);
@@ -287,6 +298,7 @@ impl<R: Clone> Saga<R> {
             StepState::Compensating(attempts) => (RetryPhase::Compensating, attempts),
             _ => return None,
         };
+
         let at = self.timers.get(&Timer::Retry(step))?;
         Some(StepRetry {
             phase,
@@ -298,12 +310,14 @@ impl<R: Clone> Saga<R> {
     /// Returns whether `retry` applies, which it does not if `step` has moved on since.
     fn restore_retry(&mut self, step: usize, retry: StepRetry) -> bool {
         use StepState::{Compensating, Executing, Resolving};
+
         self.steps[step] = match (&self.steps[step], retry.phase) {
             (Executing(_), RetryPhase::Executing) => Executing(retry.attempts),
             (Executing(_) | Resolving(_), RetryPhase::Resolving) => Resolving(retry.attempts),
             (Compensating(_), RetryPhase::Compensating) => Compensating(retry.attempts),
             _ => return false,
         };
+
         self.timers.set(Timer::Retry(step), retry.at);
         true
     }
@@ -315,6 +329,7 @@ impl<R: Clone> Saga<R> {
         {
             return;
         }
+
         match &mut self.steps[step] {
             StepState::Executing(attempts) => {
                 *attempts += 1;
@@ -341,6 +356,7 @@ impl<R: Clone> Saga<R> {
 
     fn delay_retry(&mut self, now: Duration, step: usize, retry_after: Duration, random: u64) {
         use StepState::{Compensating, Executing, Resolving};
+
         if let Some(Executing(attempts) | Resolving(attempts) | Compensating(attempts)) =
             self.steps.get(step)
             && self.timers.get(&Timer::Retry(step)).is_some()
@@ -356,9 +372,11 @@ impl<R: Clone> Saga<R> {
         if self.outcome.is_some() {
             return;
         }
+
         if self.abort_requested && !self.is_compensating {
             self.maybe_start_compensation();
         }
+
         // A wait can end at once, which makes further steps ready.
         let mut has_changed = true;
         while std::mem::take(&mut has_changed) {
@@ -370,10 +388,12 @@ impl<R: Clone> Saga<R> {
                 has_changed |= is_changed && self.kind(step).is_wait();
             }
         }
+
         let is_deadline_void = || self.is_compensating || self.is_irreversible();
         if self.plan.deadline.is_some() && is_deadline_void() {
             self.timers.cancel(&Timer::Deadline);
         }
+
         match self.is_compensating {
             true if self.steps.iter().all(StepState::has_no_effect) => {
                 self.finish(SagaOutcome::Compensated);
@@ -407,6 +427,7 @@ impl<R: Clone> Saga<R> {
             && dependencies
                 .iter()
                 .all(|dependency| self.steps[*dependency].is_done());
+
         if is_ready && self.kind(step).is_wait() {
             let until = now.saturating_add(self.plan.wait(step));
             self.record(SagaLogRecord::WaitStarted(step, until));
@@ -414,6 +435,7 @@ impl<R: Clone> Saga<R> {
             self.record(SagaLogRecord::StepStarted(step));
             self.attempt(step);
         }
+
         is_ready
     }
 
@@ -421,6 +443,7 @@ impl<R: Clone> Saga<R> {
     fn maybe_compensate_step(&mut self, step: usize) -> bool {
         let state = &self.steps[step];
         let node = &self.plan.graph.as_slice()[step];
+
         let may_have_run =
             state.is_done() || matches!(state, StepState::Executing(_) | StepState::Waiting(_));
         let mut dependents = node.dependents.iter();
@@ -433,6 +456,7 @@ impl<R: Clone> Saga<R> {
             self.set_state(step, StepState::Compensating(0));
             self.attempt(step);
         }
+
         is_ready
     }
 
@@ -443,6 +467,7 @@ impl<R: Clone> Saga<R> {
             self.abort_requested = false;
             return;
         }
+
         let pivot = (0..self.steps.len()).find(|step| self.kind(*step) == StepKind::Pivot);
         match pivot.map(|step| (step, &self.steps[step])) {
             Some((step, StepState::Executing(_))) => {
@@ -469,6 +494,7 @@ impl<R: Clone> Saga<R> {
             // A late response to an earlier attempt.
             _ => return,
         };
+
         let is_exhausted = attempts >= self.plan.config(step).max_attempts;
         match (outcome, self.kind(step)) {
             (StepOutcome::Completed(result), _) => {
@@ -489,6 +515,7 @@ impl<R: Clone> Saga<R> {
             }
             _ => self.schedule_retry(now, step, attempts),
         }
+
         self.advance(now);
         if !self.outputs.has_deferred() {
             self.timers.cancel(&Timer::Flush);
@@ -502,6 +529,7 @@ impl<R: Clone> Saga<R> {
         let Some(StepState::Compensating(attempts)) = self.steps.get(step) else {
             return;
         };
+
         let attempts = *attempts;
         if succeeded {
             self.record(SagaLogRecord::StepCompensated(step));
@@ -576,10 +604,12 @@ impl<R: Clone> Machine for Saga<R> {
                 .timers
                 .get(&Timer::Deadline)
                 .is_some_and(|timer| timer <= now);
+
             let can_start = |step| self.kind(step) != StepKind::Signal;
             if is_late && matches!(timer, Timer::Wait(step) if can_start(step)) {
                 self.request_abort(AbortCause::Deadline);
             }
+
             match timer {
                 Timer::Retry(_) if is_late => {
                     self.timers.set(timer, now);

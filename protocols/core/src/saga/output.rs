@@ -147,12 +147,15 @@ impl<R> OutputQueue<R> {
         {
             return self.queue.pop_front().map(|(_, output)| output);
         }
+
         if self.is_writing || !self.is_due {
             return None;
         }
+
         self.next_seq = self.next_seq + 1;
         self.is_writing = true;
         self.is_due = false;
+
         let records = std::mem::take(&mut self.staged);
         Some(Output::Persist(self.next_seq - 1, records))
     }

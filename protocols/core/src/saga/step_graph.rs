@@ -214,22 +214,26 @@ impl StepGraphBuilder {
         if self.steps.is_empty() {
             return Err(StepGraphError::Empty);
         }
+
         let index_of = |name: &str| {
             self.steps
                 .iter()
                 .position(|(step_name, ..)| step_name == name)
         };
+
         let mut steps = Vec::new();
         for (index, (name, kind, names)) in self.steps.iter().enumerate() {
             if index_of(name) != Some(index) {
                 return Err(StepGraphError::DuplicateStep(name.clone()));
             }
+
             let dependencies = names.iter().map(|dependency| {
                 index_of(dependency).ok_or_else(|| StepGraphError::UnknownDependency {
                     step: name.clone(),
                     dependency: dependency.clone(),
                 })
             });
+
             steps.push(Step {
                 name: name.clone(),
                 kind: *kind,
@@ -237,11 +241,13 @@ impl StepGraphBuilder {
                 dependents: BTreeSet::new(),
             });
         }
+
         for index in 0..steps.len() {
             for dependency in steps[index].dependencies.clone() {
                 steps[dependency].dependents.insert(index);
             }
         }
+
         validate(&steps)?;
         let name = self.name;
         Ok(StepGraph { name, steps })
@@ -261,9 +267,11 @@ fn validate(steps: &[Step]) -> Result<(), StepGraphError> {
                     .iter()
                     .all(|dependency| ancestors[*dependency].is_some())
         };
+
         let Some(next) = (0..steps.len()).find(is_ready) else {
             break;
         };
+
         let dependencies = &steps[next].dependencies;
         let inherited = dependencies
             .iter()
@@ -271,21 +279,25 @@ fn validate(steps: &[Step]) -> Result<(), StepGraphError> {
             .flatten();
         ancestors[next] = Some(inherited.chain(dependencies).copied().collect());
     }
+
     let name = |index: usize| steps[index].name.clone();
     let cyclic = (0..steps.len()).filter(|i| ancestors[*i].is_none());
     let cyclic: Vec<_> = cyclic.map(name).collect();
     if !cyclic.is_empty() {
         return Err(StepGraphError::Cycle(cyclic));
     }
+
     let is_before = |first: usize, second: usize| {
         ancestors[second]
             .as_ref()
             .is_some_and(|set| set.contains(&first))
     };
+
     let mut pivots = (0..steps.len()).filter(|i| steps[*i].kind == StepKind::Pivot);
     if let (Some(first), Some(second)) = (pivots.next(), pivots.next()) {
         return Err(StepGraphError::MultiplePivots(name(first), name(second)));
     }
+
     // Compensatable steps come first, then the pivot, then retriable steps.
     for later in 0..steps.len() {
         for first in 0..steps.len() {
@@ -303,5 +315,6 @@ fn validate(steps: &[Step]) -> Result<(), StepGraphError> {
             }
         }
     }
+
     Ok(())
 }

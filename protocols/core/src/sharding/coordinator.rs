@@ -170,6 +170,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             .actor_types()
             .flat_map(|actor_type| shard_map.owners(actor_type))
             .map(|owner| &owner.node);
+
         let nodes = nodes.collect::<BTreeSet<_>>().into_iter();
         let nodes = nodes.map(|node| (node.clone(), NodeState::new(previous_leases_expiry)));
         let mut coordinator = Self {
@@ -188,6 +189,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             outputs: VecDeque::new(),
             config,
         };
+
         coordinator.record_lease_if_due(now);
         coordinator
     }
@@ -245,18 +247,22 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             self.outputs
                 .retain(|output| !matches!(output, Output::Grant(to, _) if *to == node));
         }
+
         let state = self
             .nodes
             .entry(node)
             .or_insert_with(|| NodeState::new(now));
         let previous = state.last_renewal.take();
+
         // Answer a node's first renewal immediately: it may have waited through a leader change.
         let is_first = previous.is_none();
         let lease = self.config.lease_duration.min(renewal.lease_duration);
         let delay = long_poll_timeout(lease) * u32::from(!is_first);
+
         // A pending deadline stays, or a steady stream of releases would keep postponing the grant
         // until the node loses its lease.
         state.reply_deadline.get_or_insert(now + delay);
+
         // The node measures its lease from when it sent the renewal, so it expires earlier. It
         // keeps a longer one from the previous coordinator if the grant is lost.
         state.lease_expiry = state.lease_expiry.max(now + lease);
@@ -268,6 +274,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             || previous.weight != renewal.weight
             || previous.health != renewal.health
             || previous.actor_types != renewal.actor_types;
+
         if has_changed {
             let rebalance_at = now + self.config.rebalance_delay();
             for name in previous.actor_types.union(&renewal.actor_types) {
@@ -284,6 +291,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                 }
             }
         }
+
         state.last_renewal = Some(renewal);
         if has_changed {
             self.needs_reconcile = true;
@@ -308,13 +316,16 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         let Some(batch) = self.assigning.take() else {
             return;
         };
+
         let assigned = self
             .shard_map
             .apply(ShardMapCommand::Assign(self.epoch, batch));
         debug_assert!(assigned.is_ok(), "a committed assignment must apply");
+
         for node in self.nodes.values_mut() {
             node.is_losing_shards = false;
         }
+
         // The batch may have added a type whose hosts have been lost since.
         self.update_unhosted_types();
         self.needs_reconcile = true;
@@ -362,11 +373,13 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         self.record_lease_if_due(now);
         let before = self.nodes.len();
         self.nodes.retain(|_, node| now < node.lease_expiry);
+
         let have_all_renewed = || self.nodes.values().all(|node| node.last_renewal.is_some());
         let has_waited =
             !self.may_move && (now >= self.previous_leases_expiry || have_all_renewed());
         if self.nodes.len() < before || has_waited {
             self.may_move |= has_waited;
+
             // Failover does not wait for further changes, and the first moves must not follow a
             // plan that lacks a node which renewed just now.
             let types = self.shard_map.actor_types();
@@ -375,16 +388,19 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                 .extend(types.map(|name| (name.to_owned(), now)));
             self.update_unhosted_types();
         }
+
         if self.assigning.is_none() {
             let due = self.rebalance_at.extract_if(.., |_, at| *at <= now);
             for (actor_type, _) in due.collect::<Vec<_>>() {
                 self.rebalance(actor_type);
                 self.needs_reconcile = true;
             }
+
             if mem::take(&mut self.needs_reconcile) {
                 self.reconcile();
             }
         }
+
         if self.may_grant() {
             self.send_grants(now);
         }
@@ -398,6 +414,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             // An owner that has not renewed yet may host the type.
             .filter(|name| self.may_move && !is_hosted(name));
         self.unhosted_types = unhosted.map(str::to_owned).collect();
+
         for node in self.nodes.values_mut() {
             node.update_digest(&self.unhosted_types);
         }
@@ -417,10 +434,12 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             Health::Healthy => true,
             health => !best.is_some_and(|best| health.yields_to(best)) && is_host(node),
         };
+
         let mut hosts: Vec<_> = candidates().filter(stays).collect();
         if hosts.is_empty() {
             hosts.extend(candidates().filter(|(_, state)| Some(state.health()) == best));
         }
+
         let weighted = |(node, state): (&N, &NodeState)| WeightedNode {
             node: node.clone(),
             weight: state.weight_for(actor_type),
@@ -440,6 +459,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                 let owner = self.active_owner(&actor_type, shard as u32)?;
                 Some(&owner.node)
             };
+
             let targets = rebalance_partitions(&hosts, &self.config, owner_of);
             let is_complete = self.may_move;
             let plan = Plan {
@@ -476,6 +496,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                 if state.is_none_or(|state| state.weight_for(name) == 0) {
                     continue;
                 }
+
                 match self.active_owner(name, shard) {
                     Some(owner) if owner.node == *target || !self.may_move => {}
                     Some(owner) => {
@@ -487,14 +508,17 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                     }
                 }
             }
+
             if !unowned.is_empty() {
                 batch.insert(name.clone(), unowned);
             }
         }
+
         for (name, node) in &mut self.nodes {
             node.moves = moves.remove(name).unwrap_or_default();
             node.update_digest(&self.unhosted_types);
         }
+
         if !batch.is_empty() {
             let assign = ShardMapCommand::Assign(self.epoch, batch.clone());
             self.outputs.push_back(Output::Assign(assign));
@@ -511,10 +535,12 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             else {
                 continue;
             };
+
             let has_changes = renewal.version != version || renewal.seen_digest != node.digest;
             if node.is_losing_shards || (!has_changes && now < reply_deadline) {
                 continue;
             }
+
             node.reply_deadline = None;
             let grant = LeaseGrant {
                 lease_duration: self.config.lease_duration,
@@ -526,8 +552,10 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                 digest: node.digest,
                 live_nodes: Vec::new(),
             };
+
             grants.push((name.clone(), grant));
         }
+
         let is_healthy = |node: &NodeState| node.health() == Health::Healthy;
         let has_healthy_node = !grants.is_empty() && self.nodes.values().any(is_healthy);
         for (name, mut grant) in grants {
@@ -571,6 +599,7 @@ impl<N: Clone + Ord + Hash> Machine for ShardCoordinator<N> {
                 .filter(|_| self.may_grant() && !node.is_losing_shards)
         };
         let nodes = nodes.flat_map(|node| [Some(node.lease_expiry), reply_deadline(node)]);
+
         let rebalance_at = self.rebalance_at.values().copied().min();
         let rebalance_at = rebalance_at.filter(|_| self.assigning.is_none());
         let may_move_at = (!self.may_move).then_some(self.previous_leases_expiry);

@@ -62,8 +62,10 @@ impl Hashing {
                 .collect();
             let mut order: Vec<usize> = (0..members.len()).collect();
             order.sort_by(|a, b| scores[*b].total_cmp(&scores[*a]));
+
             order
         };
+
         match self {
             Self::Rendezvous => (0..shard_count).map(by_score).collect(),
             Self::Ring(virtual_nodes) => {
@@ -81,6 +83,7 @@ fn build_ring<N: Hash>(virtual_nodes: u32, members: &[WeightedNode<N>]) -> Vec<(
     /// The maximum number of virtual nodes per member on the hash ring. More do not improve the
     /// balance.
     const MAX_VIRTUAL_NODES: u32 = 10_000;
+
     let mut ring = Vec::new();
     for (index, member) in members.iter().enumerate() {
         let virtual_nodes = virtual_nodes
@@ -90,6 +93,7 @@ fn build_ring<N: Hash>(virtual_nodes: u32, members: &[WeightedNode<N>]) -> Vec<(
             (0..virtual_nodes).map(|virtual_node| (hash(&(&member.node, virtual_node)), index)),
         );
     }
+
     ring.sort_unstable();
     ring
 }
@@ -108,6 +112,7 @@ fn ring_successors(shard: u32, ring: &[(u64, usize)], node_count: usize) -> Vec<
             }
         }
     }
+
     order
 }
 

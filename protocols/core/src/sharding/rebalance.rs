@@ -84,6 +84,7 @@ pub(super) fn rebalance_partitions<'a, N: Hash + Eq + Clone + 'a>(
     if config.partition_starts.is_empty() {
         return rebalance_partial(members, shard_count, owner_of, config.hashing);
     }
+
     let mut members = Vec::from_iter(members);
     members.sort_by_cached_key(|member| hash(&member.node));
     let total_weight: u128 = members.iter().map(|member| u128::from(member.weight)).sum();
@@ -96,6 +97,7 @@ pub(super) fn rebalance_partitions<'a, N: Hash + Eq + Clone + 'a>(
         .iter()
         .map(|member| advance(0)..advance(member.weight))
         .collect();
+
     let mut assignment = Vec::new();
     let mut start = 0;
     for &end in config.partition_starts.iter().chain([&shard_count]) {
@@ -107,6 +109,7 @@ pub(super) fn rebalance_partitions<'a, N: Hash + Eq + Clone + 'a>(
                 node: member.node.clone(),
                 weight: it.end.min(end).saturating_sub(it.start.max(start)),
             });
+
         let hosts: Vec<_> = hosts.collect();
         let owner_of = |shard| owner_of(start as usize + shard);
         assignment.extend(rebalance_partial(
@@ -115,8 +118,10 @@ pub(super) fn rebalance_partitions<'a, N: Hash + Eq + Clone + 'a>(
             owner_of,
             config.hashing,
         ));
+
         start = end;
     }
+
     assignment
 }
 
@@ -135,6 +140,7 @@ fn rebalance_partial<'a, N: Hash + Eq + Clone + 'a>(
     if members.is_empty() {
         return Vec::new();
     }
+
     let total_weight: f64 = members.iter().map(|member| f64::from(member.weight)).sum();
     let fair_share =
         |member: &WeightedNode<N>| f64::from(shard_count) * f64::from(member.weight) / total_weight;
@@ -158,18 +164,21 @@ fn rebalance_partial<'a, N: Hash + Eq + Clone + 'a>(
             *shard,
         )
     });
+
     for (shard, index) in existing {
         if loads[index].assigned < loads[index].max {
             assignment[shard] = Some(index);
             loads[index].assigned += 1;
         }
     }
+
     for (shard, preferences) in preferences.iter().enumerate() {
         if assignment[shard].is_none() {
             // Fill underloaded nodes first, or more shards would have to move later.
             let underloaded = preferences
                 .iter()
                 .find(|index| loads[**index].assigned < loads[**index].min);
+
             let with_capacity = || {
                 preferences
                     .iter()
@@ -179,9 +188,11 @@ fn rebalance_partial<'a, N: Hash + Eq + Clone + 'a>(
                 .or_else(with_capacity)
                 .unwrap_or(&preferences[0]);
             assignment[shard] = Some(index);
+
             loads[index].assigned += 1;
         }
     }
+
     fill_underloaded(&mut assignment, &preferences, &mut loads);
     let assignment = assignment.into_iter().flatten();
     assignment
@@ -201,20 +212,24 @@ fn fill_underloaded(
             let donor_of = |shard: usize| {
                 assignment[shard].filter(|index| *index != underloaded && surplus(*index) > 0)
             };
+
             let rank = |shard: usize| {
                 preferences[shard]
                     .iter()
                     .position(|candidate| *candidate == underloaded)
             };
+
             let best = (0..assignment.len()).filter_map(|shard| {
                 let donor = donor_of(shard)?;
                 // Prefer the donor with the largest surplus, then the shard that ranks the
                 // recipient highest.
                 Some((std::cmp::Reverse(surplus(donor)), rank(shard), shard, donor))
             });
+
             let Some((_, _, shard, donor)) = best.min() else {
                 return;
             };
+
             assignment[shard] = Some(underloaded);
             loads[donor].assigned -= 1;
             loads[underloaded].assigned += 1;

@@ -96,6 +96,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
             weight,
             ..LeaseRenewal::default()
         };
+
         let mut region = Self {
             local_id,
             owners: BTreeMap::new(),
@@ -113,6 +114,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
             next_renewal: now,
             outputs: VecDeque::new(),
         };
+
         region.renew(now);
         region
     }
@@ -224,6 +226,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
         self.last_seq += 1;
         self.unanswered.push((self.last_seq, now));
         self.next_renewal = now + renewal_timeout(self.lease_duration);
+
         let renew = RegionOutput::RenewLease(self.last_seq, self.renewal.clone());
         self.outputs.push_back(renew);
     }
@@ -235,6 +238,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
             self.holds_lease = false;
             self.outputs.push_back(RegionOutput::Evict);
         }
+
         has_expired
     }
 
@@ -248,14 +252,17 @@ impl<N: Clone + Ord> ShardRegion<N> {
         self.lease_expiry = sent_at + local_lease_duration(self.lease_duration);
         self.has_healthy_node = grant.has_healthy_node;
         self.holds_lease = true;
+
         self.renewal.version = grant.version;
         self.renewal.seen_digest = grant.digest;
         self.moves = grant.moves;
         self.unhosted_types = grant.unhosted_types;
+
         if !grant.owners.is_empty() {
             self.live_nodes = grant.live_nodes;
             self.update_owners(grant.owners);
         }
+
         if needs_refresh {
             self.outputs.push_back(RegionOutput::RefreshRoutes);
         }
@@ -267,6 +274,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
             let released = self.renewal.released.get_mut(&actor_type);
             let owners = self.owners.entry(actor_type).or_default();
             owners.resize(self.config.shard_count as usize, None);
+
             for (node, shards) in changes {
                 for (shard, epoch) in shards {
                     let node = node.clone();
@@ -275,6 +283,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
                     }
                 }
             }
+
             if let Some(released) = released {
                 released.retain(|shard, epoch| {
                     let owner = owners[*shard as usize].as_ref();
@@ -282,6 +291,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
                 });
             }
         }
+
         self.renewal.released.retain(|_, shards| !shards.is_empty());
     }
 }
@@ -297,11 +307,14 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
                 let Some(&(_, sent_at)) = self.unanswered.iter().find(|(it, _)| *it == seq) else {
                     return;
                 };
+
                 self.unanswered.clear();
+
                 // After an expiry, local actors must be evicted before a grant is accepted.
                 if !has_expired {
                     self.handle_grant(now, sent_at, grant);
                 }
+
                 self.renew(now);
             }
             // Retry soon, since another node may be about to become the leader.

@@ -96,6 +96,7 @@ impl<N: Clone + Ord> ShardMap<N> {
             ShardMapCommand::Assign(_, owners) => self.assign(owners)?,
             ShardMapCommand::RecordLease(_, duration) => self.longest_lease = duration,
         }
+
         Ok(self.coordinator_epoch)
     }
 
@@ -121,6 +122,7 @@ impl<N: Clone + Ord> ShardMap<N> {
                 return Err(ShardMapError::ShardMismatch);
             }
         }
+
         self.version += 1;
         let epoch = self.version;
         for (actor_type, shards) in types {
@@ -132,6 +134,7 @@ impl<N: Clone + Ord> ShardMap<N> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -144,6 +147,7 @@ impl<N: Clone + Ord> ShardMap<N> {
         if version >= self.version {
             return types;
         }
+
         for (actor_type, owners) in &self.owners {
             let mut changes: BTreeMap<N, Vec<_>> = BTreeMap::new();
             for (shard, owner) in (0..).zip(owners) {
@@ -152,10 +156,12 @@ impl<N: Clone + Ord> ShardMap<N> {
                     shards.push((shard, owner.epoch));
                 }
             }
+
             if !changes.is_empty() {
                 types.insert(actor_type.clone(), changes.into_iter().collect());
             }
         }
+
         types
     }
 }

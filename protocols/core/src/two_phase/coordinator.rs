@@ -127,6 +127,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             jitter: None,
             outputs: VecDeque::new(),
         };
+
         for (id, (decision, to_notify)) in log.0 {
             let transaction = Transaction {
                 client: None,
@@ -137,9 +138,11 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                 phase: Phase::Notifying(decision),
                 attempts: 0,
             };
+
             coordinator.transactions.insert(id.clone(), transaction);
             coordinator.send_pending(now, &id);
         }
+
         coordinator
     }
 
@@ -164,6 +167,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             record,
             is_forced,
         });
+
         if let Some(id) = waiter {
             self.awaiting_persist.insert(seq, id.clone());
         }
@@ -182,16 +186,19 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                 Err(CommitError::Overloaded),
             ));
         }
+
         let id = TransactionId {
             coordinator: self.local_id.clone(),
             epoch: self.epoch,
             number: self.next_number,
         };
         self.next_number += 1;
+
         let participants: BTreeSet<_> = operations.keys().cloned().collect();
         // A sole participant decides by itself (one-phase commit), so no initial record is needed.
         let needs_initial_record =
             self.config.presumption == Presumption::Commit && participants.len() > 1;
+
         let transaction = Transaction {
             client: Some(client),
             conflict_retries,
@@ -201,6 +208,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             phase: Phase::Initiating,
             attempts: 0,
         };
+
         self.transactions.insert(id.clone(), transaction);
         match needs_initial_record {
             true => {
@@ -243,10 +251,12 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         let Some(transaction) = self.transactions.get_mut(id) else {
             return;
         };
+
         let delay = self
             .config
             .backoff(transaction.attempts, self.jitter.as_mut());
         transaction.attempts += 1;
+
         let mut wake_at = now.saturating_add(delay);
         if let Phase::Voting(deadline) = transaction.phase {
             // A sole participant gets a second period, in which it is asked for its decision.
@@ -257,6 +267,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             let timeouts = timeouts.into_iter().filter(|timeout| *timeout > now);
             wake_at = timeouts.fold(wake_at, Duration::min);
         }
+
         self.timers.set(id.clone(), wake_at);
         let transaction = transaction.clone();
         match transaction.phase {
@@ -264,6 +275,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                 for (to, operation) in transaction.missing_votes {
                     let mut other_participants = transaction.participants.clone();
                     other_participants.remove(&to);
+
                     let info = PrepareInfo {
                         low_watermark,
                         conflict_retries: transaction.conflict_retries,
@@ -284,6 +296,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                             .map_or(Ok(()), |participant| Err(CommitError::Unknown(participant))),
                     );
                 }
+
                 let inquiry = Message::Inquiry(id.clone(), Presumption::Abort);
                 transaction
                     .missing_votes
@@ -299,6 +312,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                     // The decision is final, so do not keep the client waiting for a slow ack.
                     self.reply_to_client(id, Ok(()));
                 }
+
                 let message = Message::Decision(id.clone(), decision);
                 transaction
                     .to_notify
@@ -318,6 +332,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         {
             return;
         }
+
         transaction.missing_votes.remove(from);
         match vote {
             Vote::Yes => drop(transaction.to_notify.insert(from.clone())),
@@ -333,6 +348,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                 return self.abort(now, id, CommitError::Refused(from.clone(), reason));
             }
         }
+
         self.maybe_commit(id);
     }
 
@@ -346,6 +362,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         else {
             return;
         };
+
         let yes_voters = transaction.to_notify.clone();
         let record = match presumption {
             // All participants are read-only, so there is no second phase.
@@ -355,6 +372,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             }
             Presumption::Commit => CoordinatorRecord::End(id.clone()),
         };
+
         self.timers.cancel(id);
         self.set_phase(id, Phase::Committing);
         self.persist(record, Some(id));
@@ -365,12 +383,14 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         let Some(id) = self.awaiting_persist.remove(&seq) else {
             return;
         };
+
         let phase = self.transactions.get(&id).map(|txn| txn.phase);
         match (phase, self.config.presumption) {
             (Some(Phase::Initiating), _) => self.start_voting(now, &id),
             (Some(Phase::Committing), presumption) => {
                 self.set_phase(&id, Phase::Notifying(Decision::Commit));
                 self.send_pending(now, &id);
+
                 if presumption == Presumption::Commit {
                     // Under presumed commit, participants do not acknowledge a commit.
                     self.finish(&id, Ok(()));
@@ -384,12 +404,15 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         self.reply_to_client(id, Err(error));
         let is_one_phase = |txn: &Transaction<_, _>| txn.participants.len() == 1;
         let is_one_phase = self.transactions.get(id).is_some_and(is_one_phase);
+
         if let Some(transaction) = self.transactions.get_mut(id) {
             let missing_votes = std::mem::take(&mut transaction.missing_votes);
             transaction.to_notify.extend(missing_votes.into_keys());
         }
+
         self.set_phase(id, Phase::Notifying(Decision::Abort));
         self.send_pending(now, id);
+
         match self.config.presumption {
             // A participant that misses the abort will inquire and get the presumed decision.
             Presumption::Abort => self.remove(id),
@@ -423,6 +446,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         else {
             return;
         };
+
         transaction.to_notify.remove(from);
         self.maybe_end(id);
     }

@@ -116,6 +116,7 @@ impl CoordinatorHistory {
                 ..Self::new(epoch)
             };
         }
+
         if epoch == self.epoch && low_watermark > self.low_watermark {
             self.low_watermark = low_watermark;
             self.finished = self.finished.split_off(&low_watermark);
@@ -134,6 +135,7 @@ impl CoordinatorHistory {
             // transaction may differ.
             self.finished.entry(number).or_insert(outcome);
         }
+
         if self.finished.len() > MAX_FINISHED_TRANSACTIONS
             && let Some((oldest, _)) = self.finished.pop_first()
         {
@@ -164,6 +166,7 @@ impl<N: Ord + Clone> ParticipantLog<N> {
     pub fn apply(&mut self, record: &ParticipantRecord<N>) {
         self.record_count += 1;
         self.history_mut(record.id()).last_record = self.record_count;
+
         match record {
             ParticipantRecord::Prepared(transaction, info) => {
                 self.history_mut(transaction)

@@ -124,9 +124,11 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             jitter: None,
             outputs: VecDeque::new(),
         };
+
         for id in participant.branches.keys().cloned().collect::<Vec<_>>() {
             participant.schedule_inquiry(now, &id, 0);
         }
+
         participant
     }
 
@@ -189,8 +191,10 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             Some(_) => return,
             None => {}
         }
+
         let is_one_phase = info.other_participants.is_empty();
         let max_in_flight = self.config.max_in_flight;
+
         let history = self.log.coordinators.get(&coordinator);
         if let Some(outcome) = history.and_then(|seen| seen.outcome(id.epoch, id.number)) {
             let message = match outcome {
@@ -203,6 +207,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             };
             return self.send(&coordinator, message);
         }
+
         if history.is_some_and(|seen| seen.is_stale(id.epoch, id.number)) {
             // A forgotten one-phase transaction may have committed, so it must not be refused.
             if !is_one_phase {
@@ -213,26 +218,31 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             }
             return;
         }
+
         if self.branches.len() >= max_in_flight {
             if is_one_phase {
                 // Record the abort, so that a resent request does not commit once capacity is
                 // available.
                 self.record_outcome(&id, BranchOutcome::Decided(Decision::Abort));
             }
+
             return self.send(
                 &coordinator,
                 Message::Vote(id, Vote::No(NoVoteReason::Overloaded)),
             );
         }
+
         self.log
             .history_mut(&id)
             .observe(id.epoch, info.low_watermark);
+
         let record = match is_one_phase {
             true => {
                 ParticipantRecord::Finished(id.clone(), BranchOutcome::Decided(Decision::Commit))
             }
             false => ParticipantRecord::Prepared(id.clone(), info.clone()),
         };
+
         self.branches.insert(id, BranchState::Preparing(info));
         self.outputs
             .push_back(ParticipantOutput::Prepare(record, operation));
@@ -245,6 +255,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             Some(branch) => return drop(self.branches.insert(id, branch)),
             None => return,
         };
+
         let coordinator = id.coordinator.clone();
         if info.other_participants.is_empty() {
             let (decision, message) = match vote {
@@ -257,6 +268,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             self.record_outcome(&id, BranchOutcome::Decided(decision));
             return self.send(&coordinator, message);
         }
+
         let outcome = match vote {
             Vote::Yes => {
                 self.branches
@@ -267,6 +279,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             Vote::No(_) => BranchOutcome::Decided(Decision::Abort),
             Vote::ReadOnly => BranchOutcome::ReadOnly,
         };
+
         match info.presumption {
             Presumption::Abort
                 if outcome != BranchOutcome::ReadOnly || self.config.read_only_optimization =>
@@ -309,12 +322,15 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             None => return,
         };
         self.record_outcome(id, pending.outcome);
+
         if let Some(vote) = pending.vote {
             self.send(&id.coordinator, Message::Vote(id.clone(), vote));
         }
+
         if pending.needs_ack {
             self.send(&id.coordinator, Message::Ack(id.clone()));
         }
+
         for inquirer in pending.inquirers {
             self.send_decision(&inquirer, id, pending.outcome);
         }
@@ -335,12 +351,14 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             needs_ack: is_from_coordinator,
             ..pending
         };
+
         match self.branches.get_mut(id) {
             // The presumed decision needs no forced write, since an inquiry would recover it.
             Some(BranchState::InDoubt(info, ..)) if info.presumption.decision() == decision => {
                 self.timers.cancel(id);
                 self.branches.remove(id);
                 self.record_outcome(id, BranchOutcome::Decided(decision));
+
                 self.outputs.push_back(ParticipantOutput::Finish {
                     record: ParticipantRecord::Finished(
                         id.clone(),
@@ -359,6 +377,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
                     seen.is_stale(id.epoch, id.number)
                         || seen.outcome(id.epoch, id.number).is_some()
                 });
+
                 match decision {
                     // The abort overtook the prepare request. Record it so that the request is
                     // refused.
@@ -385,6 +404,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             None => !is_known,
             Some(branch) => matches!(branch, BranchState::InDoubt(..)),
         };
+
         if is_undecided {
             self.finish(id, PendingOutcome::new(BranchOutcome::Decided(decision)));
         }
@@ -399,12 +419,15 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             }
             return;
         }
+
         let history = self.log.coordinators.get(&id.coordinator);
         if let Some(outcome) = history.and_then(|seen| seen.outcome(id.epoch, id.number)) {
             return self.send_decision(&from, id, outcome);
         }
+
         let is_stale = history.is_some_and(|seen| seen.is_stale(id.epoch, id.number));
         let is_full = self.branches.len() >= self.config.max_in_flight;
+
         // The read-only optimization loses no outcome that matters for a one-phase commit.
         let is_one_phase = from == id.coordinator;
         if !is_stale && !is_full && (is_one_phase || !self.config.read_only_optimization) {
@@ -426,12 +449,15 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         let Some(BranchState::InDoubt(info, _, attempts)) = self.branches.get_mut(id) else {
             return;
         };
+
         let presumption = info.presumption;
         let recipients = info.other_participants.iter().filter(|_| *attempts > 0);
         let recipients: Vec<_> = recipients.chain([&id.coordinator]).cloned().collect();
         *attempts += 1;
+
         let attempts = *attempts;
         self.schedule_inquiry(now, id, attempts);
+
         for recipient in recipients {
             self.send(&recipient, Message::Inquiry(id.clone(), presumption));
         }

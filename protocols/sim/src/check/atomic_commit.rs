@@ -69,6 +69,7 @@ pub fn check_commit_safety(
         if !event.is_decision() {
             continue;
         }
+
         // Look at the node's own decisions first: a reversal (AC2) is the more specific diagnosis.
         let same_node = decided.iter().filter(|(decider, _)| decider == node);
         let mut earlier = same_node.chain(&decided);
@@ -78,6 +79,7 @@ pub fn check_commit_safety(
                 "{rule}: conflicting decisions: {decider} {other}, and then {node} {event}"
             )));
         }
+
         let voted_yes = |voter: &NodeId| events[..index].contains(&(*voter, CommitEvent::VotedYes));
         let missing = participants.iter().find(|voter| !voted_yes(voter));
         if let Some(missing) = missing.filter(|_| *event == CommitEvent::Committed) {
@@ -85,8 +87,10 @@ pub fn check_commit_safety(
                 "AC3: {node} committed before {missing} voted yes"
             )));
         }
+
         decided.push((*node, *event));
     }
+
     Ok(())
 }
 
@@ -112,11 +116,13 @@ pub fn check_commit_termination(
     let aborted = participants
         .iter()
         .find(|node| has(node, CommitEvent::Aborted));
+
     if let Some(node) = aborted.filter(|_| all_yes && is_faultless) {
         return Err(Violation(format!(
             "AC4: {node} aborted although all participants voted yes and no fault occurred"
         )));
     }
+
     let is_decided =
         |node: &&NodeId| has(node, CommitEvent::Committed) || has(node, CommitEvent::Aborted);
     match participants.iter().find(|node| !is_decided(node)) {
@@ -144,6 +150,7 @@ mod tests {
                 |()| "".to_owned(),
             )
         };
+
         let all_yes = [(A, VotedYes), (B, VotedYes)];
         let after_votes = |decisions: [(NodeId, CommitEvent); 2]| [all_yes, decisions].concat();
         assert_eq!(
@@ -166,6 +173,7 @@ mod tests {
             violated_rule(&[(A, VotedYes), (B, VotedNo), (A, Committed)], false),
             "AC3"
         );
+
         // B's vote comes after the commit.
         assert_eq!(
             violated_rule(&[(A, VotedYes), (A, Committed), (B, VotedYes)], false),

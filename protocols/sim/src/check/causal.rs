@@ -92,9 +92,11 @@ impl PartialOrder {
         if self.has(later, earlier) {
             return false;
         }
+
         if !self.has(earlier, later) {
             let mut added = self.0[earlier].clone();
             added[earlier] = true;
+
             for (index, past) in self.0.iter_mut().enumerate() {
                 if index == later || past[later] {
                     let pairs = past.iter_mut().zip(&added);
@@ -102,6 +104,7 @@ impl PartialOrder {
                 }
             }
         }
+
         true
     }
 }
@@ -119,10 +122,12 @@ where
             Guarantee::ReadYourWrites => "read-your-writes",
             Guarantee::MonotonicReads => "monotonic reads",
         };
+
         let mut text = format!("the check of {property} failed: {problem}:\n");
         for index in indexes {
             writeln!(text, "  {:?}", calls[index]).expect("writing to a String succeeds");
         }
+
         Violation(text)
     })
 }
@@ -153,14 +158,17 @@ where
                     }
                     _ => None,
                 };
+
                 if write.is_none() {
                     return Err(("no write explains the result of this read", vec![index]));
                 }
+
                 reads.push((index, write));
             }
             _ => {}
         }
     }
+
     Ok(reads)
 }
 
@@ -182,6 +190,7 @@ where
             causal_order.add(earlier, later);
         }
     }
+
     for &(read, write) in reads {
         if let Some(write) = write
             && !causal_order.add(write, read)
@@ -190,6 +199,7 @@ where
             return Err((problem, vec![read, write]));
         }
     }
+
     let must_see = |read: usize, write: usize| match guarantee {
         Guarantee::Causal => causal_order.has(write, read),
         Guarantee::ReadYourWrites => calls[write].precedes(&calls[read]),
@@ -197,6 +207,7 @@ where
             *returned == Some(write) && calls[*earlier].precedes(&calls[read])
         }),
     };
+
     let mut write_order = causal_order.clone();
     for &(read, returned) in reads {
         for (write, call) in calls.iter().enumerate() {
@@ -212,5 +223,6 @@ where
             }
         }
     }
+
     Ok(())
 }

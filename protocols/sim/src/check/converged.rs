@@ -32,14 +32,18 @@ pub fn converged<V: Ord + Debug>(
             .or_default()
             .push(node.0.to_string());
     }
+
     if nodes_by_view.len() < 2 {
         return Ok(());
     }
+
     let mut nodes_by_view: Vec<_> = nodes_by_view.into_iter().collect();
     nodes_by_view.sort_by_key(|(_, nodes)| usize::MAX - nodes.len());
+
     let mut text = "nodes have not converged:\n".to_owned();
     for (view, nodes) in nodes_by_view {
         writeln!(text, "  {}: {view:?}", nodes.join(", ")).expect("writing to a String succeeds");
     }
+
     Err(Violation(text))
 }

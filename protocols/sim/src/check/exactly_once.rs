@@ -47,6 +47,7 @@ pub fn exactly_once<K: Ord + Debug>(
             *counts.entry(call).or_insert(0_u64) += 1;
             counts
         });
+
     for (call, outcome) in calls {
         let count = effects.remove(&call).unwrap_or(0);
         let is_valid = match outcome {
@@ -60,6 +61,7 @@ pub fn exactly_once<K: Ord + Debug>(
             )));
         }
     }
+
     match effects.pop_first() {
         None => Ok(()),
         Some((call, count)) => Err(Violation(format!(
@@ -84,6 +86,7 @@ mod tests {
                 assert_eq!(result.is_ok(), allowed, "{outcome:?}, {count} times");
             }
         }
+
         assert!(exactly_once([], [7]).is_err());
     }
 }

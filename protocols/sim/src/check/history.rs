@@ -107,6 +107,7 @@ impl<M: Model> History<M> {
             invoked_at,
             completion: Completion::Unknown,
         });
+
         CallId(self.calls.len() - 1)
     }
 
@@ -169,9 +170,11 @@ impl<M: Model> Debug for Call<M> {
             invoked_at,
             completion,
         } = self;
+
         if let Some(client) = client {
             write!(f, "client {client}, ")?;
         }
+
         write!(f, "{:?}", invoked_at.0)?;
         match completion {
             Completion::Returned(at, ret) => write!(f, " to {:?}: {op:?} -> {ret:?}", at.0),

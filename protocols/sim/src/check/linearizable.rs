@@ -63,6 +63,7 @@ pub fn linearizable<M: Model>(history: &History<M>) -> Result<(), Violation> {
         let partition = M::partition(&call.op);
         partitions.entry(partition).or_default().push(call);
     }
+
     let check = |calls: &Vec<_>| check_order(calls, Order::RealTime);
     partitions.values().try_for_each(check)
 }
@@ -93,6 +94,7 @@ fn check_order<M: Model>(calls: &[Call<M>], order: Order) -> Result<(), Violatio
         Order::RealTime => ("linearizability", "linearizable"),
         Order::Program => ("sequential consistency", "sequentially consistent"),
     };
+
     match has_total_order(calls, order, MAX_STATES) {
         Some(true) => Ok(()),
         Some(false) => Err(minimal_violation(calls, order, adjective)),
@@ -117,17 +119,21 @@ fn minimal_violation<M: Model>(calls: &[Call<M>], order: Order, property: &str) 
                 calls[*index].completion = Completion::Unknown;
             }
         }
+
         has_total_order(&calls, order, MAX_SHRINK_STATES) == Some(false)
     });
+
     let mut text = format!("these calls are not {property}");
     match calls.len() - needed.len() {
         0 => {}
         omitted => text += &format!(", whatever the outcome of {omitted} more"),
     }
+
     text += ":\n";
     for index in needed {
         writeln!(text, "  {:?}", calls[index]).expect("writing to a String succeeds");
     }
+
     Violation(text)
 }
 
@@ -154,6 +160,7 @@ impl<M> SearchState<M> {
             indeterminate: self.indeterminate.clone(),
             state,
         };
+
         if is_completed {
             insert(&mut successor.completed, position);
             while contains(&successor.completed, successor.first_remaining) {
@@ -162,6 +169,7 @@ impl<M> SearchState<M> {
         } else {
             insert(&mut successor.indeterminate, position);
         }
+
         successor
     }
 }
@@ -179,12 +187,14 @@ fn has_total_order<M: Model>(calls: &[Call<M>], order: Order, max_states: usize)
         Order::RealTime => real_time_candidates,
         Order::Program => program_order_candidates,
     };
+
     let initial = SearchState {
         completed: vec![0; completed.len().div_ceil(64)],
         first_remaining: 0,
         indeterminate: vec![0; indeterminate.len().div_ceil(64)],
         state: M::default(),
     };
+
     let mut states = vec![initial];
     let mut frontier = BinaryHeap::from([(Reverse(0), 0, 0)]);
     let mut visited: HashMap<(BitSet, M), Vec<BitSet>, BuildHasherDefault<TraceHasher>> =
@@ -193,6 +203,7 @@ fn has_total_order<M: Model>(calls: &[Call<M>], order: Order, max_states: usize)
         if completed_count == completed.len() {
             return Some(true);
         }
+
         for (is_completed, position) in candidates(&states[index], &completed, &indeterminate) {
             let current = &states[index];
             let call = if is_completed {
@@ -206,9 +217,11 @@ fn has_total_order<M: Model>(calls: &[Call<M>], order: Order, max_states: usize)
                 Completion::Returned(_, expected) => ret == *expected,
                 _ => true,
             };
+
             if !is_consistent {
                 continue;
             }
+
             let successor = current.successor(is_completed, position, state);
             let seen_sets = visited
                 .entry((successor.completed.clone(), successor.state.clone()))
@@ -219,15 +232,18 @@ fn has_total_order<M: Model>(calls: &[Call<M>], order: Order, max_states: usize)
             {
                 continue;
             }
+
             seen_sets.push(successor.indeterminate.clone());
             if states.len() == max_states {
                 return None;
             }
+
             states.push(successor);
             let (indeterminate_count, completed_count) = match is_completed {
                 true => (indeterminate_count, completed_count + 1),
                 false => (indeterminate_count + 1, completed_count),
             };
+
             frontier.push((
                 Reverse(indeterminate_count),
                 completed_count,
@@ -235,6 +251,7 @@ fn has_total_order<M: Model>(calls: &[Call<M>], order: Order, max_states: usize)
             ));
         }
     }
+
     Some(false)
 }
 
@@ -251,6 +268,7 @@ fn real_time_candidates<M: Model>(
         if call.invoked_at >= earliest_return {
             break;
         }
+
         if let Completion::Returned(at, _) = &call.completion
             && !contains(&current.completed, position)
         {
@@ -258,6 +276,7 @@ fn real_time_candidates<M: Model>(
             found.push((true, position));
         }
     }
+
     let invoked = indeterminate.iter().enumerate();
     let invoked = invoked.take_while(|(_, call)| call.invoked_at < earliest_return);
     found.extend(
@@ -265,6 +284,7 @@ fn real_time_candidates<M: Model>(
             .filter(|(position, _)| !contains(&current.indeterminate, *position))
             .map(|(position, _)| (false, position)),
     );
+
     found
 }
 
@@ -280,16 +300,19 @@ fn program_order_candidates<M: Model>(
         let mut earlier = found.iter().filter(|(is_completed, _)| *is_completed);
         !earlier.any(|(_, position)| completed[*position].precedes(call))
     };
+
     for (position, call) in completed.iter().enumerate().skip(current.first_remaining) {
         if !contains(&current.completed, position) && is_ready(&found, call) {
             found.push((true, position));
         }
     }
+
     for (position, call) in indeterminate.iter().enumerate() {
         if !contains(&current.indeterminate, position) && is_ready(&found, call) {
             found.push((false, position));
         }
     }
+
     found
 }
 

@@ -25,6 +25,7 @@ impl<N: Node> World<N> {
         if !fault.is_counted_on_trigger() {
             self.coverage.add(fault.name(), 1);
         }
+
         let now = self.now;
         match &fault {
             Fault::Crash(node) | Fault::Removal(node) => self.crash(*node),
@@ -45,6 +46,7 @@ impl<N: Node> World<N> {
             }
             _ => {}
         }
+
         if !fault.is_instantaneous() {
             self.faults.push(fault);
         }
@@ -57,8 +59,10 @@ impl<N: Node> World<N> {
         let Some(position) = position.filter(|_| !matches!(fault, Fault::Removal(_))) else {
             return;
         };
+
         self.faults.remove(position);
         fault.hash(&mut self.trace);
+
         match fault {
             Fault::Crash(node) | Fault::Wipe(node) => self.restart(*node),
             Fault::Pause(node) => self.resume(*node),
@@ -104,6 +108,7 @@ impl<N: Node> World<N> {
             self.faults.remove(position);
             self.coverage.add(fault.name(), 1);
         }
+
         position.is_some()
     }
 

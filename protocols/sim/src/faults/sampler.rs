@@ -82,6 +82,7 @@ impl<F> FaultMix<F> {
         sampler
             .minority
             .truncate(self.node_count.saturating_sub(1) as usize / 2);
+
         let mut faults = Vec::new();
         for (max_count, generator) in &self.generators {
             for _ in 0..sampler.rng.random_below(max_count + 1) {
@@ -89,6 +90,7 @@ impl<F> FaultMix<F> {
                 faults.push(scheduled);
             }
         }
+
         faults.sort_by_key(|scheduled| scheduled.at);
         Schedule(faults)
     }
@@ -218,6 +220,7 @@ impl FaultSampler {
             Some(other) => other.at..other.at + other.duration,
             None => Duration::ZERO..latest_start,
         };
+
         let at = self.rng.duration_in(&start_range).min(latest_start);
         ScheduledFault {
             // Whole milliseconds are easier to read and precise enough.

@@ -76,6 +76,7 @@ impl fmt::Display for ScheduledFault {
             duration,
             fault,
         } = self;
+
         if fault.is_instantaneous() || matches!(fault, Fault::Removal(_)) {
             write!(f, "at {at:?}: {fault}")
         } else {

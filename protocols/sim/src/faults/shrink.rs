@@ -16,6 +16,7 @@ pub fn shrink<T: Clone>(items: &[T], mut fails: impl FnMut(&[T]) -> bool) -> Vec
         while start < remaining.len() {
             let mut candidate = remaining.clone();
             candidate.drain(start..remaining.len().min(start + chunk_size));
+
             if fails(&candidate) {
                 remaining = candidate;
                 has_shrunk = true;
@@ -23,11 +24,13 @@ pub fn shrink<T: Clone>(items: &[T], mut fails: impl FnMut(&[T]) -> bool) -> Vec
                 start += chunk_size;
             }
         }
+
         // Repeat the single-item pass after a removal, which may have made earlier items redundant.
         if chunk_size > 1 || !has_shrunk {
             chunk_size /= 2;
         }
     }
+
     remaining
 }
 

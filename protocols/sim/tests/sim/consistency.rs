@@ -25,6 +25,7 @@ fn history(calls: &str) -> KvHistory {
             ),
             _ => (RegisterOp::Write(value), RegisterRet::Written),
         };
+
         let id = history.invoke_by(usize::from(client - b'0'), at, (key, op));
         match kind {
             b'u' => {}
@@ -32,6 +33,7 @@ fn history(calls: &str) -> KvHistory {
             _ => history.ok(at, id, ret),
         }
     }
+
     history
 }
 
@@ -44,6 +46,7 @@ fn properties(calls: &str) -> String {
         read_your_writes,
         monotonic_reads,
     ];
+
     let history = history(calls);
     let results = "LSCRM".chars().zip(checkers);
     let results = results.filter(|(_, check)| check(&history).is_ok());

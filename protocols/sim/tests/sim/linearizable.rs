@@ -25,6 +25,7 @@ fn history(records: &[CallRecord]) -> History<Register<u8>> {
             history.ok(at(*end), call, ret.clone());
         }
     }
+
     history
 }
 
@@ -49,6 +50,7 @@ fn any_record() -> impl Strategy<Value = CallRecord> {
         (0..3_u8).prop_map(Write),
         (0..3_u8, 0..3_u8).prop_map(|(from, to)| CompareAndSwap(Some(from), to)),
     ];
+
     let value = prop_oneof![Just(None), (0..3_u8).prop_map(Some)];
     let ret = (any::<bool>(), value);
     (0..10_u64, 0..6_u64, op, ret, 0..5).prop_map(
@@ -58,6 +60,7 @@ fn any_record() -> impl Strategy<Value = CallRecord> {
                 CompareAndSwap(..) if !is_written => Value(value),
                 Write(_) | CompareAndSwap(..) => Written,
             };
+
             // Use even start and odd end times, because ties would be broken by recording order.
             let (start, end) = (2 * start, 2 * (start + duration) + 1);
             (start, end, op, (returns > 0).then_some(ret))
@@ -86,10 +89,12 @@ proptest! {
 fn failed_call_has_no_effect() {
     let mut history = history(&[(1, 0, Write(1), None), (3, 4, Read, Some(Value(Some(1))))]);
     assert!(linearizable(&history).is_ok());
+
     let refused = history.invoke(at(1), Write(2));
     history.fail(refused);
     let read = history.invoke(at(5), Read);
     history.ok(at(6), read, Value(Some(2)));
+
     let error = linearizable(&history).unwrap_err().to_string();
     assert!(
         error.ends_with(":\n  5s to 6s: Read -> Value(Some(2))\n"),
@@ -108,6 +113,7 @@ fn both_orders_of_indeterminate_calls_are_explored() {
         // Only the indeterminate write, not the compare-and-swap, can take effect this late.
         (8, 9, Read, Some(Value(Some(2)))),
     ]);
+
     linearizable(&history).unwrap();
 }
 
@@ -119,12 +125,15 @@ fn large_history(calls: u64) -> History<KeyValue<u64, u64>> {
         let key = number * 7 % 25;
         let call = history.invoke(at(number), (key, Write(number)));
         let read = history.invoke(at(number), (key, Read));
+
         if number % 10 > 0 {
             history.ok(at(number + 3), call, Written);
         }
+
         values[key as usize] = Some(number);
         history.ok(at(number + 3), read, Value(values[key as usize]));
     }
+
     history
 }
 
@@ -134,6 +143,7 @@ fn large_history_is_checked_and_one_stale_read_is_found() {
     linearizable(&history).unwrap();
     let read = history.invoke(at(9_000), (3, Read));
     history.ok(at(9_001), read, Value(Some(4)));
+
     let error = linearizable(&history).unwrap_err().to_string();
     // A header, then the write of the stale value, a later write, and the read.
     assert_eq!(error.lines().count(), 4, "{error}");

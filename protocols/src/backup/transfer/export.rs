@@ -80,11 +80,13 @@ impl Export {
             source.check_unchanged(&self.databases)?;
             return writer.push(&Frame::End);
         }
+
         let replica = most_recent(voters, self.entity_log)?;
         let (voter, replica) = replica.ok_or("this node stores no entities; export on a voter")?;
         let mut source: EntityStoreState = replica.load(&mut voters[voter], &self.scratch)?;
         self.write_journals(voters, &[], writer)?;
         self.write_types(&mut source, writer, progress)?;
+
         writer.push(&Frame::End)
     }
 
@@ -96,6 +98,7 @@ impl Export {
     ) -> Result<BTreeMap<u64, Selected>, Failure> {
         let mut found = BTreeMap::new();
         let mut selected = BTreeMap::new();
+
         for store in &mut *voters {
             let mut id = 0;
             while let Some(journal) = store.next_journal(id)? {
@@ -103,9 +106,11 @@ impl Export {
                 found.insert(id, journal);
             }
         }
+
         for name in self.omitted.iter().chain([&self.entity_log]) {
             found.remove(&RecordKey::new(name, 0, 0).journal);
         }
+
         for (id, journal) in found {
             let name = journal
                 .claim
@@ -121,6 +126,7 @@ impl Export {
                 ));
             }
         }
+
         Ok(selected)
     }
 
@@ -134,12 +140,14 @@ impl Export {
         let selected = self.select_journals(voters, &mut left_behind)?;
         let mut journals: Vec<_> = selected.values().map(|it| it.name.clone()).collect();
         journals.sort();
+
         writer.push(&Frame::Start(Start {
             id: self.id,
             cluster_id: self.cluster_id,
             journals,
             left_behind,
         }))?;
+
         for (journal, Selected { voter, .. }) in selected {
             voters[voter].try_for_each(journal, |key, record| {
                 writer.push(&Frame::JournalRecord {
@@ -150,6 +158,7 @@ impl Export {
                 })
             })?;
         }
+
         Ok(())
     }
 
@@ -164,10 +173,12 @@ impl Export {
             if self.omitted.contains(&&*name) {
                 continue;
             }
+
             writer.push(&Frame::Type {
                 name: name.clone(),
                 shards,
             })?;
+
             let mut tally = Tally::new(&name, shards, progress);
             for pass in passes() {
                 for shard in 0..shards {
@@ -182,9 +193,11 @@ impl Export {
                         .try_for_each(|keys| source.scan(&name, shard, keys, &mut copy))?;
                 }
             }
+
             writer.end_records()?;
             writer.push(&Frame::TypeEnd(tally.total))?;
         }
+
         Ok(())
     }
 }

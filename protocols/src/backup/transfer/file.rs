@@ -108,6 +108,7 @@ impl<'a> Tally<'a> {
                 records: total.records,
             });
         }
+
         let seed = shard << 16 | key.len() as u32;
         let checksum = crc32c_append(crc32c_append(seed, key), value);
         total.checksum = total.checksum.wrapping_add(checksum.into());
@@ -122,6 +123,7 @@ impl<'a> Tally<'a> {
         if total == expected {
             return Ok(());
         }
+
         Err(
             format!("the records of {entity_type:?} differ: wrote {expected:?}, read {total:?}")
                 .into(),
@@ -182,6 +184,7 @@ impl<'a> Writer<'a> {
             written.map_err(|error| format!("cannot write the file: {error}"))?;
             self.buffer.clear();
         }
+
         Ok(())
     }
 
@@ -193,6 +196,7 @@ impl<'a> Writer<'a> {
     ) -> Result<(), Failure> {
         let record = (shard, Bytes::new(key), Bytes::new(value));
         self.records = postcard::to_extend(&record, std::mem::take(&mut self.records))?;
+
         if self.records.len() >= BLOCK_SIZE {
             self.end_records()?;
         }
@@ -241,10 +245,12 @@ impl<'a> Reader<'a> {
         let Frame::Start(start) = this.next()? else {
             return Err(this.invalid());
         };
+
         this.id = start.id;
         this.summary.cluster_id = start.cluster_id;
         this.summary.journals = start.journals;
         this.summary.left_behind = start.left_behind;
+
         Ok(this)
     }
 
@@ -261,6 +267,7 @@ impl<'a> Reader<'a> {
             (self.summary.bytes, self.summary.checksum) =
                 (self.frames.offset, self.frames.checksum);
         }
+
         Ok(frame)
     }
 
@@ -276,14 +283,17 @@ impl<'a> Reader<'a> {
                 Frame::TypeEnd(total) => return tally.compare(&total).map(|()| total),
                 _ => return Err(self.invalid()),
             };
+
             let mut rest = &records[..];
             while !rest.is_empty() {
                 let (shard, key, value): (u32, &[u8], &[u8]);
                 ((shard, key, value), rest) =
                     postcard::take_from_bytes(rest).map_err(|_| self.invalid())?;
+
                 if shard >= tally.total.shards {
                     return Err(self.invalid());
                 }
+
                 tally.add(shard, key, value);
                 visit(shard, key, value)?;
             }

@@ -82,6 +82,7 @@ impl Import {
         if store.next_journal(0)?.is_some() {
             return Err("the data directory is not empty; set another `node.data_dir`".into());
         }
+
         let old_id = reader.summary.cluster_id;
         if self.cluster_id <= old_id {
             return Err(Failure::message(format!(
@@ -89,8 +90,10 @@ impl Import {
                  nodes, so that fencing tokens keep rising and old nodes are refused"
             )));
         }
+
         store.stage_restoring(true);
         store.commit()?;
+
         let mut run = Run {
             settings: self,
             reader,
@@ -98,9 +101,11 @@ impl Import {
             progress,
         };
         run.fill(store)?;
+
         for (journal, owner) in &self.claims {
             stage_claim(store, journal, owner);
         }
+
         store.stage_restoring(false);
         store.commit()?;
         Ok(run.reader.summary)
@@ -138,15 +143,18 @@ impl Run<'_> {
             databases.build_index()?;
             self.read_back(&mut databases)?;
             self.create_log(store, log, None)?;
+
             let (journal, prefix) = settings.database_claim;
             stage_claim(store, journal, &format!("{prefix}{id}"));
             return databases.commit();
         }
+
         let mut state = EntityStoreState::create(&settings.scratch);
         self.copy(store, &mut state)?;
         let snapshot = StoppedReplica::stage_snapshot(store, log, &state)?;
         drop(state);
         self.create_log(store, log, Some(snapshot))?;
+
         let replica = StoppedReplica::read(store, log)?.ok_or("the new log is missing")?;
         self.read_back(&mut replica.load::<EntityStoreState>(store, &settings.scratch)?)
     }
@@ -161,6 +169,7 @@ impl Run<'_> {
             "{}/{}/{log}",
             self.reader.id, self.node
         )));
+
         StoppedReplica::create(
             store,
             log,
@@ -193,6 +202,7 @@ impl Run<'_> {
                         },
                         record,
                     ));
+
                     store.commit_if_large()?;
                 }
                 Frame::Type { name, shards } if (1..=1 << SHARD_BITS).contains(&shards) => {
@@ -205,6 +215,7 @@ impl Run<'_> {
                 _ => return Err(self.reader.invalid()),
             }
         }
+
         store.commit()?;
         let members = [(self.node.clone(), MemberKind::Voter)].into();
         let restored =
@@ -214,6 +225,7 @@ impl Run<'_> {
                 self.create_log(store, log, None)?;
             }
         }
+
         Ok(())
     }
 
@@ -228,6 +240,7 @@ impl Run<'_> {
             _ => self.settings.shard_count,
         };
         let read = Tally::new(name, old_count, self.progress);
+
         let mut written = Tally::new(name, count, &|_| {});
         let mut has_records = vec![false; count as usize];
         let mut emit = |shard: u32, key: &[u8], value: &[u8]| {
@@ -235,6 +248,7 @@ impl Run<'_> {
             has_records[shard as usize] = true;
             entities.insert(name, shard, key, value)
         };
+
         let read = if count == old_count {
             self.reader.read_type(read, emit)?
         } else {
@@ -242,12 +256,15 @@ impl Run<'_> {
             let read = self.reader.read_type(read, |shard, key, value| {
                 resharder.push(shard, key, value, &mut emit)
             })?;
+
             // A type without data must not seem to have some.
             if read.records > 0 {
                 resharder.finish(&mut emit)?;
             }
+
             read
         };
+
         if read.events != written.total.events {
             return Err(format!(
                 "read {} events, but wrote {}",
@@ -255,6 +272,7 @@ impl Run<'_> {
             )
             .into());
         }
+
         let shards: Vec<_> = (0..count).filter(|it| has_records[*it as usize]).collect();
         entities.finish_type(name, count, &shards)?;
         Ok(written.total)
@@ -271,8 +289,10 @@ impl Run<'_> {
                     Ok(())
                 })?;
             }
+
             tally.compare(written)?;
         }
+
         Ok(())
     }
 }

@@ -77,9 +77,11 @@ impl OsDirectory {
                 "it is a file, not a directory",
             ));
         }
+
         if is_writable && !path.join(LOCK).exists() {
             create(&path)?;
         }
+
         let mut options = File::options();
         options.read(true).write(is_writable).create(is_writable);
         let lock = options.open(path.join(LOCK))?;
@@ -87,12 +89,14 @@ impl OsDirectory {
             true => lock.try_lock(),
             false => lock.try_lock_shared(),
         };
+
         locked.map_err(|error| match error {
             TryLockError::WouldBlock => {
                 io::Error::new(ErrorKind::ResourceBusy, "the storage is already open")
             }
             TryLockError::Error(error) => error,
         })?;
+
         Ok(Self {
             path,
             is_writable,
@@ -112,10 +116,12 @@ impl OsDirectory {
                 (name.to_owned(), file)
             }
         };
+
         if self.files.len() == MAX_OPEN_FILES {
             self.files.remove(0);
             self.reserve.refill();
         }
+
         Ok(&self.files.push_mut(entry).1)
     }
 }

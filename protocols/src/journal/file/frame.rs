@@ -62,6 +62,7 @@ pub(super) fn encode(ops: Vec<WriteOp>) -> Vec<u8> {
     let length = HEADER + ops.iter().map(op_size).sum::<usize>();
     let mut frame = Vec::with_capacity(length);
     frame.extend_from_slice(&(length as u64).to_le_bytes());
+
     for op in ops {
         match op {
             WriteOp::Put(key, record) => {
@@ -77,6 +78,7 @@ pub(super) fn encode(ops: Vec<WriteOp>) -> Vec<u8> {
             }
         }
     }
+
     frame
 }
 
@@ -103,6 +105,7 @@ pub(super) fn decode(frame: &[u8]) -> Option<Vec<Op>> {
             _ => return None,
         });
     }
+
     Some(ops)
 }
 
@@ -129,6 +132,7 @@ pub(super) fn to_sectors(first: u64, frame: &[u8]) -> Vec<u8> {
         body[PAYLOAD..].copy_from_slice(&tag(first));
         stored.copy_from_slice(&checksum(number, body));
     }
+
     sectors
 }
 

@@ -46,6 +46,7 @@ impl Usage {
         let (&segment, bytes) = segment.expect("each live record is counted");
         *bytes -= location.size();
         self.total -= location.size();
+
         if *bytes == 0 {
             self.segments.remove(&segment);
         }
@@ -64,6 +65,7 @@ impl Index {
                     };
                     *self.usage.segments.entry(segment).or_default() += location.size();
                     self.usage.total += location.size();
+
                     if let Some(replaced) = self.records.insert(key, location) {
                         self.usage.release(replaced);
                     }

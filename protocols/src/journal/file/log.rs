@@ -99,6 +99,7 @@ impl Log {
         self.io("read", &segment_name(segment), |directory, file| {
             directory.read(file, bytes(sectors.start - segment), &mut buffer)
         })?;
+
         Ok(buffer)
     }
 
@@ -106,12 +107,14 @@ impl Log {
     fn read_payloads(&mut self, sectors: Range<u64>) -> Result<Result<Vec<u8>, u64>, StorageError> {
         let mut buffer = self.read_sectors(sectors.clone())?;
         let count = buffer.len() / SECTOR;
+
         for (i, number) in sectors.enumerate() {
             if !frame::is_intact(number, &buffer[i * SECTOR..][..SECTOR]) {
                 return Ok(Err(number));
             }
             buffer.copy_within(i * SECTOR..i * SECTOR + PAYLOAD, i * PAYLOAD);
         }
+
         buffer.truncate(count * PAYLOAD);
         Ok(Ok(buffer))
     }
@@ -120,11 +123,13 @@ impl Log {
         if location.length == 0 {
             return Ok(Vec::new());
         }
+
         let first = location.position / PAYLOAD as u64;
         let skipped = (location.position % PAYLOAD as u64) as usize;
         let end = skipped + location.length;
         let payloads = self.read_payloads(first..first + frame::sector_count(end))?;
         let payloads = payloads.map_err(|at| self.corrupt(at, "the checksum does not match"))?;
+
         // A copy, so that a small record does not keep the memory of whole sectors.
         Ok(payloads[skipped..end].to_vec())
     }
@@ -140,18 +145,21 @@ impl Log {
             Ok(payload) => payload,
             Err(sector) => return Ok(Err(sector)),
         };
+
         let malformed = |log: &Self| log.corrupt(first, "the commit is malformed");
         let length = frame::length(&frame).ok_or_else(|| malformed(self))?;
         let end = first + frame::sector_count(length);
         if end > sectors.end {
             return Ok(Err(sectors.end));
         }
+
         if end > first + 1 {
             frame = match self.read_payloads(first..end)? {
                 Ok(payloads) => payloads,
                 Err(sector) => return Ok(Err(sector)),
             };
         }
+
         let ops = frame::decode(&frame[..length]).ok_or_else(|| malformed(self))?;
         Ok(Ok((ops, end)))
     }
@@ -164,6 +172,7 @@ impl Log {
             _ => self.create_segment()?,
         };
         let file = segment_name(segment);
+
         let count = frame::sector_count(frame.len());
         let mut sectors = frame::to_sectors(first, frame);
         if first + count > self.allocated {
@@ -176,12 +185,14 @@ impl Log {
             self.allocated = (first + count + zeros).min(limit).max(first + count);
             sectors.resize(bytes(self.allocated - first) as usize, 0);
         }
+
         self.io("write", &file, |directory, file| {
             directory.write(file, bytes(first - segment), &sectors)
         })?;
         self.sync(&file)?;
         self.end += count;
         self.write_manifest()?;
+
         Ok((segment, first))
     }
 
@@ -192,6 +203,7 @@ impl Log {
         })?;
         self.segments.insert(self.end);
         self.allocated = self.end;
+
         Ok(self.end)
     }
 

@@ -32,6 +32,7 @@ impl Manifest {
         if !frame::is_intact(0, sector) {
             return Err("the checksum does not match");
         }
+
         match sector.strip_prefix(MAGIC).map(|it| it.as_chunks().0) {
             Some(&[first, synced, ..]) => {
                 let [first, synced] = [first, synced].map(u64::from_le_bytes);

@@ -38,6 +38,7 @@ pub(super) fn recover(
         end: 0,
         allocated: 0,
     };
+
     let files = log.io("list", "", |directory, _| directory.list())?;
     let manifest_length = files.iter().find(|(name, _)| name == MANIFEST);
     let manifest_length = manifest_length.map(|(_, length)| *length);
@@ -45,6 +46,7 @@ pub(super) fn recover(
         let first = parse_segment_name(name)?;
         Some((first, first + length / SECTOR as u64))
     });
+
     let mut obsolete: BTreeMap<u64, u64> = segments.collect();
     let manifest = match read_manifest(&mut log, manifest_length)? {
         Some(manifest) => manifest,
@@ -52,16 +54,19 @@ pub(super) fn recover(
         None => return Err(log.corrupt_file(MANIFEST, 0, "it is missing or empty")),
     };
     let index = replay(&mut log, manifest, obsolete.split_off(&manifest.first))?;
+
     if is_writable {
         if manifest_length.is_none() {
             log.io("create", MANIFEST, |directory, file| directory.create(file))?;
         }
+
         persist_tail(&mut log, manifest.synced)?;
         log.io("sync", "", |directory, _| directory.sync_directory())?;
         log.write_manifest()?;
         log.sync(MANIFEST)?;
         obsolete.into_keys().try_for_each(|it| log.remove(it))?;
     }
+
     Ok((log, index))
 }
 
@@ -77,6 +82,7 @@ fn read_manifest(log: &mut Log, length: Option<u64>) -> Result<Option<Manifest>,
             directory.read(file, 0, &mut sector)
         })?,
     }
+
     let manifest = (!frame::is_unwritten(&sector)).then(|| Manifest::decode(&sector));
     let manifest = manifest.transpose();
     manifest.map_err(|why| log.corrupt_file(MANIFEST, 0, why))
@@ -90,13 +96,16 @@ fn replay(
 ) -> Result<Index, StorageError> {
     let mut index = Index::default();
     log.end = manifest.first;
+
     let mut segments = segments.into_iter().peekable();
     while let Some((segment, file_end)) = segments.next() {
         if segment != log.end {
             return Err(missing_data(log));
         }
+
         log.segments.insert(segment);
         log.allocated = file_end;
+
         let next = segments.peek().map(|(next, _)| *next);
         let limit = next.map_or(file_end, |next| next.min(file_end));
         while log.end < limit {
@@ -119,6 +128,7 @@ fn replay(
             }
         }
     }
+
     match log.end < manifest.synced {
         true => Err(missing_data(log)),
         false => Ok(index),
@@ -131,6 +141,7 @@ fn missing_data(log: &Log) -> StorageError {
     if log.segment_of(log.end) == log.end {
         return log.corrupt_file(&next, 0, "the file is missing or empty");
     }
+
     let why = format!("acknowledged commits are missing: it is truncated, or {next} is lost");
     log.corrupt(log.end, why)
 }
@@ -145,19 +156,24 @@ fn check_torn(log: &mut Log, missing: u64) -> Result<(), StorageError> {
             if frame::is_unwritten(sector) {
                 continue;
             }
+
             if !frame::is_intact(number, sector) {
                 return Err(log.corrupt(number, "the checksum does not match"));
             }
+
             if !frame::belongs_to(log.end, sector) {
                 return Err(log.corrupt(missing, "an acknowledged commit is zeroed"));
             }
+
             is_torn = true;
         }
     }
+
     if is_torn {
         let directory = log.directory.path().display();
         tracing::warn!(%directory, "discarding a journal write that a crash has interrupted");
     }
+
     Ok(())
 }
 
@@ -167,8 +183,10 @@ fn persist_tail(log: &mut Log, synced: u64) -> Result<(), StorageError> {
     let Some(&segment) = log.segments.last() else {
         return Ok(());
     };
+
     let file = segment_name(segment);
     let length = bytes(log.end - segment);
+
     // After a failed sync, Linux keeps the data in its cache but never writes it again.
     for part in parts(synced.max(segment)..log.end) {
         let sectors = log.read_sectors(part.clone())?;
@@ -176,10 +194,12 @@ fn persist_tail(log: &mut Log, synced: u64) -> Result<(), StorageError> {
             directory.write(file, bytes(part.start - segment), &sectors)
         })?;
     }
+
     log.io("truncate", &file, |directory, file| {
         directory.truncate(file, length)
     })?;
     log.allocated = log.end;
+
     log.sync(&file)
 }
 

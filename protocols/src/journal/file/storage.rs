@@ -102,11 +102,13 @@ impl FileStorage {
             StorageError::new(format!("cannot open {}: {error}", path.display())).with_source(error)
         })?;
         let state_directory = directory.path().join(STATE_DIRECTORY);
+
         // Some file systems report no size.
         let capacity = fs4::total_space(path).ok().filter(|it| *it > 0);
         let share = capacity.map_or(u64::MAX, |capacity| capacity / MIN_SEGMENTS_PER_DISK);
         let mut this = Self::new(Box::new(directory), share.min(SEGMENT_BYTES), is_writable)?;
         this.state_directory = Some(state_directory);
+
         Ok(this)
     }
 
@@ -131,6 +133,7 @@ impl FileStorage {
         let size = ops.iter().map(frame::op_size).sum::<usize>().max(SECTOR) as u64;
         let segment_bytes = bytes(self.log.segment_sectors);
         let budget = segment_bytes / COMPACTION_STEPS + COMPACTION_RATE * size;
+
         // The copies go first, so that `ops` override them.
         ops.splice(..0, self.records_to_copy(budget)?);
         if !ops.is_empty() {
@@ -139,11 +142,13 @@ impl FileStorage {
             let ops = frame::decode(&frame).expect("the frame was just encoded");
             self.index.apply(segment, first, ops);
         }
+
         for _ in 0..=budget / segment_bytes {
             if self.is_oldest_dead() {
                 self.log.remove_oldest()?;
             }
         }
+
         Ok(())
     }
 
@@ -166,6 +171,7 @@ impl FileStorage {
         if !self.needs_compaction() || self.is_oldest_dead() {
             return Ok(copies);
         }
+
         self.scanned = self.scanned.max(self.log.first());
         let mut copied = BTreeSet::new();
         while budget > 0 {
@@ -182,6 +188,7 @@ impl FileStorage {
                     // Deleting the segments up to here may free enough space.
                     break;
                 }
+
                 let frame = self.log.read_frame(self.scanned..segment.end)?;
                 let (ops, end) =
                     frame.map_err(|at| self.log.corrupt(at, "the checksum does not match"))?;
@@ -192,6 +199,7 @@ impl FileStorage {
                 break;
             }
         }
+
         Ok(copies)
     }
 }
@@ -219,6 +227,7 @@ impl Storage for FileStorage {
                 None => break,
             }
         }
+
         Ok(records)
     }
 

@@ -95,6 +95,7 @@ impl<A: StateMachine> ExternalLogExt for ReplicatedLog<A> {
         let backend = Backend::start(system, name, store, election, token_floor, state_type);
         let backend: Arc<dyn AnyBackend> = Arc::new(backend);
         resign_on_shutdown(system, &backend);
+
         Self::new(backend)
     }
 }
@@ -112,6 +113,7 @@ impl Backend {
         let (local_reads, read_queue) = mpsc::channel(QUEUE_CAPACITY);
         let lease = Arc::clone(election.lease());
         let halted = Arc::default();
+
         let replica = Replica::new(
             system,
             name,
@@ -121,6 +123,7 @@ impl Backend {
             read_queue,
             state_type,
         );
+
         let mut task = tokio::spawn(replica.run(queue, Arc::clone(&halted)));
         let watched = system.clone();
         tokio::spawn(async move {
@@ -130,9 +133,11 @@ impl Backend {
             {
                 watched.fail(error);
             }
+
             task.abort();
             lease.close();
         });
+
         Self {
             system: system.clone(),
             name: name.to_owned(),
@@ -171,6 +176,7 @@ impl AnyBackend for Backend {
                 let limit = MAX_BATCH_SIZE as u64;
                 return Err(ProposeError::TooLarge { bytes, limit });
             }
+
             self.request(&self.requests, |reply| Request::Propose(command, reply))
                 .await
         })

@@ -104,6 +104,7 @@ impl PostgresLogStore {
         let pool = PostgresPool::open(postgres, 2, "10s").await?;
         pool.create_table("greenroom_log_snapshots", SCHEMA_SQL)
             .await?;
+
         Ok(Self {
             pool,
             name: name.to_owned(),
@@ -123,6 +124,7 @@ impl PostgresLogStore {
         if let Some(schema) = &self.schema {
             sql = sql.replace("greenroom_", &format!("{schema}.greenroom_"));
         }
+
         let client = self.pool.get().await;
         let client = client.map_err(|error| StoreError::Unavailable(error.to_string()))?;
         let name: (&(dyn ToSql + Sync), _) = (&self.name, Type::TEXT);
@@ -145,6 +147,7 @@ impl PostgresLogStore {
             Ok(Err(error)) => error.into(),
             Err(_) => PostgresError::Unavailable(format!("no response within {limit:?}")),
         };
+
         // The connection may be busy, or lead to a server that is no longer the primary.
         drop(PooledConnection::take(client));
         Err(StoreError::Unknown(error.to_string()))
@@ -158,6 +161,7 @@ impl PostgresLogStore {
         let parameters = numbers.map(|number| (number as &(dyn ToSql + Sync), Type::INT8));
         let row = self.query(READ_SQL, &parameters, TIMEOUT).await?;
         (self.replicated_index).fetch_max(column(&row, 1)?, Ordering::Relaxed);
+
         let index = |at| column(&row, at).map(i64::cast_unsigned);
         let entries = column::<Vec<Vec<u8>>>(&row, 4)?.into_iter();
         Ok(Page {
@@ -180,11 +184,13 @@ impl LogStore for PostgresLogStore {
             let Some(entry) = entry.as_deref() else {
                 return self.read(from).await;
             };
+
             let row = self
                 .query(APPEND_SQL, &[(&entry, Type::BYTEA)], TIMEOUT)
                 .await?;
             let index = column::<i64>(&row, 0)?;
             self.replicated_index.fetch_max(index, Ordering::Relaxed);
+
             let appended_index = Some(index.cast_unsigned());
             match self.read(from).await {
                 Ok(page) => Ok(Page {

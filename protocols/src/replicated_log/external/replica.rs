@@ -165,6 +165,7 @@ impl Replica {
                 Err(Error::Store(error)) => {
                     self.warn(&error);
                     batch.fail();
+
                     // Each further batch could otherwise wait for a timeout of its own.
                     let queued = (0..queue.len()).filter_map(|_| queue.try_recv().ok());
                     next.take()
@@ -174,6 +175,7 @@ impl Replica {
                     self.serve_local_reads_during(retry.wait()).await;
                 }
             }
+
             if next.is_none() {
                 let request = timeout(POLL_INTERVAL, queue.recv());
                 match self.serve_local_reads_during(request).await {
@@ -195,10 +197,12 @@ impl Replica {
                 read(&*self.state);
                 let _ = reply.send(Ok(()));
             }
+
             next = match select(&mut future, pin!(self.local_reads.recv())).await {
                 Either::Left((output, _)) => return output,
                 Either::Right((read, _)) => read,
             };
+
             if next.is_none() {
                 return future.await;
             }
@@ -225,6 +229,7 @@ impl Replica {
                 commands: take(&mut batch.commands),
             })?);
         }
+
         // After a failure, a read goes first: unlike that of an append, its failure is definite.
         let mut may_append = !self.is_failing;
         let mut target = None;
@@ -232,6 +237,7 @@ impl Replica {
         loop {
             let append = entry.clone().filter(|_| may_append);
             let is_append = append.is_some();
+
             let page = store.sync(self.applied.position, append);
             let page = self.serve_local_reads_during(page).await;
             let page = page.inspect_err(|error| {
@@ -243,18 +249,22 @@ impl Replica {
                 batch.index = Some(index);
                 batch.may_be_appended = true;
             }
+
             let last_index = page.last_index;
             let target = *target.get_or_insert(page.last_index);
             self.apply_page(page, batch).await?;
             may_append = self.applied.position.index >= last_index;
+
             if entry.is_none() && self.applied.position.index >= target {
                 break;
             }
         }
+
         for (read, reply) in take(&mut batch.reads) {
             read(&*self.state);
             let _ = reply.send(Ok(()));
         }
+
         // Replies remain only if a snapshot has replaced their entry.
         batch.fail();
         Ok(())
@@ -266,17 +276,21 @@ impl Replica {
         if last < known.max(batch.index.unwrap_or(0)) {
             return Err(self.lost(&format!("ends at entry {last}, but had at least {known}")));
         }
+
         if page.snapshot_index != self.snapshot_index {
             self.snapshot_index = page.snapshot_index;
             self.bytes_since_snapshot = 0;
         }
+
         let first = known.max(1);
         if first <= page.trimmed_index {
             return self.load_snapshot().await;
         }
+
         if page.entries.len() as u64 != Page::LEN.min(last + 1 - first) {
             return Err(self.lost(&format!("lacks entries between {first} and {last}")));
         }
+
         for (index, (revision, record)) in (first..).zip(page.entries) {
             let in_entry = |error: CodecError| error.in_record(format_args!("entry {index}"));
             let entry: Entry = decode(&record).map_err(in_entry)?;
@@ -286,27 +300,34 @@ impl Replica {
                 }
                 continue;
             }
+
             let replies = (batch.index == Some(index)).then(|| take(&mut batch.replies));
             let mut replies = replies.into_iter().flatten();
+
             if entry.token_floor > self.applied.token_floor {
                 self.applied.token_floor = entry.token_floor;
                 self.state.raise_tokens(entry.token_floor);
             }
+
             for command in entry.commands {
                 let is_awaited = batch.index == Some(index);
                 let response = self.state.apply(&command, is_awaited).map_err(in_entry)?;
                 let checked = self.state.check();
                 checked.map_err(|error| in_entry(CodecError::new(error.to_string())))?;
+
                 if let Some((reply, response)) = replies.next().zip(response) {
                     let _ = reply.send(Ok(response));
                 }
             }
+
             self.applied.position = Position { index, revision };
             self.applied.id = entry.id;
+
             if index > self.snapshot_index {
                 self.bytes_since_snapshot += record.len() + ENTRY_OVERHEAD_BYTES;
             }
         }
+
         Ok(())
     }
 
@@ -322,6 +343,7 @@ impl Replica {
         if index <= self.applied.position.index {
             return Err(self.lost(&format!("lacks the entries after its snapshot at {index}")));
         }
+
         let length = state.len() as u64;
         let directory = std::env::temp_dir();
         let mut source = &state[..];
@@ -329,12 +351,14 @@ impl Replica {
         self.state = (self.state_type.read)(&mut reader, index)?;
         self.applied = applied;
         self.snapshot_size = record.len();
+
         tracing::info!(
             log = self.name,
             index,
             bytes = record.len(),
             "loaded a snapshot"
         );
+
         Ok(())
     }
 
@@ -348,12 +372,14 @@ impl Replica {
         {
             return;
         }
+
         self.bytes_since_snapshot = 0;
         let mut state = Vec::new();
         let written = self.state.write(&mut SnapshotWriter::new(&mut |block| {
             state.extend(block);
             Ok(())
         }));
+
         let snapshot = written.and_then(|()| {
             let applied = self.applied;
             let state = state.into();
@@ -361,14 +387,17 @@ impl Replica {
         });
         let log = self.name.clone();
         let store = Arc::clone(&self.store);
+
         let snapshot = match snapshot {
             Ok(snapshot) => snapshot,
             Err(error) => {
                 return tracing::error!(log, %error, "cannot take a snapshot; keeping the entries");
             }
         };
+
         let bytes = snapshot.len();
         self.snapshot_size = bytes;
+
         self.upload = Some(tokio::spawn(async move {
             match store.write_snapshot(index, snapshot).await {
                 Ok(()) => tracing::info!(log, index, bytes, "stored a snapshot"),
@@ -388,6 +417,7 @@ impl Batch {
             index: None,
             may_be_appended: false,
         };
+
         let mut size = 0;
         for _ in 0..queue.max_capacity() {
             match next.take().or_else(|| queue.try_recv().ok()) {
@@ -405,6 +435,7 @@ impl Batch {
                 }
             }
         }
+
         batch
     }
 
@@ -416,6 +447,7 @@ impl Batch {
                 false => ProposeError::NoLeader,
             }));
         }
+
         for (_, reply) in take(&mut self.reads) {
             let _ = reply.send(Err(ProposeError::NoLeader));
         }

@@ -16,11 +16,14 @@ fn sample(count: u64, size: usize) -> Vec<u8> {
     testkit::run(1, async |system| {
         let journals = open(&system, &MemoryDisk::default()).await;
         let mut bytes = Vec::new();
+
         for index in 0..count {
             put(&journals.journal("shop"), index, vec![7; size]).await;
         }
+
         let info = backup::write(&journals, &mut bytes).await;
         assert_eq!(info.expect("it succeeds").bytes, bytes.len() as u64);
+
         bytes
     })
 }
@@ -36,6 +39,7 @@ fn forge(length: u32, body: &[u8]) -> Vec<u8> {
 #[test]
 fn format_is_stable() {
     assert_eq!(sample(0, 0), forge(2, &[2, 0]));
+
     let put = [0, 9, 1, 2, 1, 7];
     let end = [2, 0];
     let mut bytes = forge(6, &put);
@@ -63,6 +67,7 @@ fn every_bit_flip_is_reported_with_its_frame() {
         let mut bytes = bytes.clone();
         let position = bit / 8;
         bytes[position] ^= 1 << (bit % 8);
+
         match verify(&bytes[..]).unwrap_err() {
             BackupError::NotABackup => assert!(position < 8),
             BackupError::UnsupportedVersion(_) => assert!((8..HEADER).contains(&position)),
@@ -72,6 +77,7 @@ fn every_bit_flip_is_reported_with_its_frame() {
             error => panic!("bit {bit}: {error}"),
         }
     }
+
     let without_first_frame = [&bytes[..HEADER], &bytes[HEADER + frame_size..]].concat();
     for bytes in [without_first_frame, bytes.repeat(2)] {
         let result = verify(&bytes[..]);
@@ -100,6 +106,7 @@ fn no_node_starts_on_an_unfinished_restore() {
     let mut storage = MemoryStorage::default();
     let error = Restore::new(1, name("ann")).run(&bytes[..bytes.len() - 1], &mut storage);
     assert!(matches!(error, Err(BackupError::Truncated { .. })));
+
     testkit::run(1, async |system| {
         let error = JournalStore::open(&system, "journals", storage).await;
         let error = format!("{:?}", error.unwrap_err());
@@ -115,6 +122,7 @@ fn invalid_restores_are_refused_before_anything_is_written() {
         let add = |restore: Restore, node: &&str| restore.member(name(node), MemberKind::Voter);
         voters.iter().fold(Restore::new(1, name("ann")), add)
     };
+
     let learner = with_voters(&[]).member(name("ann"), MemberKind::Learner);
     for (restore, expected) in [
         (Restore::new(0, name("ann")), "cluster ID 0 is too low"),
@@ -126,6 +134,7 @@ fn invalid_restores_are_refused_before_anything_is_written() {
         let error = restore.run(&bytes[..], &mut storage).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
+
     with_voters(&[]).run(&bytes[..], &mut storage).unwrap();
     let error = with_voters(&[]).run(&bytes[..], &mut storage);
     assert!(matches!(error, Err(BackupError::NotEmpty)));

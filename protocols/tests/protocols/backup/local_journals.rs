@@ -63,6 +63,7 @@ fn restored_coordinator_is_accepted_by_a_participant_that_has_seen_later_epochs(
                 let config = TwoPhaseConfig::default;
                 let participant = TABLE.open(&system, Arc::clone(&table), config()).await;
                 participant.unwrap();
+
                 let journals = open(&system, disk).await;
                 let bank = if is_replicated {
                     let log = start_log(&system, &journals).await;
@@ -70,17 +71,21 @@ fn restored_coordinator_is_accepted_by_a_participant_that_has_seen_later_epochs(
                 } else {
                     Coordinator::open(&system, "bank", journals.journal("bank"), config()).await
                 };
+
                 let bank = bank.unwrap();
                 let transaction = bank.begin().enlist(&TABLE, &Increment);
                 transaction.commit().await.unwrap();
                 assert_eq!(table.rows().await["count"], expected);
+
                 take_backup(&journals).await
             })
         };
+
         let disk = MemoryDisk::default();
         let bytes = run(&disk, 1);
         run(&disk, 2);
         run(&disk, 3);
+
         let bytes = run(&restore(&Restore::new(1, name("ann")), &bytes).unwrap(), 4);
         let error = restore(&Restore::new(1, name("ann")), &bytes);
         assert!(matches!(error, Err(BackupError::StaleClusterId { .. })));
@@ -93,6 +98,7 @@ fn local_journals_are_never_restored_on_several_members() {
         let journals = open(&system, &MemoryDisk::default()).await;
         start_log::<DecisionLog>(&system, &journals).await;
         put(&journals.journal("local"), 0, vec![1]).await;
+
         let bytes = take_backup(&journals).await;
 
         let one = Restore::new(1, name("ann"));
@@ -100,6 +106,7 @@ fn local_journals_are_never_restored_on_several_members() {
         let three = ["ann", "bea", "cal"].into_iter().fold(one.clone(), add);
         let error = restore(&three, &bytes).unwrap_err();
         assert!(error.to_string().contains("local journals"), "{error}");
+
         for (settings, expected) in [
             (one.clone(), [true, true]),
             (three.contents(Contents::Logs), [true, false]),

@@ -46,6 +46,7 @@ fn backup_under_load_is_the_state_at_one_instant() {
                 put(&journals.journal(journal), index, record(0)).await;
                 model.insert((journal, index), 0);
             }
+
             let (writer, mut reader) = duplex(32 << 10);
             let mut bytes = Vec::new();
             let mut history = Vec::new();
@@ -53,6 +54,7 @@ fn backup_under_load_is_the_state_at_one_instant() {
                 while reader.read_buf(&mut bytes).await.unwrap() > 0 {
                     bytes.reserve(32 << 10);
                     let journal = system.random() % 3;
+
                     let index = system.random() % 60;
                     let step = history.len() as u64 + 1;
                     let mut batch = WriteBatch::default();
@@ -63,10 +65,12 @@ fn backup_under_load_is_the_state_at_one_instant() {
                         batch.put(0, index, record(step));
                         model.insert((journal, index), step);
                     }
+
                     journals.journal(journal).write(batch).await.unwrap();
                     history.push(model.clone());
                 }
             };
+
             join(backup::write(&journals, writer), load)
                 .await
                 .0
@@ -76,6 +80,7 @@ fn backup_under_load_is_the_state_at_one_instant() {
             let restore = Restore::new(1, name("ann"));
             let mut storage = MemoryStorage::with_disk(&disk);
             restore.run(&bytes[..], &mut storage).unwrap();
+
             let journals = open(&system, &disk).await;
             let mut restored = Model::new();
             for journal in 0..3 {
@@ -84,6 +89,7 @@ fn backup_under_load_is_the_state_at_one_instant() {
                     restored.insert((journal, index), step);
                 }
             }
+
             assert!(history[20..].contains(&restored), "seed {seed}");
         });
     }
@@ -100,10 +106,12 @@ fn backup_finishes_although_a_journal_grows_quickly() {
             futures::future::join_all((16 * n..16 * (n + 1)).map(&append)).await;
         };
         append_megabyte(0).await;
+
         let backup = async {
             backup::write(&journals, sink()).await.unwrap();
             is_done.set(true);
         };
+
         let load = async {
             for n in (1..).take_while(|_| !is_done.get()) {
                 assert!(n < 40, "the backup should overtake the appends");
@@ -122,12 +130,15 @@ fn backup_that_falls_too_far_behind_fails() {
         for index in 0..2 {
             put(&journal, index, vec![0; 1 << 20]).await;
         }
+
         let (writer, mut reader) = duplex(1 << 16);
         let mut backup = Box::pin(backup::write(&journals, writer));
         assert!(timeout(SECOND, &mut backup).await.is_err());
+
         for _ in 0..129 {
             put(&journal, 0, vec![0; 1 << 20]).await;
         }
+
         let (result, _) = join(backup, tokio::io::copy(&mut reader, &mut sink())).await;
         assert!(matches!(result, Err(BackupError::TooSlow)), "{result:?}");
     });
@@ -141,6 +152,7 @@ async fn failed_backup_keeps_the_previous_file() {
     for index in 0..3 {
         put(&journals.journal("events"), index, vec![0; 1 << 20]).await;
     }
+
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("node.backup");
     let info = backup::save(&journals, &path).await.unwrap();
@@ -151,6 +163,7 @@ async fn failed_backup_keeps_the_previous_file() {
         error.to_string().contains("record 2 of keyspace"),
         "{error}"
     );
+
     let file = std::fs::File::open(&path).unwrap();
     assert_eq!(backup::verify(file).unwrap(), info);
     assert_eq!(dir.path().read_dir().unwrap().count(), 1);

@@ -54,6 +54,7 @@ async fn populate(cluster: &TestCluster) -> Replicas {
     for _ in 0..COUNT {
         increment(&replicas, leader).await;
     }
+
     sleep(SECOND).await;
     replicas
 }
@@ -68,6 +69,7 @@ async fn take_backup(replicas: &Replicas, node: &str) -> Vec<u8> {
         format!("log \"registers\" on node {node}")
     );
     assert_eq!(info.current_logs.len(), 1);
+
     bytes
 }
 
@@ -78,8 +80,10 @@ fn restore(bytes: &[u8], node: &str, members: &[&str]) -> MemoryDisk {
     for member in members {
         restore = restore.member(name(member), MemberKind::Voter);
     }
+
     let logs = restore.run(bytes, &mut MemoryStorage::with_disk(&disk));
     assert_eq!(logs.expect("the restore succeeds").len(), 1);
+
     disk
 }
 
@@ -107,6 +111,7 @@ fn backup_is_restored_on_several_members_whose_leader_passes_old_fences() {
         let replicas = populate(cluster).await;
         let bytes = take_backup(&replicas, "bea").await;
         increment(&replicas, "ann").await;
+
         let before = leader_epoch(&replicas, &NODES).await;
         NODES.into_iter().for_each(|node| cluster.kill(node));
 
@@ -114,6 +119,7 @@ fn backup_is_restored_on_several_members_whose_leader_passes_old_fences() {
         for node in ["dan", "eve"] {
             start_new(cluster, &replicas, node, restore(&bytes, node, &NEW)).await;
         }
+
         assert_eq!(count(&replicas, "dan").await, COUNT);
         let after = leader_epoch(&replicas, &["dan", "eve"]).await;
         let mut guard = FenceGuard::new(*before.scope(), token_floor(1));
@@ -122,6 +128,7 @@ fn backup_is_restored_on_several_members_whose_leader_passes_old_fences() {
         increment(&replicas, "dan").await;
         start_new(cluster, &replicas, "fay", restore(&bytes, "fay", &NEW)).await;
         assert_eq!(count(&replicas, "fay").await, COUNT + 1);
+
         // The remaining quorum needs the vote of the last member.
         cluster.kill("dan");
         assert_eq!(count(&replicas, "eve").await, COUNT + 1);
@@ -135,6 +142,7 @@ fn node_of_the_old_cluster_cannot_join_or_vote() {
         let bytes = take_backup(&replicas, "ann").await;
         increment(&replicas, "ann").await;
         NODES.into_iter().for_each(|node| cluster.kill(node));
+
         for node in ["ann", "bea"] {
             replicas
                 .disk(node)
@@ -144,10 +152,12 @@ fn node_of_the_old_cluster_cannot_join_or_vote() {
         for node in ["ann", "cal"] {
             cluster.restart(node).await;
         }
+
         sleep(10 * SECOND).await;
         for node in ["ann", "cal"] {
             assert_eq!(replicas.log(node).leader().await, Ok(None));
         }
+
         cluster.restart("bea").await;
         assert_fails_as_foreign(&replicas, "cal").await;
         assert_eq!(count(&replicas, "bea").await, COUNT);
@@ -165,10 +175,12 @@ fn member_restored_from_another_backup_fails() {
         let replicas = populate(cluster).await;
         let first = take_backup(&replicas, "ann").await;
         increment(&replicas, "ann").await;
+
         let second = take_backup(&replicas, "ann").await;
         for (node, bytes) in NEW.into_iter().zip([&first, &first, &second]) {
             start_new(cluster, &replicas, node, restore(bytes, node, &NEW)).await;
         }
+
         assert_fails_as_foreign(&replicas, "fay").await;
         cluster.kill("fay");
         assert_eq!(count(&replicas, "dan").await, COUNT);
@@ -188,6 +200,7 @@ fn copy_of_a_disk_is_backed_up_without_a_quorum_and_restored() {
         let journals = open(&system, &copy).await;
         let info = backup::write(&journals, &mut bytes).await.unwrap();
         assert!(info.current_logs.is_empty());
+
         start_new(cluster, &replicas, "dan", restore(&bytes, "dan", &[])).await;
         assert_eq!(count(&replicas, "dan").await, COUNT);
         assert!(leader_epoch(&replicas, &["dan"]).await.number() > token_floor(1));
@@ -204,18 +217,21 @@ fn damaged_survivor_is_refused_and_left_unchanged() {
             let [first, last] = [0, u64::MAX].map(|journal| RecordKey { journal, ..all });
             storage.read(first..=last, usize::MAX).unwrap()
         };
+
         for (keyspace, expected) in [(1, "records are missing"), (2, "snapshot at entry")] {
             let disk = MemoryDisk::default();
             disk.copy_from(&replicas.disk("ann"));
             let mut storage = MemoryStorage::with_disk(&disk);
             let keys = RecordKey::new("1", keyspace, 0)..=RecordKey::new("1", keyspace, u64::MAX);
             storage.write(vec![WriteOp::DeleteRange(keys)]).unwrap();
+
             let before = contents(&mut storage);
             let error = force_new_cluster(1, &mut storage).unwrap_err().to_string();
             assert!(error.contains("journal \"1\""), "{error}");
             assert!(error.contains(expected), "{error}");
             assert!(contents(&mut storage) == before);
         }
+
         let error = force_new_cluster(1, &mut MemoryStorage::default()).unwrap_err();
         assert!(error.to_string().contains("no replicated log"), "{error}");
     });

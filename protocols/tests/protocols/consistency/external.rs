@@ -53,6 +53,7 @@ impl LogStore for Store {
         let page = self.0.lock().as_mut().map(|entries| {
             let appended_index = entry.is_some().then_some(entries.len() as u64 + 1);
             entries.extend(entry);
+
             let page = entries.iter().skip(from.index.saturating_sub(1) as usize);
             Page {
                 appended_index,
@@ -61,6 +62,7 @@ impl LogStore for Store {
                 ..Page::default()
             }
         });
+
         Box::pin(async move {
             if page.is_none() {
                 sleep(Duration::from_secs(5)).await;
@@ -116,10 +118,12 @@ fn local_reads_follow_the_store_and_survive_its_outage() {
             sleep(Duration::from_millis(100)).await;
             latest = read(&reader, Eventual, &mut token).await;
         }
+
         assert_eq!(latest, Ok(Some(2)), "local reads do not postpone the poll");
 
         store.0.lock().take();
         assert!(read(&reader, Linearizable, &mut token).await.is_err());
+
         // These overlap with requests to the store, the delays after them, and idle periods.
         let reader = reader.with_timeout(Duration::from_millis(10));
         for _ in 0..300 {
@@ -140,12 +144,15 @@ fn more_local_reads_than_the_queue_holds_do_not_block_a_write() {
                     return true;
                 }
             }
+
             false
         };
+
         let spawn_reader = |_| tokio::spawn(read_until_written(log.clone()));
         let readers: Vec<_> = (0..1_500).map(spawn_reader).collect();
         tokio::task::yield_now().await;
         log.propose(&mut SessionToken::default(), 1).await.unwrap();
+
         for reader in readers {
             assert!(reader.await.unwrap());
         }
@@ -160,6 +167,7 @@ fn new_session_can_read_and_then_write_after_a_restore_lost_a_dependency() {
         let mut token = SessionToken::default();
         let [a, b] = node(&system, 0, [("a", &store_a), ("b", &store_b)]);
         a.propose(&mut token, 1).await.unwrap();
+
         let backup_a = store_a.backup();
         a.propose(&mut token, 2).await.unwrap();
         b.propose(&mut token, 3).await.unwrap();
@@ -170,6 +178,7 @@ fn new_session_can_read_and_then_write_after_a_restore_lost_a_dependency() {
         assert_eq!(read(&b, Causal, &mut token).await, Ok(Some(3)));
         assert_eq!(read(&a, Causal, &mut token).await, Ok(Some(1)));
         assert_eq!(b.propose(&mut token, 4).await, Ok(()));
+
         let entries = backup_a.0.lock().as_ref().map(Vec::len);
         assert_eq!(entries, Some(2), "the floor is raised by one entry");
     });
@@ -183,6 +192,7 @@ fn restore_rejects_exactly_the_tokens_that_saw_lost_writes() {
         let mut token = SessionToken::default();
         let [a] = node(&system, 0, [("a", &store_a)]);
         a.propose(&mut token, 1).await.unwrap();
+
         let backup = store_a.backup();
         let mut survivor = token.clone();
         a.propose(&mut token, 2).await.unwrap();
@@ -190,10 +200,13 @@ fn restore_rejects_exactly_the_tokens_that_saw_lost_writes() {
         let [a, b] = node(&system, 1, [("a", &backup), ("b", &store_b)]);
         let lost = Err(ConsistencyError::UnknownPosition("a".to_owned()));
         assert_eq!(read(&a, Causal, &mut token).await, lost);
+
         for log in [&a, &a, &b] {
             log.propose(&mut survivor, 3).await.unwrap();
         }
+
         assert_eq!(read(&a, Causal, &mut token).await, lost);
+
         // The dependency of `b` on the restored `a` must not replace the lost position.
         assert_eq!(read(&b, Causal, &mut token).await, lost);
         assert_eq!(b.propose(&mut token, 4).await, lost.map(drop));
@@ -215,6 +228,7 @@ fn inherited_positions_are_accepted_and_logs_are_limited() {
             );
             let mut fresh = SessionToken::default();
             own.propose(&mut fresh, 1).await.unwrap();
+
             let expected = match index {
                 16 => Err(ConsistencyError::TooManyLogs),
                 _ => Ok(()),
@@ -222,10 +236,12 @@ fn inherited_positions_are_accepted_and_logs_are_limited() {
             assert_eq!(shared.propose(&mut token, 1).await, Ok(()));
             assert_eq!(shared.propose(&mut fresh, 1).await, expected);
         }
+
         let set = LogSet::new(&system);
         let add = |name: &str| set.add::<Latest>(name, shared.replica(&system, 0)).err();
         assert!((0..16).all(|index| add(&index.to_string()).is_none()));
         assert_eq!(add("more"), Some(ConsistencyError::TooManyLogs));
+
         for name in ["0", "", "a~b"] {
             let invalid = ConsistencyError::InvalidName(name.to_owned());
             assert_eq!(add(name), Some(invalid));
@@ -259,8 +275,10 @@ fn tokens_survive_an_upgrade_of_the_commands() {
         let mut token = SessionToken::default();
         let [old] = node(&system, 0, [("a", &store)]);
         old.propose(&mut token, 7).await.unwrap();
+
         let new = store.replica::<Tracked<LatestText>>(&system, 0);
         let new = LogSet::new(&system).add("a", new).unwrap();
+
         // Handlers of web frameworks need futures that are `Send`.
         let text = async move { new.read(Causal, &mut token, |it| it.0.clone()).await };
         assert_eq!(tokio::spawn(text).await.unwrap().unwrap(), "7");

@@ -17,6 +17,7 @@ fn partitioned_replica_serves_only_what_the_level_allows() {
         let nodes = Nodes::start(cluster).await;
         cluster.isolate(&[NODES[2]]);
         nodes.catch_up(0).await;
+
         let limit = Duration::from_secs(1);
         let [posts, replies] = [0, 1].map(|log| nodes.log(2, log).with_timeout(limit));
         let timed_out = Err(ConsistencyError::Timeout(limit));
@@ -28,6 +29,7 @@ fn partitioned_replica_serves_only_what_the_level_allows() {
         assert_eq!(read(&posts, Causal, &mut author).await, timed_out);
         assert_eq!(read(&posts, Sequential, &mut stranger).await, Ok(None));
         assert_eq!(read(&posts, Linearizable, &mut stranger).await, timed_out);
+
         // A causal read does not count as the change of log that a sequential one needs.
         assert_eq!(read(&replies, Causal, &mut author).await, Ok(None));
         assert_eq!(read(&replies, Sequential, &mut author).await, timed_out);
@@ -39,6 +41,7 @@ fn partitioned_replica_serves_only_what_the_level_allows() {
         let reply = read(&nodes.log(1, 1), Causal, &mut reader).await;
         assert_eq!(reply, Ok(Some(2)));
         assert_eq!(read(&posts, Causal, &mut reader).await, timed_out);
+
         let samples = posts.samples().await.unwrap();
         let counts: Vec<_> = samples.iter().map(|sample| sample.value).collect();
         assert_eq!(counts, [2, 0, 3, 0]);
@@ -60,6 +63,7 @@ fn panic_and_shutdown_are_reported_at_every_level() {
             let panicked = voter.read(level, &mut token, |it| it.0.unwrap()).await;
             assert_eq!(panicked, Err(ProposeError::QueryPanicked.into()));
         }
+
         cluster.restart(NODES[0]).await;
         for level in levels {
             let stopped = read(&voter, level, &mut token).await;

@@ -49,6 +49,7 @@ impl Run {
     async fn write(&self, client: usize, token: &mut SessionToken, node: usize, log: usize) {
         let value = self.rng.borrow_mut().next_u64();
         let now = self.started_at.elapsed();
+
         let invoke =
             |it: &mut LogHistory| it.invoke_by(client, now, (log, RegisterOp::Write(value)));
         let ids = self.histories.borrow_mut().each_mut().map(invoke);
@@ -81,6 +82,7 @@ impl Run {
             let now = self.started_at.elapsed();
             let op = (log, RegisterOp::Read);
             let id = self.histories.borrow_mut()[history].invoke_by(client, now, op);
+
             let log = self.nodes.log(node, log).with_timeout(TIMEOUT);
             let result = read(&log, level, token).await;
             let history = &mut self.histories.borrow_mut()[history];
@@ -97,6 +99,7 @@ impl Run {
                 Err(error) => panic!("the {level:?} read failed: {error}"),
             }
         };
+
         join3(
             read_at(0, self.level, token),
             read_at(1, Linearizable, &mut SessionToken::default()),
@@ -115,10 +118,12 @@ impl Run {
                 true => victim,
                 false => (victim + 1 + self.below(2)) % 3,
             };
+
             match is_write {
                 true => self.write(client, token, node, log).await,
                 false => self.read(client, token, node, log).await,
             }
+
             *token = token.to_string().parse().expect("a token parses");
             log = (log + usize::from(self.below(10) < 8)) % 2;
         }
@@ -158,14 +163,17 @@ async fn converge(nodes: &Nodes, log: usize) {
         ] {
             values.push(read(&nodes.log(node, log), level, &mut token).await);
         }
+
         if values
             .iter()
             .all(|value| value.is_ok() && *value == values[0])
         {
             return;
         }
+
         sleep(Duration::from_millis(100)).await;
     }
+
     panic!("the replicas did not converge");
 }
 
@@ -180,31 +188,38 @@ async fn simulate(cluster: &TestCluster, seed: u64, level: Consistency) -> Run {
         indeterminate: RefCell::default(),
         values_read: RefCell::default(),
     };
+
     let mut tokens: [SessionToken; 3] = Default::default();
     for round in 0..3 {
         let victim = run.below(3);
         run.inject_fault(cluster, NODES[victim]).await;
+
         // Otherwise the calls may overlap with an election.
         if run.below(4) > 0 {
             run.nodes.catch_up((victim + 1) % 3).await;
         }
+
         let clients = tokens.iter_mut().enumerate();
         join_all(clients.map(|(client, token)| run.run_client(client, token, victim))).await;
+
         // The other clients soon know a write that `victim` lacks, so it rarely serves them.
         let newcomer = tokens.len() + round;
         let mut token = SessionToken::default();
         run.read(newcomer, &mut token, victim, 0).await;
         cluster.heal_all();
+
         for log in 0..2 {
             converge(&run.nodes, log).await;
         }
     }
+
     // A write that nobody read cannot explain any result, and would only slow down the search.
     for (value, ids) in run.indeterminate.take() {
         if !run.values_read.borrow().contains(&value) {
             run.fail(ids);
         }
     }
+
     run
 }
 
@@ -218,6 +233,7 @@ fn levels_keep_their_guarantees_under_random_faults() {
             (run.histories.take(), run.coverage.take())
         });
         coverage += counts;
+
         let [session, linearizable, eventual] = &histories;
         let mut count = |anomaly, checked: Result<(), Violation>| {
             let is_found = checked.is_err_and(|error| !error.to_string().contains("gave up"));
@@ -225,15 +241,18 @@ fn levels_keep_their_guarantees_under_random_faults() {
         };
         check::linearizable(linearizable).unwrap();
         check::causal(session).unwrap();
+
         if level == Sequential {
             check::sequential(session).unwrap();
             count("stale sequential read", check::linearizable(session));
         } else {
             count("causal but not sequential", check::sequential(session));
         }
+
         count("own write missed", check::read_your_writes(eventual));
         count("non-monotonic read", check::monotonic_reads(eventual));
     });
+
     coverage.require([
         ("partition", 10),
         ("restart", 4),

@@ -60,6 +60,7 @@ impl Nodes {
                 let node = node.start(&system).await.expect("the node starts");
                 let storage = MemoryStorage::with_disk(&disk);
                 let store = JournalStore::open(&system, "journals", storage).await;
+
                 let store = store.expect("the store opens");
                 let set = LogSet::new(&system);
                 let mut logs = Vec::new();
@@ -69,18 +70,23 @@ impl Nodes {
                         let node_name = member.parse().expect("a name");
                         log = log.initial_member(node_name, MemberKind::Voter, member);
                     }
+
                     let log = log.start(&system, store.journal(name)).await;
                     let log = set.add(name, log.expect("the log starts"));
                     logs.push(log.expect("the name is valid"));
                 }
+
                 nodes.0.borrow_mut().insert(index, logs);
             };
+
             cluster.start(NODES[index], setup)
         };
+
         join_all([0, 1, 2].map(start)).await;
         for node in 0..2 {
             nodes.catch_up(node).await;
         }
+
         nodes
     }
 

@@ -18,6 +18,7 @@ fn largest_token_fits_a_cookie_and_malformed_ones_are_rejected() {
     let text = format!("v1~{:030}{}", 0, positions(16));
     let token: SessionToken = text.parse().unwrap();
     assert_eq!(token.to_string(), text);
+
     let json = serde_json::to_string(&token).unwrap();
     assert_eq!(json, format!("{text:?}"));
     assert_eq!(serde_json::from_str::<SessionToken>(&json).unwrap(), token);
@@ -49,6 +50,7 @@ fn forged_tokens_fail_promptly_and_do_not_affect_other_sessions() {
         nodes.log(0, 0).propose(&mut token, 1).await.unwrap();
         token.to_string()
     };
+
     let foreign = run_cluster(3, async |cluster| {
         write_first(&Nodes::start(cluster).await).await
     });
@@ -59,6 +61,7 @@ fn forged_tokens_fail_promptly_and_do_not_affect_other_sessions() {
         let replies = nodes.log(1, 1);
         let ahead = ConsistencyError::UnknownPosition("posts".to_owned());
         let started_at = Instant::now();
+
         for (text, error) in [
             (foreign, ConsistencyError::ForeignToken("posts".to_owned())),
             (format!("{genuine}0"), ahead.clone()),
@@ -68,11 +71,14 @@ fn forged_tokens_fail_promptly_and_do_not_affect_other_sessions() {
             for level in [Linearizable, Sequential, Causal] {
                 assert_eq!(read(&posts, level, &mut token).await, Err(error.clone()));
             }
+
             for log in [&posts, &replies] {
                 assert_eq!(log.propose(&mut token, 9).await, Err(error.clone()));
             }
+
             assert_eq!(token.to_string(), text);
         }
+
         let mut token = "v1~~likes.1.1".parse().unwrap();
         let unknown = ConsistencyError::UnknownLog("likes".to_owned());
         assert_eq!(replies.propose(&mut token, 9).await, Err(unknown));

@@ -54,18 +54,21 @@ impl Replica {
         let node = Node::builder(name, name).with_network(network);
         let node = node.start(&system).await?;
         let journals = JournalStore::open(&system, "journals", open(path).await).await?;
+
         let mut log = ReplicatedLog::<EntityStoreState>::builder(&node, "events")
             .initial_member("ann".parse()?, MemberKind::Voter, "ann")
             .snapshot_every(55);
         if name != "ann" {
             log = log.initial_member(name.parse()?, MemberKind::Learner, "");
         }
+
         let log = match log.start(&system, journals.journal("events")).await {
             Ok(log) => log,
             Err(error) => return system.shutdown().await.map(|()| Err(error.into()))?,
         };
         let has_caught_up = async || log.read(|_| ()).await.is_ok();
         eventually("the replica catches up", has_caught_up).await;
+
         Ok(Self {
             system,
             journals,
@@ -80,6 +83,7 @@ impl Replica {
     async fn write(&self, numbers: ops::RangeInclusive<u64>) {
         let claimed = self.store.claim("a", 1, &[(0, OWNER)]).await;
         assert_eq!(claimed.expect("it is available"), [Ok(numbers.start() - 1)]);
+
         for number in numbers {
             let written = self.store.write(&[Arc::new(put(number))]).await;
             assert_eq!(written.expect("it is available"), [Ok(())]);
@@ -130,6 +134,7 @@ async fn latest_snapshot(path: &Path) -> Option<PathBuf> {
         }
     });
     dumped.expect("the journal is intact");
+
     let prefix = prefix?;
     let mut snapshots = snapshots(path).into_iter();
     snapshots.find(|snapshot| snapshot.to_string_lossy().contains(&prefix))
@@ -142,6 +147,7 @@ async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
     let [first, second, restored] = ["ann", "bea", "new"].map(|it| parent.path().join(it));
     let ann = Replica::start(&network, "ann", &first).await.unwrap();
     ann.write(1..=115).await;
+
     let mut copy = Vec::new();
     let (bea, backed_up, ()) = tokio::join!(
         Replica::start(&network, "bea", &second),
@@ -151,6 +157,7 @@ async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
     let (bea, _) = (bea.unwrap(), backed_up.unwrap());
     ann.write(151..=151).await;
     assert_eq!(bea.count().await.unwrap(), 151);
+
     wait_until_linked(&bea, &second).await;
     wait_until_linked(&ann, &first).await;
     tokio::join!(ann.stop(), bea.stop());
@@ -172,8 +179,10 @@ async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
     let restore = Restore::new(1, "ann".parse().unwrap());
     restore.run(&copy[..], &mut open(&restored).await).unwrap();
     dump_journal(&mut open(&restored).await, "events", |_| ()).unwrap();
+
     let ann = Replica::alone(&restored).await.unwrap();
     assert!(ann.count().await.unwrap() >= 115);
+
     wait_until_linked(&ann, &restored).await;
 }
 
@@ -185,22 +194,27 @@ async fn damaged_snapshot_is_reported_and_never_read_or_backed_up() {
     let replica = Replica::alone(&path).await.unwrap();
     replica.write(1..=70).await;
     replica.stop().await;
+
     // The stop may come before the journal refers to the snapshot.
     let has_snapshot = async || {
         if latest_snapshot(&path).await.is_some() {
             return true;
         }
+
         let replica = Replica::alone(&path).await.unwrap();
         wait_until_linked(&replica, &path).await;
         sleep(Duration::from_millis(500)).await;
         replica.stop().await;
+
         false
     };
+
     eventually("a snapshot is taken", has_snapshot).await;
     let names = |error: &dyn std::fmt::Display, path: &Path| {
         let error = format!("{error:#}");
         assert!(error.contains(path.to_str().unwrap()), "{error}");
     };
+
     // The first records, a table, and the rest of the records.
     for name in ["manifest", "0", "1", "2"] {
         let file = latest_snapshot(&path).await.unwrap().join(name);
@@ -208,10 +222,12 @@ async fn damaged_snapshot_is_reported_and_never_read_or_backed_up() {
         let handle = fs::File::options().write(true).open(&file).unwrap();
         let mut flipped = intact.clone();
         flipped[intact.len() / 2] ^= 1;
+
         for damaged in [&intact[..intact.len() - 1], &flipped] {
             fs::write(&file, damaged).unwrap();
             let recovered = backup::force_new_cluster(1, &mut open(&path).await);
             names(&recovered.expect_err(name), &file);
+
             match Replica::alone(&path).await {
                 Err(error) => names(&error, &file),
                 // A start does not read the tables.
@@ -224,13 +240,16 @@ async fn damaged_snapshot_is_reported_and_never_read_or_backed_up() {
                 }
             }
         }
+
         // A later snapshot may have replaced the name.
         handle.write_all_at(&intact, 0).unwrap();
     }
+
     let snapshot = latest_snapshot(&path).await.unwrap();
     fs::rename(&snapshot, &moved).unwrap();
     names(&Replica::alone(&path).await.err().unwrap(), &snapshot);
     fs::rename(&moved, &snapshot).unwrap();
+
     let replica = Replica::alone(&path).await.unwrap();
     assert_eq!(replica.count().await.unwrap(), 70);
 }

@@ -79,8 +79,10 @@ async fn try_read_all(
             sequence: None,
             skip: None,
         }];
+
         let page = store.read(entity_type, &scans).await?.remove(0);
         records.extend(page.records);
+
         if !page.has_more {
             return Ok(records);
         }
@@ -114,6 +116,7 @@ fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
         let replicas = TestReplicas::<EntityStoreState>::start(cluster).await;
         let store = ReplicatedEntityStore::new(&replicas.log(replicas.wait_for_leader().await));
         assert_eq!(store.claim("a", 1, &[(0, OWNER)]).await.unwrap(), [Ok(0)]);
+
         let mut model = Records::new();
         for number in 1..=200 {
             let mut write = put(number);
@@ -125,10 +128,12 @@ fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
                 write.deleted_ranges.push(keys);
                 write.changes.insert(single, None);
             }
+
             model.insert(key(number), value(number));
             let written = store.write(&[Arc::new(write)]).await;
             assert_eq!(written.unwrap(), [Ok(())]);
         }
+
         cluster.restart("bea").await;
         let members = NODES.map(|name| (name, MemberKind::Voter));
         let members = [&members[..], &[("dan", MemberKind::Learner)]].concat();
@@ -139,8 +144,10 @@ fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
             let store = ReplicatedEntityStore::new(&replicas.log(node));
             assert!(read_all(&store, "a").await == model, "{node} differs");
             assert!(read_all(&store, "").await.is_empty());
+
             let stale = store.claim("a", 1, &[(0, Owner::default())]).await;
             assert_eq!(stale.unwrap(), [Err(Rejection::Fenced(2))]);
+
             let gap = store.write(&[Arc::new(put(202))]).await;
             assert_eq!(gap.unwrap(), [Err(Rejection::Gap(200))]);
         }
@@ -162,13 +169,16 @@ fn file_error_halts_the_replica_and_loses_no_write() {
             started.replace(Some((system, ReplicatedEntityStore::new(&log))));
         };
         cluster.start("ann", start).await;
+
         let (system, store) = latest.take().unwrap();
         assert_eq!(store.claim("a", 1, &[(0, OWNER)]).await.unwrap(), [Ok(0)]);
+
         let mut count = 1;
         while store.write(&[Arc::new(put(count))]).await.is_ok() {
             count += 1;
             assert!(count < 100, "the replica should have halted");
         }
+
         let failure = format!("{:#}", system.failed().await);
         let expected = format!("files of the state machine in {}", directory.display());
         assert!(failure.contains(&expected), "{failure}");
@@ -176,6 +186,7 @@ fn file_error_halts_the_replica_and_loses_no_write() {
         std::fs::create_dir(&directory).unwrap();
         cluster.restart("ann").await;
         let (_, store) = latest.take().unwrap();
+
         // The failed write was committed before it was applied.
         let expected: Records = (1..=count).map(|it| (key(it), value(it))).collect();
         assert!(read_all(&store, "a").await == expected);
@@ -185,6 +196,7 @@ fn file_error_halts_the_replica_and_loses_no_write() {
 #[test]
 fn sagas_are_deduplicated_and_keep_their_records_after_restart() {
     const SHIPMENTS: u8 = 16;
+
     let disk = MemoryDisk::default();
     let attempts = Arc::new(AtomicU64::new(0));
     let directory = tempfile::tempdir().unwrap();
@@ -198,18 +210,21 @@ fn sagas_are_deduplicated_and_keep_their_records_after_restart() {
             let log = start_log(&system, &node, "sagas", directory.path()).await;
             let sharding = Sharding::builder(&node.0, "region").coordinator_log(&shards);
             let sharding = sharding.start(&system).await.unwrap();
+
             let counted = Arc::clone(&counted);
             let ship = move |step: StepContext<u64>| {
                 counted.fetch_add(1, Ordering::Relaxed);
                 step.persist_with_step(SHIPMENTS, *step.input(), record(*step.input()));
                 async { Ok::<_, StepError>(()) }
             };
+
             let order = SagaDefinition::builder("order").retriable("ship", [], ship);
             let store = Arc::new(ReplicatedEntityStore::new(&log));
             let runtime = EntityRuntime::new(&system, &sharding, store);
             let orders = Sagas::open(&runtime, "orders", order.build().unwrap()).await;
             started.replace(Some(orders.unwrap()));
         };
+
         cluster.start("ann", start).await;
         for _ in 0..2 {
             let orders = latest.take().unwrap();
@@ -217,6 +232,7 @@ fn sagas_are_deduplicated_and_keep_their_records_after_restart() {
                 let outcome = orders.run(order.to_string(), order).await;
                 assert_eq!(outcome.unwrap(), Ok(()));
             }
+
             assert_eq!(attempts.load(Ordering::Relaxed), 100);
             let shipments = orders.records(SHIPMENTS).await.unwrap();
             assert!(
@@ -224,6 +240,7 @@ fn sagas_are_deduplicated_and_keep_their_records_after_restart() {
                     .into_iter()
                     .eq((0..100).map(|it| (it, record(it))))
             );
+
             cluster.restart("ann").await;
         }
     });

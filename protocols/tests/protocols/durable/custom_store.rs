@@ -47,6 +47,7 @@ impl CustomStore {
                 records.insert([name.as_bytes(), key].concat(), value.clone());
             }
         }
+
         records
     }
 
@@ -92,10 +93,12 @@ impl EntityStore for CustomStore {
                 if count != shard_count {
                     return Err(Rejection::ShardCount(count));
                 }
+
                 let shard = stored.shards.entry(shard).or_default();
                 if let Some(other) = shard.owner.filter(|it| it.epoch > owner.epoch) {
                     return Err(Rejection::Fenced(other.epoch));
                 }
+
                 shard.owner = Some(owner);
                 Ok(shard.sequence)
             },
@@ -114,20 +117,24 @@ impl EntityStore for CustomStore {
                 if shard.owner != Some(write.owner) {
                     return Err(Rejection::Fenced(shard.owner.unwrap_or_default().epoch));
                 }
+
                 match write.sequence.saturating_sub(shard.sequence) {
                     0 => return Ok(()),
                     1 => shard.sequence += 1,
                     _ => return Err(Rejection::Gap(shard.sequence)),
                 }
+
                 for keys in &write.deleted_ranges {
                     shard.records.retain(|key, _| !keys.contains(key));
                 }
+
                 for (key, value) in write.changes.clone() {
                     match value {
                         Some(value) => shard.records.insert(key, value),
                         None => shard.records.remove(&key),
                     };
                 }
+
                 shard.records.extend(write.inserts.clone());
                 if !write.appended.is_empty() {
                     shard
@@ -136,6 +143,7 @@ impl EntityStore for CustomStore {
                         .or_default()
                         .extend(&write.appended);
                 }
+
                 Ok(())
             },
         )
@@ -151,6 +159,7 @@ impl EntityStore for CustomStore {
                     .records
                     .iter()
                     .filter(|record| scan.keys.contains(record.0));
+
                 let mut records = records.map(|(key, value)| (key.clone(), value.clone()));
                 Page {
                     sequence: shard.sequence,
@@ -180,6 +189,7 @@ async fn five_events(system: &System, store: Arc<CustomStore>) -> EntityRuntime 
         // Each gets its own row of the feed.
         sleep(Duration::from_secs(40)).await;
     }
+
     runtime
 }
 
@@ -214,11 +224,14 @@ fn projection_does_not_skip_a_missing_record() {
             let store = Arc::new(CustomStore::default());
             let runtime = five_events(&system, store.clone()).await;
             lose_third(&store, is_event);
+
             let audit = Projection::at_least_once("audit", |_: FeedItem<Sum>| ready(Ok(())));
             let audit = runtime.project(audit).unwrap();
             sleep(Duration::from_secs(1)).await;
+
             let status = audit.status().await.unwrap().unwrap();
             assert_eq!((status.handled, status.remaining), (2, 3));
+
             let error = status.error.unwrap();
             assert!(error.contains(reason), "{error}");
         });
@@ -233,6 +246,7 @@ fn empty_shards_stay_empty_if_another_one_has_a_newer_format() {
             .claim("sums", 8, &[(5, Owner::default())])
             .await
             .unwrap();
+
         let write = ShardWrite {
             entity_type: "sums".into(),
             shard: 5,
@@ -241,6 +255,7 @@ fn empty_shards_stay_empty_if_another_one_has_a_newer_format() {
             ..ShardWrite::default()
         };
         store.write(&[Arc::new(write)]).await.unwrap();
+
         let before = store.records();
 
         let runtime = start_sharded_runtime(&system, store.clone(), 8).await;
@@ -248,6 +263,7 @@ fn empty_shards_stay_empty_if_another_one_has_a_newer_format() {
             .start(DurableConfig::default(), |_| Sum)
             .await
             .unwrap();
+
         for key in ["ann", "bob", "cy"] {
             let error = sums.get(key).add(1).await.unwrap_err().to_string();
             assert!(
@@ -255,6 +271,7 @@ fn empty_shards_stay_empty_if_another_one_has_a_newer_format() {
                 "{error}"
             );
         }
+
         assert_eq!(store.records(), before);
     });
 }
@@ -270,6 +287,7 @@ fn shard_in_another_format_is_refused_and_keeps_its_records() {
             let store = Arc::new(CustomStore::default());
             let claims = [(0, Owner::default())];
             assert_eq!(store.claim("sums", 1, &claims).await.unwrap(), [Ok(0)]);
+
             let writes = [Arc::new(ShardWrite {
                 entity_type: "sums".into(),
                 sequence: 1,
@@ -282,6 +300,7 @@ fn shard_in_another_format_is_refused_and_keeps_its_records() {
             let sums = runtime.start(DurableConfig::default(), |_| Sum).await;
             let audit = Projection::at_least_once("audit", |_: FeedItem<Sum>| ready(Ok(())));
             runtime.project(audit).unwrap();
+
             let error = sums
                 .unwrap()
                 .get("ann")
@@ -327,12 +346,15 @@ fn new_messages_arrive_if_the_sender_is_restored_or_its_clock_is_behind() {
             let senders = runtime.start(DurableConfig::default(), |_| Sender).await;
             senders.unwrap().get("bea").forward(amount).await.unwrap();
             sleep(Duration::from_secs(10)).await;
+
             sums.unwrap().get("ann").add(0).await.unwrap()
         })
     };
     assert_eq!(run(1, 1), 1);
+
     let backup = store.types.lock()["senders"].clone();
     assert_eq!(run(0, 2), 3);
+
     store.types.lock().insert("senders".to_owned(), backup);
     assert_eq!(run(2, 4), 7);
 }
@@ -344,9 +366,11 @@ fn replies_are_deleted_once_a_later_call_says_that_they_have_arrived() {
         let runtime = start_runtime(&system, store.clone()).await;
         let sums = runtime.start(DurableConfig::default(), |_| Sum).await;
         let sum = sums.unwrap().get("ann");
+
         // The first call may be resent while the shard opens.
         sum.add(1).await.unwrap();
         sleep(Duration::from_secs(10)).await;
+
         // The totals that no snapshot has are found only in their replies.
         let mut replies = Vec::new();
         for _ in 0..300 {
@@ -355,11 +379,13 @@ fn replies_are_deleted_once_a_later_call_says_that_they_have_arrived() {
                 (total % 100_000 != 99_001).then(|| greenroom::codec::encode(1, &total).unwrap()),
             );
         }
+
         let stored = || {
             let values = Vec::from_iter(store.records().into_values()).concat();
             let is_stored = |reply: &&Vec<u8>| values.windows(reply.len()).any(|it| it == *reply);
             replies.iter().filter(is_stored).count()
         };
+
         // Only those since the last checkpoint are left, although none has timed out.
         assert!((1..100).contains(&stored()), "{}", stored());
         sleep(Duration::from_secs(32)).await;

@@ -49,6 +49,7 @@ fn only_the_number_of_its_last_event_remains_of_a_deleted_entity() {
             outbox.send::<Sum>("items").add(1);
             Ok(())
         });
+
         runtime.project(projection).unwrap();
         let config = SagaConfig::default().retention(MINUTE);
         let key = |step: &StepContext<()>| step.id().to_owned();
@@ -69,9 +70,11 @@ fn only_the_number_of_its_last_event_remains_of_a_deleted_entity() {
                 carts.get(&key).put(1).await.unwrap();
                 orders.start(&key, ()).await.unwrap();
             }
+
             sleep(4 * MINUTE).await;
             rounds.push(store.records());
         }
+
         assert_eq!(sums.get("all").add(0).await, Ok(6 * CARTS_PER_ROUND as u64));
         assert_eq!(
             sums.get("items").add(0).await,

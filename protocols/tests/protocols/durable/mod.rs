@@ -85,6 +85,7 @@ impl Host {
             for _ in 1..count {
                 call(&entity).await?;
             }
+
             call(&entity).await
         })
     }
@@ -187,10 +188,12 @@ fn earlier_versions_are_migrated_and_unknown_versions_fail() {
             assert!(error.contains(part), "{error}");
         }
     };
+
     let mut host = Host::default();
     assert_eq!(host.run(Sum, 1, |it| it.add(2)), Ok(2));
     assert_refused(&mut host, "event 1");
     assert_eq!(host.run(Sum, 129, |it| it.add(2)), Ok(260));
+
     // Only the version of the events has changed, so the snapshot needs no migration.
     assert_eq!(host.run(Signed, 1, |it| it.sum()), Ok(260));
     assert_eq!(host.run(Counted, 1, |it| it.deposit(5)), Ok((265, 131)));

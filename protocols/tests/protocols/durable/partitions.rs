@@ -37,9 +37,11 @@ impl Halves {
     ) -> StoreFuture<'a, T> {
         let partitions: Vec<_> = shards.map(|shard| self.partition_of(shard)).collect();
         assert!(partitions.iter().all(|it| *it == partitions[0]));
+
         let Some(delay) = self.outage.lock().filter(|_| partitions[0] == 1) else {
             return call();
         };
+
         Box::pin(async move {
             sleep(delay).await;
             Err(StorageError::new("the partition is down"))
@@ -122,6 +124,7 @@ fn keys<const N: usize>(store: &Halves, partition: usize) -> [String; N] {
 async fn check_outage(system: System, delay: Duration) {
     let store = Arc::new(Halves::default());
     let runtime = start_sharded_runtime(&system, store.clone(), SHARDS).await;
+
     // What waits for the second partition exceeds each of these limits.
     let config = DurableConfig::default()
         .max_backlog(200)
@@ -130,6 +133,7 @@ async fn check_outage(system: System, delay: Duration) {
     let relays = runtime.start(config, |_| Relay).await.unwrap();
     let [sender, hub, ann, bob] = keys(&store, 0);
     let down = keys::<20>(&store, 1);
+
     let pass = async |from: &String, path: &[&String]| {
         let path = path.iter().copied().cloned().collect();
         relays
@@ -139,6 +143,7 @@ async fn check_outage(system: System, delay: Duration) {
             .await
             .unwrap();
     };
+
     for key in &down {
         pass(key, &[]).await;
         relays.get(key).count_later().await.unwrap();
@@ -147,35 +152,42 @@ async fn check_outage(system: System, delay: Duration) {
     *store.outage.lock() = Some(delay);
     let audit = Projection::at_least_once("audit", |_: FeedItem<Relay>| ready(Ok(())));
     let audit = runtime.project(audit.concurrency(1)).unwrap();
+
     // The last five wait at the hub, whose backlog for this recipient is full.
     for _ in 0..25 {
         pass(&sender, &[&hub, &down[0]]).await;
         sleep(SECOND / 10).await;
     }
+
     for key in &down {
         pass(&ann, &[key]).await;
     }
+
     relays.get(&down[1]).pass(Vec::new()).await.unwrap_err();
     for round in 1..=3 {
         pass(&ann, &[&bob]).await;
         relays.get(&bob).count_later().await.unwrap();
         sleep(2 * SECOND).await;
         assert_eq!(relays.get(&bob).count().await.unwrap(), 2 * round);
+
         audit.wait_for(&bob, SECOND).await.unwrap();
         let history = relays.history(&bob, 0, 10).await.unwrap();
         assert_eq!(history.len() as u64, 2 * round);
         assert_eq!(relays.keys(None, 1).await.unwrap().len(), 1);
+
         sleep(50 * SECOND).await;
     }
 
     *store.outage.lock() = None;
     sleep(delay + 15 * SECOND).await;
     assert_eq!(runtime.parked(1).await.unwrap(), []);
+
     // The command to the second one has had an unknown outcome.
     assert_eq!(relays.get(&down[0]).count().await.unwrap(), 28);
     for key in &down[2..] {
         assert_eq!(relays.get(key).count().await.unwrap(), 3);
     }
+
     assert_eq!(audit.status().await.unwrap().unwrap().remaining, 0);
 }
 

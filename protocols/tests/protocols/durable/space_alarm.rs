@@ -61,6 +61,7 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
         let config = DurableConfig::default()
             .event_retention(60 * SECOND)
             .snapshot_interval(5);
+
         let tallies = runtime.start(config, |_| Tally);
         let tallies = tallies.await.unwrap();
         let key = |step: &StepContext<()>| step.id().to_owned();
@@ -70,25 +71,31 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
         let sagas = Sagas::open(&runtime, "orders", saga.build().unwrap());
         let sagas = sagas.await.unwrap();
         let ann = tallies.get("ann");
+
         sagas.start("begun", ()).await.unwrap();
         ann.add_later().await.unwrap();
         tallies.get("bob").add(1).await.unwrap();
+
         for _ in 0..6 {
             tallies.get("old").add(1).await.unwrap();
         }
+
         let old_events = async || tallies.history("old", 0, 10).await.unwrap().len();
         assert_eq!(old_events().await, 6);
 
         // Another handle, as on another node.
         let voter = ReplicatedEntityStore::new(&log);
         voter.raise_space_alarm("n2 is full").await.unwrap();
+
         let renewals = tokio::spawn(async move {
             loop {
                 voter.raise_space_alarm("n2 is full").await.unwrap();
                 sleep(SECOND).await;
             }
         });
+
         tallies.get("bob").close().await.unwrap();
+
         // Much longer than the attempts after which a message is parked.
         for _ in 0..60 {
             for call in [ann.add(1), ann.forward(), tallies.get("cy").add_later()] {
@@ -97,8 +104,10 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
             }
             sleep(30 * SECOND).await;
         }
+
         let refusal = sagas.start("new", ()).await;
         assert!(matches!(refusal, Err(SagaError::Overloaded { .. })));
+
         let sums = async || {
             let mut sums = Vec::new();
             for key in ["ann", "bob", "closed", "begun"] {
@@ -107,12 +116,14 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
             sums
         };
         assert_eq!(sums().await, [0, 0, 0, 5]);
+
         // The retention has deleted those that the snapshot includes.
         assert_eq!(old_events().await, 1);
 
         renewals.abort();
         sleep(7 * SECOND).await;
         assert_eq!(store.space_alarm(), None);
+
         ann.add(1).await.unwrap();
         sleep(120 * SECOND).await;
         assert_eq!(sums().await, [11, 0, 1, 5]);

@@ -139,10 +139,12 @@ impl Rig {
                 .start(config.clone(), |_| Notes)
                 .await
                 .expect("the name is free");
+
             let sums = runtime
                 .start(config.clone(), |_| Sum)
                 .await
                 .expect("the name is free");
+
             let rig = Self {
                 store,
                 runtime,
@@ -152,6 +154,7 @@ impl Rig {
             rig.note_all(1).await;
             rig.add().await;
             sleep(10 * SECOND).await;
+
             rig.take_calls();
             test(rig).await;
         });
@@ -176,6 +179,7 @@ impl Rig {
             .add(1)
             .await
             .expect("the event is stored");
+
         started.elapsed()
     }
 }
@@ -186,6 +190,7 @@ fn types_share_a_call_and_a_command_stores_little_more_than_its_event() {
         for _ in 0..90 {
             join(rig.note_all(100), rig.add()).await;
         }
+
         let calls = rig.take_calls();
         let shared = calls
             .writes
@@ -222,6 +227,7 @@ fn write_that_always_fails_holds_up_only_its_shard() {
         let poisoned = rig.notes.get(&0).note(POISON.to_owned());
         let others = (0..32).map(|key| rig.sums.get(&key.to_string()).add(1));
         join_all(others.clone()).await;
+
         let (poisoned, others) = join(poisoned, join_all(others)).await;
         assert!(
             rig.take_calls()
@@ -253,11 +259,14 @@ fn loads_do_not_read_the_large_commands_of_request_ids() {
             let call = rig.notes.get(&(100 + number % 8)).note("x".repeat(20_000));
             call.request_id(number.to_string()).await.unwrap();
         }
+
         sleep(3 * PASSIVATE_AFTER).await;
         rig.take_calls();
+
         for key in 100..108 {
             rig.notes.get(&key).tick(0).await.unwrap();
         }
+
         // The events, and the record that has shown how large they are.
         assert_eq!(rig.take_calls().records_read, 80 + 1);
     });
@@ -274,12 +283,15 @@ fn request_ids_are_looked_up_only_if_they_may_be_stored() {
                     .note(String::new())
                     .request_id(id.to_string())
             };
+
             for ids in [1..=250, 251..=500] {
                 for id in ids.clone() {
                     assert_eq!(call(id).await, Ok(id));
                 }
+
                 let reads = rig.take_calls().reads.len();
                 assert!(lookups.contains(&reads), "{reads} reads");
+
                 // The repeats go to this activation, and to the next one.
                 for _ in 0..2 {
                     for id in 1..=*ids.end() {
@@ -287,6 +299,7 @@ fn request_ids_are_looked_up_only_if_they_may_be_stored() {
                     }
                     sleep(3 * PASSIVATE_AFTER).await;
                 }
+
                 rig.take_calls();
             }
         });
@@ -301,9 +314,11 @@ fn load_is_one_read_without_the_events_that_the_snapshot_has() {
         for _ in 0..399 {
             call().await.unwrap();
         }
+
         sleep(3 * PASSIVATE_AFTER).await;
         rig.take_calls();
         assert_eq!(call().request_id("new").await, Ok(400));
+
         let calls = rig.take_calls();
         assert_eq!((calls.reads.len(), calls.records_read), (1, 2 + 99));
     });
@@ -320,9 +335,11 @@ fn projection_reads_only_what_exceeds_its_buffer_and_stores_few_cursors() {
             audit.control(first_action).await.unwrap();
             sleep(2 * SECOND).await;
             rig.take_calls();
+
             for _ in 0..40 {
                 rig.note_all(100).await;
             }
+
             let calls = rig.take_calls();
             assert!(calls.reads.is_empty());
             assert!(
@@ -330,12 +347,15 @@ fn projection_reads_only_what_exceeds_its_buffer_and_stores_few_cursors() {
                 "{}",
                 calls.records_written()
             );
+
             if first_action == ProjectionAction::Pause {
                 audit.control(ProjectionAction::Resume).await.unwrap();
             }
+
             sleep(2 * SECOND).await;
             let has_read_events = rig.take_calls().records_read > 40 * 32 / 2;
             assert_eq!(has_read_events, first_action == ProjectionAction::Pause);
+
             handled += 40 * 32;
             assert_eq!(audit.status().await.unwrap().unwrap().handled, handled);
         }
@@ -354,8 +374,10 @@ fn tick_passes_no_consumed_or_cancelled_timer_and_replaces_no_record() {
             .map(|change| change.0)
             .collect();
         sleep(60 * SECOND).await;
+
         let later = rig.take_calls();
         assert!(deleted.len() >= 100 && later.reads.len() >= 49);
+
         for key in deleted {
             assert!(
                 !later

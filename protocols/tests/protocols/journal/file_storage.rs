@@ -38,6 +38,7 @@ fn regular_file_is_refused() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("journals");
     fs::write(&file, "data").unwrap();
+
     let error = refusal(&file);
     assert!(error.contains("it is a file, not a directory"), "{error}");
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
@@ -49,9 +50,11 @@ fn newer_format_is_refused_and_left_untouched() {
     let mut storage = FileStorage::open(&dir).unwrap();
     storage.write(put(1, 1, 10)).unwrap();
     drop(storage);
+
     let paths = ["manifest", "0000000000000000.segment"].map(|it| dir.path().join(it));
     let mut manifest = fs::read(&paths[0]).unwrap();
     manifest[..16].copy_from_slice(b"greenroom wal 2\n");
+
     let (body, checksum) = manifest.split_last_chunk_mut().unwrap();
     *checksum = crc32c::crc32c(body).to_le_bytes();
     fs::write(&paths[0], manifest).unwrap();
@@ -70,17 +73,20 @@ fn one_writer_or_many_readers_open_a_storage() {
     let mut writer = FileStorage::open(&dir).unwrap();
     writer.write(put(1, 1, 10)).unwrap();
     assert!(refusal(dir.path()).contains("already open"));
+
     FileStorage::open_read_only(&dir).unwrap_err();
     drop(writer);
 
     let segment = || fs::read(dir.path().join("0000000000000000.segment")).unwrap();
     let before = segment();
+
     for mut reader in [(); 2].map(|()| FileStorage::open_read_only(&dir).unwrap()) {
         assert!(refusal(dir.path()).contains("already open"));
         assert_eq!(read_all(&mut reader).len(), 1);
         let error = reader.write(put(1, 2, 10)).unwrap_err();
         assert_eq!(error.to_string(), "the storage is read-only");
     }
+
     assert!(segment() == before);
 }
 
@@ -89,10 +95,12 @@ fn corruption_while_open_is_reported_by_reads() {
     let dir = TempDir::new().unwrap();
     let mut storage = FileStorage::open(&dir).unwrap();
     storage.write(put(1, 1, 2_000)).unwrap();
+
     let segment = dir.path().join("0000000000000000.segment");
     let mut bytes = fs::read(&segment).unwrap();
     bytes[1_100] ^= 1;
     fs::write(&segment, bytes).unwrap();
+
     let error = storage.read(key(1, 1)..=key(1, 1), 0).unwrap_err();
     let location = format!("{} is corrupt at offset 1024", segment.display());
     assert!(error.to_string().starts_with(&location), "{error}");
@@ -103,6 +111,7 @@ fn commit_syncs_once_and_rarely_extends_the_file() {
     let disk = FaultyDisk::new(1);
     let mut storage = FileStorage::with_directory(disk.clone(), 16 << 20).unwrap();
     storage.write(put(1, 0, 64)).unwrap();
+
     let syncs = disk.syncs();
     let size = disk.size();
     (0..100).for_each(|index| storage.write(put(1, index, 64)).unwrap());
@@ -113,6 +122,7 @@ fn commit_syncs_once_and_rarely_extends_the_file() {
 fn compaction_bounds_the_size_in_small_steps() {
     let disk = FaultyDisk::new(1);
     let mut storage = disk.open().unwrap();
+
     // One journal never changes, while another one is a log that is trimmed.
     (0..200).for_each(|index| storage.write(put(1, index, 900)).unwrap());
     let live = disk.size();
@@ -124,6 +134,7 @@ fn compaction_bounds_the_size_in_small_steps() {
         assert!(disk.size() <= before + 2 * SEGMENT, "a step is too large");
         assert!(disk.size() < 3 * live, "garbage accumulates");
     }
+
     drop(storage);
     assert_eq!(read_all(&mut disk.open().unwrap()).len(), 210);
 }
@@ -133,11 +144,13 @@ fn compaction_keeps_up_with_commits_larger_than_a_segment() {
     let disk = FaultyDisk::new(1);
     let mut storage = disk.open().unwrap();
     (0..400).for_each(|index| storage.write(put(1, index, 950)).unwrap());
+
     let live = disk.size() + 4 * SEGMENT;
     for _ in 0..100 {
         storage.write(put(2, 0, 4 * SEGMENT)).unwrap();
         assert!(disk.size() < 3 * live, "garbage accumulates");
     }
+
     drop(storage);
     assert_eq!(read_all(&mut disk.open().unwrap()).len(), 401);
 }
@@ -154,9 +167,11 @@ async fn idle_store_reclaims_space() {
         batch.put(1, index, vec![8]);
         journal.write(batch).await.unwrap();
     }
+
     let mut batch = WriteBatch::default();
     batch.delete_range(0, ..);
     journal.write(batch).await.unwrap();
+
     let is_reclaimed = async {
         while disk.size() > 5 * SEGMENT {
             sleep(Duration::from_millis(5)).await;
@@ -165,5 +180,6 @@ async fn idle_store_reclaims_space() {
     let reclaimed = timeout(Duration::from_secs(30), is_reclaimed).await;
     reclaimed.expect("the space is reclaimed without further writes");
     assert_eq!(journal.read_all(1).await.unwrap().len(), 100);
+
     system.shutdown().await.unwrap();
 }

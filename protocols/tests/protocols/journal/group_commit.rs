@@ -24,6 +24,7 @@ fn concurrent_writes_are_group_committed() {
     testkit::run(1, async |system| {
         let storage = NonBlocking::new(MemoryStorage::default());
         let writes = Arc::clone(&storage.writes);
+
         let store = JournalStore::open(&system, "journals", storage)
             .await
             .expect("the store opens");
@@ -36,6 +37,7 @@ fn concurrent_writes_are_group_committed() {
                 result.expect("the write succeeds");
             }
         }
+
         let writes = writes.load(Ordering::Relaxed);
         assert!(
             (10..=30).contains(&writes),
@@ -47,6 +49,7 @@ fn concurrent_writes_are_group_committed() {
 #[test]
 fn more_writers_than_the_queue_holds_still_share_commits() {
     const LATENCY: Duration = Duration::from_millis(10);
+
     for writers in [1_000, 3_000, 10_000] {
         testkit::run(1, async |system| {
             let disk = MemoryDisk::default();
@@ -58,9 +61,11 @@ fn more_writers_than_the_queue_holds_still_share_commits() {
                 let journal = journal.clone();
                 tokio::spawn(async move { journal.write(single_record_batch(index)).await })
             });
+
             for result in join_all(tasks).await {
                 result.unwrap().expect("the write succeeds");
             }
+
             let commits = (start.elapsed().as_millis() / LATENCY.as_millis()) as u64;
             assert!(commits <= writers / 200, "{commits} for {writers} writers");
         });
@@ -79,12 +84,14 @@ fn writes_to_one_journal_apply_in_submission_order() {
             batch.put(0, index, vec![0]);
             pending.push(journal.submit(batch).await.expect("the batch is submitted"));
         }
+
         // Writes are ordered, so all are durable once the last one is.
         pending
             .pop()
             .expect("writes are pending")
             .await
             .expect("the write succeeds");
+
         let remaining = journal.read_all(0).await.expect("the read succeeds");
         assert_eq!(remaining, [(99, vec![0])]);
     });

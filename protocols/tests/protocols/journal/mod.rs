@@ -27,8 +27,10 @@ fn journal_is_claimed_once_and_keeps_its_owner() {
             |result| matches!(result, Err(JournalError::Claimed { owner, .. }) if owner == "north");
         let (first, concurrent) = futures::future::join(claim("north"), claim("south")).await;
         assert!(is_refused(concurrent) && is_refused(claim("north").await));
+
         drop(first.unwrap());
         assert!(is_refused(claim("south").await));
+
         claim("north").await.unwrap();
     });
 }

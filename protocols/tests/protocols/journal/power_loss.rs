@@ -33,12 +33,14 @@ fn random_batch(rng: &mut ChaCha8Rng) -> Vec<WriteOp> {
             let last = key(journal + below(8) / 7, index + below(4));
             return WriteOp::DeleteRange(key(journal, index)..=last);
         }
+
         // A record of 470 bytes fills a sector exactly, as does one of 444 with an empty one.
         let length = [0, 444, 470, below(40), below(40), below(3_000)][below(6) as usize];
         // Zeros in a record must not be mistaken for unwritten sectors.
         let byte = below(2) * below(256);
         WriteOp::Put(key(journal, index), vec![byte as u8; length as usize])
     };
+
     (0..count).map(op).collect()
 }
 
@@ -70,21 +72,26 @@ impl Run {
                 return false;
             }
         };
+
         let recovered = read_all(&mut storage);
         let in_doubt = std::mem::take(&mut self.in_doubt);
         if recovered != read_all(&mut self.model) {
             self.model.write(in_doubt).expect("the model accepts it");
         }
+
         let expected = read_all(&mut self.model);
         assert!(recovered == expected, "a batch was lost, torn or revived");
+
         for _ in 0..count {
             let batch = random_batch(&mut self.rng);
             if storage.write(batch.clone()).is_err() {
                 self.in_doubt = batch;
                 return false;
             }
+
             self.model.write(batch).expect("the model accepts it");
         }
+
         assert!(read_all(&mut storage) == read_all(&mut self.model));
         true
     }
@@ -100,6 +107,7 @@ fn acknowledged_batches_survive_power_loss_at_every_point() {
             let oldest = run.disk.files().into_keys().next();
             run.disk.power_on();
             assert!(run.write(3) && run.write(0));
+
             if is_complete {
                 assert_ne!(oldest.unwrap(), FIRST_SEGMENT, "nothing was compacted");
                 break;
@@ -117,12 +125,14 @@ fn storage_matches_its_model_across_crashes_and_compaction() {
             let limit = [12, 12, 200][run.rng.next_u32() as usize % 3];
             run.disk.fail_after(run.rng.next_u64() % limit);
             run.write(40);
+
             // After a crash of only the process, unsynced writes are still in the cache.
             if !run.rng.next_u32().is_multiple_of(3) {
                 run.disk.power_on();
             }
             assert!(run.disk.size() < 12 * SEGMENT_BYTES as usize);
         }
+
         run.disk.power_on();
         assert!(run.write(0));
     });
@@ -139,6 +149,7 @@ fn crashed_files() -> (Files, Records) {
         let put = WriteOp::Put(key(1, index), vec![0; 1_200]);
         storage.write(vec![put]).expect("the write succeeds");
     }
+
     (disk.files(), read_all(&mut storage))
 }
 
@@ -157,6 +168,7 @@ fn refusal(files: &Files, name: &str, damage: impl FnOnce(&mut Vec<u8>)) -> Stri
     let disk = FaultyDisk::with_files(1, files.clone());
     let error = disk.open().expect_err("the damage is detected");
     assert!(disk.files() == files, "a repair has hidden the damage");
+
     error.to_string()
 }
 
@@ -187,6 +199,7 @@ fn bit_flip_is_reported_with_its_location() {
 fn lost_sectors_and_files_are_reported() {
     let (files, _) = crashed_files();
     assert_eq!(files.len(), 4);
+
     for (name, content) in &files {
         for sector in written_sectors(content) {
             let errors = [
@@ -195,15 +208,18 @@ fn lost_sectors_and_files_are_reported() {
                 refusal(&files, name, |it| it.truncate(sector)),
                 refusal(&files, name, |it| it.truncate(sector + 100)),
             ];
+
             for error in errors {
                 assert!(error.contains(&format!("{name} is corrupt")), "{error}");
             }
         }
+
         let mut files = files.clone();
         files.remove(name);
         let error = FaultyDisk::with_files(1, files).open().unwrap_err();
         assert!(error.to_string().contains(name), "{error}");
     }
+
     let misdirected = refusal(&files, FIRST_SEGMENT, |it| it.copy_within(512..1024, 2048));
     assert!(misdirected.contains("offset 2048"), "{misdirected}");
 }
@@ -218,12 +234,14 @@ fn only_the_last_commit_can_be_torn() {
         let error = refusal(&files, newest, zero);
         assert!(error.contains("acknowledged commit is zeroed"), "{error}");
     }
+
     for lost in 1..8 {
         let mut files = files.clone();
         let last_commit = files.get_mut(newest).unwrap()[3 * SECTOR..].chunks_mut(SECTOR);
         for (_, sector) in (0..3).zip(last_commit).filter(|(i, _)| lost >> i & 1 == 1) {
             sector.fill(0);
         }
+
         let mut storage = FaultyDisk::with_files(1, files).open().unwrap();
         assert!(read_all(&mut storage) == records[..13]);
     }
@@ -234,6 +252,7 @@ fn only_the_last_commit_can_be_torn() {
 fn malformed_sectors_cause_no_panic() {
     let mut run = Run::new(1, 1);
     assert!(run.write(30));
+
     let files = run.disk.files();
     for_seeds(0..2_000, |seed| {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -242,12 +261,15 @@ fn malformed_sectors_cause_no_panic() {
         let position = below(files.len());
         let (name, content) = files.iter_mut().nth(position).unwrap();
         let number = below(content.len() / SECTOR);
+
         let (body, checksum) = content[number * SECTOR..][..SECTOR].split_at_mut(SECTOR - 4);
         let start = below(70);
         let length = 1 + below(8);
         body[start..][..length].fill([0, 1, 2, 255, below(256) as u8][below(5)]);
+
         let first = u32::from_str_radix(name.trim_end_matches(".segment"), 16).unwrap_or(0);
         checksum.copy_from_slice(&crc32c::crc32c_append(first + number as u32, body).to_le_bytes());
+
         if let Ok(mut storage) = FaultyDisk::with_files(seed, files).open() {
             read_all(&mut storage);
             storage.write(random_batch(&mut rng)).unwrap();
@@ -262,6 +284,7 @@ fn full_disk_fails_writes_and_keeps_acknowledged_records() {
         run.disk.set_capacity(SECTOR + seed as usize % 60 * 300);
         assert!(!run.write(1_000), "the disk never filled up");
         assert!(run.write(0), "the storage must open on a full disk");
+
         run.disk.set_capacity(usize::MAX);
         assert!(run.write(20) && run.write(0));
     });
@@ -273,8 +296,10 @@ fn failed_write_refuses_all_later_writes() {
     let mut storage = disk.open().unwrap();
     let put = || vec![WriteOp::Put(key(1, 1), vec![7; 2_000])];
     disk.set_capacity(2_000);
+
     let error = storage.write(put()).unwrap_err();
     assert!(error.to_string().contains(FIRST_SEGMENT), "{error}");
+
     disk.set_capacity(usize::MAX);
     assert_eq!(storage.write(put()), Err(error));
 }

@@ -17,11 +17,13 @@ fn broadcast_and_metadata_update_reach_every_member_once() {
         NODES
             .iter()
             .for_each(|name| drop(members.get(name).take_events()));
+
         let ann = members.get("ann").membership;
         let payload = BroadcastPayload::new("the prices have changed").expect("payload fits");
         ann.broadcast(payload.clone())
             .await
             .expect("ann is a member");
+
         let metadata = Metadata::default()
             .tag("till")
             .expect("within the size limit");
@@ -29,6 +31,7 @@ fn broadcast_and_metadata_update_reach_every_member_once() {
             .await
             .expect("ann is a member");
         sleep(Duration::from_secs(10)).await;
+
         for name in &NODES[1..] {
             let events = members.get(name).take_events();
             let is_ann = |sender: &MemberId| sender.name.as_str() == "ann";
@@ -60,15 +63,18 @@ fn graceful_leave_is_reported_as_left_and_allows_rejoin() {
         let members = TestMembers::start(cluster).await;
         let ann = members.get("ann");
         ann.take_events();
+
         let eve = members.get("eve");
         eve.membership.leave().await.expect("eve is a member");
         assert!(matches!(
             eve.membership.members().await,
             Err(NotAMember { .. })
         ));
+
         members
             .wait_for_convergence(&NODES[..4], Duration::from_secs(1))
             .await;
+
         let state = ann
             .membership
             .state("eve".parse().expect("valid name"))
@@ -77,11 +83,13 @@ fn graceful_leave_is_reported_as_left_and_allows_rejoin() {
             matches!(state, Ok(Some((MemberState::Left, _)))),
             "{state:?}"
         );
+
         let events = ann.take_events();
         assert!(
             matches!(&events[..], [MembershipEvent::Left(_)]),
             "{events:?}"
         );
+
         // The node stays reachable after it has left the cluster.
         ann.lookup_greeter("eve")
             .await
@@ -94,9 +102,11 @@ fn graceful_leave_is_reported_as_left_and_allows_rejoin() {
             .seeds(["ann"]);
         let rejoined = rejoined.start(&eve.system).await.expect("eve can rejoin");
         sleep(Duration::from_secs(10)).await;
+
         for view in [rejoined.members().await, ann.membership.members().await] {
             assert_eq!(view.map(|members| members.len()), Ok(NODES.len()));
         }
+
         let greeter = ann.lookup_greeter("eve").await;
         sleep(Duration::from_secs(30)).await;
         greeter.greet().await.expect("eve is a member again");
@@ -109,12 +119,14 @@ fn system_shutdown_leaves_the_cluster_gracefully() {
         let members = TestMembers::start(cluster).await;
         let ann = members.get("ann");
         ann.take_events();
+
         members
             .get("eve")
             .system
             .shutdown()
             .await
             .expect("shutdown succeeds");
+
         sleep(Duration::from_secs(60)).await;
         let events = ann.take_events();
         assert!(
@@ -134,12 +146,14 @@ fn all_nodes_shut_down_together_after_a_long_idle_period() {
             .leave()
             .await
             .expect("eve is a member");
+
         // Waits until the connections are idle.
         sleep(Duration::from_secs(200)).await;
         let shutdowns = NODES.map(|name| {
             let system = members.get(name).system;
             tokio::spawn(async move { system.shutdown().await })
         });
+
         for shutdown in shutdowns {
             shutdown
                 .await
@@ -157,6 +171,7 @@ fn watcher_is_notified_when_a_node_dies_after_leaving() {
         let eve = members.get("eve").membership;
         eve.leave().await.expect("eve is a member");
         cluster.kill("eve");
+
         let terminated = timeout(Duration::from_secs(20), greeter.terminated()).await;
         assert!(terminated.is_ok(), "the watcher was not notified");
     });
@@ -171,6 +186,7 @@ fn remote_refs_work_after_long_idle_periods() {
         for (from, to) in pairs {
             greeters.push(members.get(from).lookup_greeter(to).await);
         }
+
         for _ in 0..3 {
             sleep(Duration::from_secs(600)).await;
             for greeter in &greeters {

@@ -40,14 +40,17 @@ fn watcher_is_notified_when_a_node_goes_down() {
             let other = ann.lookup_greeter("dot").await;
             ann.take_events();
             cluster.kill("cal");
+
             let start_time = Instant::now();
             assert_node_lost(&greeter).await;
+
             // The minimum suspicion timeout is 4 s.
             assert!((secs(4)..secs(15)).contains(&start_time.elapsed()));
             members
                 .wait_for_convergence(&["ann", "bea", "dot", "eve"], secs(15))
                 .await;
             assert_eq!(down_names(&ann.take_events()), ["cal"]);
+
             other.greet().await.expect("dot is still reachable");
         });
     });
@@ -64,6 +67,7 @@ fn restarted_node_has_new_generation_and_old_refs_stay_dead() {
         cluster.restart("cal").await; // Restarts well before any member could suspect it.
         members.wait_for_convergence(&NODES, secs(10)).await;
         assert_ne!(members.view("ann").await, before);
+
         let events = ann.take_events();
         assert_eq!(down_names(&events), ["cal"]);
         assert!(matches!(
@@ -71,6 +75,7 @@ fn restarted_node_has_new_generation_and_old_refs_stay_dead() {
             Some(MembershipEvent::Joined(member)) if member.id.name.as_str() == "cal"
         ));
         assert_node_lost(&greeter).await;
+
         ann.lookup_greeter("cal")
             .await
             .greet()
@@ -92,9 +97,11 @@ fn short_pause_or_connection_reset_marks_no_member_down() {
             NODES
                 .iter()
                 .for_each(|other| cluster.reset_connections("dot", other));
+
             sleep(secs(40)).await;
             members.wait_for_convergence(&NODES, secs(1)).await;
             assert_eq!(members.view("ann").await, before);
+
             greeter.greet().await.expect("the reference is still valid");
         });
     });
@@ -108,6 +115,7 @@ fn refs_resolved_right_after_a_quick_restart_stay_valid() {
             cluster.restart("cal").await;
             let ann_greeter = members.get("cal").lookup_greeter("ann").await;
             let cal_greeter = members.get("eve").lookup_greeter("cal").await;
+
             // Within these 10 s, all members learn that the previous generation is down.
             for _ in 0..10 {
                 ann_greeter.greet().await.expect("ann stays reachable");
@@ -128,25 +136,31 @@ fn partitioned_cluster_splits_and_merges_after_healing() {
             let before = members.view("eve").await;
             let other_side = members.get("eve").lookup_greeter("ann").await;
             let same_side = members.get("eve").lookup_greeter("cal").await;
+
             for (a, b) in minority.iter().flat_map(|a| majority.map(|b| (a, b))) {
                 cluster.partition(a, b);
             }
+
             members.wait_for_convergence(&minority, secs(60)).await;
             members.wait_for_convergence(&majority, secs(60)).await;
             assert_node_lost(&other_side).await;
+
             cluster.heal_all();
             members.wait_for_convergence(&NODES, secs(120)).await;
             let after = members.view("eve").await;
             let unchanged: Vec<_> = before.intersection(&after).map(|(name, _)| name).collect();
             assert_eq!(unchanged, majority);
+
             same_side
                 .greet()
                 .await
                 .expect("the majority stays reachable");
+
             let result = timeout(secs(5), other_side.greet())
                 .await
                 .expect("the ask does not hang");
             assert!(result.is_err(), "a reference to a downed node stays dead");
+
             members
                 .get("eve")
                 .lookup_greeter("ann")

@@ -18,9 +18,11 @@ fn membership_converges_after_random_faults() {
             members
                 .wait_for_convergence(&NODES, Duration::from_secs(240))
                 .await;
+
             cluster.trace_hash()
         })
     };
+
     for_seeds(0..10, |seed| {
         run(seed);
     });

@@ -34,6 +34,7 @@ async fn split_brain_losers(
             matches!(lost, Ok(Ok(()))).then_some(*name)
         }
     }));
+
     let fault = async {
         sleep(secs(60)).await;
         fault.await;
@@ -54,6 +55,7 @@ fn minority_loses_split_brain_and_majority_survives() {
         run_cluster(seed, async |cluster| {
             let members = TestMembers::start(cluster).await;
             let (minority, majority) = NODES.split_at(2);
+
             // `stable_after` is shorter than the suspicion timeout, so the decision must also wait
             // for suspicions to resolve.
             let split = async { partition(cluster, minority, majority) };
@@ -101,6 +103,7 @@ fn members_that_left_gracefully_do_not_count_as_lost() {
             split_brain_losers(&members, minority, secs(30), leave).await,
             [""; 0]
         );
+
         // In a tie, the side with the first node by name survives.
         let split = async { partition(cluster, &["ann"], &["bea"]) };
         assert_eq!(

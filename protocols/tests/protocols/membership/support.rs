@@ -58,6 +58,7 @@ impl TestMembers {
         for name in NODES {
             members.add(cluster, name).await;
         }
+
         members
             .wait_for_convergence(&NODES, Duration::from_secs(10))
             .await;
@@ -71,6 +72,7 @@ impl TestMembers {
             let node = node.expect("the node starts");
             let greeter = system.spawn("greeter", Greeter::default).await;
             node.publish("greeter", &greeter.expect("the actor starts"));
+
             let membership = Membership::builder(&node)
                 .advertise_address(name)
                 .seeds([NODES[0], NODES[1]]);
@@ -82,6 +84,7 @@ impl TestMembers {
             membership
                 .events()
                 .subscribe(&recorder, SlowSubscriber::Wait);
+
             let member = TestMember {
                 system,
                 node,
@@ -90,6 +93,7 @@ impl TestMembers {
             };
             members.0.borrow_mut().insert(name, member);
         };
+
         cluster.start(name, start).await;
     }
 
@@ -114,15 +118,18 @@ impl TestMembers {
             for name in names {
                 views.insert(self.view(name).await);
             }
+
             let is_complete =
                 |view: &BTreeSet<(String, u64)>| view.iter().map(|(name, _)| name).eq(names);
             if views.len() == 1 && views.iter().all(is_complete) {
                 return;
             }
+
             assert!(
                 start_time.elapsed() < timeout,
                 "membership did not converge within {timeout:?}: {views:#?}"
             );
+
             sleep(Duration::from_millis(200)).await;
         }
     }

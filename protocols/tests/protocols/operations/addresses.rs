@@ -22,6 +22,7 @@ fn every_address_of_a_seed_name_is_contacted() {
         ] {
             let name = records[0];
             cluster.set_dns(&format!("seeds-{name}"), &records);
+
             let start = async move |system: System, node: NodeBuilder| {
                 let node = node.start(&system).await.unwrap();
                 let membership = Membership::builder(&node).advertise_address(name);
@@ -31,8 +32,10 @@ fn every_address_of_a_seed_name_is_contacted() {
                     .await
                     .unwrap()
             };
+
             members.push(cluster.start(name, start).await);
         }
+
         sleep(Duration::from_secs(3)).await;
         for member in members {
             assert_eq!(member.members().await.unwrap().len(), 4);

@@ -53,6 +53,7 @@ fn leaf(names: &[&str], year: i32) -> CertificateParams {
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
+
     for name in names {
         let text = (*name).try_into().expect("the name is ASCII");
         params.subject_alt_names.push(match name.contains(':') {
@@ -60,6 +61,7 @@ fn leaf(names: &[&str], year: i32) -> CertificateParams {
             false => SanType::DnsName(text),
         });
     }
+
     params
 }
 
@@ -105,10 +107,12 @@ impl Secret {
     fn new(pems: &Pems) -> Self {
         let secret = Self(TempDir::new().expect("a directory is created"));
         secret.swap(pems);
+
         for file in FILES {
             let link = secret.0.path().join(file);
             symlink(Path::new("..data").join(file), link).expect("the link is created");
         }
+
         secret
     }
 
@@ -119,10 +123,12 @@ impl Secret {
         for (file, pem) in FILES.iter().zip(pems) {
             fs::write(version.join(file), pem).expect("the file is written");
         }
+
         let [new, current] = ["..data_tmp", "..data"].map(|name| self.0.path().join(name));
         let previous = fs::read_link(&current);
         symlink(version, &new).expect("the link is created");
         fs::rename(new, current).expect("the link is replaced");
+
         if let Ok(previous) = previous {
             fs::remove_dir_all(previous).expect("the old version is removed");
         }
@@ -141,12 +147,14 @@ async fn ca_is_replaced_through_a_kubernetes_secret() {
     let old = new_ca("old");
     let new = new_ca("new");
     let first = issue(&old, "ann", 3000);
+
     let secret = Secret::new(&first);
     let reloading = secret.load().unwrap().reload_interval(SECOND / 50);
     let ann = start("ann", reloading).await;
     let update = async |pems: &Pems| {
         lines.clear();
         secret.swap(pems);
+
         let reloaded = async {
             while lines.count(&[RELOADED]) == 0 {
                 sleep(SECOND / 50).await;
@@ -154,6 +162,7 @@ async fn ca_is_replaced_through_a_kubernetes_secret() {
         };
         timeout(60 * SECOND, reloaded).await.expect("ann reloads");
     };
+
     let both = old.pem() + &new.pem();
     let trusting_both = |[certificate, key, _]: Pems| [certificate, key, both.clone()];
     let bob = start("bob", identity(&trusting_both(issue(&new, "bob", 3000)))).await;
@@ -166,6 +175,7 @@ async fn ca_is_replaced_through_a_kubernetes_secret() {
     update(&issue(&new, "ann", 3001)).await;
     let cat = start("cat", identity(&issue(&new, "cat", 3000))).await;
     ann.connect(cat.address()).await.expect("new certificate");
+
     let dan = start("dan", identity(&trusting_both(issue(&old, "dan", 3000)))).await;
     ann.connect(dan.address()).await.expect_err("removed CA");
 }
@@ -179,6 +189,7 @@ async fn bad_files_are_refused_with_rate_limited_warnings() {
     let [other_certificate, other_key, other_root] = issue(&new_ca("other"), "ann", 3001);
     let mut future = leaf(&["ann"], 3001);
     future.not_before = date_time_ymd(2999, 1, 1);
+
     let pems = |parts: [&str; 3]| parts.map(str::to_owned);
     for (bad, cause) in [
         (issue(&ca, "ann", 2000), "expired"),
@@ -196,6 +207,7 @@ async fn bad_files_are_refused_with_rate_limited_warnings() {
         let ann = start("ann", secret.load().unwrap()).await;
         warnings.clear();
         secret.swap(&bad);
+
         // Reloads fail every 10 s, and warn after 20 s and 50 s.
         sleep(75 * SECOND).await;
         warnings.assert_count(&[REFUSED, "node=ann", "tls.crt", cause], 2);
@@ -224,9 +236,11 @@ async fn half_written_pair_is_skipped_without_a_warning() {
     fs::write(secret.0.path().join("tls.crt"), certificate).unwrap();
     sleep(15 * SECOND).await;
     assert_eq!(expiry_year(&ann), 3000);
+
     fs::write(secret.0.path().join("tls.key"), key).unwrap();
     sleep(10 * SECOND).await;
     assert_eq!(expiry_year(&ann), 3001);
+
     warnings.assert_count(&[REFUSED], 0);
 }
 
@@ -235,8 +249,10 @@ fn unreadable_file_is_named_in_the_error() {
     let secret = Secret::new(&issue(&new_ca("ca"), "ann", 3000));
     let key = secret.0.path().join("tls.key");
     fs::remove_file(&key).unwrap();
+
     let error = secret.load().unwrap_err().to_string();
     assert!(error.contains("tls.key: No such file"), "{error}");
+
     symlink("/dev/zero", key).unwrap();
     let error = secret.load().unwrap_err().to_string();
     assert!(error.contains("tls.key: not a regular file"), "{error}");
@@ -248,6 +264,7 @@ fn validity_ends_with_the_first_certificate_in_the_chain_to_expire() {
     let mut params = ca_params("intermediate");
     params.not_before = date_time_ymd(2000, 1, 1);
     params.not_after = date_time_ymd(2100, 1, 1);
+
     let intermediate = Ca::signed_by(params, new_key(), &root).unwrap();
     let [certificate, key, issuer] = issue(&intermediate, "ann", 3000);
     let validity = identity(&[certificate + &issuer, key, root.pem()]).validity();
@@ -266,9 +283,11 @@ async fn nodes_with_uri_only_svids_connect_and_rotate() {
     let rotate = |pems: &Pems| ann.tls_identity().unwrap().rotate(&identity(pems));
     let error = rotate(&svid("bob", 3001)).unwrap_err().to_string();
     assert!(error.contains("spiffe://example.org/shop/ann"), "{error}");
+
     let renewed = svid("ann", 3001);
     assert!(rotate(&renewed).unwrap());
     assert!(!rotate(&renewed).unwrap());
+
     let cat = start("cat", spiffe(&svid("cat", 3000), TEMPLATE)).await;
     assert_eq!(cat.connect(ann.address()).await.unwrap().name(), "ann");
 }
@@ -288,6 +307,7 @@ async fn peer_without_the_expected_spiffe_id_is_refused_in_both_directions() {
     ] {
         let warnings = Warnings::default();
         let _capture = warnings.capture();
+
         // Both have DNS names too, so that bob starts and accepts ann.
         let ann = sign(&ca, &leaf(&["ann", "spiffe://example.org/shop/ann"], 3000));
         let ann = start("ann", spiffe(&ann, TEMPLATE)).await;
@@ -295,6 +315,7 @@ async fn peer_without_the_expected_spiffe_id_is_refused_in_both_directions() {
         let bob = start("bob", identity(&pems)).await;
         let error = bob.connect(ann.address()).await.unwrap_err().to_string();
         assert!(error.contains("not valid for the node name bob"), "{error}");
+
         warnings.assert_count(&["node=ann", id], 1);
         let error = ann.connect(bob.address()).await.unwrap_err().to_string();
         assert!(error.contains(id), "{names:?}: {error}");
@@ -311,6 +332,7 @@ async fn svid_needs_a_template_and_must_not_be_a_signing_certificate() {
     let mut params = leaf(&["spiffe://example.org/shop/ann"], 3000);
     let error = try_start("ann", identity(&sign(&ca, &params))).await;
     assert!(error.unwrap_err().to_string().contains("`spiffe_id`"));
+
     params.key_usages.push(KeyUsagePurpose::KeyCertSign);
     let error = try_start("ann", spiffe(&sign(&ca, &params), TEMPLATE)).await;
     assert!(error.unwrap_err().to_string().contains("keyCertSign"));
@@ -323,6 +345,7 @@ async fn ca_with_uri_name_constraints_is_not_supported() {
     let constraints = CustomExtension::from_oid_content(&[2, 5, 29, 30], permitted_uri);
     let mut params = ca_params("ca");
     params.custom_extensions.push(constraints);
+
     let ca = Ca::self_signed(params, new_key()).unwrap();
     let svid = issue(&ca, "spiffe://example.org/shop/ann", 3000);
     let error = try_start("ann", spiffe(&svid, TEMPLATE)).await.unwrap_err();

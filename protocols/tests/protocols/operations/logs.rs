@@ -22,24 +22,30 @@ const SECOND: Duration = Duration::from_secs(1);
 fn snapshots_and_membership_changes_are_logged() {
     let lines = Warnings::with_level(Level::INFO);
     let _guard = lines.capture();
+
     run_cluster(1, async |cluster| {
         let replicas = TestReplicas::<Registers>::start(cluster).await;
         let leader = replicas.wait_for_leader().await;
         let log = replicas.log(leader);
         let node = format!("node={leader}");
+
         for _ in 0..25 {
             log.propose(&Command::Add(0, 1)).await.unwrap();
         }
+
         sleep(SECOND).await;
         lines.assert_count(&["snapshot taken", "group=registers", &node, "bytes="], 1);
+
         for _ in 0..200 {
             log.propose(&Command::Add(0, 1)).await.unwrap();
         }
+
         let members = NODES.into_iter().chain(["dan"]);
         let members = members.map(|name| (name, MemberKind::Voter)).collect();
         replicas.add(cluster, "dan", members).await;
         sleep(20 * SECOND).await;
         assert!(lines.count(&["snapshot installed", "node=dan", "index="]) >= 1);
+
         lines.assert_count(&["membership changed", &node, "dan:Voter"], 1);
     });
 }
@@ -56,6 +62,7 @@ impl Sink {
 fn lost_user_message_is_logged_with_its_target_and_type() {
     let warnings = Warnings::default();
     let _guard = warnings.capture();
+
     run_cluster(1, async |cluster| {
         let start = async |system: System, node: NodeBuilder| {
             let node = node.down_after(5 * SECOND).start(&system).await.unwrap();
@@ -63,10 +70,12 @@ fn lost_user_message_is_logged_with_its_target_and_type() {
             node.publish("sink", &sink);
             (system, node, sink)
         };
+
         let (system, node, _sink) = cluster.start("ann", start).await;
         let _bea = cluster.start("bea", start).await;
         let peer = node.connect("bea").await.unwrap();
         let sink = peer.lookup::<SinkMsg>("sink").await.unwrap();
+
         // Until the peer confirms the lookup as handled, it would count as lost too.
         sleep(SECOND).await;
         cluster.kill("bea");
@@ -84,10 +93,12 @@ fn lost_user_message_is_logged_with_its_target_and_type() {
 fn failing_entity_store_warns_every_ten_seconds() {
     let warnings = Warnings::default();
     let _guard = warnings.capture();
+
     testkit::run(1, async |system| {
         let runtime = start_runtime(&system, Arc::new(CustomStore::down())).await;
         let sums = runtime.start(DurableConfig::default(), |_| Sum).await;
         let _sums = sums.unwrap();
+
         for count in 1..=2 {
             sleep(9 * SECOND).await;
             let parts = ["cannot open entities", "sums", "the store is down"];

@@ -51,6 +51,7 @@ fn value(recorder: &PrometheusRecorder, name: &str, labels: &[(&str, &str)]) -> 
     let [line] = text.lines().filter(has_labels).collect::<Vec<_>>()[..] else {
         panic!("expected one series of {name} with {labels:?} in:\n{text}");
     };
+
     let value = line.rsplit(' ').next().and_then(|text| text.parse().ok());
     value.expect("the line ends with a number")
 }
@@ -66,19 +67,24 @@ fn age_of_an_in_doubt_transaction_is_reported() {
     let is_reported = (0..20).any(|millis| {
         let recorder = new_recorder();
         let _guard = set_default_local_recorder(&recorder);
+
         run_cluster(1, async |cluster| {
             let bank = Bank::start(cluster).await;
             bank.deposit(&NORTH, "ann", 100).await;
             bank.deposit(&SOUTH, "bob", 100).await;
+
             let transfer = bank.transfer("ann", "bob", 30);
             let _ = timeout(Duration::from_millis(millis), transfer).await;
             cluster.kill("bank");
+
             let inspector = Inspector::default().participant("north", &bank.participant("north"));
             spawn_reporter(inspector, &System::new("north"));
             sleep(20 * SECOND).await;
+
             let count = value(&recorder, "transactions_in_doubt", &[]);
             let age = value(&recorder, "transactions_in_doubt_max_age_seconds", &[]);
             assert_eq!(age.round(), count * 20.0);
+
             count == 1.0
         })
     });
@@ -100,6 +106,7 @@ fn trips() -> SagaDefinition<u8> {
         .config(SagaConfig::default().steps(StepConfig::default().max_compensation_attempts(1)))
         .compensatable("hotel", [], |_: StepContext<u8>| ready(Ok(())), cancel)
         .compensatable("flight", ["hotel"], book, cancel);
+
     definition.build().expect("the definition is valid")
 }
 
@@ -114,16 +121,21 @@ async fn count_sagas(system: System) {
     let sagas = crate::saga::open(&system, &MemoryDisk::default(), trips()).await;
     let sagas = sagas.expect("the sagas open");
     let reporter = spawn_reporter(Inspector::default().sagas("trips", &sagas), &system);
+
     for (id, input) in [0, 0, 0, 1, 1, 2].into_iter().enumerate() {
         let _ = timeout(30 * SECOND, sagas.run(id.to_string(), input)).await;
     }
+
     let finished = |outcome| value(&recorder, "sagas_finished_total", &[("outcome", outcome)]);
     assert_eq!(["completed", "compensated"].map(finished), [3.0, 2.0]);
+
     for name in ["sagas_in_flight", "sagas_stuck"] {
         assert_eq!(value(&recorder, name, &[("orchestrator", "trips")]), 1.0);
     }
+
     let is_up = || value(&recorder, "component_up", &[("component", "sagas.trips")]);
     assert_eq!(is_up(), 1.0);
+
     system.shutdown().await.expect("it stops");
     timeout(SECOND, reporter)
         .await
@@ -142,6 +154,7 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
         let node = Node::builder(name, "127.0.0.1:0").tls(ca.issue(name)?.identity());
         nodes.push(node.start(&system).await?);
     }
+
     let node = &nodes[0];
     node.connect(nodes[1].address()).await?;
     let dir = tempfile::tempdir()?;
@@ -150,6 +163,7 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
     let log = ReplicatedLog::builder(node, "shards");
     let log = log.initial_member("ann".parse()?, MemberKind::Voter, "ann");
     let log = log.start(&system, store.journal("shards")).await?;
+
     let prices = ReplicatedLog::<Sessions<KeyValue>>::builder(node, "prices");
     let prices = prices.initial_member("ann".parse()?, MemberKind::Voter, "ann");
     let prices = prices.start(&system, store.journal("prices")).await?;
@@ -158,6 +172,7 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
     let journal = store.journal("teller");
     let config = TwoPhaseConfig::default();
     let coordinator = Coordinator::open(&system, "teller", journal, config).await?;
+
     let sharding = sharding.start(&system).await?;
     let runtime = EntityRuntime::new(&system, &sharding, Arc::new(CustomStore::default()));
     let inspector = Inspector::default()
@@ -169,14 +184,17 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
         .sagas("trips", &Sagas::open(&runtime, "trips", trips()).await?)
         .coordinator("teller", &coordinator)
         .participant("north", &participant);
+
     Pipeline::builder("bank")
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
         .bulkhead(BulkheadConfig::max_concurrent_calls(8))
         .build()?
         .report_metrics();
+
     let reporter = system.clone();
     tokio::spawn(async move { reporter.report_metrics(SECOND / 10).await });
     let reporter = spawn_reporter(inspector, &system);
+
     let is_complete = |text: String| {
         let is_down =
             |line: &str| line.starts_with("greenroom_component_up") && line.ends_with('0');
@@ -185,6 +203,7 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
             && text.contains("greenroom_sessions{")
             && value(recorder, "raft_fsync_duration_seconds_count", SHARDS) > 0.0
     };
+
     let reported = async {
         while !is_complete(recorder.handle().render()) {
             sleep(SECOND / 10).await;
@@ -192,6 +211,7 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
     };
     timeout(60 * SECOND, reported).await?;
     reporter.abort();
+
     Ok(system.shutdown().await?)
 }
 
@@ -213,6 +233,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
     run_full_node(&recorder).await.unwrap();
     assert_eq!(value(&recorder, "peers", &[("state", "connected")]), 1.0);
     assert_eq!(value(&recorder, "peers", &[("state", "lost")]), 0.0);
+
     // `TestCa` issues certificates for the years from 1975 to 4000.
     let time = |name| {
         value(
@@ -236,8 +257,10 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
         .filter(|line| line.starts_with("| `greenroom_"));
     let table: String = rows.collect();
     let alerted = metric_names(&rules);
+
     let documented = metric_names(&table);
     assert!(!alerted.is_empty());
+
     for name in alerted.union(&documented) {
         // This node does not run these components. Their own tests check their metrics.
         let elsewhere = [
@@ -256,10 +279,12 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
             "projection_",
             "timer",
         ];
+
         let is_elsewhere = |prefix| name.starts_with(&format!("greenroom_{prefix}"));
         let is_reported = reported.contains(name) || elsewhere.into_iter().any(is_elsewhere);
         assert!(is_reported, "{name} is not reported");
     }
+
     // The metrics of actors and pipelines have their own pages.
     let other_pages = [
         "actor", "mailbox", "messages", "dead", "pipeline", "breaker", "bulkhead",
@@ -279,6 +304,7 @@ async fn promtool_accepts_the_metrics_and_the_alert_rules() {
     run_full_node(&recorder).await.unwrap();
     let scrape = tempfile::NamedTempFile::new().unwrap();
     fs::write(&scrape, recorder.handle().render()).unwrap();
+
     for arguments in [
         "check metrics",
         "check rules alerts.yml",

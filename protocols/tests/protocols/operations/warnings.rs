@@ -82,6 +82,7 @@ async fn node_without_tls_is_told_that_its_peer_may_use_it() {
 async fn repeated_handshake_failures_are_logged_once_on_each_side() {
     let warnings = Warnings::default();
     let _guard = warnings.capture();
+
     let system = System::new("test");
     let start = async |name: &str| {
         let identity = TestCa::new().unwrap().issue(name).unwrap().identity();
@@ -91,11 +92,13 @@ async fn repeated_handshake_failures_are_logged_once_on_each_side() {
             .await
             .unwrap()
     };
+
     let client = start("client").await;
     let server = start("server").await;
     for _ in 0..10 {
         client.connect(server.address()).await.unwrap_err();
     }
+
     warnings.assert_count(&["node=client", "invalid peer certificate"], 1);
     warnings.assert_count(&["node=server", "127.0.0.1", "alert"], 1);
 }

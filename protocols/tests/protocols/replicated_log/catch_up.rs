@@ -20,25 +20,30 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Returns the commands in one second before and after that, and the follower's least lag.
 fn run(max_follower_lag: Option<usize>, latency: Option<Duration>) -> ([u64; 2], u64) {
     const LATENCY: Duration = Duration::from_millis(20);
+
     testkit::run_cluster(1, async |cluster| {
         let config = RaftConfig::default()
             .max_size_per_msg(2 << 10)
             .max_inflight_msgs(2)
             .max_follower_lag(max_follower_lag);
         let replicas = TestReplicas::<KeyValue>::default();
+
         let kinds = NODES.map(|name| (name, MemberKind::Voter));
         let disk = MemoryDisk::default;
         let add =
             |name| replicas.add_with_disk(cluster, name, kinds.into(), disk(), config.clone());
         join_all(NODES.map(add)).await;
+
         let leader = replicas.wait_for_leader().await;
         let follower = NODES
             .into_iter()
             .find(|node| *node != leader)
             .expect("three nodes");
+
         for name in NODES {
             replicas.disk(name).set_latency(LATENCY);
         }
+
         let log = replicas.log(leader);
         let count = Cell::new(0);
         let clients = join_all((0..32).map(async |_| {
@@ -49,16 +54,19 @@ fn run(max_follower_lag: Option<usize>, latency: Option<Duration>) -> ([u64; 2],
                 count.set(count.get() + 1);
             }
         }));
+
         let rate = async || {
             count.set(0);
             sleep(SECOND).await;
             count.get()
         };
+
         let status = async |name| {
             let log = replicas.log(name);
             let status = log.raft_handle().expect("it uses Raft").status().await;
             status.expect("the replica runs")
         };
+
         let scenario = Box::pin(async {
             let before = rate().await;
             replicas
@@ -69,14 +77,17 @@ fn run(max_follower_lag: Option<usize>, latency: Option<Duration>) -> ([u64; 2],
                 .disk(follower)
                 .set_latency(latency.unwrap_or(LATENCY));
             sleep(SECOND).await;
+
             let mut lag = u64::MAX;
             for _ in 0..50 {
                 sleep(SECOND / 10).await;
                 let committed = status(leader).await.commit_index;
                 lag = lag.min(committed.saturating_sub(status(follower).await.last_index));
             }
+
             ([before, rate().await], lag)
         });
+
         match select(clients, scenario).await {
             Either::Left(_) => unreachable!("the clients never stop"),
             Either::Right((result, _)) => result,

@@ -76,6 +76,7 @@ fn embedded_raft_passes_conformance_suite() {
         run_cluster(seed, async |cluster| {
             check_locks(&ReplicaGroup::start(cluster).await).await
         });
+
         run_cluster(seed, async |cluster| {
             check_singleton(&ReplicaGroup::start(cluster).await).await
         });
@@ -85,6 +86,7 @@ fn embedded_raft_passes_conformance_suite() {
         run_cluster(seed, async |cluster| {
             check_invalid_commands_are_rejected(&ReplicaGroup::start(cluster).await).await
         });
+
         run_cluster(seed, async |cluster| {
             check_session_tokens(&ReplicaGroup::start(cluster).await).await
         });
@@ -117,6 +119,7 @@ async fn commands_apply_once_and_are_visible_on_all_replicas(group: &ReplicaGrou
         let index = number as usize;
         let result = group.log(index % 3).propose(&Command::Add(7, number)).await;
         assert_eq!(result, Ok(sum));
+
         let observed = group
             .log((index + 1) % 3)
             .read(|state| state.value(7))
@@ -132,14 +135,17 @@ async fn isolated_leader_is_fenced_and_catches_up(group: &ReplicaGroup<'_, Regis
     let late = fence("late");
     let mut guard = FenceGuard::new(*early.epoch().scope(), 0);
     assert_eq!(guard.admit(early), Ok("early"));
+
     group.isolate(index);
     sleep(secs(3)).await;
     assert!(old_leadership.epoch().is_none() && old_leadership.fence("too late").is_none());
+
     let (other, new_leadership) = wait_for_leader(group).await;
     assert_eq!(
         guard.admit(new_leadership.fence("next").expect("the lease is valid")),
         Ok("next")
     );
+
     // Simulates a write that was in flight when the old leader was partitioned.
     assert!(guard.admit(late).is_err());
 
@@ -148,8 +154,10 @@ async fn isolated_leader_is_fenced_and_catches_up(group: &ReplicaGroup<'_, Regis
         let result = group.log(other).propose(&Command::Add(1, 1)).await;
         assert_eq!(result, Ok(number));
     }
+
     let isolated = group.log(index);
     assert_eq!(isolated.read_local(|state| state.value(1)).await, Ok(0));
+
     group.heal();
     assert_eq!(isolated.read(|state| state.value(1)).await, Ok(100));
     assert_eq!(isolated.read_local(|state| state.value(1)).await, Ok(100));
@@ -159,10 +167,12 @@ async fn restarted_replica_recovers_its_state(group: &ReplicaGroup<'_, Registers
     for index in 0..3 {
         group.restart(index).await;
         let other = group.log((index + 1) % 3);
+
         // The read waits until a running replica is the leader.
         assert_eq!(other.read(|state| state.value(1)).await, Ok(100));
         let result = other.propose(&Command::Add(3, 1)).await;
         assert_eq!(result, Ok(index as u64 + 1));
+
         let observed = group
             .log(index)
             .read(|state| (state.value(1), state.value(3)))
@@ -185,11 +195,13 @@ async fn membership_change_removes_omitted_replicas(group: &ReplicaGroup<'_, Reg
             "an is not a member of the log".to_owned()
         ))
     );
+
     let single_voter = BTreeMap::from([(group.name(index), MemberKind::Voter)]);
     assert_eq!(
         group.log(index).change_membership(single_voter).await,
         Ok(())
     );
+
     group.isolate(index);
     assert_eq!(group.log(index).propose(&Command::Add(2, 5)).await, Ok(5));
 }
@@ -209,6 +221,7 @@ async fn check_single_leader(group: &ReplicaGroup<'_, Registers>) {
         });
         work.await;
     };
+
     let run = join(join_all([0, 1, 2].map(work)), isolate_leaders(group));
     let _ = timeout(secs(41), run).await;
     assert_epochs_do_not_overlap(&epoch_log.into_inner());
@@ -227,6 +240,7 @@ async fn isolate_leaders<A: StateMachine>(group: &ReplicaGroup<'_, A>) {
 
 fn assert_epochs_do_not_overlap(epoch_log: &[u64]) {
     assert!(epoch_log.is_sorted(), "epochs overlap: {epoch_log:?}");
+
     let mut epochs = epoch_log.to_vec();
     epochs.dedup();
     let count = epoch_log.len();
@@ -265,6 +279,7 @@ async fn check_singleton(group: &ReplicaGroup<'_, Registers>) {
             .singleton(&group.system(index), &name, factory)
             .await
     };
+
     let run = join(join_all([0, 1, 2].map(host)), isolate_leaders(group));
     let _ = timeout(secs(41), run).await;
     assert_epochs_do_not_overlap(&epoch_log.lock());
@@ -280,6 +295,7 @@ async fn check_singleton(group: &ReplicaGroup<'_, Registers>) {
             singleton.expect("the singleton is running").stop();
         }
     };
+
     sleep(secs(1)).await;
     let _ = timeout(secs(5), join(host(index), stop)).await;
 }
@@ -292,6 +308,7 @@ async fn check_kv_actors(group: &ReplicaGroup<'_, Sessions<KeyValue>>) {
         let store = system.spawn(format!("store-{index}"), move || KvActor::new(log.clone()));
         store.await.expect("the actor starts")
     };
+
     let first_store = start(0).await;
     let second_store = start(1).await;
     let registered = first_store
@@ -301,6 +318,7 @@ async fn check_kv_actors(group: &ReplicaGroup<'_, Sessions<KeyValue>>) {
     let Ok(SessionResponse::Opened(client)) = registered else {
         panic!("{registered:?}")
     };
+
     for seq in 1..20 {
         let command = KvCommand::Put("price".to_owned(), vec![seq]);
         let request = SessionRequest::Command {
@@ -308,6 +326,7 @@ async fn check_kv_actors(group: &ReplicaGroup<'_, Sessions<KeyValue>>) {
             seq: seq.into(),
             command,
         };
+
         // Sends the request to a second replica too, as a client would after a lost response.
         let first = first_store
             .propose(request.clone())
@@ -322,6 +341,7 @@ async fn check_kv_actors(group: &ReplicaGroup<'_, Sessions<KeyValue>>) {
             "{first:?}"
         );
         assert_eq!(first, duplicate);
+
         let entry = second_store
             .get("price".to_owned())
             .await
@@ -330,6 +350,7 @@ async fn check_kv_actors(group: &ReplicaGroup<'_, Sessions<KeyValue>>) {
         assert_eq!(entry.value, [seq]);
         assert_eq!(entry.version, u64::from(seq));
     }
+
     let keys = second_store
         .list("pri".to_owned())
         .await
@@ -351,12 +372,14 @@ async fn check_locks(group: &ReplicaGroup<'_, Locks>) {
                 }
                 lease
             });
+
             let lease = lease
                 .await
                 .expect("the lock is held until the closure returns");
             assert!(lease.fence(()).is_none(), "the lock should be released");
         }
     };
+
     join_all([0, 1, 2].map(client)).await;
     let epoch_log = epoch_log.into_inner();
     assert!(epoch_log.is_sorted(), "lock holders overlap: {epoch_log:?}");
@@ -371,6 +394,7 @@ async fn check_session_tokens(group: &ReplicaGroup<'_, Tracked<Latest>>) {
     };
     let (leader, _) = wait_for_leader(group).await;
     let mut token = SessionToken::default();
+
     // Enough commands for a snapshot, and a few after it.
     for index in 0..25 {
         let value = index as u64;
@@ -383,9 +407,11 @@ async fn check_session_tokens(group: &ReplicaGroup<'_, Tracked<Latest>>) {
     let follower = open(leader + 1);
     let limit = Duration::from_millis(100);
     assert_eq!(read(&follower, Causal, &mut token).await, Ok(Some(24)));
+
     group.isolate((leader + 1) % 3);
     assert_eq!(open(leader).propose(&mut token, 25).await, Ok(()));
     assert_eq!(read(&follower, Eventual, &mut token).await, Ok(Some(24)));
+
     let observed = read(&follower.with_timeout(limit), Causal, &mut token).await;
     assert_eq!(observed, Err(ConsistencyError::Timeout(limit)));
 
@@ -394,6 +420,7 @@ async fn check_session_tokens(group: &ReplicaGroup<'_, Tracked<Latest>>) {
     group.restart(leader).await;
     sleep(limit / 2).await;
     group.heal();
+
     for index in leader..leader + 3 {
         let mut observed = read(&open(index), Causal, &mut token).await;
         if let Err(ConsistencyError::Timeout(_) | ConsistencyError::Log(_)) = observed {
@@ -438,6 +465,7 @@ async fn check_invalid_commands_are_rejected(group: &ReplicaGroup<'_, WriteOnly>
             matches!(long, Err(ProposeError::TooLarge { .. })),
             "{long:?}"
         );
+
         log.read(|_| ()).await.expect("the log is still available");
     }
 }

@@ -31,16 +31,19 @@ fn leader_with_corrupt_snapshot_halts_and_is_replaced() {
             let lagging = NODES.into_iter().find(|name| *name != leader);
             let lagging = lagging.expect("there are three nodes");
             cluster.kill(lagging);
+
             for sum in 1..=100 {
                 let result = replicas.log(leader).propose(&Command::Add(1, 1)).await;
                 assert_eq!(result, Ok(sum));
                 // The leader retains entries for lagging followers for a short time.
                 sleep(Duration::from_millis(50)).await;
             }
+
             // The lagging replica can now catch up only from a snapshot.
             let disk = replicas.disk(leader);
             let removed = remove_first_snapshot_chunks(&disk);
             assert!(!removed.is_empty());
+
             if !is_missing {
                 for chunk in removed {
                     assert!(
@@ -48,14 +51,17 @@ fn leader_with_corrupt_snapshot_halts_and_is_replaced() {
                     );
                 }
             }
+
             cluster.restart(lagging).await;
             assert_eq!(
                 replicas.log(lagging).read(|state| state.value(1)).await,
                 Ok(100)
             );
+
             sleep(Duration::from_secs(1)).await;
             let result = replicas.log(leader).propose(&Command::Add(1, 1)).await;
             assert_eq!(result, Err(ProposeError::Stopped));
+
             // The leader's system has failed and cannot shut down cleanly.
             cluster.kill(leader);
         });

@@ -34,6 +34,7 @@ fn leadership_transfer_never_yields_two_leaders() {
         let result = log.propose(&Command::Add(1, 1)).await;
         result.expect("the proposal commits");
         sleep(ms(100)).await; // Lets all followers replicate the entry.
+
         let raft = log.raft_handle().expect("the backend is embedded Raft");
         let status = raft.status().await.expect("the replica is running");
         let target = status
@@ -41,18 +42,21 @@ fn leadership_transfer_never_yields_two_leaders() {
             .members()
             .find(|(replica, _)| replica.node.as_str() == other);
         let target = target.expect("the target is a member").0.clone();
+
         // Prevents the old leader from learning of its successor.
         let others = NODES.into_iter().filter(|name| *name != leader);
         others.for_each(|name| cluster.block(name, leader));
         raft.transfer_leader(target)
             .await
             .expect("the transfer starts");
+
         for _ in 0..200 {
             let is_leader = |name: &&str| replicas.log(name).leadership().is_some();
             let leaders: Vec<_> = NODES.iter().filter(|name| is_leader(name)).collect();
             assert!(leaders.len() <= 1, "multiple leaders: {leaders:?}");
             sleep(ms(5)).await;
         }
+
         assert!(replicas.log(other).leadership().is_some());
     });
 }
@@ -70,13 +74,16 @@ fn briefly_paused_leader_resumes_its_leader_task() {
                 sleep(ms(10)).await;
             }
         });
+
         let pause_leader = async {
             sleep(ms(1_000)).await;
+
             // Longer than the leader lease, but too short for another node to be elected.
             cluster.pause(leader);
             sleep(ms(495)).await;
             cluster.resume(leader);
             sleep(ms(2_000)).await;
+
             let before = iterations.get();
             sleep(ms(1_000)).await;
             let is_leader = log.leadership().is_some();
@@ -86,6 +93,7 @@ fn briefly_paused_leader_resumes_its_leader_task() {
                 "the task should run if and only if the node is the leader ({before} iterations)"
             );
         };
+
         let _ = timeout(ms(6_000), join(work, pause_leader)).await;
         assert!(iterations.get() > 0);
     });
@@ -96,10 +104,12 @@ fn replica_survives_panicking_read_and_read_flood() {
     run_cluster(3, async |cluster| {
         let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
         replicas.wait_for_leader().await;
+
         for name in NODES {
             let log = replicas.log(name);
             let panicked = log.read(|state| 1 / state.value(1)).await;
             assert_eq!(panicked, Err(ProposeError::QueryPanicked));
+
             let results = join_all((0..20_000).map(|_| log.read(|state| state.value(1)))).await;
             assert!(results.iter().any(Result::is_ok));
             assert_eq!(log.read(|state| state.value(1)).await, Ok(0), "{name}");
@@ -114,6 +124,7 @@ fn run_single_node(disk: &MemoryDisk, commands: u64) -> Result<(), StartError> {
         let journal = store.expect("the store opens").journal(1);
         let name: NodeName = "ann".parse().expect("valid name");
         let node = start_sole_node(&system, "ann").await;
+
         let log = ReplicatedLog::<Registers>::builder(&node, "registers");
         let log = log.initial_member(name, MemberKind::Voter, "");
         let log = log.snapshot_every(30).start(&system, journal).await?;
@@ -121,6 +132,7 @@ fn run_single_node(disk: &MemoryDisk, commands: u64) -> Result<(), StartError> {
             let result = log.propose(&Command::Add(1, 1)).await;
             result.expect("the sole voter commits");
         }
+
         Ok(())
     })
 }
@@ -133,14 +145,18 @@ fn corrupt_or_incomplete_journal_fails_to_open() {
     run_single_node(&disk, 5).expect("an empty journal opens");
     run_single_node(&disk, 5).expect("an intact journal opens");
     assert!(disk.misdirect(entry_key(3), to_unused_keyspace(entry_key(3))));
+
     let error = run_single_node(&disk, 5).expect_err("an entry is missing");
     let error = error.to_string();
     assert!(error.contains("offsets 2 and 4"), "{error}");
     assert!(disk.misdirect(to_unused_keyspace(entry_key(3)), entry_key(3)));
+
     run_single_node(&disk, 5).expect("the repaired journal opens");
+
     // Removes the newest entry, which leaves no gap that a later entry would reveal.
     let mut entries = (1..100).rev().map(entry_key);
     assert!(entries.any(|key| disk.misdirect(key, to_unused_keyspace(key))));
+
     let error = run_single_node(&disk, 5).expect_err("an entry is missing");
     let error = error.to_string();
     assert!(error.contains("its newest records are missing"), "{error}");
@@ -154,6 +170,7 @@ fn corrupt_or_incomplete_journal_fails_to_open() {
         let disk = MemoryDisk::default();
         run_single_node(&disk, 40).expect("an empty journal opens");
         assert!(disk.flip_bit(RecordKey::new("1", keyspace, index)));
+
         let error = run_single_node(&disk, 40)
             .expect_err("a record is corrupt")
             .to_string();
@@ -165,6 +182,7 @@ fn corrupt_or_incomplete_journal_fails_to_open() {
 fn truncated_snapshot_is_detected() {
     let disk = MemoryDisk::default();
     run_single_node(&disk, 40).expect("an empty journal opens");
+
     // Removes the only chunk of the latest snapshot, whatever its index.
     let chunk_key = |index: u64| RecordKey::new("1", 2, index << 20);
     let to_unused_keyspace = |key| RecordKey { keyspace: 9, ..key };
@@ -181,6 +199,7 @@ fn truncated_snapshot_is_detected() {
         "{error}"
     );
     assert!(disk.misdirect(to_unused_keyspace(removed), removed));
+
     run_single_node(&disk, 40).expect("the repaired journal opens");
 }
 
@@ -189,6 +208,7 @@ fn oversized_command_is_rejected_on_every_replica() {
     run_cluster(5, async |cluster| {
         let replicas: TestReplicas<KeyValue> = TestReplicas::start(cluster).await;
         replicas.wait_for_leader().await;
+
         for (name, size) in NODES
             .into_iter()
             .flat_map(|name| [(name, 2 << 20), (name, 5 << 20)])
@@ -210,6 +230,7 @@ fn journal_belongs_to_one_replica_of_one_log() {
         let store = store.expect("the store opens");
         let ann = start_sole_node(&system, "ann").await;
         let bea = start_sole_node(&system, "bea").await;
+
         let start = |node: &Node, log: &str| {
             let name = node.name().parse().expect("valid name");
             let log = ReplicatedLog::<KeyValue>::builder(node, log);
@@ -217,6 +238,7 @@ fn journal_belongs_to_one_replica_of_one_log() {
             log.start(&system, store.journal(1))
         };
         start(&ann, "prices").await.expect("the journal is empty");
+
         for (node, log) in [(&ann, "stock"), (&bea, "prices")] {
             let error = start(node, log).await.expect_err("the journal is claimed");
             assert!(
@@ -243,9 +265,11 @@ fn journal_from_another_cluster_halts_only_its_replica() {
                 replicas.log("ann").propose(&Command::Add(2, 1)).await,
                 Ok(1)
             );
+
             disks.replace([disks.take(), NODES.map(|name| replicas.disk(name)).into()].concat());
         });
     }
+
     // An operator gives ann a disk from the first cluster, and the others disks from the second.
     let disks = disks.take();
     run_cluster(9, async |cluster| {
@@ -257,11 +281,13 @@ fn journal_from_another_cluster_halts_only_its_replica() {
                 .add_with_disk(cluster, name, kinds.clone(), disk, RaftConfig::default())
                 .await;
         }
+
         assert_ne!(replicas.wait_for_leader().await, "ann");
         sleep(ms(1_000)).await;
         let add = async |name| replicas.log(name).propose(&Command::Add(1, 1)).await;
         assert_eq!(add("ann").await, Err(ProposeError::Stopped));
         assert_eq!(add("bea").await, Ok(1));
+
         // Ann's system has failed and cannot shut down cleanly.
         cluster.kill("ann");
     });
@@ -280,6 +306,7 @@ fn empty_journal_gets_new_replica_id_despite_same_seed() {
                 .start(&system)
                 .await;
             let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+
             let log = ReplicatedLog::<KeyValue>::builder(&node.expect("the node starts"), "prices");
             let log = log.initial_member("ann".parse().expect("valid name"), MemberKind::Voter, "");
             let log = log.start(&system, store.expect("the store opens").journal(1));
@@ -312,6 +339,7 @@ fn bootstrap_rejects_even_voter_count() {
     testkit::run(8, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
         let store = store.expect("the store opens");
+
         let network = MemoryNetwork::default();
         let names = ["ann", "bea"];
         let nodes = join_all(names.map(|name| start_node(&system, &network, name))).await;
@@ -321,8 +349,10 @@ fn bootstrap_rejects_even_voter_count() {
                 log =
                     log.initial_member(name.parse().expect("valid name"), MemberKind::Voter, name);
             }
+
             timeout(ms(5_000), log.start(&system, store.journal(index as u64)))
         };
+
         // The first node by name bootstraps the log, and the others wait for it.
         let (first, _) = join(start(0), start(1)).await;
         let error = first.expect("both nodes are up, so bootstrap does not time out");
@@ -337,6 +367,7 @@ fn invalid_config_is_rejected_without_waiting_for_peers() {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
         let store = store.expect("the store opens");
         let [ann, bea] = ["ann", "bea"].map(|name| name.parse::<NodeName>().expect("valid name"));
+
         let node = start_sole_node(&system, "ann").await;
         let log = ReplicatedLog::<KeyValue>::builder(&node, "prices");
         let log = log
@@ -347,6 +378,7 @@ fn invalid_config_is_rejected_without_waiting_for_peers() {
                 .election_timeout_min(ms(500))
                 .election_timeout_max(ms(400)),
         );
+
         let started = timeout(ms(100), log.start(&system, store.journal(1))).await;
         let error = started.expect("no timeout").expect_err("invalid config");
         assert!(matches!(error, StartError::Replica(_)), "{error}");
@@ -368,6 +400,7 @@ fn restarted_follower_gets_the_first_entries_of_a_new_leader_without_a_retransmi
                     .unwrap()
             });
             replicas.system(restarted).shutdown().await.unwrap();
+
             cluster.restart(restarted).await;
             sleep(ms(600)).await;
             let status = replicas.log(next).raft_handle().unwrap().status().await;
@@ -377,8 +410,10 @@ fn restarted_follower_gets_the_first_entries_of_a_new_leader_without_a_retransmi
                 .unwrap()
                 .transfer_leader(status.unwrap().id);
             transfer.await.unwrap();
+
             replicas.log(next).wait_for_leadership().await.unwrap();
             assert_eq!(old.propose(&Command::Add(1, 1)).await, Ok(round));
+
             let log = replicas.log(restarted);
             let read = timeout(ms(200), log.read(|state| state.value(1))).await;
             assert_eq!(read, Ok(Ok(round)));
@@ -393,6 +428,7 @@ fn resignation_ends_once_another_node_leads() {
         let leader = replicas.wait_for_leader().await;
         let log = replicas.log(leader);
         log.resign().await;
+
         let successor = log.leader().await.unwrap().expect("the election is over");
         assert_ne!(successor.node, leader);
     });
@@ -406,6 +442,7 @@ fn replicas_with_different_timeouts_keep_one_leader_with_a_lease() {
             .into_iter()
             .map(|name| (name, MemberKind::Voter))
             .collect();
+
         let start = NODES.map(|name| {
             // The heartbeats of the others are too rare for cal, unless they adapt.
             let factor = if name == "cal" { 1 } else { 20 };
@@ -415,17 +452,21 @@ fn replicas_with_different_timeouts_keep_one_leader_with_a_lease() {
                 .election_timeout_max(ms(1_000 * factor));
             replicas.add_with_disk(cluster, name, kinds.clone(), MemoryDisk::default(), config)
         });
+
         join_all(start).await;
         let ann = replicas.log("ann");
         let cal = replicas.log("cal");
         replicas.wait_for_leader().await;
+
         for name in ["cal", NODES[1]] {
             replicas.log(name).resign().await;
         }
+
         let leadership = ann.wait_for_leadership().await.unwrap();
         assert_eq!(cal.propose(&Command::Add(1, 1)).await, Ok(1));
         assert!(timeout(ms(30_000), leadership.lost()).await.is_err());
         assert_eq!(cal.read(|state| state.value(1)).await, Ok(1));
+
         // The lease is no longer than cal's timeout.
         NODES[1..]
             .iter()

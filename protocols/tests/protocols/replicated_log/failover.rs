@@ -24,16 +24,19 @@ fn log_survives_leader_loss_and_restarted_node_catches_up() {
                 .propose(&Command::Add(1, 1))
                 .await
                 .expect("the proposal commits");
+
             for round in 2..=6 {
                 let leader = replicas.wait_for_leader().await;
                 cluster.kill(leader);
                 sleep(Duration::from_secs(1)).await; // Longer than the leader lease.
+
                 let other = replicas.wait_for_leader().await;
                 assert_ne!(other, leader);
                 assert_eq!(
                     replicas.log(other).propose(&Command::Add(1, 1)).await,
                     Ok(round)
                 );
+
                 cluster.restart(leader).await;
                 assert_eq!(
                     replicas.log(leader).read(|state| state.value(1)).await,
@@ -50,6 +53,7 @@ fn replica_with_failed_disk_stops_and_the_others_continue() {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let leader = replicas.wait_for_leader().await;
+
             // A write whose sync failed may or may not have reached the disk.
             replicas.disk(leader).fail_next_write(seed % 2 == 0);
             let other = NODES.into_iter().find(|name| *name != leader);
@@ -60,8 +64,10 @@ fn replica_with_failed_disk_stops_and_the_others_continue() {
                 sum = other.propose(&Command::Add(1, 1)).await.unwrap_or(sum);
                 sleep(Duration::from_millis(100)).await;
             }
+
             let result = replicas.log(leader).propose(&Command::Add(1, 1)).await;
             assert_eq!(result, Err(ProposeError::Stopped));
+
             cluster.restart(leader).await;
             assert_eq!(
                 replicas.log(leader).read(|state| state.value(1)).await,
@@ -78,11 +84,13 @@ fn new_node_joins_automatically_and_can_become_sole_voter() {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let result = replicas.log("ann").propose(&Command::Add(1, 7)).await;
             assert_eq!(result, Ok(7));
+
             let initial_members = NODES.into_iter().chain(["dan"]);
             let initial_members = initial_members
                 .map(|name| (name, MemberKind::Voter))
                 .collect();
             replicas.add(cluster, "dan", initial_members).await;
+
             let single_voter =
                 BTreeMap::from([("dan".parse().expect("valid name"), MemberKind::Voter)]);
             let leader = replicas.log(replicas.wait_for_leader().await);
@@ -94,6 +102,7 @@ fn new_node_joins_automatically_and_can_become_sole_voter() {
                 );
                 sleep(Duration::from_millis(100)).await;
             }
+
             NODES.into_iter().for_each(|name| cluster.kill(name));
             let dan = replicas.log("dan");
             dan.wait_for_leadership()
@@ -113,6 +122,7 @@ fn node_with_wiped_journal_rejoins_as_voter() {
             for sum in 1..=30 {
                 assert_eq!(add("ann").await, Ok(sum));
             }
+
             cluster.kill("cal");
             replicas.disk("cal").wipe();
             cluster.restart("cal").await;
@@ -120,6 +130,7 @@ fn node_with_wiped_journal_rejoins_as_voter() {
                 replicas.log("cal").read(|state| state.value(1)).await,
                 Ok(30)
             );
+
             // Cal must be a voter again by then, or there is no majority without bea.
             sleep(Duration::from_secs(5)).await;
             cluster.kill("bea");
@@ -136,6 +147,7 @@ fn demoted_learner_is_not_promoted_again() {
         let leader = replicas.log(replicas.wait_for_leader().await);
         let result = leader.propose(&Command::Add(1, 1)).await;
         result.expect("the proposal commits");
+
         let learner = NODES
             .into_iter()
             .find(|name| replicas.log(name).leadership().is_none());
@@ -146,6 +158,7 @@ fn demoted_learner_is_not_promoted_again() {
         };
         let kinds = NODES.map(|name| (name.parse().expect("valid name"), expected_kind(name)));
         assert_eq!(leader.change_membership(kinds.into()).await, Ok(()));
+
         sleep(Duration::from_secs(10)).await;
         let raft = leader.raft_handle().expect("the backend is embedded Raft");
         let membership = raft.status().await.expect("the replica is running").members;
@@ -167,12 +180,14 @@ fn large_snapshot_is_installed_on_a_wiped_node() {
                 .expect("the proposal commits")
                 .expect("a put cannot conflict");
         }
+
         let read = async |name: &str| replicas.log(name).read(KeyValue::clone).await;
         let expected = read("ann").await;
         cluster.kill("cal");
         replicas.disk("cal").wipe();
         cluster.restart("cal").await;
         assert_eq!(read("cal").await, expected);
+
         // This time cal recovers from the snapshot that it has installed.
         cluster.restart("cal").await;
         assert_eq!(read("cal").await, expected);
@@ -185,6 +200,7 @@ fn proposal_forwarded_to_dead_leader_is_unknown_after_election() {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let leader = replicas.wait_for_leader().await;
+
             let mut others = NODES.into_iter().filter(|name| *name != leader);
             let log = replicas.log(others.next().expect("there are three nodes"));
             let unknown = Cell::new(0);
@@ -196,8 +212,10 @@ fn proposal_forwarded_to_dead_leader_is_unknown_after_election() {
                     elapsed < Duration::from_secs(4),
                     "{result:?} after {elapsed:?}"
                 );
+
                 unknown.set(unknown.get() + u32::from(result == Err(ProposeError::Unknown)));
             };
+
             let client = async || {
                 for _ in 0..100 {
                     add().await;
@@ -207,6 +225,7 @@ fn proposal_forwarded_to_dead_leader_is_unknown_after_election() {
                 sleep(Duration::from_millis(50)).await;
                 cluster.kill(leader);
             };
+
             join(join_all((0..20).map(|_| client())), kill_leader).await;
             assert!(unknown.get() > 0, "no proposal was in flight");
         });
@@ -227,6 +246,7 @@ fn earlier_follower_restart_does_not_delay_election() {
             cluster.kill(leader);
             sleep(RaftConfig::default().values().election_timeout_max + Duration::from_millis(100))
                 .await;
+
             for name in NODES.into_iter().filter(|name| *name != leader) {
                 let log = replicas.log(name);
                 let raft = log.raft_handle().expect("the backend is embedded Raft");

@@ -46,9 +46,11 @@ async fn run_client(
         if is_over.get() {
             return;
         }
+
         if kv.as_ref().is_none_or(ActorRef::is_stopped) {
             kv = spawn_kv_actor(replicas, name).await.ok();
         }
+
         let Some(kv) = &kv else { continue };
         let Some(client) = client else {
             if let Ok(Ok(SessionResponse::Opened(client_id))) =
@@ -58,6 +60,7 @@ async fn run_client(
             }
             continue;
         };
+
         let op = match seq % 3 {
             0 => RegisterOp::Read,
             _ => RegisterOp::Write(seq * 100 + client % 100),
@@ -65,6 +68,7 @@ async fn run_client(
         let id = history
             .borrow_mut()
             .invoke(start_time.elapsed(), (1, op.clone()));
+
         let response = match op {
             RegisterOp::Write(value) => {
                 let command =
@@ -74,6 +78,7 @@ async fn run_client(
                     seq,
                     command,
                 };
+
                 let result = kv.propose(request).await;
                 result.map(|result| {
                     result.map(|reply| {
@@ -87,6 +92,7 @@ async fn run_client(
                 .await
                 .map(|result| result.map(|entry| Some(to_register_ret(entry)))),
         };
+
         match response {
             Ok(Ok(Some(response))) => history.borrow_mut().ok(start_time.elapsed(), id, response),
             Ok(Err(ProposeError::NoLeader | ProposeError::Overloaded)) => {
@@ -115,12 +121,14 @@ fn kv_store_is_linearizable_under_random_faults() {
             let is_over = Cell::new(false);
             let clients =
                 NODES.map(|name| run_client(&replicas, name, &history, start_time, &is_over));
+
             let faults = async {
                 let completed = || history.borrow().ok_count() as u64;
                 inject_faults_until_completed(cluster, &NODES, 10, completed).await;
                 is_over.set(true);
             };
             join(faults, join_all(clients)).await;
+
             // The faults have ended, so the cluster should recover soon.
             sleep(Duration::from_secs(15)).await;
             for name in NODES {
@@ -132,6 +140,7 @@ fn kv_store_is_linearizable_under_random_faults() {
                 let stored = to_register_ret(stored.expect("the cluster has recovered"));
                 history.borrow_mut().ok(start_time.elapsed(), id, stored);
             }
+
             if let Err(violation) = linearizable(&history.borrow()) {
                 panic!("{violation}");
             }

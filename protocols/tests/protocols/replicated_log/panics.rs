@@ -52,6 +52,7 @@ impl Backend {
                     .expect("the log starts")
             }
         };
+
         (system, log)
     }
 }
@@ -71,8 +72,10 @@ async fn panic_names_the_entry_and_a_corrected_release_recovers() {
     ] {
         let (system, log) = backend.start::<Shares<false>>().await;
         assert_eq!(log.propose(&5).await, Ok(20));
+
         let error = log.propose(&0).await.unwrap_err();
         assert!(matches!(error, ProposeError::Halted(_)), "{error}");
+
         let first = fatal_error(&system).await;
         let (system, _log) = backend.start::<Shares<false>>().await;
         for error in [first, fatal_error(&system).await] {
@@ -84,8 +87,10 @@ async fn panic_names_the_entry_and_a_corrected_release_recovers() {
 
         let (system, log) = backend.start::<Shares<true>>().await;
         assert_eq!(log.propose(&10).await, Ok(30));
+
         let query = log.read(|shares| 1 / (shares.0 - 30)).await;
         assert_eq!(query, Err(ProposeError::QueryPanicked));
+
         system.shutdown().await.unwrap();
     }
 }
@@ -125,6 +130,7 @@ fn response_that_cannot_be_encoded_does_not_stop_the_leader() {
             let is_applied = matches!(error, ProposeError::ResponseUnavailable(_));
             assert!(is_applied, "{error}");
         }
+
         let count = async |name| replicas.log(name).read(|count| count.0).await;
         assert_eq!(join_all(NODES.map(count)).await, [Ok(2), Ok(2), Ok(2)]);
     });

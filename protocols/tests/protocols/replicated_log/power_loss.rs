@@ -32,6 +32,7 @@ fn acknowledged_writes_survive_power_loss() {
             for round in 0..12 {
                 let name = NODES[(seed + round) as usize % 3];
                 replicas.disk(name).schedule_power_loss();
+
                 for i in 0..40 {
                     let log = replicas.log(NODES[i % 3]);
                     match log.propose(&Command::Add(1, 1)).await {
@@ -42,10 +43,12 @@ fn acknowledged_writes_survive_power_loss() {
                         Err(_) => unknown += 1,
                     }
                 }
+
                 cluster.kill(name);
                 replicas.disk(name).power_on();
                 cluster.restart(name).await;
             }
+
             let value = replicas.log("ann").read(|state| state.value(1)).await;
             let value = value.expect("the cluster has recovered");
             assert!(
@@ -68,17 +71,21 @@ fn log_recovers_after_all_replicas_lose_power_during_a_write() {
             for round in 0..6 {
                 let log = replicas.log(replicas.wait_for_leader().await);
                 let mut acknowledged = log.propose(&Command::Add(1, 1)).await.unwrap();
+
                 // A commit takes three operations, so the rounds interrupt each of them.
                 for name in NODES {
                     replicas.disk(name).fail_after(30 + seed % 20 + round);
                 }
+
                 while let Ok(sum) = log.propose(&Command::Add(1, 1)).await {
                     acknowledged = sum;
                 }
+
                 for name in NODES {
                     cluster.kill(name);
                     replicas.disk(name).power_on();
                 }
+
                 join_all(NODES.map(|name| cluster.restart(name))).await;
                 let value = replicas.log("ann").read(|state| state.value(1)).await;
                 let value = value.expect("the cluster has recovered");
@@ -99,9 +106,11 @@ fn replica_that_lost_an_acknowledged_entry_does_not_vote() {
         let damaged = followers[0];
         let behind = followers[1];
         cluster.kill(behind);
+
         let before = replicas.disk(damaged).files();
         let log = replicas.log(leader);
         assert_eq!(log.propose(&Command::Add(1, 7)).await, Ok(7));
+
         cluster.kill(leader);
         cluster.kill(damaged);
 
@@ -109,6 +118,7 @@ fn replica_that_lost_an_acknowledged_entry_does_not_vote() {
         let mut files = replicas.disk(damaged).files();
         files.retain(|name, _| name == "manifest");
         files.extend(before.into_iter().filter(|(name, _)| name != "manifest"));
+
         let error = FaultyDisk::with_files(1, files).open().unwrap_err();
         assert!(
             error.to_string().contains("is corrupt at offset"),
@@ -118,6 +128,7 @@ fn replica_that_lost_an_acknowledged_entry_does_not_vote() {
         // The operator empties its disk, which does not give it its vote back.
         cluster.restart(behind).await;
         replicas.disk(damaged).wipe();
+
         let read = async || replicas.log(behind).read(|state| state.value(1)).await;
         let recover = async {
             assert!(

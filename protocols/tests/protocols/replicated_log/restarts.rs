@@ -26,17 +26,20 @@ impl RunningCluster {
             nodes.push(node.expect("the node starts"));
             systems.push(system);
         }
+
         let start_replica = async |index: usize| {
             let mut log = ReplicatedLog::builder(&nodes[index], "registers");
             for node in &nodes {
                 let name = node.name().parse().expect("valid name");
                 log = log.initial_member(name, MemberKind::Voter, node.address().to_string());
             }
+
             let journal = open_journal(&systems[index], index).await;
             // Takes snapshots often, so that recovery also covers them.
             let log = log.snapshot_every(20).start(&systems[index], journal).await;
             log.expect("the log starts")
         };
+
         let logs = join_all([0, 1, 2].map(start_replica)).await;
         Self { systems, logs }
     }
@@ -63,11 +66,13 @@ pub(crate) async fn assert_log_survives_restarts(
                 "in run {run}"
             );
         }
+
         for number in 0..30 {
             sum += number;
             let log = &cluster.logs[number as usize % 3];
             assert_eq!(log.propose(&Command::Add(1, number)).await, Ok(sum));
         }
+
         cluster.shutdown().await;
     }
 }

@@ -32,6 +32,7 @@ fn session_applies_each_command_once_under_random_faults() {
                     let Ok(mut session) = replicas.log(name).session().await else {
                         continue;
                     };
+
                     loop {
                         match session.propose(Command::Add(1, 1)).await {
                             Ok(_) => acknowledged.set(acknowledged.get() + 1),
@@ -39,19 +40,23 @@ fn session_applies_each_command_once_under_random_faults() {
                             // The outcome is unknown, most likely because the node was killed.
                             Err(_) => break unknown.set(unknown.get() + 1),
                         }
+
                         if is_over.get() {
                             return;
                         }
+
                         sleep(Duration::from_millis(100)).await;
                     }
                 }
             };
+
             let faults = async {
                 let completed = || acknowledged.get();
                 inject_faults_until_completed(cluster, &NODES[..2], 300, completed).await;
                 is_over.set(true);
             };
             join(faults, join_all(NODES.map(client))).await;
+
             let sum = replicas
                 .log("cal")
                 .read(|sessions| sessions.state_machine().value(1))
@@ -78,6 +83,7 @@ fn compare_and_swap_rejects_stale_version() {
             .propose(KvCommand::Put(key(), vec![3]))
             .await
             .expect("the proposal commits");
+
         let version = version.expect("a put cannot conflict");
         let mut bea = replicas.log("bea").session().await.expect("session opens");
         let swapped = bea
@@ -90,6 +96,7 @@ fn compare_and_swap_rejects_stale_version() {
             .propose(KvCommand::CompareAndSwap(key(), version, None))
             .await;
         assert_eq!(stale.unwrap().unwrap_err().0, new_version);
+
         let entry = replicas
             .log("cal")
             .read(|sessions| sessions.state_machine().get("price").cloned())
@@ -108,10 +115,12 @@ fn full_session_table_refuses_until_a_session_is_closed_or_idle() {
         let ann = replicas.log("ann");
         let bea = replicas.log("bea");
         ann.propose(&SessionRequest::SetLimit(2)).await.unwrap();
+
         let mut busy = ann.session().await.unwrap();
         let closed = ann.session().await.unwrap();
         let full = Some(ProposeError::TooManySessions { limit: 2 });
         assert_eq!(bea.session().await.err(), full);
+
         drop(closed);
         sleep(secs(1)).await;
         let mut idle = bea.session().await.expect("a session was closed");
@@ -124,10 +133,12 @@ fn full_session_table_refuses_until_a_session_is_closed_or_idle() {
                 Ok(session) => break session,
                 error => assert_eq!(error.err(), full),
             }
+
             refused += 1;
             sleep(secs(5)).await;
         };
         assert!((secs(60)..secs(130)).contains(&start_time.elapsed()));
+
         let info = Inspector::default().log("sums", &ann).snapshot().await;
         let samples = info.statistics["logs"]["sums"].iter().map(|it| it.value);
         assert_eq!(samples.collect::<Vec<_>>(), [2, 2, refused]);
@@ -135,6 +146,7 @@ fn full_session_table_refuses_until_a_session_is_closed_or_idle() {
         // The idle session was replaced, and opens again once there is room.
         busy.propose(Command::Add(1, 1)).await.unwrap();
         assert_eq!(idle.propose(Command::Add(2, 1)).await.err(), full);
+
         drop(newcomer);
         sleep(secs(1)).await;
         idle.propose(Command::Add(2, 1)).await.unwrap();
@@ -155,6 +167,7 @@ fn cancelled_holder_releases_its_lock() {
         });
         timeout(secs(10), held).await.expect_err("it is cancelled");
         assert!(kept.take().expect("the task started").fence(()).is_none());
+
         let next = lock::with_lock(&bea, "report", secs(24 * 60 * 60), async |_| ());
         assert_eq!(timeout(secs(2), next).await, Ok(Ok(())));
     });
@@ -182,14 +195,17 @@ fn impatient_callers_take_over_from_a_crashed_holder() {
             sleep(secs(1) / 2).await;
         });
         crash.await.expect("the task has run");
+
         let start_time = Instant::now();
         let attempt = || {
             let run = lock::with_lock(&bea, "report", secs(10), async |_| ());
             timeout(secs(3), run)
         };
+
         while attempt().await != Ok(Ok(())) {
             assert!(start_time.elapsed() < secs(20), "no takeover");
         }
+
         assert!(start_time.elapsed() >= secs(9));
     });
 }
@@ -206,6 +222,7 @@ fn lock_is_released_after_an_outage_and_passed_on_promptly() {
         sleep(secs(40)).await;
         cluster.heal_all();
         sleep(secs(30)).await;
+
         let job = |_| lock::with_lock(&bea, "report", secs(600), async |_| sleep(secs(1)).await);
         let jobs = timeout(secs(5), join_all((0..3).map(job))).await;
         assert_eq!(jobs, Ok(vec![Ok(()); 3]));
@@ -219,6 +236,7 @@ fn lock_is_renewed_while_its_holder_is_alive() {
         let done = Cell::new(false);
         let ann = replicas.log("ann");
         let bea = replicas.log("bea");
+
         let first = lock::with_lock(&ann, "report", secs(2), async |lease| {
             for _ in 0..200 {
                 sleep(Duration::from_millis(100)).await;
@@ -226,6 +244,7 @@ fn lock_is_renewed_while_its_holder_is_alive() {
             }
             done.set(true);
         });
+
         let second = async {
             sleep(secs(1)).await;
             lock::with_lock(&bea, "report", secs(2), async |_| done.get()).await
@@ -254,10 +273,12 @@ fn lock_is_exclusive_and_recovers_from_dead_holders() {
                             sleep(Duration::from_millis(100)).await;
                         }
                     });
+
                     let _ = timeout(secs(7), locked).await;
                     sleep(Duration::from_millis(100)).await;
                 }
             };
+
             let clients = join_all(NODES.map(client));
             join(cluster.inject_random_faults(secs(60), &NODES[..1]), clients).await;
             let epoch_log = epoch_log.into_inner();

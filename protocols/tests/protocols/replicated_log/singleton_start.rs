@@ -41,6 +41,7 @@ fn assert_starts_again_after(interrupt: fn(&LeaderLease, &ActorRef<()>)) {
         let instances = Starting::default();
         let election = LeaderElection::new(ManualElection(Arc::clone(&lease)));
         elect(&lease, 1);
+
         let actor = instances.clone();
         let factory = move |_| actor.clone();
         let task = tokio::spawn(async move { election.singleton(&system, "only", factory).await });

@@ -47,6 +47,7 @@ async fn start_with_journal<A: StateMachine>(
     for member in members {
         log = log.initial_member(parse(member), MemberKind::Voter, *member);
     }
+
     let journal = open_journal(&system, storage).await;
     // This also limits the entries that a leader keeps for a follower that is behind.
     let config = RaftConfig::default().max_uncommitted_size(8 << 20);
@@ -134,6 +135,7 @@ async fn start_gated<const GATE: usize>(
     let replicas = join_all(starts).await;
     let arrived = GATES[GATE].0.acquire_many(members.len() as u32).await;
     arrived.expect("the semaphore is open").forget();
+
     let replicas = replicas.into_iter();
     replicas.map(|((_, log), journal)| (journal, log)).unzip()
 }
@@ -142,39 +144,48 @@ async fn start_gated<const GATE: usize>(
 async fn heartbeats_and_replication_continue_while_a_state_is_serialized() {
     let gate = Closed(1);
     let (journals, logs) = start_gated::<1>(&NODES).await;
+
     // The blocked threads keep the clock from advancing by itself.
     let leader = loop {
         if let Some(leader) = logs.iter().find(|log| log.leadership().is_some()) {
             pause();
             break leader;
         }
+
         // This fails the test if a replica has stopped.
         join_all(logs.iter().map(status)).await;
         sleep(Duration::from_millis(10)).await;
     };
+
     let before = status(leader).await;
     let command = String::new();
     let mut proposal = leader.propose(&command).boxed();
     let mut read = leader.read(|state| state.0).boxed();
     assert!((&mut proposal).now_or_never().is_none());
+
     while status(leader).await.commit_index <= before.last_index {
         tokio::task::yield_now().await;
     }
+
     // Three times the longest election timeout.
     for _ in 0..300 {
         assert!((&mut read).now_or_never().is_none(), "the read must wait");
+
         // The journals' threads run in real time. If the clock got ahead of the leader's, it would
         // take its disk for a slow one, and step down.
         for journal in &journals {
             journal.read(0, 0..=0).await.unwrap();
         }
+
         advance(Duration::from_millis(10)).await;
         join_all(logs.iter().map(status)).await;
     }
+
     assert!(leader.leadership().is_some(), "the lease must be renewed");
     for log in &logs {
         assert_eq!(status(log).await.term, before.term);
     }
+
     resume();
     drop(gate);
     assert_eq!(read.await, Ok(1), "the read must see the committed command");
@@ -196,6 +207,7 @@ async fn commands_that_wait_for_a_snapshot_are_limited() {
     let _gate = Closed(2);
     let (_, logs) = start_gated::<2>(&["ann"]).await;
     pause();
+
     let log = &logs[0];
     let command = "x".repeat(1_000_000);
     let first = status(log).await.commit_index;
@@ -203,10 +215,12 @@ async fn commands_that_wait_for_a_snapshot_are_limited() {
         let client = log.clone();
         let command = command.clone();
         tokio::spawn(async move { client.propose(&command).await });
+
         while status(log).await.commit_index < first + accepted {
             tokio::task::yield_now().await;
         }
     }
+
     resume();
     assert_eq!(log.propose(&command).await, Err(ProposeError::Overloaded));
     assert_eq!(status(log).await.last_index, first + 68);
@@ -221,11 +235,13 @@ async fn assert_has_keys(log: &ReplicatedLog<KeyValue>, count: u8) {
         let value = |key: u8| kv.get(&key.to_string()).map(|it| &it.value);
         (0..count).all(|key| value(key) == Some(&vec![key; 1_000_000]))
     };
+
     for _ in 0..20 {
         if let Ok(has_keys) = log.read(has_keys).await {
             return assert!(has_keys);
         }
     }
+
     panic!("the replica must catch up");
 }
 
@@ -238,6 +254,7 @@ async fn lagging_follower_gets_evicted_commands_from_the_journal() {
         let storage = MemoryStorage::with_disk(&disks[index]);
         start::<KeyValue>((&network, &NODES, 10_000), NODES[index], storage)
     };
+
     let mut replicas = join_all([0, 1, 2].map(start)).await;
     let elections = replicas
         .iter()
@@ -245,6 +262,7 @@ async fn lagging_follower_gets_evicted_commands_from_the_journal() {
     let leader = select_all(elections).await.1;
     let lagging = (leader + 1) % 3;
     replicas[lagging].0.shutdown().await.unwrap();
+
     for key in 0..40 {
         replicas[leader]
             .1
@@ -253,6 +271,7 @@ async fn lagging_follower_gets_evicted_commands_from_the_journal() {
             .unwrap()
             .unwrap();
     }
+
     replicas[lagging] = start(lagging).await;
     assert_has_keys(&replicas[lagging].1, 40).await;
 }
@@ -261,6 +280,7 @@ async fn lagging_follower_gets_evicted_commands_from_the_journal() {
 async fn state_of_many_writes_is_restored_and_an_unfinished_snapshot_is_deleted() {
     const METADATA: u8 = 0;
     const SNAPSHOTS: u8 = 2;
+
     let disk = MemoryDisk::default();
     let start = async || {
         let system = System::new("ann");
@@ -270,18 +290,23 @@ async fn state_of_many_writes_is_restored_and_an_unfinished_snapshot_is_deleted(
         let log = log.snapshot_every(11).start(&system, journal.clone()).await;
         let log: ReplicatedLog<KeyValue> = log.unwrap();
         log.wait_for_leadership().await.unwrap();
+
         (system, journal, log)
     };
+
     let (system, journal, log) = start().await;
     log.read(|_| ()).await.unwrap();
     let header = async || journal.read(METADATA, 0..=0).await.unwrap();
     let without_snapshot = header().await;
+
     for key in 0..10 {
         log.propose(&put(key)).await.unwrap().unwrap();
     }
+
     while header().await == without_snapshot {
         sleep(Duration::from_millis(10)).await;
     }
+
     let unfinished = 99 << 20;
     let mut batch = WriteBatch::default();
     batch.put(SNAPSHOTS, unfinished, vec![7]);
@@ -319,6 +344,7 @@ async fn failed_state_stops_the_replica_without_a_response() {
     let (system, log) = start::<Failing>(group, "ann", MemoryStorage::default()).await;
     assert_eq!(log.propose(&()).await, Ok(()));
     assert!(log.propose(&()).await.is_err());
+
     let failure = system.failed().await.to_string();
     assert!(failure.contains("the scratch disk is full"), "{failure}");
 }
@@ -347,6 +373,7 @@ async fn start_with_follower<A: StateMachine>(
         transfer_leader(&follower.1, target).await;
         sleep(Duration::from_millis(50)).await;
     }
+
     ([first, second], follower)
 }
 
@@ -369,24 +396,29 @@ async fn snapshot_from_the_leader_waits_for_the_followers_own() {
     let ([(_ann, leader), _bea], (_cal, follower)) =
         start_with_follower::<Gated<3>>(&network, Threaded::new(MemoryStorage::default()), 1).await;
     GATES[3].0.acquire().await.unwrap().forget();
+
     // The follower ignores the entries after about 68 of these, so only a snapshot can advance it.
     // It installs just one, which the leader can take 8 MiB later, so `ignored` must precede it.
     let large = "x".repeat(1_000_000);
     for _ in 0..72 {
         count(&leader, &large).await;
     }
+
     let ignored = status(&leader).await.last_index;
     let mut total = 0;
+
     // The leader keeps up to 32 MiB of entries for a follower that answers heartbeats.
     for _ in 0..48 {
         count(&leader, &large).await;
     }
+
     let receive_snapshot = async {
         while total == 0 || status(&follower).await.last_index < ignored {
             total = count(&leader, "").await;
             sleep(Duration::from_millis(50)).await;
         }
     };
+
     let received = timeout(Duration::from_secs(120), receive_snapshot).await;
     received.expect("the leader compacts its log and sends a snapshot");
     drop(gate);
@@ -412,21 +444,26 @@ async fn follower_takes_part_in_an_election_while_it_restores_a_snapshot() {
     let ([(ann, leader), (_bea, survivor)], (cal, _)) =
         start_with_follower::<Count>(&network, MemoryStorage::with_disk(&disk), 10_000).await;
     cal.shutdown().await.unwrap();
+
     // After 1.5 s without progress, the leader stops keeping entries for the follower.
     for _ in 0..25 {
         count(&leader, "").await;
         sleep(Duration::from_millis(100)).await;
     }
+
     resume();
     let storage = Threaded::new(MemoryStorage::with_disk(&disk));
     let (_cal, follower) = start::<Gated<4>>((&network, &NODES, 10_000), NODES[2], storage).await;
     GATES[4].0.acquire().await.unwrap().forget();
+
     let before = status(&leader).await;
     ann.shutdown().await.unwrap();
+
     // An entry commits only if the follower stores it.
     while status(&survivor).await.commit_index <= before.last_index {
         let _ = timeout(Duration::from_millis(100), survivor.propose(&String::new())).await;
     }
+
     drop(gate);
     let total = count(&survivor, "").await;
     assert!(read_count(&follower).await >= total);
@@ -441,6 +478,7 @@ async fn shutdown_does_not_wait_for_a_snapshot_and_loses_no_command() {
     let storage = || Threaded::new(MemoryStorage::with_disk(&disk));
     let (system, log) = start::<Gated<5>>(group, "ann", storage()).await;
     assert_eq!(log.propose(&String::new()).await, Ok(1));
+
     GATES[5].0.acquire().await.unwrap().forget();
     system.shutdown().await.unwrap();
     let (_system, log) = start::<Count>(group, "ann", storage()).await;

@@ -36,6 +36,7 @@ pub(crate) async fn inject_faults_until_completed(
     completed: impl Fn() -> u64,
 ) {
     const MAX_MINUTES: usize = 5;
+
     let minute = Duration::from_secs(60);
     for _ in 0..MAX_MINUTES {
         cluster.inject_random_faults(minute, killable).await;
@@ -43,6 +44,7 @@ pub(crate) async fn inject_faults_until_completed(
             return;
         }
     }
+
     panic!("only {} operations completed", completed());
 }
 
@@ -141,10 +143,12 @@ impl<A: StateMachine, D: TestDisk> TestReplicas<A, D> {
             let node = node.start(&system).await.expect("the node starts");
             let store = JournalStore::open(&system, "journals", disk.storage()).await;
             let store = store.expect("the store opens");
+
             let mut log = ReplicatedLog::builder(&node, "registers");
             for (name, kind) in &kinds {
                 log = log.initial_member(name.parse().expect("valid name"), *kind, *name);
             }
+
             let log = log.snapshot_every(20).config(config.clone());
             let log = log.start(&system, store.journal(1)).await;
             let log = log.expect("the log starts");
@@ -154,8 +158,10 @@ impl<A: StateMachine, D: TestDisk> TestReplicas<A, D> {
                 journals: store,
                 log,
             };
+
             replicas.0.borrow_mut().insert(name, replica);
         };
+
         cluster.start(name, start).await;
     }
 

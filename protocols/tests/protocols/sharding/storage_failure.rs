@@ -33,13 +33,16 @@ fn node_with_failed_disk_gives_up_shards_and_leadership() {
                     .start(&system)
                     .await?;
                 let disk = MemoryDisk::default();
+
                 let mut log = ReplicatedLog::builder(&node, "shards");
                 let store =
                     JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk))
                         .await?;
+
                 for member in NODES {
                     log = log.initial_member(member.parse()?, MemberKind::Voter, member);
                 }
+
                 let log = log.start(&system, store.journal("shards")).await?;
                 let sharding = Sharding::builder(&node, "shards")
                     .coordinator_log(&log)
@@ -47,6 +50,7 @@ fn node_with_failed_disk_gives_up_shards_and_leadership() {
                     .await?;
                 Ok::<_, Failure>((log, host_idle(sharding).await?, system, disk, store))
             };
+
             let mut nodes = try_join_all(NODES.map(&start)).await?;
             sleep(Duration::from_secs(30)).await;
             let victim = nodes
@@ -65,11 +69,13 @@ fn node_with_failed_disk_gives_up_shards_and_leadership() {
             assert!(log.leadership().is_none());
             assert!((0..100).all(|key| nodes.iter().any(|node| node.1.is_local("idle", &key))));
             assert_eq!(system.terminated().now_or_never().is_some(), shuts_down);
+
             let error = system.shutdown().await.unwrap_err();
             assert!(
                 error.to_string().contains("injected disk failure"),
                 "{error}"
             );
+
             Ok::<_, Failure>(())
         })
         .unwrap();
@@ -89,11 +95,13 @@ fn a_failed_node_leaves_the_cluster_even_if_it_keeps_running() {
                 .with_network(&network)
                 .start(&system)
                 .await?;
+
             let membership = Membership::builder(&node)
                 .advertise_address(name)
                 .seeds(NODES);
             Ok::<_, Failure>((membership.start(&system).await?, system))
         };
+
         let nodes = try_join_all(NODES.map(&start)).await?;
         sleep(Duration::from_secs(5)).await;
         assert_eq!(nodes[0].0.members().await?.len(), NODES.len());
@@ -101,6 +109,7 @@ fn a_failed_node_leaves_the_cluster_even_if_it_keeps_running() {
         nodes[1].1.fail(Failure::message("the disk is full"));
         sleep(Duration::from_secs(5)).await;
         assert_eq!(nodes[0].0.members().await?.len(), NODES.len() - 1);
+
         Ok::<_, Failure>(())
     })
     .unwrap();

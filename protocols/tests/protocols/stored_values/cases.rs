@@ -98,6 +98,7 @@ pub(super) fn cases() -> Vec<(Old, Result<New, &'static str>)> {
         from: [127, 0, 0, 1].into(),
         amount,
     };
+
     let types = [
         Plain::Deposit(5),
         Plain::Std(time, 3, "ann".into(), [-1].into(), "ab".into(), u128::MAX),
@@ -121,11 +122,13 @@ pub(super) fn cases() -> Vec<(Old, Result<New, &'static str>)> {
             last: None,
         },
     ];
+
     let transient = |id| Plain::Transient {
         _cache: id,
         id,
         cents: 5,
     };
+
     let cents = 101;
     let balances = [1, 2].map(|region| (OldKey { region, id: 7 }, cents));
     let edits = [
@@ -148,6 +151,7 @@ pub(super) fn cases() -> Vec<(Old, Result<New, &'static str>)> {
         (Old::Retired, Err("unknown variant `Retired`")),
         (Old::Keyed(balances.into()), Err("<key>.region`")),
     ];
+
     let unchanged = types.map(|value| (Old::Same(value.clone()), Ok(New::Same(value))));
     unchanged.into_iter().chain(edits).collect()
 }

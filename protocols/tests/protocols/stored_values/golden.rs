@@ -30,6 +30,7 @@ fn golden(name: &str, generate: impl FnOnce() -> String) -> String {
     {
         fs::write(&path, generate()).expect(&path);
     }
+
     fs::read_to_string(&path).expect(&path)
 }
 
@@ -48,6 +49,7 @@ fn golden_journals_stay_readable() {
         let text = golden(&format!("{store:?}"), || {
             let disk = MemoryDisk::default();
             store.run(&disk, Some(Old::Withdrawn(5))).unwrap();
+
             let records = MemoryStorage::with_disk(&disk)
                 .read(ALL_KEYS, usize::MAX)
                 .unwrap();
@@ -64,6 +66,7 @@ fn golden_journals_stay_readable() {
                 })
                 .collect()
         });
+
         let records = text.lines().map(|line| {
             let fields: Vec<_> = line.split(' ').collect();
             let [journal, keyspace, index] = [0, 1, 2].map(|i| fields[i].parse().unwrap());
@@ -73,10 +76,12 @@ fn golden_journals_stay_readable() {
                 (0..fields[3].len()).step_by(2).map(byte).collect(),
             )
         });
+
         let disk = MemoryDisk::default();
         MemoryStorage::with_disk(&disk)
             .write(records.collect())
             .unwrap();
+
         let read = store.run(&disk, None);
         assert!(
             matches!(read, Ok(Some(New::Withdrawn(5)))),

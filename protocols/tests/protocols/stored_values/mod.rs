@@ -43,6 +43,7 @@ fn every_type_and_schema_change_decodes_or_fails_clearly() {
             let disk = MemoryDisk::default();
             let case = format!("{old:?} as {store:?}");
             store.run(&disk, Some(old)).expect(&case);
+
             let read = store.run::<New>(&disk, None);
             match expected {
                 Ok(new) => assert_eq!(format!("{read:?}"), format!("Ok(Some({new:?}))"), "{case}"),
@@ -51,6 +52,7 @@ fn every_type_and_schema_change_decodes_or_fails_clearly() {
                     for part in [record, "cases::New", field] {
                         assert!(error.contains(part), "{case}: {error}");
                     }
+
                     assert!(
                         store.run::<Old>(&disk, None).expect(&case).is_some(),
                         "{case}"
@@ -116,6 +118,7 @@ fn journal_refuses_other_components_after_a_restart() {
     for owner in stores {
         let disk = MemoryDisk::default();
         owner.run(&disk, Some(Old::Retired)).unwrap();
+
         for other in stores.into_iter().filter(|other| *other != owner) {
             let error = other
                 .run(&disk, Some(Old::Withdrawn(1)))
@@ -123,6 +126,7 @@ fn journal_refuses_other_components_after_a_restart() {
                 .to_string();
             assert!(error.contains(r#"cannot use journal "shop""#), "{error}");
         }
+
         assert!(matches!(owner.run(&disk, None), Ok(Some(Old::Retired))));
     }
 }
@@ -170,9 +174,11 @@ fn nothing_is_compacted_behind_an_unreadable_snapshot() {
             for total in 0..writes {
                 log.propose(&total).await?;
             }
+
             tokio::time::sleep(Duration::from_secs(5)).await;
             Ok(log.read(|state| state.0.len()).await?)
         });
+
         let in_entity = on_disk(&entity_disk, async |system, journal_store| {
             let runtime = open_runtime(system, &journal_store).await?;
             let shops = runtime.start(DurableConfig::default(), |_| Shop).await?;
@@ -180,6 +186,7 @@ fn nothing_is_compacted_behind_an_unreadable_snapshot() {
             for total in 0..writes {
                 shop.refund(total).request_id(total.to_string()).await?;
             }
+
             Ok(shop.refund_count().await?)
         });
         assert_eq!([in_log.unwrap(), in_entity.unwrap()], [100, 100]);
@@ -213,11 +220,13 @@ fn entity_store_refuses_a_newer_log_and_keeps_its_data() {
                 for _ in 0..writes {
                     log.propose(&1).await?;
                 }
+
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 Ok(log.read(|state| state.0).await?)
             })
         };
         assert_eq!(add(count).unwrap(), count);
+
         let opened = on_disk(&disk, async |system, journal_store| {
             let log = open_log::<EntityStoreState>(system, &journal_store).await?;
             Ok(log.read(|_| ()).await?)
@@ -233,11 +242,13 @@ fn equal_hash_maps_are_the_same_saga_input() {
     let cart = |items: u8| -> HashMap<u8, HashSet<u8>> {
         (0..items).map(|n| (n, (0..n).collect())).collect()
     };
+
     let definition = || {
         SagaDefinition::builder("order")
             .retriable("ship", [], async |_| Ok(()))
             .build()
     };
+
     let disk = MemoryDisk::default();
     for _restart in 0..2 {
         on_disk(&disk, async |system, journal_store| {
@@ -248,6 +259,7 @@ fn equal_hash_maps_are_the_same_saga_input() {
                 assert_eq!(sagas.run("1", cart(9)).await?, Ok(()));
                 assert_eq!(service.run("1", cart(9)).await?, SagaOutcome::Completed);
             }
+
             assert!(matches!(
                 sagas.run("1", cart(8)).await,
                 Err(SagaError::DuplicateId)
@@ -256,6 +268,7 @@ fn equal_hash_maps_are_the_same_saga_input() {
                 service.run("1", cart(8)).await,
                 Err(SagaError::DuplicateId)
             ));
+
             Ok(())
         })
         .unwrap();
@@ -270,6 +283,7 @@ fn an_ended_saga_does_not_run_again_after_an_incompatible_change() {
                 .retriable("ship", [], async |_| Ok(()))
                 .build()
         };
+
         on_disk(disk, async |system, journal_store| {
             let runtime = open_runtime(system, &journal_store).await?;
             let sagas = Sagas::open(&runtime, "orders", definition()?).await?;
@@ -295,6 +309,7 @@ fn an_ended_saga_does_not_run_again_after_an_incompatible_change() {
             ),
             "{old:?}"
         );
+
         let new = run(&disk, New::Required { fee: 0, cents: 5 });
         assert!(
             matches!(

@@ -73,10 +73,12 @@ fn every_type_and_schema_change_arrives_intact_or_is_refused() {
             .start(&new)
             .await?;
         server.publish("bank", &new.spawn("bank", || NewBank).await?);
+
         let client = Node::builder("old", "old")
             .with_network(&network)
             .start(&old)
             .await?;
+
         let bank = client
             .connect("new")
             .await?
@@ -91,6 +93,7 @@ fn every_type_and_schema_change_arrives_intact_or_is_refused() {
                 other => panic!("{other:?}"),
             }
         }
+
         assert_eq!(bank.pay('a', 'b').await?, "a pays b, fee None");
 
         let target = old.spawn("bank", || OldBank).await?;
@@ -101,6 +104,7 @@ fn every_type_and_schema_change_arrives_intact_or_is_refused() {
             })
         };
         assert_eq!(bank.ask(route).await?, "c pays d");
+
         Ok::<_, Failure>(())
     })
     .unwrap();

@@ -29,6 +29,7 @@ fn uuids_times_and_decimals_are_described() {
     let schema = || Schema::new(&path, async |_| Ok::<_, Infallible>(()));
     schema().message::<Payment<Decimal>>().run("write").unwrap();
     schema().message::<Payment<Decimal>>().run("exact").unwrap();
+
     let report = schema().message::<Payment<Uuid>>().run("").unwrap_err();
     assert!(report.contains("at `amount`"), "{report}");
 }

@@ -100,6 +100,7 @@ impl<T: Payload> DurableEntity for Keeper<T> {
             *self.seen.lock() = command;
             return Err(Failure::message("the message stays for the next run"));
         }
+
         match self.input.clone() {
             None => {}
             value if self.store == Store::Message => {
@@ -109,9 +110,11 @@ impl<T: Payload> DurableEntity for Keeper<T> {
                 ctx.persist(value);
             }
         }
+
         if let Some(value) = &ctx.state().0 {
             *self.seen.lock() = Some(value.clone());
         }
+
         Output::new(Self::REPLY_VERSION, &(), None)
     }
 }
@@ -247,6 +250,7 @@ impl Store {
         let config = DurableConfig::default()
             .snapshot_interval(if self == Self::EntitySnapshot { 1 } else { 100 })
             .max_attempts(1);
+
         let runtime = open_runtime(system, journal_store).await?;
         let ann = runtime
             .start(config, move |_| keeper.clone())
@@ -254,9 +258,11 @@ impl Store {
             .get("ann");
         let call = CommandTarget::<Keeper<T>>::call_command::<()>(&ann, None);
         call.request_id(request_id).await?;
+
         for message in runtime.parked(1).await? {
             runtime.retry_parked(&message.id).await?;
         }
+
         sleep(Duration::from_secs(1)).await;
         let parked = runtime.parked(1).await?.pop();
         let read = seen.lock().take();
@@ -279,11 +285,13 @@ impl Store {
         if value.is_some() {
             let mut session = log.session().await?;
             session.propose(value).await?;
+
             for _ in 0..if self == Self::Command { 0 } else { 10 } {
                 session.propose(None).await?;
             }
             sleep(Duration::from_secs(1)).await;
         }
+
         Ok(log
             .read(|sessions| sessions.state_machine().0.clone())
             .await?)
@@ -307,23 +315,27 @@ impl Store {
                 ));
                 pending::<Result<(), StepError>>()
             };
+
         let definition = SagaDefinition::builder("order")
             .version(T::VERSION, T::load)
             .retriable("charge", [], move |_| ready(Ok(result.clone())))
             .retriable("ship", ["charge"], ship)
             .build()?;
         let step_timeout = Duration::from_secs(1);
+
         let input = value.map(|value| (self != Self::SagaResult).then_some(value));
         let runtime = open_runtime(system, journal_store).await?;
         let sagas = Sagas::open(&runtime, "orders", definition).await?;
         if let Some(input) = input {
             sagas.start("ann", input).await?;
         }
+
         if let Some(SagaState::Active(saga)) = sagas.status("ann").await?
             && let Some(reason) = saga.suspended
         {
             return Err(Failure::message(reason));
         }
+
         Ok(timeout(step_timeout, reports.recv())
             .await
             .ok()
@@ -342,6 +354,7 @@ async fn table<T: Payload>(
     let table = Arc::new(TransactionalTable::new(journal_store.journal("shop")));
     key.open(system, Arc::clone(&table), TwoPhaseConfig::default())
         .await?;
+
     if value.is_some() {
         let coordinator = Coordinator::open(
             system,
@@ -350,11 +363,13 @@ async fn table<T: Payload>(
             TwoPhaseConfig::default(),
         )
         .await?;
+
         coordinator
             .begin()
             .enlist(&key, &Last(value))
             .commit()
             .await?;
     }
+
     Ok(table.rows().await.remove("ann").flatten())
 }

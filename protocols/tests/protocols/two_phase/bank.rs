@@ -30,10 +30,12 @@ impl TableOperation for Adjust {
         if balance < 0 {
             return Err(Failure::message(format!("{account} has too little money")));
         }
+
         // An adjustment of zero is a read-only operation.
         if *cents != 0 {
             accounts.put(account, balance)?;
         }
+
         Ok(())
     }
 }
@@ -79,6 +81,7 @@ impl Bank {
                     .seeds(NODES);
                 membership.start(&system).await.expect("membership starts");
                 enable_discovery(&node).await.expect("discovery is enabled");
+
                 let storage = MemoryStorage::with_disk(&disk);
                 let store = JournalStore::open(&system, "journals", storage).await;
                 let journal = store.expect("the store opens").journal(1);
@@ -93,8 +96,10 @@ impl Bank {
                     bank.accounts.borrow_mut().insert(name, accounts);
                 }
             };
+
             cluster.start(name, start).await;
         }
+
         bank
     }
 
@@ -133,6 +138,7 @@ impl Bank {
             .borrow()
             .clone()
             .expect("the bank has started");
+
         let operation = Adjust(account.to_owned(), cents);
         loop {
             let transaction = coordinator.begin().enlist(key, &operation);

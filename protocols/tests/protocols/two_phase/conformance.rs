@@ -36,6 +36,7 @@ async fn file_table_passes_conformance_suite() {
 
     let dir = tempfile::tempdir().expect("a temp dir is created");
     let storage = FileStorage::open(dir.path().join("journals")).expect("the storage opens");
+
     let system = System::new("bank");
     let store = JournalStore::open(&system, "journals", storage).await;
     let journal = store.expect("the store opens").journal(1);

@@ -47,6 +47,7 @@ impl Nodes {
             };
             cluster.start(name, start)
         });
+
         futures::future::join_all(start).await;
         nodes
     }
@@ -62,6 +63,7 @@ impl Nodes {
         enable_discovery(&node).await.expect("discovery is enabled");
         let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(disk)).await;
         let store = store.expect("the store opens");
+
         let log = NODES
             .iter()
             .fold(ReplicatedLog::builder(&node, "decisions"), |log, name| {
@@ -71,6 +73,7 @@ impl Nodes {
             .start(&system, store.journal(1))
             .await
             .expect("the log starts");
+
         if name != "cal" {
             let config = TwoPhaseConfig::default();
             let coordinator_name = format!("bank-{name}");
@@ -79,6 +82,7 @@ impl Nodes {
             let coordinator = coordinator.await.expect("the coordinator opens");
             self.coordinators.borrow_mut().insert(name, coordinator);
         }
+
         if name != "ann" {
             let key = if name == "bea" { NORTH } else { SOUTH };
             let accounts = open_accounts(&system, &key, store.journal(2)).await;
@@ -86,6 +90,7 @@ impl Nodes {
                 .borrow_mut()
                 .insert(name, accounts.expect("the participant opens"));
         }
+
         tokio::spawn(async move {
             run_coordinator_failover(&system, &log, TwoPhaseConfig::default()).await
         });
@@ -109,6 +114,7 @@ impl Nodes {
                 return true;
             }
         }
+
         false
     }
 
@@ -118,6 +124,7 @@ impl Nodes {
         for (table, _) in accounts {
             balances.push(table.rows().await.get("ann").copied().unwrap_or_default());
         }
+
         balances
     }
 }
@@ -135,15 +142,18 @@ fn failover_finishes_transactions_of_a_lost_coordinator() {
             cluster.kill("ann");
             sleep(Duration::from_millis(100)).await;
             in_doubt_runs.set(in_doubt_runs.get() + u32::from(nodes.is_in_doubt().await));
+
             // Ann is never restarted.
             sleep(Duration::from_secs(40)).await;
             assert!(
                 !nodes.is_in_doubt().await,
                 "a transaction is still in doubt"
             );
+
             let [north, south] = nodes.balances().await[..] else {
                 panic!("expected two participants")
             };
+
             assert_eq!(north, south);
             let min_balance = before + if result.is_ok() { 7 } else { 0 };
             assert!(
@@ -165,12 +175,14 @@ fn restarted_coordinator_commits_again_after_failover() {
     run_cluster(1, async |cluster| {
         let nodes = Nodes::start(cluster).await;
         wait_until(async || nodes.transfer("ann").await.is_ok()).await;
+
         for _ in 0..3 {
             cluster.kill("ann");
             sleep(Duration::from_secs(30)).await;
             cluster.restart("ann").await;
             wait_until(async || nodes.transfer("ann").await.is_ok()).await;
             sleep(Duration::from_secs(10)).await;
+
             // No replacement coordinator holds ann's coordinator name any longer.
             assert_eq!(nodes.transfer("ann").await, Ok(()));
         }
@@ -186,19 +198,23 @@ fn oldest_replacements_are_retired_and_their_epochs_are_not_reused() {
             .heartbeat_interval(Duration::from_secs(5))
             .election_timeout_min(Duration::from_secs(20))
             .election_timeout_max(Duration::from_secs(40));
+
         let log = ReplicatedLog::<DecisionLog>::builder(&node, "decisions");
         let log = log
             .initial_member("ann".parse().unwrap(), MemberKind::Voter, "")
             .config(config);
         let log = log.start(&system, store.unwrap().journal(1)).await.unwrap();
         log.wait_for_leadership().await.unwrap();
+
         let begin = async |name: &str| {
             let begin = DecisionLogCommand::BeginEpoch(name.into(), 1);
             format!("{:?}", log.propose(&begin).await.unwrap())
         };
+
         for pod in 0..70 {
             begin(&format!("pod-{pod:02}")).await;
         }
+
         // This one has a decision to deliver.
         let id = TransactionId {
             coordinator: "pod-00.00000001".into(),
@@ -211,6 +227,7 @@ fn oldest_replacements_are_retired_and_their_epochs_are_not_reused() {
 
         let warnings = Warnings::default();
         let _guard = warnings.capture();
+
         let checks = async {
             for (seconds, count) in [(3_500, 70), (200, 64)] {
                 sleep(Duration::from_secs(seconds)).await;
@@ -223,6 +240,7 @@ fn oldest_replacements_are_retired_and_their_epochs_are_not_reused() {
                 assert!(names.iter().any(|name| name.contains("/pod-00")));
             }
         };
+
         let failover = run_coordinator_failover(&system, &log, TwoPhaseConfig::default());
         select(pin!(checks), pin!(failover)).await;
         assert!((55..=62).contains(&warnings.count(&["transactions are waiting", "south"])));

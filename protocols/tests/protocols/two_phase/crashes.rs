@@ -20,6 +20,7 @@ async fn open_store(system: &System, dir: &TempDir) -> JournalStore {
             Err(_) => tokio::task::yield_now().await,
         }
     };
+
     let store = JournalStore::open(system, "journals", storage).await;
     store.expect("the store opens")
 }
@@ -32,6 +33,7 @@ fn tables_on_files_conserve_money_across_crashes() {
         let (_, north) = open_accounts(system, &NORTH, store.journal(1))
             .await
             .expect("the participant opens");
+
         let (_, south) = open_accounts(system, &SOUTH, store.journal(2))
             .await
             .expect("the participant opens");
@@ -39,6 +41,7 @@ fn tables_on_files_conserve_money_across_crashes() {
         let coordinator = Coordinator::open(system, "bank", store.journal(3), config).await;
         (coordinator.expect("the coordinator opens"), [north, south])
     };
+
     let adjust = |account: &str, cents| Adjust(account.to_owned(), cents);
     run_transfers_with_crashes(&[NORTH, SOUTH], adjust, Duration::from_millis(150), &open);
 
@@ -59,6 +62,7 @@ fn tables_on_files_conserve_money_across_crashes() {
                     .sum::<i64>(),
             );
         }
+
         assert!(sums[1] >= 1_000, "{sums:?}");
         assert_eq!(sums.iter().sum::<i64>(), ACCOUNTS as i64 * INITIAL_CENTS);
     });

@@ -31,6 +31,7 @@ fn abort_error_names_the_participant_and_reason() {
             .await
             .expect("the participant opens");
         let coordinator = open_coordinator(&system, &store).await;
+
         let commit_error = async |transaction: greenroom_protocols::two_phase::Transaction<'_>| {
             transaction
                 .commit()
@@ -38,6 +39,7 @@ fn abort_error_names_the_participant_and_reason() {
                 .expect_err("the commit fails")
                 .to_string()
         };
+
         let adjust = |delta| Adjust("ann".to_owned(), delta);
         let overdraft = coordinator
             .begin()
@@ -47,12 +49,14 @@ fn abort_error_names_the_participant_and_reason() {
             commit_error(overdraft).await,
             "transaction aborted: participant north voted no: ann has too little money"
         );
+
         // The participant cannot decode a `String` as its operation type.
         let wrong_type: ParticipantKey<String> = ParticipantKey::from_static("north");
         let text = commit_error(coordinator.begin().enlist(&wrong_type, &String::new())).await;
         let expected = "transaction aborted: participant north voted no: cannot decode";
         assert!(text.starts_with(expected), "{text}");
         assert_eq!(north.rows().await.len(), 0);
+
         let absent = ParticipantKey::from_static("unknown");
         let missing = coordinator
             .begin()
@@ -64,6 +68,7 @@ fn abort_error_names_the_participant_and_reason() {
             missing,
             Err(TransactionError::PrepareTimeout(vec!["unknown".to_owned()]))
         );
+
         // dotnet/orleans#7757: one failed transaction caused later ones to fail.
         let next = coordinator
             .begin()
@@ -71,6 +76,7 @@ fn abort_error_names_the_participant_and_reason() {
             .commit()
             .await;
         assert_eq!(next, Ok(()));
+
         // A sole participant decides by itself, so it may have committed.
         let one_phase = coordinator
             .begin()
@@ -78,6 +84,7 @@ fn abort_error_names_the_participant_and_reason() {
             .commit()
             .await;
         assert_eq!(one_phase, Err(TransactionError::Unknown));
+
         let invalid_key = ParticipantKey::from_static("x'; DROP TABLE accounts; --");
         let message = commit_error(coordinator.begin().enlist(&invalid_key, &adjust(5))).await;
         let expected = "invalid two-phase commit configuration: `name`";
@@ -98,6 +105,7 @@ fn names_are_validated_and_journals_have_one_owner() {
                         \"a/b\" is not a participant or coordinator name: \
                         use 1 to 30 ASCII letters, digits, hyphens, dots or underscores";
         assert_eq!(result.map(drop).map_err(error), Err(expected.to_owned()));
+
         open_coordinator(&system, &store).await;
         let config = TwoPhaseConfig::default();
         let other = Coordinator::open(&system, "other", store.journal(9), config).await;
@@ -119,17 +127,20 @@ fn corrupt_journal_is_reported_and_prevents_startup() {
             let store = store.expect("the store opens");
             let opened = open_accounts(&system, &NORTH, store.journal(1)).await;
             let error = opened.as_ref().map(drop).map_err(ToString::to_string);
+
             if !is_corrupt {
                 let coordinator = open_coordinator(&system, &store).await;
                 let adjust = Adjust("ann".to_owned(), 5);
                 let result = coordinator.begin().enlist(&NORTH, &adjust).commit().await;
                 assert_eq!(result, Ok(()));
             }
+
             error
         })
     };
     assert_eq!(open(false), Ok(()));
     assert!(disk.flip_bit(RecordKey::new("1", 0, 0)));
+
     let error = open(true).expect_err("a row is corrupt");
     assert!(
         error.contains(r#"journal "1": record 0 of keyspace 0"#) && error.contains("is corrupt"),

@@ -32,6 +32,7 @@ fn money_is_conserved_under_random_faults() {
                 bank.deposit(&NORTH, name, 100_000).await;
                 bank.deposit(&SOUTH, name, 100_000).await;
             }
+
             let start_time = Instant::now();
             let client = async |client_id: usize| {
                 for round in 0.. {
@@ -39,6 +40,7 @@ fn money_is_conserved_under_random_faults() {
                     if start_time.elapsed() > RUN_DURATION {
                         return;
                     }
+
                     let from = names[client_id];
                     let to = names[(client_id + round) % 5];
                     let cents = if round % 2 == 0 { 30 } else { -20 };
@@ -49,20 +51,24 @@ fn money_is_conserved_under_random_faults() {
                     }
                 }
             };
+
             let clients = join_all((0..5).map(client));
             join(cluster.inject_random_faults(RUN_DURATION, &NODES), clients).await;
+
             for name in ["north", "south"] {
                 bank.participant(name)
                     .wait_idle()
                     .await
                     .expect("the participant is running");
             }
+
             assert_eq!(
                 bank.total_balance("north").await + bank.total_balance("south").await,
                 1_000_000
             );
         });
     });
+
     let committed = committed.get();
     let failed = failed.get();
     assert!(
@@ -88,6 +94,7 @@ impl Storage for CrashingStorage {
         if !crashes || self.is_durable {
             self.storage.write(ops)?;
         }
+
         self.writes_until_crash = self.writes_until_crash.saturating_sub(1);
         match crashes {
             true => Err(StorageError::new("simulated crash")),
@@ -122,16 +129,19 @@ async fn pay(
         .begin()
         .enlist(&NORTH, &operation)
         .enlist(&SOUTH, &operation);
+
     timeout(Duration::from_secs(60), transfer.commit())
         .await
         .ok()?
         .ok()?;
     acknowledged.set(acknowledged.get() + 7);
+
     let mut balances = [0; 2];
     for ((table, participant), balance) in [north, south].iter().zip(&mut balances) {
         participant.wait_idle().await.ok()?;
         *balance = table.rows().await["ann"];
     }
+
     Some(balances)
 }
 
@@ -152,16 +162,20 @@ fn transfer_is_atomic_when_the_process_crashes_at_any_write() {
                 pay(&system, crashing, &acknowledged).await
             })
         };
+
         let first = run_process(writes);
         // The second run recovers and does not crash.
         let [north, south] = run_process(u64::MAX).expect("the second run succeeds");
         assert_eq!(north, south, "after {writes} writes");
         assert!((acknowledged.get()..=14).contains(&north), "{north}");
+
         if first.is_some() {
             break;
         }
+
         crashes += 1;
     }
+
     assert!(crashes >= 8, "only {crashes} crash points were tested");
 }
 
@@ -173,10 +187,12 @@ fn participant_reports_in_doubt_until_the_coordinator_returns() {
             let bank = Bank::start(cluster).await;
             bank.deposit(&NORTH, "ann", 100).await;
             bank.deposit(&SOUTH, "bob", 100).await;
+
             let transfer = bank.transfer("ann", "bob", 30);
             let result = timeout(Duration::from_millis(seed), transfer).await;
             cluster.kill("bank");
             sleep(Duration::from_secs(20)).await;
+
             let north = bank.participant("north");
             let in_doubt = north.in_doubt().await.expect("the participant is running");
             let info = Inspector::default()
@@ -184,6 +200,7 @@ fn participant_reports_in_doubt_until_the_coordinator_returns() {
                 .snapshot()
                 .await;
             assert_eq!(info.in_doubt["north"], in_doubt.len());
+
             if let [transaction] = &in_doubt[..] {
                 assert!(result.is_err(), "{result:?}");
                 assert_eq!(
@@ -195,8 +212,10 @@ fn participant_reports_in_doubt_until_the_coordinator_returns() {
                     "{:?}",
                     transaction.age
                 );
+
                 in_doubt_runs.set(in_doubt_runs.get() + 1);
             }
+
             cluster.restart("bank").await;
             for name in ["north", "south"] {
                 bank.participant(name)
@@ -204,6 +223,7 @@ fn participant_reports_in_doubt_until_the_coordinator_returns() {
                     .await
                     .expect("the participant is running");
             }
+
             let sums = (
                 bank.total_balance("north").await,
                 bank.total_balance("south").await,
@@ -229,6 +249,7 @@ fn contending_transactions_commit_or_report_lock_conflict() {
         let (south, _) = open_accounts(&system, &SOUTH, store.journal(2))
             .await
             .expect("the participant opens");
+
         let config = TwoPhaseConfig::default();
         let coordinator = Coordinator::open(&system, "bank", store.journal(3), config).await;
         let coordinator = coordinator.expect("the coordinator opens");
@@ -241,6 +262,7 @@ fn contending_transactions_commit_or_report_lock_conflict() {
                 .commit()
                 .await
         });
+
         let results = join_all(transfers).await;
         let is_conflict = |result: &Result<(), TransactionError>| {
             matches!(
@@ -257,6 +279,7 @@ fn contending_transactions_commit_or_report_lock_conflict() {
                 .all(|result| result.is_ok() || is_conflict(result)),
             "{results:?}"
         );
+
         let committed = results.iter().filter(|result| result.is_ok()).count();
         assert_eq!(
             (north.rows().await["ann"], south.rows().await["ann"]),

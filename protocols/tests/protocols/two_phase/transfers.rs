@@ -34,6 +34,7 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
         let system = System::new("bank");
         let is_last = committed.load(Ordering::Relaxed) >= 1_000;
         let _guard = runtime.enter();
+
         runtime.block_on(async {
             let (coordinator, participants) = open(&system).await;
             if run == 0 {
@@ -43,6 +44,7 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
                     result.expect("the initial deposit commits");
                 }
             }
+
             if is_last {
                 for participant in &participants {
                     participant
@@ -52,6 +54,7 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
                 }
                 return;
             }
+
             let transfers = stream::iter(0..).for_each_concurrent(64, async |number| {
                 let debit = adjust(&account(number), -1);
                 let credit = adjust(&account(number * 7 + run), 1);
@@ -63,6 +66,7 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
                     .await;
                 committed.fetch_add(u64::from(result.is_ok()), Ordering::Relaxed);
             });
+
             let mut transfers = std::pin::pin!(transfers);
             let target = committed.load(Ordering::Relaxed) + 20;
             let uptime = min_uptime.mul_f64(1.0 + run as f64 * 0.37 % 1.0);
@@ -74,10 +78,12 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
                 }
             }
         });
+
         if is_last {
             assert!(run > 1, "the transfers finished within a single run");
             return;
         }
     }
+
     panic!("only {} transfers committed", committed.into_inner());
 }

@@ -119,6 +119,7 @@ impl ReplicatorConfig {
                 &format!("must be {requirement}"),
             )),
         };
+
         for (key, duration) in [
             ("request_timeout", self.request_timeout),
             ("retransmit_interval", self.retransmit_interval),
@@ -127,9 +128,11 @@ impl ReplicatorConfig {
             let is_valid = (Duration::from_millis(1)..=MAX_DURATION).contains(&duration);
             check(is_valid, key, "between 1 ms and 10 years")?;
         }
+
         let is_valid = (1..=MAX_CHUNK_BYTES).contains(&self.chunk_bytes);
         check(is_valid, "chunk_bytes", "between 1 byte and 2 MiB")?;
         check(self.max_update_bytes > 0, "max_update_bytes", "positive")?;
+
         let sum = self.max_log_bytes.saturating_add(self.max_update_bytes);
         check(
             self.max_transfer_bytes / 2 >= sum.saturating_add(self.chunk_bytes),

@@ -24,6 +24,7 @@ impl DeltaLog {
         self.head += 1;
         self.bytes += record.len();
         self.records.push_back((record, origin));
+
         while self.bytes > max_bytes
             && let Some((oldest, _)) = self.records.pop_front()
         {

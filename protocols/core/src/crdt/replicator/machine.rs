@@ -153,6 +153,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                 .map(|node| (node.clone(), Generation::default()))
                 .collect(),
         );
+
         let mut replicator = Self {
             next_pruning: config.prune_after / 2,
             voters: config.initial_nodes.iter().cloned().collect(),
@@ -176,6 +177,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             outputs: VecDeque::new(),
             stats: Stats::default(),
         };
+
         replicator.announce();
         Ok(replicator)
     }
@@ -226,10 +228,12 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                 let pruned = pruned.unwrap_or_default();
                 let is_new = !self.entries.contains_key(&key);
                 let has_pruned = self.prune_key(&key, &pruned);
+
                 let entry = self.entries.entry(key.clone()).or_default();
                 if entry.pruned != pruned {
                     value.prune(&entry.pruned);
                 }
+
                 let is_changed = entry.value.merge(&value);
                 if has_pruned {
                     self.log_pruned(&key);
@@ -240,6 +244,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                     // generations would not list its key.
                     self.entries.remove(&key);
                 }
+
                 if is_changed || has_pruned {
                     self.outputs.push_back(Output::Changed(key));
                 }
@@ -283,6 +288,7 @@ impl<K: Clone + Ord, T: Value> Machine for Replicator<K, T> {
     fn handle(&mut self, now: Duration, input: Self::Input) {
         self.now = now;
         self.needs_flush = true;
+
         match input {
             Input::Update {
                 id,
@@ -312,6 +318,7 @@ impl<K: Clone + Ord, T: Value> Machine for Replicator<K, T> {
         self.now = now;
         self.needs_flush = true;
         self.expire_requests();
+
         if now >= self.next_tick {
             self.next_tick = now + self.config.retransmit_interval;
             self.start_pruning();

@@ -50,12 +50,15 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         for (record, bytes) in records.into_iter().zip(batch.records) {
             self.merge(record.0, bytes, None);
         }
+
         self.outputs.clear();
         match self.disk.index {
             0 => self.disk.checkpoint_bytes = bytes.len(),
             _ => self.disk.bytes_since_checkpoint += bytes.len(),
         }
+
         self.disk.index = index;
+
         // Of all that was merged, only this generation's entry in the roster is not on the disk.
         self.disk.unwritten = vec![self.encode_roster()];
         Ok(())
@@ -79,6 +82,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         if self.disk.in_flight.is_some() || self.disk.unwritten.is_empty() {
             return;
         }
+
         // A checkpoint waits for as many bytes as the last one had, so its cost per update is
         // proportional to the size of the update.
         let threshold = self.disk.checkpoint_bytes.max(self.config.chunk_bytes);
@@ -92,18 +96,22 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                 Ok(records) => checkpoint = Some(records),
                 Err(error) => self.report(error),
             }
+
             self.disk.bytes_since_checkpoint = 0;
         }
+
         let disk = &mut self.disk;
         let is_checkpoint = checkpoint.is_some();
         let deltas = std::mem::take(&mut disk.unwritten);
         disk.unwritten_updates = 0;
+
         let records = checkpoint.unwrap_or(deltas);
         let bytes = Batch { records, sync: 0 }.encode();
         match is_checkpoint {
             true => disk.checkpoint_bytes = bytes.len(),
             false => disk.bytes_since_checkpoint += bytes.len(),
         }
+
         disk.index += 1;
         disk.in_flight = Some((self.log.head(), is_checkpoint));
         self.outputs.push_back(Output::Persist(disk.index, bytes));
@@ -114,10 +122,12 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let Some((position, is_checkpoint)) = self.disk.in_flight.take_if(|_| is_current) else {
             return;
         };
+
         self.disk.position = position;
         if is_checkpoint {
             self.outputs.push_back(Output::Discard(index));
         }
+
         while let Some((_, output)) = self.disk.waiting.pop_front_if(|(at, _)| *at <= position) {
             self.outputs.push_back(output);
         }

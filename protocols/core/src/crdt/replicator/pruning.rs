@@ -71,6 +71,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         if self.roster.merge(roster, self.cutoff()) {
             self.append(bytes, origin);
         }
+
         match roster.0.get(self.replica.node()) {
             Some(known) if *known > self.own_generation() => {
                 self.rejoin(known.started.saturating_add(1));
@@ -96,12 +97,14 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         if self.now < self.next_pruning {
             return;
         }
+
         self.next_pruning = self.now + self.config.prune_after / 2;
         let cutoff = self.cutoff();
         let roster = &mut self.roster.0;
         roster.retain(|_, generation| !generation.is_removed_before(cutoff));
         self.peers
             .retain(|node, _| roster.contains_key(node) || self.members.contains(node));
+
         let round = PruningRound {
             sync: self.last_sync + 1,
             cutoff,
@@ -111,6 +114,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let mut replicas = entries.flat_map(|entry| entry.value.replicas());
         let has_work = replicas.any(|(id, is_prunable)| is_prunable && round.has_ended(&id));
         self.last_sync += u64::from(has_work);
+
         self.pruning = has_work.then_some(round);
     }
 
@@ -118,16 +122,19 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let Some(sync) = self.pruning.as_ref().map(|round| round.sync) else {
             return;
         };
+
         let has_all_updates = self
             .quorum(CrdtConsistency::All, Awaits::Sync(sync))
             .is_ok();
         let Some(round) = self.pruning.take_if(|_| has_all_updates) else {
             return;
         };
+
         let is_listed = |node| round.roster.0.contains_key(node);
         if round.roster != self.roster || !self.members.iter().all(is_listed) {
             return;
         }
+
         let mut changes = Vec::new();
         for (key, entry) in &self.entries {
             let mut prune = Vec::new();
@@ -138,11 +145,13 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                     false => keep.push(replica),
                 }
             }
+
             if !prune.is_empty() {
                 let pruned = entry.pruned.with(&prune, &keep, round.roster.0.keys());
                 changes.push((key.clone(), pruned));
             }
         }
+
         for (key, pruned) in changes {
             if self.prune_key(&key, &pruned) {
                 self.log_pruned(&key);
@@ -155,24 +164,29 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         if pruned.is_empty() {
             return false;
         }
+
         let entry = self.entries.entry(key.clone()).or_default();
         let union = entry.pruned.union(pruned);
         if union == entry.pruned {
             return false;
         }
+
         let mut replicas = entry.value.replicas();
         replicas.retain(|(replica, _)| union.contains(replica));
         replicas.sort();
         replicas.dedup();
         self.stats.pruned += replicas.len() as u64;
         entry.value.prune(&union);
+
         let floor = union.floor(self.replica.node());
         entry.pruned = union;
+
         // Rejoin even if this identity is exempt from pruning, because the next one must be above
         // the floor.
         if self.replica.started() < floor {
             self.rejoin(floor);
         }
+
         true
     }
 

@@ -104,6 +104,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             true => self.check_capacity(consistency, self.config.is_durable),
             false => Err(ReplicatorError::Overloaded),
         };
+
         match applied.and_then(|()| self.apply(key, op, consistency)) {
             // An update without effect waits too, because the earlier update that made it redundant
             // may not be stored yet.
@@ -117,6 +118,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         if result.is_err() || consistency == CrdtConsistency::Local {
             return self.outputs.push_back(Output::Done(id, result));
         }
+
         self.last_sync += 1;
         self.enqueue(id, consistency, Awaits::Sync(self.last_sync));
     }
@@ -132,6 +134,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             (request.consistency == CrdtConsistency::Local)
                 == (consistency == CrdtConsistency::Local)
         };
+
         let is_full = waits
             && self.requests.len() >= MAX_REQUESTS
             && self.requests.iter().filter(is_similar).count() >= MAX_REQUESTS;
@@ -152,29 +155,35 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             unix_millis: self.unix_millis(),
         };
         let empty = Entry::default();
+
         let entry = self.entries.get(&key).unwrap_or(&empty);
         let delta = entry.value.delta(op, &writer);
         let delta = delta
             .map_err(|CounterOverflow| ReplicatorError::Invalid(CounterOverflow.to_string()))?;
         let bytes = self.codec.encode_content(entry.content(key, delta));
+
         let bytes = bytes.map_err(ReplicatorError::Invalid)?;
         let size = bytes.len();
         let limit = self.config.max_update_bytes;
         if size > limit {
             return Err(ReplicatorError::TooLarge { size, limit });
         }
+
         // Merges the delta as the other nodes will decode it.
         let record = (self.codec.decode)(&bytes).map_err(ReplicatorError::Invalid)?;
         let head = self.log.head();
         self.merge(record.0, bytes.clone(), None);
+
         if self.log.head() == head && consistency != CrdtConsistency::Local {
             // A peer does not acknowledge the records that it sent itself, and it may not have
             // stored them yet. This record makes it acknowledge.
             self.append(bytes, None);
         }
+
         if self.config.is_durable && self.log.head() > head {
             self.disk.unwritten_updates += 1;
         }
+
         self.stats.updates += 1;
         Ok(())
     }
@@ -198,6 +207,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             Awaits::Acks(position) => usize::from(self.is_stored(position)),
             Awaits::Sync(_) => 1,
         };
+
         let mut responded = local;
         let mut required = 1;
         if consistency != CrdtConsistency::Local {
@@ -209,6 +219,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                 _ => nodes.len() / 2 + 1,
             };
         }
+
         match local == 1 && responded >= required {
             true => Ok(()),
             false => Err(ReplicatorError::Timeout {
@@ -227,10 +238,12 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         if request.consistency == CrdtConsistency::Local || self.voters.is_empty() {
             return Ok(());
         }
+
         let has_responded = |voter: &&NodeName| {
             let peer = self.peers.get(*voter);
             *voter == self.replica.node() || peer.is_some_and(|peer| request.awaits.is_met_by(peer))
         };
+
         let responded = self.voters.iter().filter(has_responded).count();
         let required = self.voters.len() / 2 + 1;
         match responded >= required {
@@ -250,11 +263,13 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             let is_read = matches!(request.awaits, Awaits::Sync(_));
             let is_blocked = &mut is_blocked[request.consistency as usize][usize::from(is_read)];
             *is_blocked = *is_blocked || self.outcome(request).is_err();
+
             if !*is_blocked {
                 self.outputs.push_back(Output::Done(request.id, Ok(())));
             }
             *is_blocked
         });
+
         self.requests = requests;
     }
 

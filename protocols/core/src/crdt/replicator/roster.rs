@@ -49,6 +49,7 @@ impl Roster {
                 is_changed = true;
             }
         }
+
         is_changed
     }
 }

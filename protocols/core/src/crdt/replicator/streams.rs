@@ -87,6 +87,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         if !self.members.contains(from) {
             return;
         }
+
         let mut is_known = self.peers.get(from).map(|peer| peer.session) == Some(message.from);
         if let (Body::Hello(kind), false) = (&message.body, is_known) {
             let own = (self.codec.kind)();
@@ -96,14 +97,17 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                      on all nodes"
                 ));
             }
+
             // A stale message can cause this too. It is safe, because everything is sent again.
             self.peers.insert(from.clone(), Peer::new(message.from));
             is_known = true;
         }
+
         let is_current = is_known && message.to == Some(self.replica.nonce());
         let Some(peer) = self.peers.get_mut(from).filter(|_| is_current) else {
             return self.send(from, Body::Hello((self.codec.kind)()));
         };
+
         match message.body {
             Body::Hello(_) => {}
             Body::Sync(number) => peer.sync_requested = peer.sync_requested.max(number),
@@ -113,6 +117,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                 let Some(outgoing) = outgoing.filter(|sent| sent.transfer == transfer) else {
                     return;
                 };
+
                 if received >= outgoing.bytes.len() {
                     peer.acked = outgoing.position;
                     peer.outgoing = None;
@@ -146,17 +151,20 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let Some(peer) = self.peers.get_mut(from) else {
             return Ok(None);
         };
+
         let incoming = &mut peer.incoming;
         if chunk.transfer > incoming.transfer {
             *incoming = Incoming::default();
             incoming.transfer = chunk.transfer;
         }
+
         match incoming.state {
             _ if chunk.transfer < incoming.transfer => return Ok(None),
             IncomingState::Rejected => return Ok(None),
             IncomingState::Merged => return Ok(Some(chunk.total)),
             IncomingState::Partial => {}
         }
+
         let total = chunk.total;
         let limit = self.config.max_transfer_bytes;
         if total > limit {
@@ -165,22 +173,27 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                 "a transfer has {total} bytes, limit {limit}: raise `max_transfer_bytes`"
             ));
         }
+
         if chunk.offset == incoming.bytes.len() {
             incoming.bytes.extend_from_slice(&chunk.bytes);
         }
+
         if incoming.bytes.len() < total {
             return Ok(Some(incoming.bytes.len()));
         }
+
         // Skipping a transfer would lose updates, so one that cannot be decoded blocks the stream.
         incoming.state = IncomingState::Rejected;
         let bytes = std::mem::take(&mut incoming.bytes);
         let (batch, records) = self.codec.decode_batch(&bytes)?;
         incoming.state = IncomingState::Merged;
         peer.synced = peer.synced.max(batch.sync);
+
         let origin = Some(peer.session);
         for (record, bytes) in records.into_iter().zip(batch.records) {
             self.merge(record.0, bytes, origin);
         }
+
         Ok(Some(total))
     }
 
@@ -189,6 +202,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let Some(outgoing) = peer.and_then(|peer| peer.outgoing.as_mut()) else {
             return;
         };
+
         outgoing.sent_at = self.now;
         let offset = outgoing.offset;
         let total = outgoing.bytes.len();
@@ -199,6 +213,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             total,
             bytes: outgoing.bytes[offset..end].to_vec().into(),
         };
+
         self.send(to, Body::Chunk(chunk));
     }
 
@@ -209,6 +224,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                 self.send(&node, Body::Hello((self.codec.kind)()));
                 continue;
             };
+
             peer.sync_sent = peer.synced;
             let is_due =
                 |sent: &Outgoing| sent.sent_at + self.config.retransmit_interval <= self.now;
@@ -226,19 +242,23 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             let has_data = peer.acked < head || peer.sync_requested > 0;
             peer.sync_sent < last_sync || (has_data && peer.outgoing.is_none())
         };
+
         let peers = self.peers.iter();
         let peers = peers.filter(|(node, peer)| has_work(peer) && self.members.contains(node));
         for node in peers.map(|(node, _)| node.clone()).collect::<Vec<_>>() {
             let mut peer = self.peers.remove(&node).expect("the peer was just listed");
             let needs_sync = std::mem::replace(&mut peer.sync_sent, last_sync) < last_sync;
+
             let is_idle = peer.outgoing.is_none();
             if is_idle && let Err(error) = self.start_transfer(&mut peer) {
                 self.report(error);
             }
+
             self.peers.insert(node.clone(), peer);
             if needs_sync {
                 self.send(&node, Body::Sync(last_sync));
             }
+
             if is_idle {
                 self.send_chunk(&node);
             }
@@ -258,8 +278,10 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                     batch.records.push(self.encode_roster());
                 }
             }
+
             peer.cursor = Some(head);
         }
+
         let mut size = 0;
         while size < self.config.chunk_bytes
             && let Some(key) = peer.backlog.last()
@@ -272,17 +294,21 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             size += record.len();
             batch.records.push(record);
         }
+
         let position = match peer.cursor {
             Some(cursor) if peer.backlog.is_empty() => cursor,
             _ => peer.acked,
         };
+
         if position == head {
             batch.sync = std::mem::take(&mut peer.sync_requested);
         }
+
         if batch.records.is_empty() && batch.sync == 0 {
             peer.acked = position;
             return Ok(());
         }
+
         self.last_transfer += 1;
         peer.outgoing = Some(Outgoing {
             transfer: self.last_transfer,
@@ -291,6 +317,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             sent_at: self.now,
             position,
         });
+
         Ok(())
     }
 }

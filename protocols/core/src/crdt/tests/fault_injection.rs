@@ -56,6 +56,7 @@ impl Crdt for Probe {
             Op::Remove(id) if !self.set.contains(&id) => return Ok(delta),
             Op::Remove(id) => delta.set = self.set.delta(SetOp::Remove(id), writer)?,
         }
+
         delta.history = self.history.delta(op, writer)?;
         Ok(delta)
     }
@@ -93,6 +94,7 @@ impl Probe {
                 Op::Remove(id) => assert!(!self.set.contains(&id), "element {id} was restored"),
             }
         }
+
         let value = self.counter.value();
         assert!(value <= most, "an increment was counted twice: {self:?}");
         assert!(value >= least, "an increment was lost: {self:?}");
@@ -124,16 +126,19 @@ impl SimNode {
             chunk_bytes: 120,
             ..ReplicatorConfig::default()
         };
+
         let codec = postcard_codec();
         let started = BOOT_MILLIS + boot.now.as_millis() as u64;
         let generation = NodeGeneration::new(started, 0, boot.seed % 1_000_000);
         let replica = CrdtReplicaId::new(node_name(boot.node.index()), generation);
         let members = Input::Members(config.initial_nodes.iter().cloned().collect());
+
         let mut machine = Replicator::new(replica, BOOT_MILLIS, config, codec).expect("valid");
         for stored in &boot.disk {
             let bytes = stored.record.as_ref().expect("no fault corrupts the disk");
             machine.recover(stored.index, bytes).expect("recover");
         }
+
         machine.handle(boot.now, members);
         Self(machine)
     }
@@ -221,9 +226,11 @@ impl Scenario {
         let op = op(id);
         let is_increment = matches!(op, Op::Increment(_));
         let key = if is_increment { COUNTER_KEY } else { SET_KEY };
+
         if !matches!(op, Op::Remove(_)) {
             self.writes.insert(id, (op, consistency));
         }
+
         let update = Input::Update {
             id,
             key,
@@ -235,6 +242,7 @@ impl Scenario {
 
     fn random_request(&mut self) {
         use CrdtConsistency::{All, Local, Majority};
+
         let node = NODES[self.rng.random_below(3) as usize];
         let consistency = [Local, Majority, Majority, All][self.rng.random_below(4) as usize];
         let set = self.world.node(node).0.get(&SET_KEY);
@@ -289,6 +297,7 @@ impl Scenario {
             let values = NODES.map(|node| self.world.node(node).values());
             let is_equal = values[0] == values[1] && values[1] == values[2];
             equal_rounds = if is_equal { equal_rounds + 1 } else { 0 };
+
             if equal_rounds == 3 {
                 for probe in values[0].into_iter().flatten() {
                     probe.check(|node| node != ABSENT || self.mode != Mode::Removal);
@@ -296,6 +305,7 @@ impl Scenario {
                 return values[0][0].map_or(0, |probe| probe.counter.value());
             }
         }
+
         panic!("the nodes did not converge");
     }
 }
@@ -314,9 +324,11 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
         acknowledged_by_quorum: Vec::new(),
         coverage: Coverage::default(),
     };
+
     for _ in NODES {
         scenario.world.add(move |boot| SimNode::boot(&boot, mode));
     }
+
     scenario.world.apply_schedule(faults);
     for step in 0..24 {
         if step == 10 && (mode == Mode::Removal || seed.is_multiple_of(2)) {
@@ -324,20 +336,25 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
             scenario.world.inject(partition);
             scenario.set_members(true);
         }
+
         if step == 12 && mode == Mode::Removal {
             let removal = Input::Remove(node_name(ABSENT.index()));
             scenario.world.input(NODES[0], removal);
         }
+
         scenario.random_request();
         scenario.run(ms(50));
     }
+
     scenario.world.heal();
     scenario.set_members(false);
     let before = scenario.converge();
+
     // Every node can write again, including one whose identity was pruned.
     for node in NODES {
         scenario.update(node, Op::Increment, CrdtConsistency::Local);
     }
+
     assert_eq!(scenario.converge(), before + 3);
     let history = scenario.world.node(ABSENT).history();
     let lost = scenario
@@ -348,16 +365,19 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
 
     let mut coverage = scenario.coverage;
     coverage += scenario.world.coverage();
+
     for (_, node) in scenario.world.nodes() {
         let stats = node.0.stats();
         coverage.add("timeout", stats.timeouts);
         coverage.add("full state", stats.full_states_sent);
         coverage.add("rejoin", stats.rejoins);
+
         match mode {
             Mode::Removal => coverage.add("pruned with removal", stats.pruned),
             Mode::Durable | Mode::Volatile => coverage.add("pruned", stats.pruned),
         }
     }
+
     coverage
 }
 
@@ -369,6 +389,7 @@ fn replicas_converge_to_the_model_under_random_faults() {
         .with(2, |sampler| Fault::Partition(sampler.partition_side()))
         .with(3, |sampler| Fault::Clog(sampler.node(), sampler.node()))
         .with(2, |sampler| Fault::SlowDisk(sampler.node(), ms(60)));
+
     let coverage = for_schedules(0..150, &mix, run_with_faults);
     let runs = coverage["run"];
     if runs >= 100 {

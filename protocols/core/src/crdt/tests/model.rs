@@ -66,10 +66,12 @@ fn check_histories<T: Crdt + PartialEq + Debug>(
                 let (op, prefix, adds) = update(&mut rng);
                 let mut observed = live(&events, known);
                 observed.retain(|(_, path)| prefix.as_ref().is_some_and(|p| path.starts_with(p)));
+
                 let cancels = observed.iter().map(|(id, _)| *id).collect();
                 // The clocks jump in both directions, and are often equal.
                 let delta = state.apply(op, &writer(node, rng.random_below(3)));
                 known.insert(events.len());
+
                 events.push(Event {
                     node,
                     delta: delta.expect("no overflow"),
@@ -83,6 +85,7 @@ fn check_histories<T: Crdt + PartialEq + Debug>(
                 } else {
                     0
                 };
+
                 for id in (first..=last).filter(|id| events[*id].node == events[last].node) {
                     state.merge(&events[id].delta);
                     known.insert(id);
@@ -94,6 +97,7 @@ fn check_histories<T: Crdt + PartialEq + Debug>(
                 state.merge(&decoded);
                 known.extend(other.1);
             }
+
             let paths = live(&events, known).into_iter();
             check(state, sorted(paths.map(|(_, path)| path.clone())));
             let delta = &events[rng.random_below(events.len() as u64) as usize].delta;
@@ -176,6 +180,7 @@ fn counters_equal_the_sum_of_the_known_updates() {
         |rng| add(small(rng) * 3 - 4),
         |counter: &PnCounter, paths| assert_eq!(counter.value(), sum(paths)),
     );
+
     let add = |amount| (amount as u64, None, Some(vec![amount]));
     check_histories(
         Delivery::PerWriterOrder,
@@ -223,11 +228,13 @@ fn maps_have_the_updates_that_no_remove_observed() {
         |rng| map_update(rng, set_update),
         |map: &OrMap<_, OrSet<i64>>, paths| assert_eq!(map_paths(map, set_paths), distinct(paths)),
     );
+
     check_histories(
         Delivery::AnyOrder,
         |rng| map_update(rng, register_update),
         |map: &OrMap<_, MvRegister<i64>>, paths| assert_eq!(map_paths(map, register_paths), paths),
     );
+
     check_histories(
         Delivery::AnyOrder,
         |rng| map_update(rng, |rng| map_update(rng, register_update)),

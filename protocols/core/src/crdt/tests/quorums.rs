@@ -29,8 +29,10 @@ impl<T: Crdt> Pair<T> {
                 Replicator::new(replica, 1, ReplicatorConfig::durable(), postcard_codec());
             let mut machine = machine.expect("a valid configuration");
             machine.handle(Duration::ZERO, Input::Members([0, 1].map(node_name).into()));
+
             machine
         });
+
         let mut pair = Self {
             nodes,
             now: Duration::ZERO,
@@ -40,6 +42,7 @@ impl<T: Crdt> Pair<T> {
             results: BTreeMap::new(),
         };
         pair.run();
+
         pair
     }
 
@@ -54,6 +57,7 @@ impl<T: Crdt> Pair<T> {
             op,
             consistency,
         };
+
         self.nodes[node].handle(self.now, update);
         id
     }
@@ -67,6 +71,7 @@ impl<T: Crdt> Pair<T> {
         if let Some(index) = self.writes[node].take_if(|_| self.stalled != Some(node)) {
             self.nodes[node].handle(self.now, Input::Persisted(index));
         }
+
         match self.nodes[node].poll_output() {
             None => return false,
             Some(Output::Send(_, message)) => {
@@ -77,6 +82,7 @@ impl<T: Crdt> Pair<T> {
             Some(Output::Error(error)) => panic!("{error}"),
             Some(Output::Discard(_) | Output::Changed(_)) => {}
         }
+
         true
     }
 
@@ -88,6 +94,7 @@ impl<T: Crdt> Pair<T> {
             None,
             "finished before the disk write"
         );
+
         self.stalled = None;
         self.run();
         assert_eq!(self.results.get(&id), Some(&Ok(())));
@@ -111,6 +118,7 @@ fn redundant_write_waits_for_the_disk_of_the_first_writer() {
     pair.update(1, 7, Local);
     pair.run();
     assert!(pair.nodes[0].get(&0).unwrap().contains(&7));
+
     let id = pair.update(0, 7, All);
     pair.assert_waits_for_the_disk(id);
 }
@@ -130,18 +138,22 @@ fn update_without_effect_creates_no_key() {
 fn updates_that_timed_out_do_not_accumulate_behind_a_stalled_disk() {
     let mut pair = Pair::<GCounter>::connect();
     pair.stalled = Some(0);
+
     for _ in 0..4 {
         for _ in 0..3000 {
             pair.update(0, 1, Local);
         }
+
         pair.now += ReplicatorConfig::default().request_timeout;
         pair.nodes[0].handle_timeout(pair.now);
         pair.run();
     }
+
     assert_eq!(
         pair.results[&pair.last_id],
         Err(ReplicatorError::Overloaded)
     );
+
     // The first 3,000 updates are in the write in flight, so they do not count toward the limit.
     assert_eq!(pair.nodes[0].get(&0).unwrap().value(), 3000 + 8192);
 

@@ -9,11 +9,13 @@ fn add_concurrent_with_key_removal_does_not_restore_removed_items() {
     first
         .apply(MapOp::Update(0, add(1)), &writer(0, 0))
         .unwrap();
+
     let mut second = first.clone();
     let removal = second.apply(MapOp::Remove(0), &writer(1, 0)).unwrap();
     let update = first
         .apply(MapOp::Update(0, add(2)), &writer(0, 0))
         .unwrap();
+
     for (state, other) in [(&first, &second), (&first, &removal), (&second, &update)] {
         assert!(merged(state, other).get(&0).unwrap().iter().eq(&[2]));
     }
@@ -25,6 +27,7 @@ fn later_write_wins_and_the_node_breaks_a_tie() {
         let register = LwwRegister::default();
         register.delta(value, &writer(node, millis)).unwrap()
     };
+
     for (loser, winner) in [
         (write(1, 0, 7), write(2, 1, 7)),
         (write(1, 1, 7), write(2, 0, 8)),
@@ -46,6 +49,7 @@ fn counter_overflow_is_refused() {
 fn pruned_set_does_not_grow_with_the_number_of_departed_nodes() {
     let replica =
         |node| CrdtReplicaId::new(node_name(node), NodeGeneration::new(node as u64, 0, 0));
+
     let survivor = replica(1);
     let mut pruned = Pruned::default();
     let mut sizes = Vec::new();
@@ -53,6 +57,7 @@ fn pruned_set_does_not_grow_with_the_number_of_departed_nodes() {
         pruned = pruned.with(&[replica(node)], &[], [survivor.node()].into_iter());
         sizes.push(postcard::to_allocvec(&pruned).unwrap().len());
     }
+
     assert!((200..300).all(|node| pruned.contains(&replica(node))));
     assert!(!pruned.contains(&survivor) && !pruned.contains(&replica(300)));
     assert_eq!(sizes[0], sizes[99]);

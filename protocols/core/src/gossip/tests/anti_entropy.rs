@@ -19,6 +19,7 @@ fn run_sync(first: &mut TestNode, second: &mut TestNode) -> Cost {
     second.take_sent();
     first.gossip.start_sync(to);
     first.drain_outputs();
+
     let mut nodes = [first, second];
     while let sent = nodes[0].take_sent()
         && !sent.is_empty()
@@ -35,8 +36,10 @@ fn run_sync(first: &mut TestNode, second: &mut TestNode) -> Cost {
             cost.max_message_size = cost.max_message_size.max(size);
             nodes[1].receive_from(from.clone(), message.body, message.updates);
         }
+
         nodes.reverse();
     }
+
     cost
 }
 
@@ -57,6 +60,7 @@ fn syncing_one_difference_in_2000_members_takes_few_small_messages() {
             second.run(secs(60));
             second.take_events();
         }
+
         let cost = run_sync(&mut first, &mut second);
         let digests = [&first, &second].map(|node| node.gossip.table.digest());
         assert!(digests[0] == digests[1] || missing == 1);
@@ -73,14 +77,17 @@ fn joining_node_learns_all_members_in_bounded_messages() {
         let name = [&*label, &label, &label, &label[..60]].join(".");
         member.id.name = name.parse().unwrap();
         member.metadata = Metadata::default().set("notes", "x".repeat(1_000)).unwrap();
+
         Arc::new(member)
     };
+
     let members = (10..600).map(large_member).collect();
     let mut existing = TestNode::new(1, members, GossipConfig::default());
     let mut joiner = node_with_members(2, []);
     let cost = run_sync(&mut joiner, &mut existing);
     assert_eq!(joiner.gossip.members().count(), 592);
     assert!(cost.max_message_size < 12_000, "{cost:?}");
+
     // Make the two tables differ in every large entry again.
     let known_members = joiner.gossip.members().cloned().collect::<Vec<_>>();
     for member in known_members {
@@ -88,6 +95,7 @@ fn joining_node_learns_all_members_in_bounded_messages() {
             joiner.receive_update(Update::Alive(1, member));
         }
     }
+
     joiner.run(secs(60));
     let cost = run_sync(&mut joiner, &mut existing);
     assert_eq!(
@@ -102,6 +110,7 @@ fn sync_merges_two_disjoint_clusters() {
     let mut first = node_with_members(0, 1..300);
     let mut second = node_with_members(300, 301..600);
     let cost = run_sync(&mut first, &mut second);
+
     for node in [&first, &second] {
         assert_eq!(node.gossip.members().count(), 600);
     }

@@ -46,6 +46,7 @@ impl Machine for Peer {
             self.sent_bytes +=
                 HEADER_SIZE + message.updates.iter().map(Update::size).sum::<usize>();
         }
+
         Some(output)
     }
 
@@ -96,6 +97,7 @@ impl Cluster {
             let seeds = cluster.nodes[..node.min(1)].to_vec();
             cluster.input(node, Input::Join(seeds));
         }
+
         cluster.run(secs(60));
         cluster
     }
@@ -110,11 +112,13 @@ impl Cluster {
             others.remove(node);
             cluster.checkers[node] =
                 EventChecker::with_members(others.iter().map(|member| member.id.clone()));
+
             let node = cluster.nodes[node];
             cluster.world.input(node, PeerInput::SetMembers(others));
             let join = PeerInput::Gossip(Input::Join(Vec::new()));
             cluster.world.input(node, join);
         }
+
         cluster.run(secs(1));
         cluster
     }
@@ -127,6 +131,7 @@ impl Cluster {
             checkers: Vec::new(),
         };
         (0..count).for_each(|_| cluster.add_node());
+
         cluster
     }
 
@@ -150,6 +155,7 @@ impl Cluster {
         if self.world.is_up(self.nodes[node]) {
             self.crash(node);
         }
+
         self.run(Duration::ZERO);
         self.world.clear(&Fault::Crash(self.nodes[node]));
         let seeds = seeds.iter().map(|seed| self.nodes[*seed]).collect();
@@ -201,6 +207,7 @@ impl Cluster {
             }
         };
         observe(&mut self.world);
+
         self.world
             .run_with_check(duration, |world, _| observe(world));
         events
@@ -238,6 +245,7 @@ impl Cluster {
             assert!(elapsed < timeout, "views did not converge in {elapsed:?}");
             self.run(secs(1));
         }
+
         self.world.now() - start
     }
 }
@@ -251,12 +259,14 @@ fn boot_peer(boot: &Boot<()>, config: &GossipConfig, seeds: &[NodeId]) -> Peer {
         address: boot.node,
         metadata: Metadata::default(),
     };
+
     let rng = ChaCha8Rng::seed_from_u64(boot.seed);
     let mut gossip = Gossip::new(local_member, config.clone(), rng).expect("config is valid");
     let boot_count = boot.boot_count;
     if boot_count > 1 {
         gossip.handle(boot.now, Input::Join(seeds.to_vec()));
     }
+
     let sent_bytes = 0;
     Peer {
         gossip,

@@ -10,6 +10,7 @@ fn cluster_converges_and_detects_an_unreachable_node() {
         for node in 0..20 {
             assert_eq!(cluster.names(node), all, "node {node}");
         }
+
         cluster.partition_for(&[7], secs(60));
         let rest: BTreeSet<_> = (0..20).filter(|node| *node != 7).map(name).collect();
         for node in (0..20).filter(|node| *node != 7) {
@@ -26,12 +27,15 @@ fn healed_partition_merges_and_only_the_minority_rejoins() {
         cluster.partition_for(&[0, 1, 2, 3], secs(120));
         assert_eq!(cluster.names(0).len(), 4);
         assert_eq!(cluster.names(11).len(), 8);
+
         cluster.run(secs(400));
         let after = cluster.view(0);
         assert_eq!(after.len(), 12);
+
         for node in 1..12 {
             assert_eq!(cluster.view(node), after, "node {node}");
         }
+
         // Only the minority side has new generations.
         let unchanged: BTreeSet<_> = before.intersection(&after).map(|(name, _)| name).collect();
         assert_eq!(
@@ -62,6 +66,7 @@ fn graceful_leave_is_seen_by_all_members() {
     let mut cluster = Cluster::new(3, 10, 0.05);
     cluster.input(4, Input::Leave);
     cluster.run(secs(60));
+
     for node in (0..10).filter(|node| *node != 4) {
         let state = cluster.gossip(node).state(&name(4));
         assert_eq!(state, Some(MemberState::Left), "node {node}");

@@ -32,6 +32,7 @@ fn updates_are_retransmitted_exactly_up_to_the_limit() {
             node.receive_update(update.clone());
             node.receive_update(update.clone());
         }
+
         node.run(secs(30));
         let sent = node.take_sent();
         for update in &updates {
@@ -41,6 +42,7 @@ fn updates_are_retransmitted_exactly_up_to_the_limit() {
                 "wrong transmit count with {peer_count} peers"
             );
         }
+
         let gossiped = sent
             .iter()
             .filter(|(_, message)| message.body == Body::Gossip);
@@ -56,6 +58,7 @@ fn updates_are_retransmitted_exactly_up_to_the_limit() {
 fn first_update_is_gossiped_at_once_and_later_ones_next_round() {
     let mut node = TestNode::with_peers(9);
     node.take_sent();
+
     let mut sent_after = |update| {
         node.receive_update(update);
         node.run(Duration::from_millis(50));
@@ -63,6 +66,7 @@ fn first_update_is_gossiped_at_once_and_later_ones_next_round() {
     };
     assert_eq!(sent_after(Update::Alive(1, member(2))), 3);
     assert_eq!(sent_after(Update::Alive(1, member(3))), 0);
+
     node.run(Duration::from_millis(100));
     assert_eq!(
         count_transmits(&node.take_sent(), &Update::Alive(1, member(3))),
@@ -80,19 +84,23 @@ fn least_transmitted_then_newest_update_is_sent_first() {
     };
     let mut node = TestNode::with_config(9, config);
     let mut subjects = Vec::new();
+
     for index in [5, 6, 7] {
         node.receive_update(Update::Left(member_id(index)));
     }
+
     node.take_sent();
     for step in 0..8 {
         if step == 3 {
             node.receive_update(Update::Left(member_id(8)));
         }
+
         node.run(Duration::from_millis(200));
         let sent = node.take_sent().into_iter();
         let updates = sent.flat_map(|(_, message)| message.updates);
         subjects.extend(updates.filter_map(|update| update.subject().cloned()));
     }
+
     let expected = [7, 6, 5, 7, 8, 8, 6, 5].map(member_id);
     assert_eq!(subjects[..8], expected);
 }
@@ -102,10 +110,13 @@ fn duplicate_broadcast_is_delivered_once() {
     let mut node = TestNode::with_peers(9);
     node.take_events();
     let received = || MembershipEvent::BroadcastReceived(member_id(3), payload("prices"));
+
     for seq in [2, 1, 2, 1] {
         node.receive_update(broadcast(3, seq));
     }
+
     assert_eq!(node.take_events(), [received(), received()]);
+
     // The node's own broadcasts and those of unknown members are not delivered.
     node.receive_update(broadcast(0, 1));
     node.receive_update(broadcast(77, 1));
@@ -120,9 +131,11 @@ fn broadcast_from_a_newly_joined_node_is_delivered() {
     joiner.input(Input::Broadcast(payload("prices")));
     joiner.take_sent();
     joiner.run(secs(1));
+
     let (_, message) = joiner.take_sent().remove(0);
     let mut node = TestNode::new(5, vec![member(6)], GossipConfig::default());
     node.receive(0, message.body, message.updates);
+
     let received = |event: &MembershipEvent<_>| {
         *event == MembershipEvent::BroadcastReceived(member_id(0), payload("prices"))
     };
@@ -156,6 +169,7 @@ fn many_broadcasts_reach_almost_all_nodes_without_duplicates() {
                 expected.extend(peers.map(|other| (other.index(), text.clone().into_bytes())));
             }
         }
+
         let events = cluster.run(secs(30)).into_iter();
         let received: Vec<_> = events
             .filter_map(|(_, receiver, event)| match event {
@@ -163,12 +177,15 @@ fn many_broadcasts_reach_almost_all_nodes_without_duplicates() {
                 _ => None,
             })
             .collect();
+
         let distinct: BTreeSet<_> = received.iter().cloned().collect();
         assert_eq!(received.len(), distinct.len(), "expected no duplicates");
         assert!(distinct.is_subset(&expected));
+
         expected_count += expected.len();
         missed += expected.len() - distinct.len();
     });
+
     // Gossip misses about one delivery in several thousand, and broadcasts that share a message are
     // missed together.
     assert!(
@@ -185,6 +202,7 @@ fn metadata_change_reaches_all_members() {
             let metadata = Metadata::default().set("version", version).unwrap();
             cluster.input(3, Input::SetMetadata(metadata));
         }
+
         cluster.world.run(secs(10));
         for node in 0..20 {
             let mut members = cluster.gossip(node).members();

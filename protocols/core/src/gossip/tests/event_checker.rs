@@ -37,12 +37,14 @@ impl EventChecker {
                 ..Self::default()
             };
         }
+
         match event {
             MembershipEvent::Joined(member) => {
                 assert!(
                     !self.departed.contains(&member.id),
                     "departed generation joined again: {event:?}"
                 );
+
                 let previous = self
                     .active
                     .insert(member.id.name.clone(), member.id.clone());

@@ -9,10 +9,12 @@ fn node_with_down_peers(peer_count: u64, down: &[u64]) -> TestNode {
     for index in down {
         node.receive_update(Update::Down(0, member_id(*index)));
     }
+
     node.run(secs(20));
     for index in down {
         assert_eq!(node.state(*index), Some(MemberState::Down));
     }
+
     node.take_sent();
     node.take_events();
     node
@@ -37,12 +39,14 @@ fn down_is_final_for_a_generation_but_a_newer_one_can_join() {
     node.receive_update(Update::Alive(7, member(4)));
     assert_eq!(node.state(4), Some(MemberState::Down));
     assert_eq!(node.take_events(), []);
+
     node.receive_update(Update::Alive(0, restarted_member(4)));
     assert_eq!(node.state(4), Some(MemberState::Alive));
     assert_eq!(
         node.take_events(),
         [MembershipEvent::Joined(restarted_member(4))]
     );
+
     // Updates about the earlier generation are ignored.
     node.receive_update(Update::Down(9, member_id(4)));
     node.receive_update(suspect(4, 9, &[1]));
@@ -56,6 +60,7 @@ fn undetected_restart_emits_down_before_joined() {
     node.receive_update(suspect(5, 0, &[1]));
     node.take_events();
     node.receive_update(Update::Alive(0, restarted_member(4)));
+
     let expected = [
         MembershipEvent::Down(vec![member(4)]),
         MembershipEvent::Joined(restarted_member(4)),
@@ -68,6 +73,7 @@ fn message_from_down_member_is_answered_with_declared_down() {
     let mut node = node_with_down_peers(9, &[4]);
     let generation = member_id(0).generation;
     node.receive(4, Body::Ping { seq: 1, generation }, Vec::new());
+
     let (to, message) = node.take_sent().remove(0);
     let digest = node.gossip.table.digest();
     let generation = member_id(4).generation;
@@ -88,16 +94,20 @@ fn node_declared_down_rejoins_with_new_generation() {
     let mut node = TestNode::with_peers(9);
     node.take_events();
     node.take_sent();
+
     // A declaration for another generation is ignored.
     node.receive(1, declared_down(restarted_id(0).generation, 9), Vec::new());
     assert_eq!(node.take_events(), []);
+
     // A single peer is not believed, since it may have missed an update.
     node.receive(2, declared_down(member_id(0).generation, 9), Vec::new());
     node.receive(2, declared_down(member_id(0).generation, 9), Vec::new());
     assert_eq!(node.take_events(), []);
+
     node.receive(1, declared_down(member_id(0).generation, 9), Vec::new());
     let local = node.gossip.local_member().clone();
     assert!(local.id.generation > member_id(0).generation);
+
     let all = (1..=9).map(member).collect();
     assert_eq!(
         node.take_events(),
@@ -107,8 +117,10 @@ fn node_declared_down_rejoins_with_new_generation() {
         ]
     );
     assert_eq!(node.gossip.members().count(), 1);
+
     let (to, message) = node.take_sent().remove(0);
     assert!(matches!((to, message.body), (1, Body::Sync(_))));
+
     // The first sync may be lost, so the node also contacts other former peers.
     node.run(secs(1));
     let contacted: BTreeSet<_> = node.take_sent().into_iter().map(|(to, _)| to).collect();
@@ -127,9 +139,11 @@ fn lone_peer_declaring_a_healthy_node_down_is_told_to_rejoin() {
     node.take_sent();
     node.receive(4, declared_down(member_id(0).generation, 9), Vec::new());
     assert!(node.take_sent().is_empty());
+
     node.run(secs(2));
     node.take_sent();
     node.receive(4, declared_down(member_id(0).generation, 9), Vec::new());
+
     let (to, message) = node.take_sent().remove(0);
     let Body::DeclaredDown {
         generation,
@@ -139,6 +153,7 @@ fn lone_peer_declaring_a_healthy_node_down_is_told_to_rejoin() {
     else {
         panic!("{message:?}");
     };
+
     assert_eq!(
         (to, generation, member_count),
         (4, member_id(4).generation, 10)
@@ -164,18 +179,22 @@ fn heal_partition(first: u64, first_side: &[u64], second: u64, second_side: &[u6
             .iter()
             .map(|index| Update::Down(0, member_id(*index)))
             .collect();
+
         node.receive(99, Body::Gossip, down_updates);
         node.run(secs(20));
         assert_eq!(node.gossip.members().count(), reachable.len());
+
         node.take_sent();
         node.take_events();
         node
     };
+
     let mut nodes = [
         (first, node_in_partition(first, first_side, second_side)),
         (second, node_in_partition(second, second_side, first_side)),
     ];
     nodes[1].1.receive(first, Body::Gossip, Vec::new());
+
     for round in 0..10 {
         let [(from, sender), (_, receiver)] = &mut nodes;
         let sent = sender.take_sent().into_iter();
@@ -185,8 +204,10 @@ fn heal_partition(first: u64, first_side: &[u64], second: u64, second_side: &[u6
             assert!(round < 4, "expected the `DeclaredDown` exchange to end");
             receiver.receive(*from, message.body, Vec::new());
         }
+
         nodes.reverse();
     }
+
     let rejoined = nodes.iter_mut().filter_map(|(index, node)| {
         let has_rejoined = node.take_events().iter().any(is_rejoining);
         has_rejoined.then_some(*index)
@@ -219,6 +240,7 @@ fn exactly_one_of_two_equal_partitions_rejoins() {
         rejoined.extend(heal_partition(first, &odd, second, &even));
         rejoined.extend(heal_partition(second, &even, first, &odd));
     }
+
     let rejoined: Vec<_> = rejoined.into_iter().collect();
     assert!(rejoined == odd || rejoined == even, "{rejoined:?}");
 }
@@ -235,15 +257,18 @@ fn node_restarted_with_earlier_clock_supersedes_its_old_generation() {
         assert!(node.gossip.local_member().id.generation > restarted_id(0).generation);
         assert!(node.take_events().iter().any(is_rejoining));
     }
+
     // A suspicion does not show whether it refers to this node or to another with the same name.
     let mut node = TestNode::with_peers(3);
     node.receive_update(Update::Suspect(3, restarted_id(0), vec![name(1)]));
     assert_eq!(node.gossip.local_member().id, member_id(0));
+
     // A peer answers a ping from the older generation with the newer generation's full entry.
     let mut second = TestNode::with_peers(3);
     second.receive_update(Update::Alive(0, restarted_member(1)));
     second.receive_update(Update::Suspect(0, restarted_id(1), vec![name(2)]));
     second.take_sent();
+
     let generation = member_id(0).generation;
     second.receive(1, Body::Ping { seq: 1, generation }, Vec::new());
     let (_, message) = second.take_sent().remove(0);
@@ -257,6 +282,7 @@ fn nodes_with_conflicting_views_do_not_reply_in_a_loop() {
         |index| Update::Alive(0, restarted_member(index)),
         |index| Update::Down(0, member_id(index)),
     ];
+
     for (first, second) in updates
         .iter()
         .flat_map(|make_update| updates.map(|second| (make_update, second)))
@@ -267,6 +293,7 @@ fn nodes_with_conflicting_views_do_not_reply_in_a_loop() {
                 .map(member)
                 .collect()
         };
+
         let mut nodes = [(0, second(1)), (1, first(0))].map(|(local_index, update)| {
             let mut node = TestNode::new(local_index, peers(local_index), GossipConfig::default());
             node.receive(5, Body::Gossip, vec![update]);
@@ -274,9 +301,11 @@ fn nodes_with_conflicting_views_do_not_reply_in_a_loop() {
             node.take_sent();
             node
         });
+
         let seq = 1;
         let generation = member_id(1).generation;
         nodes[1].receive(0, Body::Ping { seq, generation }, Vec::new());
+
         let mut messages = 0;
         while let sent = nodes[1].take_sent()
             && !sent.is_empty()
@@ -291,6 +320,7 @@ fn nodes_with_conflicting_views_do_not_reply_in_a_loop() {
                 assert!(messages < 30, "expected the exchange to end");
                 nodes[0].receive_from(from.clone(), message.body, message.updates);
             }
+
             nodes.reverse();
         }
     }
@@ -315,6 +345,7 @@ fn name_conflict_stops_the_older_generation() {
     let mut node = TestNode::with_peers(3);
     node.take_events();
     node.take_sent();
+
     let updates = vec![
         Update::Alive(0, member(8)),
         Update::Alive(0, Arc::clone(&conflicting)),
@@ -329,6 +360,7 @@ fn name_conflict_stops_the_older_generation() {
             MembershipEvent::NameConflict(conflicting)
         ]
     );
+
     // The stopped node produces no further output.
     assert_eq!(node.gossip.poll_timeout(), None);
     node.receive_update(Update::Alive(0, member(7)));
@@ -349,6 +381,7 @@ fn irrefutable_update_about_local_node_triggers_rejoin() {
         assert!(node.gossip.local_member().id.generation > member_id(0).generation);
         assert!(node.take_events().iter().any(is_rejoining));
     }
+
     let mut node = TestNode::with_peers(3);
     node.receive_update(suspect(2, u32::MAX, &[1]));
     node.run(secs(60));
@@ -362,12 +395,14 @@ fn leaving_node_announces_leave_and_then_stops() {
     node.take_sent();
     node.take_events();
     node.input(Input::Leave);
+
     for incarnation in 1..=20 {
         // Meanwhile, other updates keep arriving and one peer declares the node down.
         node.receive_update(Update::Alive(incarnation, member(2)));
         node.receive(3, declared_down(member_id(0).generation, 9), Vec::new());
         node.run(Duration::from_millis(200));
     }
+
     assert_eq!(node.take_events(), [MembershipEvent::LeaveCompleted]);
     let notified = node.take_sent().into_iter();
     let notified: BTreeSet<_> = notified
@@ -387,10 +422,12 @@ fn left_member_is_removed_after_tombstone_timeout() {
     let mut node = TestNode::with_config(9, config);
     node.receive_update(Update::Left(member_id(4)));
     assert_eq!(node.take_events(), [MembershipEvent::Left(member(4))]);
+
     node.receive_update(Update::Alive(5, member(4)));
     node.receive_update(Update::Down(5, member_id(4)));
     node.run(secs(599));
     assert_eq!(node.state(4), Some(MemberState::Left));
+
     node.run(secs(1));
     assert_eq!(node.state(4), None);
     assert_eq!(node.take_events(), []);
@@ -405,18 +442,21 @@ fn members_from_before_a_rejoin_are_contacted_until_the_tombstone_timeout() {
         assert!(node.take_events().iter().any(is_rejoining));
         (1..20).for_each(|peer| node.receive_update(Update::Alive(0, member(peer))));
     };
+
     let contacted_later = |node: &mut TestNode| {
         node.run(secs(900));
         node.take_sent();
         node.run(node.gossip.config.reconnect_interval);
         node.take_recipients(|body| matches!(body, Body::Sync(_)))
     };
+
     for rejoins in [1, 10] {
         let mut node = node_with_down_peers(20, &[20]);
         node.gossip.config.tombstone_timeout = secs(1_000);
         (0..rejoins).for_each(|_| rejoin(&mut node));
         assert_eq!(contacted_later(&mut node), [20], "{rejoins} rejoins");
         assert!(contacted_later(&mut node).is_empty());
+
         rejoin(&mut node);
         assert!(contacted_later(&mut node).is_empty());
     }

@@ -8,14 +8,17 @@ fn expect_refused(node: &mut TestNode, message: Message<u64>) -> RejectReason {
     let refused_before = node.gossip.stats().refused_messages;
     node.input(Input::Received { from: 55, message });
     assert_eq!(node.gossip.stats().refused_messages, refused_before + 1);
+
     let response = node.take_sent().remove(0);
     let (55, Body::Refused(reason)) = (response.0, response.1.body) else {
         panic!("expected a refusal addressed to the sender");
     };
+
     assert_eq!(
         node.take_events().pop(),
         Some(MembershipEvent::Refused(55, reason.to_string()))
     );
+
     reason
 }
 
@@ -30,6 +33,7 @@ fn ineligible_node_is_refused_with_the_reason() {
     let non_member = message(5, Body::Gossip);
     let reason = expect_refused(&mut node, non_member.clone());
     assert_eq!(reason, RejectReason::ClusterMismatch("shop".to_owned()));
+
     let version = 9;
     let reason = expect_refused(
         &mut node,
@@ -39,6 +43,7 @@ fn ineligible_node_is_refused_with_the_reason() {
         },
     );
     assert_eq!(reason, RejectReason::VersionMismatch(PROTOCOL_VERSION));
+
     let cluster = "shop".into();
     let reason = expect_refused(
         &mut node,
@@ -63,6 +68,7 @@ fn ineligible_node_is_refused_with_the_reason() {
         from: 3,
         message: restarted,
     });
+
     let joined = MembershipEvent::Joined(restarted_member(3));
     assert_eq!(
         node.take_events(),
@@ -75,6 +81,7 @@ fn refusal_is_reported_and_not_answered() {
     let mut node = TestNode::with_peers(3);
     node.take_sent();
     node.take_events();
+
     let reason = RejectReason::ClusterMismatch("other".to_owned());
     node.receive(
         7,
@@ -97,19 +104,23 @@ fn invalid_config_is_rejected() {
         config.validate().map_err(|error| error.to_string())
     };
     assert_eq!(validate(|_| {}), Ok(()));
+
     let error = validate(|invalid| invalid.max_piggyback_bytes = 0).unwrap_err();
     assert_eq!(
         error,
         "invalid gossip configuration: `max_piggyback_bytes`: must be greater than zero"
     );
+
     let error = validate(|invalid| invalid.probe_interval = invalid.probe_timeout).unwrap_err();
     assert!(error.contains("500ms"), "{error}");
+
     let error = validate(|invalid| invalid.tombstone_timeout = secs(100)).unwrap_err();
     assert!(error.contains("100s") && error.contains("120s"), "{error}");
     assert_eq!(
         validate(|invalid| invalid.tombstone_timeout = Duration::MAX),
         Ok(())
     );
+
     for mutate in [
         (|invalid| invalid.probe_timeout = Duration::MAX) as fn(&mut GossipConfig),
         |invalid| invalid.probe_interval = Duration::MAX,
@@ -126,12 +137,14 @@ fn newer_protocol_version_is_refused_even_with_unknown_body() {
     let body = bytes.len() - 2;
     bytes[0] = PROTOCOL_VERSION + 1;
     bytes[body] = 99;
+
     let mut node = TestNode::with_peers(3);
     let reason = expect_refused(
         &mut node,
         Message::decode(&bytes).expect("the header of another version decodes"),
     );
     assert_eq!(reason, RejectReason::VersionMismatch(PROTOCOL_VERSION));
+
     bytes[0] = PROTOCOL_VERSION;
     Message::<u64>::decode(&bytes).expect_err("an unknown body is invalid in the current version");
 }
@@ -146,11 +159,13 @@ fn tombstones_are_evicted_to_admit_new_members() {
             ..GossipConfig::default()
         },
     );
+
     for index in 4..40 {
         node.receive_update(Update::Alive(0, member(index)));
         assert_eq!(node.state(index), Some(MemberState::Alive));
         node.receive_update(Update::Left(member_id(index)));
     }
+
     // Only the most recent tombstones remain.
     assert_eq!(
         [node.state(39), node.state(10)],
@@ -166,6 +181,7 @@ fn maximum_config_values_do_not_overflow() {
         retransmit_mult: u32::MAX,
         ..GossipConfig::default()
     };
+
     let mut node = TestNode::with_config(3, config);
     node.receive_update(Update::Left(member_id(2)));
     node.run(secs(100));

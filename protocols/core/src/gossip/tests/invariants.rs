@@ -25,6 +25,7 @@ fn crash_detection_time_is_logarithmic_in_cluster_size() {
             let elapsed = cluster.run_until_converged(&rest, secs(timeout_secs));
             let sent =
                 (cluster.messages_sent() - before) as f64 / count as f64 / elapsed.as_secs_f64();
+
             // Gossip rounds send 15 messages per second while updates are queued, and probes send
             // 2.
             assert!(sent < 17.0, "too many messages per node per second: {sent}");
@@ -39,6 +40,7 @@ fn per_node_bandwidth_is_independent_of_cluster_size() {
         cluster.run(secs(5));
         let before = cluster.mean_bytes_sent();
         cluster.run(secs(10));
+
         let bytes = (cluster.mean_bytes_sent() - before) / 10.0;
         assert!((50.0..110.0).contains(&bytes), "{bytes} bytes per second");
     }
@@ -51,6 +53,7 @@ fn node_paused_past_suspicion_timeout_rejoins_with_new_generation() {
         let before = cluster.view(0);
         cluster.inject_for(&Fault::Pause(cluster.nodes[1]), secs(60));
         assert_eq!(cluster.names(0).len(), 9);
+
         let all: Vec<_> = (0..10).collect();
         cluster.run_until_converged(&all, secs(60));
         let after = cluster.view(0);
@@ -75,10 +78,12 @@ fn seed_that_starts_late_is_discovered() {
     let mut cluster = Cluster::converged(1, 2, 0.0, GossipConfig::default());
     (0..2).for_each(|node| cluster.crash(node));
     cluster.run(secs(1));
+
     // The node's first seed is its own address.
     cluster.restart(1, &[1, 0]);
     cluster.run(secs(100));
     assert_eq!(cluster.names(1).len(), 1);
+
     cluster.restart(0, &[]);
     cluster.run_until_converged(&[0, 1], secs(5));
 }
@@ -93,18 +98,21 @@ fn run_with_faults(count: u32, seeds: u64) -> Coverage {
         let mut cluster = Cluster::converged(seed, count, 0.03, GossipConfig::default());
         cluster.world.apply_schedule(schedule);
         cluster.run(secs(90));
+
         let up: Vec<_> = cluster
             .world
             .nodes()
             .map(|(node, _)| node.index())
             .collect();
         cluster.run_until_converged(&up, secs(240));
+
         for node in up {
             let gossip = cluster.gossip(node);
             assert!(gossip.table.known_count() <= count);
             gossip.table.check_invariants();
             gossip.broadcast_queue.check_invariants();
         }
+
         cluster.world.coverage()
     })
 }
@@ -115,6 +123,7 @@ fn membership_converges_under_random_faults() {
     for (count, seeds) in [(3, 40), (7, 20), (20, 4)] {
         coverage += run_with_faults(count, seeds);
     }
+
     let faults = [
         "crash",
         "removal",
@@ -124,6 +133,7 @@ fn membership_converges_under_random_faults() {
         "one way",
         "clock jump",
     ];
+
     coverage.require(faults.map(|fault| (fault, 10)));
 }
 

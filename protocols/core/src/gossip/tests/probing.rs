@@ -18,6 +18,7 @@ fn run_until_probe_of(node: &mut TestNode, target: u64) -> u32 {
     for _ in 0..100 {
         node.take_sent();
         node.run(PROBE_INTERVAL);
+
         for (to, message) in node.take_sent() {
             if let Body::Ping { seq, .. } = message.body
                 && to == target
@@ -26,6 +27,7 @@ fn run_until_probe_of(node: &mut TestNode, target: u64) -> u32 {
             }
         }
     }
+
     panic!("expected member {target} to be probed");
 }
 
@@ -36,6 +38,7 @@ fn each_member_is_probed_once_per_round_in_shuffled_order() {
     let probes = node.take_recipients(is_ping);
     let rounds: BTreeSet<_> = probes.chunks(40).collect();
     assert_eq!(rounds.len(), 5, "expected a new order in each round");
+
     for round in rounds {
         let mut round = round.to_vec();
         round.sort_unstable();
@@ -48,6 +51,7 @@ fn restarted_member_is_probed_once_per_round() {
     let mut node = TestNode::with_peers(10);
     node.receive_update(Update::Alive(0, restarted_member(4)));
     node.run(PROBE_INTERVAL * 9 + PROBE_TIMEOUT);
+
     let mut round = node.take_recipients(is_ping);
     round.sort_unstable();
     assert_eq!(round, (1..=10).collect::<Vec<_>>());
@@ -58,6 +62,7 @@ fn missed_ack_triggers_indirect_probes_and_one_ack_suffices() {
     let mut node = TestNode::with_peers(10);
     let seq = run_until_probe_of(&mut node, 4);
     node.run(PROBE_TIMEOUT);
+
     let helpers = node.take_sent();
     let helpers: BTreeSet<_> = helpers
         .into_iter()
@@ -70,11 +75,13 @@ fn missed_ack_triggers_indirect_probes_and_one_ack_suffices() {
                 generation,
             };
             assert_eq!(message.body, expected);
+
             to
         })
         .collect();
     assert_eq!(helpers.len(), 3);
     assert!(!helpers.contains(&4) && !helpers.contains(&0));
+
     let digest = node.gossip.table.digest();
     node.receive(
         *helpers.first().unwrap(),
@@ -93,6 +100,7 @@ fn unresponsive_member_is_suspected_after_the_probe_interval() {
     node.take_events();
     node.run(PROBE_INTERVAL);
     assert_eq!(node.take_events(), [MembershipEvent::Suspect(member(4))]);
+
     // Every indirect prober returned a nack, so local health is unaffected.
     assert_eq!(node.gossip.local_health_multiplier(), 1);
 }
@@ -103,16 +111,21 @@ fn missing_nacks_raise_local_health_multiplier_and_acks_lower_it() {
     node.unresponsive = (1..=10).collect();
     node.run(PROBE_INTERVAL * 2);
     assert_eq!(node.gossip.local_health_multiplier(), 4);
+
     node.run(PROBE_INTERVAL * 12);
     assert_eq!(node.gossip.local_health_multiplier(), 9);
+
     node.take_sent();
     while node.take_recipients(is_ping).is_empty() {
         node.run(PROBE_INTERVAL / 10);
     }
+
     node.run(PROBE_TIMEOUT * 8);
     assert!(node.take_recipients(is_ping_req).is_empty());
+
     node.run(PROBE_TIMEOUT);
     assert_eq!(node.take_recipients(is_ping_req).len(), 3);
+
     node.unresponsive.clear();
     node.run(PROBE_INTERVAL * 100);
     assert_eq!(node.gossip.local_health_multiplier(), 1);
@@ -122,6 +135,7 @@ fn missing_nacks_raise_local_health_multiplier_and_acks_lower_it() {
 fn ping_req_is_answered_with_ack_or_nack() {
     let mut node = TestNode::with_peers(3);
     node.unresponsive.insert(2);
+
     let ping_req = |seq, target| Body::PingReq {
         seq,
         address: target,
@@ -129,12 +143,14 @@ fn ping_req_is_answered_with_ack_or_nack() {
     };
     node.take_sent();
     node.receive(1, ping_req(77, 2), Vec::new());
+
     let [(2, message)] = &node.take_sent()[..] else {
         panic!("expected exactly one message, addressed to the target");
     };
     let Body::Ping { seq, generation } = message.body else {
         panic!("{message:?}");
     };
+
     assert_eq!(generation, member_id(2).generation);
     node.receive(2, Body::Ack { seq, digest: 0 }, Vec::new());
     let digest = node.gossip.table.digest();
@@ -145,6 +161,7 @@ fn ping_req_is_answered_with_ack_or_nack() {
     let is_nack = |body: &Body<u64>| *body == Body::Nack(78);
     node.run(PROBE_TIMEOUT * 3 / 4);
     assert!(node.take_recipients(is_nack).is_empty());
+
     node.run(PROBE_TIMEOUT / 4);
     assert_eq!(node.take_recipients(is_nack), [1]);
 }
@@ -153,6 +170,7 @@ fn ping_req_is_answered_with_ack_or_nack() {
 fn only_the_addressed_generation_acks_a_ping() {
     let mut node = TestNode::with_peers(3);
     node.take_sent();
+
     let seq = 5;
     let local_generation = member_id(0).generation;
     node.receive(
@@ -163,6 +181,7 @@ fn only_the_addressed_generation_acks_a_ping() {
         },
         Vec::new(),
     );
+
     let is_ack = |body: &Body<u64>| matches!(body, Body::Ack { .. });
     assert_eq!(node.take_recipients(is_ack), [1]);
 
@@ -183,6 +202,7 @@ fn ping_to_a_suspect_carries_the_suspicion() {
     node.receive_update(suspect(4, 0, &[2]));
     node.take_sent();
     node.run(PROBE_INTERVAL * 10);
+
     let pings = node.take_sent().into_iter();
     let mut pings = pings.filter(|(to, message)| *to == 4 && is_ping(&message.body));
     let (_, ping) = pings.next().expect("every member is probed in each round");
@@ -195,6 +215,7 @@ fn gossip_targets_are_uniform_despite_many_tombstones() {
     (20..=80).for_each(|target| node.receive_update(Update::Left(member_id(target))));
     node.run(secs(20));
     node.take_sent();
+
     let mut gossip_counts = vec![0; 101];
     for incarnation in 1..=200 {
         node.receive_update(Update::Alive(incarnation, member(1)));
@@ -203,6 +224,7 @@ fn gossip_targets_are_uniform_despite_many_tombstones() {
         sent.into_iter()
             .for_each(|to| gossip_counts[to as usize] += 1);
     }
+
     let max = gossip_counts.iter().max().unwrap();
     let total = gossip_counts.iter().sum::<i32>();
     assert!(*max < total / 15, "{max} of {total}: {gossip_counts:?}");

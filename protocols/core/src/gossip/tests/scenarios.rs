@@ -22,8 +22,10 @@ fn fully_isolated_nodes_reconnect_after_healing() {
         for node in cluster.nodes.clone() {
             cluster.world.inject(Fault::Partition([node].into()));
         }
+
         cluster.run(LONG_PARTITION);
         assert!((0..10).all(|node| cluster.names(node).len() == 1));
+
         cluster.world.heal();
         cluster.run_until_converged(&node_indexes(10), secs(120));
     });
@@ -36,12 +38,14 @@ fn mutually_down_partitions_do_not_flood_the_network() {
         let mut cluster = Cluster::converged(seed, 30, 0.0, GossipConfig::default());
         let half = node_indexes(15);
         cluster.partition_for(&half, LONG_PARTITION);
+
         for second in 0..90 {
             let before = cluster.messages_sent();
             cluster.run(secs(1));
             let sent = cluster.messages_sent() - before;
             assert!(sent < 30 * 30, "{sent} messages in second {second}");
         }
+
         assert!(cluster.has_converged(node_indexes(30)));
     });
 }
@@ -57,6 +61,7 @@ fn restarts_leave_no_stale_members() {
             cluster.restart(node, &[(node + 1) % 12]);
             cluster.run(secs(4));
         }
+
         cluster.run_until_converged(&node_indexes(12), secs(10));
         assert!((0..12).all(|node| cluster.gossip(node).table.known_count() == 12));
     });
@@ -76,15 +81,18 @@ fn expired_tombstones_do_not_resurrect_members() {
         cluster.run(secs(20));
         cluster.crash(4);
         cluster.run(secs(115));
+
         // A new node joins while the tombstones are expiring.
         cluster.add_node();
         let seeds = vec![cluster.nodes[0]];
         cluster.input(12, Input::Join(seeds));
+
         for (_, _, event) in cluster.run(secs(200)) {
             if let MembershipEvent::Joined(member) = event {
                 assert!(![3, 4].contains(&member.address.index()));
             }
         }
+
         for node in (0..13).filter(|node| ![3, 4].contains(node)) {
             assert_eq!(cluster.gossip(node).table.known_count(), 11);
         }
@@ -105,21 +113,25 @@ fn degraded_nodes_do_not_bring_healthy_ones_down() {
             cluster.world.set_link(degraded, other, link(0.5));
             cluster.world.set_link(other, degraded, link(0.8));
         }
+
         let events = cluster.run(secs(200));
         let sent = cluster.messages_sent();
         assert!(sent < 200 * 30 * 20, "{sent} messages");
+
         let count = |predicate: fn(usize, &MembershipEvent<NodeId>) -> bool| {
             let events = events
                 .iter()
                 .filter(|(_, observer, event)| predicate(*observer, event));
             events.count()
         };
+
         let down_events =
             count(|observer, event| observer < 3 && matches!(event, MembershipEvent::Down(_)));
         assert!(
             down_events > 3,
             "expected degraded nodes to mark peers down"
         );
+
         // A healthy node rejoins if two degraded nodes both declare it down.
         let rejoins = count(|observer, event| {
             observer >= 3 && matches!(event, MembershipEvent::Rejoining(_))
@@ -154,8 +166,10 @@ fn rack_partition_rarely_makes_majority_nodes_rejoin() {
         let mut cluster = Cluster::converged(seed, 30, 0.0, GossipConfig::default());
         let rack = node_indexes(8);
         cluster.partition_for(&rack, secs(10 + seed % 6 * 4));
+
         let events = cluster.run(secs(90));
         assert!(cluster.has_converged(node_indexes(30)));
+
         let others = events.iter().filter(|(_, observer, _)| *observer >= 8);
         let rejoins = others.filter(|(_, _, event)| matches!(event, MembershipEvent::Rejoining(_)));
         assert!(rejoins.count() <= 2);

@@ -93,6 +93,7 @@ impl TestNode {
             sent: Vec::new(),
             events: Vec::new(),
         };
+
         node.input(Input::Join(Vec::new()));
         node.respond_to_probes(0);
         node
@@ -122,6 +123,7 @@ impl TestNode {
             body,
             updates,
         };
+
         self.input(Input::Received {
             from: address,
             message,
@@ -147,6 +149,7 @@ impl TestNode {
             self.drain_outputs();
             self.respond_to_probes(already_sent);
         }
+
         self.now = end;
     }
 
@@ -154,12 +157,14 @@ impl TestNode {
         for index in start..self.sent.len() {
             let (to, message) = &self.sent[index];
             let to = *to;
+
             let digest = self.gossip.table.digest();
             let response = match message.body {
                 Body::Ping { seq, .. } => Body::Ack { seq, digest },
                 Body::PingReq { seq, .. } => Body::Nack(seq),
                 _ => continue,
             };
+
             if !self.unresponsive.contains(&to) {
                 self.receive(to, response, Vec::new());
             }

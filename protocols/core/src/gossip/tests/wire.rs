@@ -51,6 +51,7 @@ fn message_encodings_match_golden_bytes() {
         (Body::Refused(RejectReason::VersionMismatch(1)), "070101"),
         (Body::Refused(RejectReason::ClusterFull(4)), "070204"),
     ];
+
     for (body, expected) in bodies {
         let mut message = message(2, body);
         message.updates.clear();
@@ -66,6 +67,7 @@ fn message_encodings_match_golden_bytes() {
 fn update_encodings_match_golden_bytes() {
     let mut with_metadata = Member::clone(&member(3));
     with_metadata.metadata = Metadata::default().tag("t").unwrap().set("k", "v").unwrap();
+
     let payload = BroadcastPayload::new("hi").unwrap();
     let from = member_id(3);
     let updates = [
@@ -88,6 +90,7 @@ fn update_encodings_match_golden_bytes() {
             "04026e33e8070301026869",
         ),
     ];
+
     for (update, expected) in updates {
         let mut message = message(2, Body::Gossip);
         message.updates = vec![update];
@@ -108,6 +111,7 @@ fn oversized_metadata_or_payload_fails_to_decode() {
 
     let mut with_metadata = Member::clone(&member(4));
     with_metadata.metadata = metadata.unwrap();
+
     let mut large = message(1, Body::Gossip);
     large.updates = vec![
         Update::Alive(1, Arc::new(with_metadata)),
@@ -117,8 +121,10 @@ fn oversized_metadata_or_payload_fails_to_decode() {
             payload: BroadcastPayload::new([b'y'; 1_024]).unwrap(),
         }),
     ];
+
     let bytes = large.encode();
     assert_eq!(Message::decode(&bytes), Ok(large));
+
     // Grow each by one byte and patch its varint length prefix (1023 and 1024).
     for (byte, length) in [(b'x', [0xff, 0x07]), (b'y', [0x80, 0x08])] {
         let mut longer = bytes.clone();
@@ -127,10 +133,12 @@ fn oversized_metadata_or_payload_fails_to_decode() {
             .position(|candidate| *candidate == byte)
             .unwrap();
         assert_eq!(longer[start - 2..start], length);
+
         let longer_length = u16::from(length[0] & 0x7f) + (u16::from(length[1]) << 7) + 1;
         longer[start - 2] = 0x80 | (longer_length & 0x7f) as u8;
         longer[start - 1] = (longer_length >> 7) as u8;
         longer.insert(start, byte);
+
         let error = Message::<u64>::decode(&longer).unwrap_err().to_string();
         assert!(error.contains("failed to decode gossip message"), "{error}");
     }

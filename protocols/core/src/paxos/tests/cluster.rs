@@ -23,6 +23,7 @@ impl Cluster {
             let durable_seq = Rc::new(Cell::new(0));
             world.add(move |boot| Peer::open(&boot, &durable_seq, nodes));
         }
+
         Self {
             world,
             proposed: 0,
@@ -67,6 +68,7 @@ impl Cluster {
                 .as_ref()
                 .is_none_or(|paxos| paxos.chosen().is_some())
         };
+
         while !self.world.nodes().all(|(_, peer)| has_learned(peer)) {
             let elapsed = self.world.now() - start;
             assert!(elapsed < timeout, "no agreement after {elapsed:?}");

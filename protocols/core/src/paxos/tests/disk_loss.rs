@@ -42,6 +42,7 @@ impl Peer {
             _ => VOTER_LISTS[boot.seed as usize % VOTER_LISTS.len()],
         };
         let voters = list.iter().copied().map(NodeId).collect();
+
         let node = boot.node;
         let journal_id = state.journal_id();
         let rng = ChaCha8Rng::seed_from_u64(boot.seed);
@@ -88,6 +89,7 @@ impl Machine for Peer {
                 RegisterOutput::Chosen(value) => self.chosen = Some(value),
             }
         }
+
         None
     }
 
@@ -125,6 +127,7 @@ impl Run {
         for _ in 0..NODES {
             world.add(|boot| Peer::open(&boot));
         }
+
         Self {
             world,
             proposed: 0,
@@ -147,6 +150,7 @@ impl Run {
                 let first = self.acceptors.get_or_insert_with(|| acceptors.clone());
                 assert_eq!(first, acceptors, "nodes must agree on the acceptors");
             }
+
             if let Some(value) = peer.chosen {
                 let first = *self.chosen.get_or_insert(value);
                 assert_eq!(first, value, "nodes must agree on the value");
@@ -169,6 +173,7 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
     let link = Link::datagram(ms(1)..ms(20)).loss(0.1).duplicates(0.1);
     let mut run = Run::new(seed, link);
     run.world.apply_schedule(faults);
+
     // The first proposal comes before or after the acceptors are chosen, depending on the seed.
     for round in 0..40 {
         // Two majorities that have only node 1 in common, so the value depends on its disk.
@@ -179,18 +184,23 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
             run.world.inject(isolate(0));
             run.world.clear(&isolate(2));
         }
+
         if round >= seed % 20 {
             run.propose((seed + round) as u32 % NODES);
         }
+
         run.advance(ms(50));
     }
+
     run.world.heal();
     (0..NODES).for_each(|node| run.propose(node));
+
     let deadline = run.world.now() + ms(60_000);
     while run.world.nodes().any(|(_, peer)| peer.chosen.is_none()) && !run.has_lost_majority() {
         assert!(run.world.now() < deadline, "expected a chosen value");
         run.advance(ms(100));
     }
+
     let mut coverage = run.world.coverage();
     let acceptors = run.acceptors.iter().flatten();
     let has_new_voter = acceptors.clone().any(|id| id.node == NodeId(3));
@@ -200,6 +210,7 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
     coverage.add("acceptors from changed voters", has_new_voter.into());
     coverage.add("lost acceptor", has_lost_one.into());
     coverage.add("lost majority", run.has_lost_majority().into());
+
     coverage
 }
 
@@ -212,21 +223,25 @@ fn voters_learn_the_value_of_a_proposer_that_is_cut_off() {
         run.advance(ms(3_000));
         run.propose(3);
         run.advance(ms(delay));
+
         // The proposer loses only its outgoing messages, so it can still see a majority accept.
         (0..3).for_each(|voter| run.world.inject(Fault::Clog(NodeId(3), NodeId(voter))));
         run.advance(ms(2_000));
+
         let informed = |run: &Run| {
             run.world
                 .nodes()
                 .filter(|node| node.1.chosen.is_some())
                 .count()
         };
+
         if run.chosen.is_some() {
             unannounced += u32::from(informed(&run) == 1);
             run.advance(ms(30_000));
             assert_eq!(informed(&run), 4, "expected all nodes to learn the value");
         }
     }
+
     assert!(
         unannounced > 0,
         "expected a run that loses the announcement"
@@ -243,6 +258,7 @@ fn lost_disks_do_not_change_the_value_under_random_faults() {
         .with(2, |sampler| Fault::Pause(sampler.node()))
         .with(8, |sampler| Fault::Clog(sampler.node(), sampler.node()))
         .with(6, |sampler| Fault::Partition(sampler.partition_side()));
+
     let coverage = for_schedules(0..1_000, &mix, run_with_faults);
     // `GREENROOM_SEEDS` overrides the number of seeds.
     let runs = coverage["run"];

@@ -10,13 +10,16 @@ fn run_with_faults(seed: u64, faults: &Schedule, nodes: u32) -> Coverage {
     let link = Link::datagram(ms(1)..ms(20)).loss(0.1).duplicates(0.1);
     let mut cluster = Cluster::new(seed, nodes, link);
     cluster.world.apply_schedule(faults);
+
     for round in 0..20 {
         cluster.propose(NodeId((seed + round * round) as u32 % nodes));
         cluster.run(ms(20));
     }
+
     cluster.world.heal();
     cluster.restart_failed();
     (0..nodes).for_each(|node| cluster.propose(NodeId(node)));
+
     // If only a bare majority remains, each lost message costs up to three seconds.
     cluster.expect_agreement(ms(30_000));
     cluster.world.coverage()
@@ -33,6 +36,7 @@ fn one_value_is_chosen_under_random_faults() {
         let coverage = for_schedules(0..seeds, &mix, |seed, faults| {
             run_with_faults(seed, faults, nodes)
         });
+
         // `GREENROOM_SEEDS` overrides `seeds`.
         let runs = coverage["run"];
         coverage.require([("crash", 4 * runs), ("partition", runs / 2)]);

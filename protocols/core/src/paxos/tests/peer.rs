@@ -39,6 +39,7 @@ impl Peer {
             let rng = ChaCha8Rng::seed_from_u64(boot.seed);
             Paxos::open(boot.node, members, state, rng)
         };
+
         Self {
             paxos: (seq >= durable_seq.get()).then(open),
             durable_seq: Rc::clone(durable_seq),
@@ -55,6 +56,7 @@ impl Machine for Peer {
         let Some(paxos) = &mut self.paxos else {
             return;
         };
+
         match input {
             PeerInput::Propose(value) => paxos.handle(now, Input::Propose(value)),
             PeerInput::Sim(Received::Message { from, message }) => {

@@ -85,6 +85,7 @@ impl TestNode {
                 Output::Persist(_) | Output::Chosen(_) => {}
             }
         }
+
         sent
     }
 }

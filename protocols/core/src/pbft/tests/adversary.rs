@@ -88,9 +88,11 @@ impl Adversary {
                     let replay = (MemberId(victim as u16), self.seen[index].clone());
                     self.outbox.push(replay);
                 }
+
                 Some(body)
             }
         };
+
         self.outbox.extend(body.map(|body| (to, body)));
     }
 
@@ -138,6 +140,7 @@ impl Adversary {
             1 => quorum.map(|_| (signer, signature)).collect(),
             _ => quorum.map(|id| (MemberId(id), signature)).collect(),
         };
+
         Certificate { vote, signatures }
     }
 
@@ -173,6 +176,7 @@ impl Adversary {
                     vote.digest = digest;
                     *certificate = self.forge_certificate(vote);
                 }
+
                 Body::ViewChange(Arc::new(self.auth.sign(body)))
             }
             Body::NewView(message) => {

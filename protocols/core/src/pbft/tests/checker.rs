@@ -36,6 +36,7 @@ impl Checker {
             Event::Executed(seq, digest) => {
                 let agrees = self.log.entry(*seq).or_insert(*digest) == digest;
                 self.require(agrees, || format!("different requests executed at {seq}"));
+
                 match *digest {
                     Digest::NULL => "null request",
                     _ => "executed",
@@ -50,6 +51,7 @@ impl Checker {
                 return self.violations.push(format!("unexpected {event:?}"));
             }
         };
+
         self.coverage.add(name, 1);
     }
 
@@ -111,11 +113,13 @@ impl Service for HashChain {
             let operation = operation.try_into().map_or(0, u64::from_le_bytes);
             let is_invoked = (1..=checker.invoked).contains(&operation);
             checker.require(is_invoked, || format!("no client invoked {operation}"));
+
             // A second execution, or one after a different history, has another result.
             let first = checker.results.entry(operation);
             let agrees = *first.or_insert_with(|| result.clone()) == result;
             checker.require(agrees, || format!("different results of {operation}"));
         }
+
         Ok(result)
     }
 

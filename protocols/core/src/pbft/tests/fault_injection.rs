@@ -30,6 +30,7 @@ impl Simulation {
             let checker = Rc::clone(&checker);
             world.add(move |boot| Peer::open(boot, &group, &checker));
         }
+
         Self {
             world,
             checker,
@@ -85,6 +86,7 @@ impl Simulation {
             let mut replicas = run.correct_replicas();
             replicas.all(|status| Some(status.executed) >= executed)
         });
+
         self.assert_safe();
         let replicas: Vec<_> = self.correct_replicas().collect();
         assert!(has_completed, "expected a result: {replicas:#?}");
@@ -95,6 +97,7 @@ impl Simulation {
 /// Runs a group of 4 or 7 replicas, of which f are faulty, through `faults`.
 fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
     use Attack::*;
+
     let (attack, name) = [
         (Equivocate, "equivocating"),
         (Mixed, "mixed attacks"),
@@ -102,12 +105,14 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
         (Replay, "replaying"),
         (Forge, "forging"),
     ][seed as usize % 5];
+
     // The replicas with the lowest IDs are the first primaries.
     let first = [0, 1, 0, 2][seed as usize % 4];
     let (replicas, faulty) = match seed % 23 {
         7 => (7, vec![first, first + 1]),
         _ => (4, vec![first]),
     };
+
     let group = Group {
         replicas,
         faulty,
@@ -117,6 +122,7 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
     simulation.world.apply_schedule(faults);
     simulation.run_workload();
     simulation.assert_safe();
+
     simulation.world.heal();
     simulation.expect_progress();
 
@@ -137,6 +143,7 @@ fn f_byzantine_replicas_are_tolerated_under_random_faults() {
         .with(2, |sampler| Fault::Partition(sampler.partition_side()))
         .with(1, |sampler| Fault::OneWay(sampler.partition_side()))
         .with(1, |sampler| Fault::ClockJump(sampler.node(), ms(200)));
+
     let coverage = for_schedules(0..200, &mix, run_with_faults);
     // `GREENROOM_SEEDS` overrides the number of seeds.
     let runs = coverage["run"];
@@ -167,6 +174,7 @@ fn checker_finds_disagreement_with_f_plus_one_byzantine_replicas() {
             faulty: faulty.to_vec(),
             attack: Attack::Equivocate,
         };
+
         let disagrees = |seed: &u64| {
             let mut simulation = Simulation::new(*seed, &group);
             simulation.run_workload();

@@ -25,14 +25,17 @@ fn hash(seed: u64, bytes: &[u8]) -> u64 {
         let product = (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         product ^ (product >> 29)
     };
+
     let (words, rest) = bytes.as_chunks::<8>();
     let mut hash = mix(mix(1, seed), bytes.len() as u64);
     for word in words {
         hash = mix(hash, u64::from_le_bytes(*word));
     }
+
     for byte in rest {
         hash = mix(hash, u64::from(*byte));
     }
+
     hash
 }
 

@@ -50,6 +50,7 @@ impl Peer {
             checker: Rc::clone(checker),
             disk_index: boot.disk.last().map_or(0, |last| last.index),
         };
+
         let session = boot.boot_count.into();
         if id.0 < group.replicas {
             let service = HashChain::new((!is_faulty).then(|| Rc::clone(checker)));
@@ -60,6 +61,7 @@ impl Peer {
             let client = Client::new(id, config, crypto, session);
             peer.client = Some(client.expect("the configuration is valid"));
         }
+
         peer
     }
 
@@ -85,6 +87,7 @@ fn compact(batches: impl Iterator<Item = Vec<Record>>) -> Vec<Record> {
         }
         records.push(record);
     }
+
     records
 }
 
@@ -112,6 +115,7 @@ impl Machine for Peer {
                 if let Some(adversary) = &mut self.adversary {
                     adversary.on_receive(&message.0);
                 }
+
                 replica.handle(now, Input::Received(message));
                 let window = replica.config().window() as usize;
                 assert!(replica.slots.len() <= window, "expected a bounded log");
@@ -136,6 +140,7 @@ impl Machine for Peer {
         let Some(replica) = &mut self.replica else {
             return self.poll_client();
         };
+
         while let Some(output) = replica.poll_output() {
             match (output, &mut self.adversary) {
                 (Output::Persist(record), _) => {
@@ -152,6 +157,7 @@ impl Machine for Peer {
                 (Output::Event(_), Some(_)) => {}
             }
         }
+
         let (to, body) = self.adversary.as_mut()?.outbox.pop()?;
         Some(send(to, body))
     }

@@ -35,6 +35,7 @@ impl Backup {
     fn receive(&mut self, body: Body) -> Vec<Event> {
         let input = Input::Received(Message(body));
         self.replica.handle(self.now, input);
+
         let mut events = Vec::new();
         while let Some(output) = self.replica.poll_output() {
             match output {
@@ -46,6 +47,7 @@ impl Backup {
                 }
             }
         }
+
         events
     }
 
@@ -84,6 +86,7 @@ fn certificate(phase: Phase, view: u64, seq: u64, digest: Digest) -> Certificate
         seq,
         digest,
     };
+
     let signatures = (0..3).map(|id| (MemberId(id), key(id).sign(vote).signature));
     let signatures = signatures.collect();
     Certificate { vote, signatures }
@@ -106,13 +109,16 @@ fn invalid_requests_and_pre_prepares_are_rejected() {
     let mut backup = Backup::open(Vec::new());
     let oversized = Body::Request(request(CLIENT, 1, &[0; 9]));
     backup.expect_rejection(oversized, "the request exceeds the size limit");
+
     let stranger = Body::Request(request(6, 1, b"a"));
     backup.expect_rejection(stranger, "the signer is not a member");
     let reason = "the pre-prepare is not from the primary";
     backup.expect_rejection(pre_prepare(1, 0, 1, None), reason);
+
     let vote = certificate(Phase::Prepare, 0, 1, Digest::NULL).vote;
     let vote = Body::Vote(key(CLIENT).sign(vote));
     backup.expect_rejection(vote, "the signer is not a replica");
+
     for seq in [0, 7, u64::MAX] {
         backup.receive(pre_prepare(0, 0, seq, None));
         assert!(backup.replica.slots.is_empty(), "expected no slot at {seq}");
@@ -130,8 +136,10 @@ fn invalid_new_views_are_rejected() {
     };
     let mut tampered = view_change(2, 1, vec![certificate(Phase::Prepare, 0, 1, Digest::NULL)]);
     Arc::make_mut(&mut tampered).body.prepared.clear();
+
     let no_quorum = "the signers are not a quorum";
     let out_of_range = "a prepared certificate is out of range";
+
     let usurper = new_view(2, 1, (0..3).map(empty).collect());
     let later = with(view_change(2, 5, Vec::new()));
     let commit = prepared(Phase::Commit, 0, 1);
@@ -148,6 +156,7 @@ fn invalid_new_views_are_rejected() {
     ] {
         backup.expect_rejection(message, reason);
     }
+
     assert_eq!(backup.receive(with(empty(2))), [Event::ViewEntered(1)]);
 }
 
@@ -155,6 +164,7 @@ fn invalid_new_views_are_rejected() {
 fn new_view_requires_the_latest_prepared_request_even_after_a_restart() {
     let old = request(CLIENT, 1, b"a");
     let new = request(CLIENT, 2, b"b");
+
     let change = |signer, view, request| {
         let digest = key(0).request_digest(Some(request));
         let prepared = certificate(Phase::Prepare, view, 2, digest);
@@ -169,6 +179,7 @@ fn new_view_requires_the_latest_prepared_request_even_after_a_restart() {
         let reason = "the pre-prepare contradicts the new view";
         backup.expect_rejection(pre_prepare(2, 2, seq, request), reason);
     }
+
     assert_eq!(backup.receive(pre_prepare(2, 2, 2, Some(new))), []);
     assert_eq!(backup.sent.len(), 3, "expected a prepare for each peer");
 }
@@ -194,6 +205,7 @@ fn primary_that_starves_one_client_is_suspected() {
     let mut backup = Backup::open(Vec::new());
     backup.receive(Body::Request(request(CLIENT, 1, b"starved")));
     backup.now = ms(100);
+
     let served = request(CLIENT + 1, 1, b"served");
     backup.receive(Body::Request(Arc::clone(&served)));
     backup.commit(1, served);
@@ -209,6 +221,7 @@ fn backup_after_state_transfer(served: u16) -> Backup {
     for seq in 1..=3 {
         source.commit(seq, request(served, seq, b"a"));
     }
+
     let digest = source.replica.snapshots[&3].vote.digest;
     let mut backup = Backup::open(Vec::new());
     backup.receive(Body::Request(request(CLIENT, 1, b"a")));
@@ -217,11 +230,14 @@ fn backup_after_state_transfer(served: u16) -> Backup {
     backup.now = ms(1_000);
     backup.replica.handle_timeout(backup.now);
     backup.receive(Body::Request(request(CLIENT + 1, 4, b"a")));
+
     for chunk in (0..).map_while(|index| source.replica.chunk(3, index)) {
         backup.receive(Body::Chunk(chunk));
     }
+
     let status = backup.replica.status();
     assert_eq!((status.executed, status.is_changing_view), (3, false));
+
     backup
 }
 
@@ -240,6 +256,7 @@ fn request_is_forwarded_to_the_primary_at_the_first_tick() {
     let request = Body::Request(request(CLIENT, 1, b"a"));
     backup.receive(request.clone());
     backup.replica.handle_timeout(ms(50));
+
     let forwarded = Output::Send(MemberId(0), Message(request));
     assert_eq!(backup.replica.poll_output(), Some(forwarded));
 }
@@ -251,12 +268,14 @@ fn redirected_query_does_not_suppress_an_earlier_one() {
     let digest = key(0).request_digest(Some(&request));
     backup.commit(1, Arc::clone(&request));
     backup.sent.clear();
+
     for (number, recipient, seq) in [(2, 0, 2), (1, 3, 1)] {
         backup.receive(Body::Query(key(1).sign(Query {
             timestamp: Timestamp { session: 1, number },
             wanted: Wanted::Requests(MemberId(recipient), vec![(seq, digest)]),
         })));
     }
+
     assert_eq!(backup.sent, [Body::Fetched(request)]);
 }
 
@@ -265,6 +284,7 @@ fn replayed_and_excessive_queries_are_not_answered() {
     let mut backup = Backup::open(Vec::new());
     backup.commit(1, request(CLIENT, 1, b"a"));
     backup.sent.clear();
+
     for (number, answers) in [(1, 1), (1, 1), (1, 1), (2, 2), (3, 2)] {
         backup.receive(Body::Query(key(0).sign(Query {
             timestamp: Timestamp { session: 1, number },
@@ -285,6 +305,7 @@ fn diverged_replica_discards_its_state() {
     for seq in 1..=3 {
         backup.commit(seq, request(CLIENT, seq, b"a"));
     }
+
     let stable = certificate(Phase::Checkpoint, 0, 3, Digest([7; 32]));
     let events = backup.receive(Body::Stable(stable));
     assert_eq!(events, [Event::CheckpointStable(3), Event::Diverged(3)]);
@@ -297,6 +318,7 @@ fn client_needs_f_plus_one_distinct_replicas_to_agree() {
     let Authenticator { id, config, crypto } = key(CLIENT);
     let mut client = Client::new(id, config, crypto, 1).unwrap();
     client.handle(Duration::ZERO, ClientInput::Invoke((), vec![1]));
+
     let mut completes = |signer, to, number, result: &[u8]| {
         let reply = Body::Reply(key(signer).sign(Reply {
             client: MemberId(to),
@@ -304,6 +326,7 @@ fn client_needs_f_plus_one_distinct_replicas_to_agree() {
             result: Payload(result.into()),
         }));
         client.handle(Duration::ZERO, ClientInput::Received(Message(reply)));
+
         let mut outputs = std::iter::from_fn(|| client.poll_output());
         outputs.any(|output| matches!(output, ClientOutput::Completed(..)))
     };
@@ -328,6 +351,7 @@ fn signed_bytes_have_the_released_format() {
         Query::KIND,
     ];
     assert_eq!(kinds, [0, 1, 2, 3, 4, 5, 6]);
+
     // The kind, the session, the number and the operation.
     let expected = TestKey(MemberId(CLIENT)).sign(&[0, 1, 7, 2, b'a', b'b']);
     assert_eq!(request(CLIENT, 7, b"ab").signature, expected);
@@ -341,15 +365,18 @@ fn snapshot_has_the_released_format() {
         backup.commit(seq, request(CLIENT, seq, b"a"));
         state = hash(state, b"a");
     }
+
     let snapshot = backup.disk.iter().find_map(|record| match &record.0 {
         Entry::Snapshot(snapshot) => Some(snapshot),
         _ => None,
     });
     let snapshot = snapshot.expect("the third request ends a checkpoint interval");
+
     // One reply (its client, session, number and result), and then the state.
     let state = state.to_le_bytes();
     let bytes = [[1, 4, 1, 3, 8].as_slice(), &state, &state].concat();
     assert_eq!(*snapshot.chunks[0].0, *bytes);
+
     let crypto = key(0).crypto;
     let digests = [[1].as_slice(), &crypto.digest(&bytes).0].concat();
     assert_eq!(snapshot.vote.digest, crypto.digest(&digests));

@@ -27,6 +27,7 @@ fn any_entries() -> impl Strategy<Value = Vec<Arc<Entry<char>>>> {
             0 => Configuration::empty(),
             count => voters(count),
         });
+
         let command_size = u32::MAX;
         Arc::new(Entry {
             id,
@@ -34,6 +35,7 @@ fn any_entries() -> impl Strategy<Value = Vec<Arc<Entry<char>>>> {
             payload,
         })
     });
+
     let command_entries =
         (0_u64..6, 1_u64..6).prop_map(|(term, index)| entries(term, index, "abc"));
     prop_oneof![4 => command_entries, 1 => vec(configuration_entry, 0..3)]

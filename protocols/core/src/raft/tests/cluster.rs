@@ -69,11 +69,13 @@ impl Cluster {
             refused: BTreeMap::new(),
             coverage: Coverage::default(),
         };
+
         let members = (0..voters).map(|node| (replica(node, 1), MemberKind::Voter));
         let members = Configuration::new(members).expect("valid membership");
         for _ in 0..voters {
             cluster.add_node(Some(members.clone()), config.clone());
         }
+
         cluster
     }
 
@@ -88,6 +90,7 @@ impl Cluster {
                 durable_seq.set(0);
                 journal_id = boot.boot_count;
             }
+
             let members = members.as_ref().filter(|_| journal_id == 1);
             let replica = open_replica(&boot, journal_id, &durable_seq, members, &config);
             Peer::new(
@@ -97,6 +100,7 @@ impl Cluster {
                 replica,
             )
         });
+
         self.nodes.push(node);
     }
 
@@ -115,10 +119,12 @@ impl Cluster {
                 events.push(event);
             }
         });
+
         for (at, node, event) in events {
             if let Some(leases) = &mut self.leases {
                 leases.observe(at, node, &event);
             }
+
             match event {
                 PeerEvent::Response(id, response, _) => {
                     self.completed += 1;
@@ -145,6 +151,7 @@ impl Cluster {
     pub(super) fn invoke(&mut self, node: NodeId, op: &RegisterOp<u64>) -> u64 {
         let id = self.calls.len() as u64;
         self.invariants.oracle.invoke(id);
+
         let call = (key(id), op.clone());
         let input = match op {
             RegisterOp::Read => Input::Read(id),
@@ -154,6 +161,7 @@ impl Cluster {
                 command: call.clone(),
             },
         };
+
         let call = self.history.invoke(self.world.now(), call);
         self.calls.insert(id, call);
         self.world.input(node, PeerInput::Raft(input));
@@ -208,6 +216,7 @@ fn open_replica(
         Some(members) => PersistentState::bootstrap(GROUP, id, members.clone()),
         None => PersistentState::join(GROUP, id),
     };
+
     Disk::open(boot, durable_seq, initial_state).map(|disk| {
         let rng = ChaCha8Rng::seed_from_u64(boot.seed);
         let state = disk.contents.state.clone();

@@ -52,6 +52,7 @@ impl DiskContents {
                         snapshot.truncate(chunk.offset as usize);
                         snapshot.extend(&chunk.bytes[..]);
                     }
+
                     self.state.apply(write.clone())?;
                     if let Some(compaction) = &write.compaction {
                         // Keep the previous snapshot, which may still be in transfer.
@@ -64,6 +65,7 @@ impl DiskContents {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -108,6 +110,7 @@ impl Disk {
             state: initial_state(),
             snapshots: BTreeMap::new(),
         };
+
         let mut last_seq = 0;
         for stored in &boot.disk {
             match &stored.record {
@@ -119,9 +122,11 @@ impl Disk {
                 _ => return None,
             }
         }
+
         if last_seq < durable_seq.get() {
             return None;
         }
+
         durable_seq.set(last_seq);
         Some(Self {
             contents,
@@ -142,6 +147,7 @@ impl Disk {
         if self.is_writing || self.pending.is_empty() {
             return None;
         }
+
         self.is_writing = true;
         self.inflight = std::mem::take(&mut self.pending);
         Some(Effect::Persist {
@@ -156,6 +162,7 @@ impl Disk {
         self.durable_seq.set(self.durable_seq.get() + 1);
         let applied = self.contents.apply(&self.inflight);
         applied.expect("journal writes are contiguous");
+
         let inputs = self.inflight.drain(..).map(|item| match item {
             Item::Write(write) => Input::Persisted(write.seq),
             Item::Snapshot(index, snapshot) => Input::SnapshotTaken {
@@ -166,6 +173,7 @@ impl Disk {
                 },
             },
         });
+
         inputs.collect()
     }
 }

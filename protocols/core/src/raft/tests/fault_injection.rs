@@ -53,13 +53,16 @@ impl Cluster {
         while self.completed < before + 3 {
             let elapsed = self.world.now() - start;
             assert!(elapsed < ms(5_000), "no progress after {elapsed:?}");
+
             for node in self.nodes.clone() {
                 self.generate_load(node, 1);
             }
             self.run(ms(100));
         }
+
         self.expect_voter_leader();
         self.restore_health();
+
         // All members must converge on the same commit index.
         self.run(ms(3_000));
         let commits = self.nodes.iter().filter_map(|node| self.raft(*node));
@@ -68,6 +71,7 @@ impl Cluster {
         let commits = commits.filter(|raft| members.kind_of(raft.id()).is_some());
         let commits: BTreeSet<_> = commits.map(|raft| raft.commit_index).collect();
         assert_eq!(commits.len(), 1, "{commits:?}");
+
         // A damaged leader must hand over first, and backs off if the network loses that transfer.
         let start = self.world.now();
         while self.damaged() > 0 {
@@ -90,6 +94,7 @@ pub(super) fn run_with_faults(
     for round in 0..200 {
         on_round(&mut cluster, round);
         let node = cluster.nodes[(seed + round) as usize % cluster.nodes.len()];
+
         let is_active = |name| cluster.world.active_custom(name).next().is_some();
         let calls = match (is_active("idle"), is_active("burst")) {
             (true, _) => 0,
@@ -99,9 +104,11 @@ pub(super) fn run_with_faults(
         cluster.generate_load(node, calls);
         cluster.run(ms(100));
     }
+
     cluster.world.heal();
     cluster.expect_progress();
     cluster.check_linearizable();
+
     let mut coverage = cluster.world.coverage();
     coverage += cluster.coverage;
     coverage.add("answered", cluster.completed);
@@ -117,6 +124,7 @@ fn committed_entries_are_never_lost_under_random_faults() {
             })
             .with(2, |sampler| Fault::Custom("idle", sampler.node()))
             .with(2, |sampler| Fault::Custom("burst", sampler.node()));
+
         let coverage = for_schedules(0..seeds, &mix, |seed, faults| {
             let config = RaftConfig {
                 // Even seeds split snapshots into many chunks and send one entry per message.
@@ -126,13 +134,16 @@ fn committed_entries_are_never_lost_under_random_faults() {
                 max_follower_lag: Some(if seed % 3 == 0 { 0 } else { 8 << 20 }),
                 ..RaftConfig::default()
             };
+
             // Every other pair of seeds uses ordered connections instead of datagrams.
             let mut cluster = match seed % 4 / 2 {
                 0 => Cluster::new(seed, voters, &config),
                 _ => Cluster::with_connections(seed, voters, &config),
             };
+
             // Leases are not guaranteed when clocks jump.
             cluster.leases = None;
+
             // A fifth of the seeds keep changing the health of the nodes.
             run_with_faults(seed, faults, cluster, |cluster, round| {
                 let healths = [Health::Withdrawn, Health::Impaired, Health::Healthy];
@@ -143,6 +154,7 @@ fn committed_entries_are_never_lost_under_random_faults() {
                 }
             })
         });
+
         let runs = coverage["run"];
         coverage.require([
             ("answered", 50 * runs),
@@ -161,10 +173,12 @@ fn simulation_is_deterministic_for_a_seed() {
         let faults = FaultMix::all(3, ms(5_000)).sample(seed);
         let mut cluster = Cluster::new(seed, 3, &RaftConfig::default());
         cluster.world.apply_schedule(&faults);
+
         for round in 0..50 {
             cluster.generate_load(cluster.nodes[round % 3], 3);
             cluster.run(ms(100));
         }
+
         cluster.world.trace_hash()
     };
     assert_eq!(trace_hash(5), trace_hash(5));
@@ -183,6 +197,7 @@ fn lease_reads_are_linearizable_and_leases_never_overlap() {
         .with(3, |sampler| {
             Fault::ClockDrift(sampler.node(), sampler.integer(-500..500))
         });
+
     let config = RaftConfig {
         lease_reads: true,
         ..RaftConfig::default()
@@ -202,11 +217,13 @@ fn restarted_follower_learns_commit_index_in_idle_cluster() {
         let leader = cluster.leader().expect("a healthy cluster has a leader");
         cluster.generate_load(leader, 3);
         cluster.run(ms(1_000));
+
         let follower = NodeId((leader.0 + 1) % 3);
         cluster.world.inject(Fault::Crash(follower));
         cluster.run(ms(10));
         cluster.world.clear(&Fault::Crash(follower));
         cluster.run(ms(1_000));
+
         let committed = [leader, follower].map(|node| cluster.raft(node).map(Raft::commit_index));
         assert_eq!(committed[0], committed[1]);
     });

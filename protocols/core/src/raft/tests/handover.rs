@@ -16,6 +16,7 @@ fn respond(leader: &mut TestNode, healths: [Health; 2]) {
             is_damaged: false,
             repair_index: None,
         };
+
         leader.receive_persisted(from, 1, PersistedMessage::AppendAccepted(last_index));
         leader.receive_immediate(from, 1, response);
     }
@@ -47,6 +48,7 @@ fn followers_commit_without_the_leaders_disk_up_to_the_limit() {
     let mut leader = idle_leader();
     leader.auto_persist = false;
     leader.raft.config.max_uncommitted_size = 1_000;
+
     let mut answers = 0;
     for id in 0..100 {
         leader.propose(id, 'a');
@@ -58,9 +60,11 @@ fn followers_commit_without_the_leaders_disk_up_to_the_limit() {
             ))
         };
         assert!(leader.take_outputs().iter().any(has_entry) || answers < id as usize);
+
         respond(&mut leader, [Healthy; 2]);
         answers += answered(&mut leader);
     }
+
     assert!((5..50).contains(&answers), "{answers}");
     assert_eq!(leader.raft.persisted_index(), 1);
 }
@@ -77,6 +81,7 @@ fn leader_hands_over_only_if_its_disk_is_slower_than_those_of_the_followers() {
     ] {
         let mut leader = idle_leader();
         leader.auto_persist = false;
+
         let mut to = None;
         let end = leader.now + ms(4_000);
         while to.is_none() && leader.now < end {
@@ -84,13 +89,16 @@ fn leader_hands_over_only_if_its_disk_is_slower_than_those_of_the_followers() {
             let start = leader.now;
             leader.propose(seq, 'a');
             leader.input(Input::Read(0));
+
             for elapsed in (commit..=write.min(2_000)).step_by(5) {
                 leader.now = start + ms(elapsed);
                 respond(&mut leader, [Healthy; 2]);
             }
+
             to = successor(&mut leader);
             leader.input(Input::Persisted(seq));
         }
+
         assert_eq!(to.is_some(), is_transferred, "{commit} {write}");
     }
 }
@@ -117,6 +125,7 @@ fn leader_hands_over_only_to_a_voter_that_it_yields_to() {
 fn voter_that_did_not_take_over_is_not_chosen_again_at_once() {
     let mut leader = idle_leader();
     leader.input(Input::SetHealth(Impaired));
+
     let mut targets = Vec::new();
     let end = leader.now + ms(5_000);
     while leader.now < end {
@@ -124,6 +133,7 @@ fn voter_that_did_not_take_over_is_not_chosen_again_at_once() {
         targets.extend(successor(&mut leader));
         leader.fire_timeout();
     }
+
     assert_eq!(targets, ["n1", "n2"]);
 }
 
@@ -135,6 +145,7 @@ fn transfer_waits_until_the_proposals_are_committed() {
     leader.input(Input::TransferLeader(replica(1, 1)));
     leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(2));
     assert_eq!(successor(&mut leader), None);
+
     leader.receive_persisted(2, 1, PersistedMessage::AppendAccepted(2));
     assert_eq!(successor(&mut leader).as_deref(), Some("n1"));
 }

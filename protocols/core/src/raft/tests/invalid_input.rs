@@ -15,7 +15,9 @@ fn invalid_config_errors_report_the_conflicting_values() {
         config.validate().map_err(|error| error.to_string())
     };
     assert_eq!(validate(|_| {}), Ok(()));
+
     type Mutation = fn(&mut RaftConfig);
+
     let cases: [(Mutation, [&str; 2]); 6] = [
         (
             |config| config.election_timeout_max = Duration::MAX,
@@ -39,6 +41,7 @@ fn invalid_config_errors_report_the_conflicting_values() {
             ["`max_size_per_msg`", "zero"],
         ),
     ];
+
     for (mutate, expected) in cases {
         let error = validate(mutate).unwrap_err();
         assert!(
@@ -69,6 +72,7 @@ fn log_gap_error_reports_the_indexes() {
         entries: entries(1, index, "ab"),
     };
     state.apply(write(1, 1)).unwrap();
+
     let error = state.apply(write(3, 5)).unwrap_err().to_string();
     let expected = "corrupt journal: gap between log indexes or snapshot offsets 2 and 5";
     assert_eq!(error, expected);
@@ -92,6 +96,7 @@ fn refused_proposal_reports_the_reason() {
         node.expect_refused(propose(1)),
         RequestError::NotLeader(None)
     );
+
     node.receive_append(2, 1, entry_id(0, 0), "");
     let leader = Some(replica(2, 1));
     assert_eq!(
@@ -104,6 +109,7 @@ fn refused_proposal_reports_the_reason() {
     let limit = 1 << 20;
     let too_large = RequestError::TooLarge { size, limit };
     assert_eq!(leader.expect_refused(propose(size)), too_large);
+
     // No follower acknowledges, so every proposal stays uncommitted.
     (0..63).for_each(|_| leader.input(propose(limit)));
     assert!(matches!(
@@ -123,6 +129,7 @@ fn invalid_and_concurrent_membership_changes_are_refused() {
         error,
         "invalid membership: replicas n1/1 and n1/2 are on the same node"
     );
+
     let error = Configuration::new([(replica(1, 1), MemberKind::Learner)]);
     assert_eq!(error, Err(ConfigurationError::NoVoter));
 
@@ -135,12 +142,15 @@ fn invalid_and_concurrent_membership_changes_are_refused() {
         leader.expect_refused(change(2)),
         RequestError::MembershipChangeInProgress
     );
+
     leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
+
     // The fourth replica has never responded, so it is not caught up even though the log is short.
     assert_eq!(
         leader.expect_refused(change(4)),
         RequestError::LearnerNotCaughtUp(replica(3, 1))
     );
+
     leader.input(change(2));
     assert_eq!(
         leader.expect_refused(change(3)),
@@ -159,6 +169,7 @@ fn leader_refuses_proposals_until_transfer_times_out() {
         [transfer_failed(7)],
         "a transfer to a non-member must fail"
     );
+
     leader.input(Input::TransferLeader(replica(1, 1)));
     let propose = |id| Input::Propose {
         id,
@@ -167,6 +178,7 @@ fn leader_refuses_proposals_until_transfer_times_out() {
     };
     let in_progress = RequestError::TransferInProgress(replica(1, 1));
     assert_eq!(leader.expect_refused(propose(1)), in_progress);
+
     // The followers keep acknowledging heartbeats, so the leader does not step down.
     let deadline = leader.now + RaftConfig::default().election_timeout_max;
     for round in 1.. {
@@ -176,6 +188,7 @@ fn leader_refuses_proposals_until_transfer_times_out() {
         }
         leader.fire_timeout();
     }
+
     assert!(leader.take_outputs().contains(&transfer_failed(1)));
     leader.input(propose(2));
     assert_eq!(leader.raft.last_entry_id().index, 2, "must accept again");
@@ -194,6 +207,7 @@ fn message_for_another_group_or_replica_is_ignored() {
             body,
         }));
     }
+
     assert_eq!(node.raft.term(), 0);
 }
 
@@ -203,9 +217,11 @@ fn failed_write_halts_replica_and_drops_pending_messages() {
     node.auto_persist = false;
     node.receive_append(1, 1, entry_id(0, 0), "ab");
     assert!(node.take_sent().is_empty(), "must persist before sending");
+
     node.input(Input::PersistFailed(1));
     let halted = Output::Event(Event::Halted(FatalError::PersistFailed(1)));
     assert_eq!(node.take_outputs(), [halted]);
+
     node.input(Input::Persisted(1));
     node.receive_append(1, 1, entry_id(0, 0), "ab");
     assert!(node.take_outputs().is_empty() && node.raft.poll_timeout().is_none());
@@ -215,6 +231,7 @@ fn failed_write_halts_replica_and_drops_pending_messages() {
 fn entries_conflicting_with_snapshot_halt_the_replica() {
     let mut state = PersistentState::bootstrap(GROUP, replica(0, 1), voters(3));
     state.compacted = entry_id(5, 3);
+
     let mut node = TestNode::from_state(state);
     node.receive_immediate(
         1,
@@ -233,6 +250,7 @@ fn entries_out_of_order_are_dropped() {
     let mut node = TestNode::follower(3);
     let mut shuffled = entries(1, 1, "abc");
     shuffled.swap(0, 2);
+
     let prev = entry_id(0, 0);
     let leader_commit = 3;
     node.receive_immediate(

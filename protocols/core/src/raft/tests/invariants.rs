@@ -49,12 +49,14 @@ impl Invariants {
         let Some((raft, disk)) = &peer.replica else {
             return;
         };
+
         let compacted_index = raft.log.compacted().index;
         let mut observed = self.observed.remove(&raft.local_id).unwrap_or_default();
         if observed.boot_count != peer.boot_count {
             // A restart may lose any state that was not persisted.
             observed = ObservedState::default();
         }
+
         assert!(raft.term() >= observed.term && raft.commit_index >= observed.commit_index);
         let leader_term = matches!(raft.role, Role::Leader(_)).then_some(raft.term());
         if let Some(term) = leader_term {
@@ -64,6 +66,7 @@ impl Invariants {
                 .entry(term)
                 .or_insert_with(|| raft.local_id.clone());
             assert_eq!(*leader, raft.local_id, "term {term} must have one leader");
+
             if observed.leader_term == leader_term {
                 // Leader append-only: if the previous last entry is intact, so are earlier ones.
                 let last_index = observed.terms.len() as u64;
@@ -75,6 +78,7 @@ impl Invariants {
                 self.check_leader_completeness(raft);
             }
         }
+
         self.check_log_matching(raft, &mut observed);
         assert!(
             raft.applied_index <= raft.commit_index
@@ -84,12 +88,14 @@ impl Invariants {
             compacted_index <= raft.commit_index,
             "only committed entries may be compacted"
         );
+
         let persisted_index = raft.outputs.persisted_index();
         let on_disk = disk.contents.state.entry_id(persisted_index);
         assert!(
             persisted_index < compacted_index || on_disk == raft.log.entry_id(persisted_index),
             "the journal must match the log at the persisted index"
         );
+
         let previous_commit = std::mem::replace(&mut observed.commit_index, raft.commit_index);
         observed.boot_count = peer.boot_count;
         observed.leader_term = leader_term;
@@ -97,11 +103,13 @@ impl Invariants {
         observed.persisted_index = persisted_index;
         self.observed.insert(raft.local_id.clone(), observed);
         self.check_committed_on_quorum(raft);
+
         for index in previous_commit.max(compacted_index.saturating_sub(1)) + 1..=raft.commit_index
         {
             // State machine safety: all replicas apply the same entries, even through snapshots.
             let committed = &self.committed[index as usize - 1];
             assert_eq!(raft.log.term(index), Some(committed.term), "index {index}");
+
             // A joining replica has no configuration until its log contains one.
             let members = raft.log.configuration_at(index);
             let is_known = members.members().next().is_some();
@@ -135,15 +143,18 @@ impl Invariants {
     fn check_log_matching(&mut self, raft: &Raft<Command>, observed: &mut ObservedState) {
         let compacted = raft.log.compacted();
         let last_index = raft.last_entry_id().index;
+
         // The predecessors of a previously observed entry were checked along with it.
         let is_checked = |index: u64| {
             let term = observed.terms.get(index as usize - 1);
             term.is_some_and(|term| raft.log.term(index) == Some(*term))
         };
+
         let mut from = last_index;
         while from > compacted.index && !is_checked(from) {
             from -= 1;
         }
+
         observed.terms.resize(from as usize, compacted.term);
         for entry in raft.log.range(from + 1, last_index, usize::MAX) {
             let index = entry.id.index;
@@ -152,6 +163,7 @@ impl Invariants {
             let recorded = self.entries.entry(entry.id);
             let recorded = recorded.or_insert_with(|| actual.clone());
             assert_eq!(*recorded, actual, "logs must match at {:?}", entry.id);
+
             observed.terms.push(entry.id.term);
         }
     }
@@ -171,8 +183,10 @@ impl Invariants {
                 configuration.quorum_value(has_entry),
                 "committed entry {index} must be persisted by a quorum"
             );
+
             let (_, payload) = &self.entries[&EntryId { term, index }];
             self.oracle.commit(payload);
+
             self.committed.push(CommitRecord {
                 term,
                 commit_term: raft.term(),

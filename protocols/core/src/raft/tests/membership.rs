@@ -27,12 +27,15 @@ impl Cluster {
         let Some(leader) = self.leader().and_then(|node| self.raft(node)) else {
             return;
         };
+
         let members = leader.configuration().members();
         let mut members: BTreeMap<_, _> = members.map(|(id, kind)| (id.clone(), kind)).collect();
+
         let node = self.nodes[(random / 8) as usize % self.nodes.len()];
         let Some(replica) = self.raft(node).map(|raft| raft.id().clone()) else {
             return;
         };
+
         let voters = members.values().filter(|kind| kind.is_voting());
         let voters = voters.count();
         match (members.get(&replica), random % 8) {
@@ -55,6 +58,7 @@ impl Cluster {
             }
             _ => return,
         }
+
         self.change_membership(random, members);
     }
 }
@@ -67,6 +71,7 @@ fn damaged_leader(incoming: [(u32, MemberKind); 2]) -> TestNode {
             .map(|(node, kind)| (replica(*node, 1), *kind));
         Configuration::new(members).expect("valid membership")
     };
+
     let outgoing = members(&[
         (0, MemberKind::Voter),
         (1, MemberKind::Voter),
@@ -74,16 +79,19 @@ fn damaged_leader(incoming: [(u32, MemberKind); 2]) -> TestNode {
     ]);
     let mut state = PersistentState::bootstrap(GROUP, replica(0, 1), outgoing.clone());
     state.hard_state.term = 1;
+
     state.entries = vec![Arc::new(Entry {
         id: entry_id(1, 1),
         command_size: 0,
         payload: Payload::Configuration(outgoing.enter_joint(members(&incoming))),
     })];
+
     let mut leader = TestNode::from_state(state);
     leader.input(Input::SetIntegrity(Integrity::Lost));
     leader.run_until_pre_candidate();
     (1..3).for_each(|from| leader.receive_immediate(from, 1, ImmediateMessage::PreVoteGranted(1)));
     (1..3).for_each(|from| leader.receive_persisted(from, 2, PersistedMessage::VoteGranted));
+
     leader
 }
 
@@ -97,6 +105,7 @@ fn removed_damaged_leader_refuses_reads_and_proposals() {
         leader.expect_refused(Input::Read(1)),
         RequestError::NotLeader(None)
     );
+
     let id = 2;
     let size = 1;
     let command = 'a';
@@ -121,12 +130,14 @@ fn removed_leader_transfers_leadership_once_removal_commits() {
     let members = [1, 2].map(|node| (replica(node, 1), MemberKind::Voter));
     let members = Configuration::new(members).expect("valid membership");
     leader.input(Input::ChangeMembership { id: 1, members });
+
     let timeout_now = Body::Immediate(ImmediateMessage::TimeoutNow(1));
     for (index, transfers) in [(2, false), (3, true)] {
         leader.take_outputs();
         (1..3).for_each(|from| {
             leader.receive_persisted(from, 1, PersistedMessage::AppendAccepted(index))
         });
+
         let timeout_now_sent = leader
             .take_sent()
             .iter()
@@ -148,9 +159,11 @@ fn removed_leader_campaigns_until_removal_commits() {
             leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(index))
         });
         leader.take_outputs();
+
         while leader.now < ms(10_000) {
             leader.fire_timeout();
         }
+
         let is_pre_vote =
             |(_, body): &_| matches!(body, Body::Immediate(ImmediateMessage::PreVote { .. }));
         assert_eq!(
@@ -178,14 +191,17 @@ fn membership_changes_are_safe_under_random_faults() {
         .with(2, |sampler| {
             Fault::ClockDrift(sampler.node(), sampler.integer(-500..500))
         });
+
     let config = RaftConfig {
         lease_reads: true,
         ..RaftConfig::default()
     };
+
     let coverage = for_schedules(0..60, &mix, |seed, faults| {
         let mut cluster = Cluster::new(seed, 3, &config);
         cluster.add_node(None, config.clone());
         cluster.add_node(None, config.clone());
+
         run_with_faults(seed, faults, cluster, |cluster, round| {
             if round % 3 == 0 {
                 let random = (seed * 1_000 + round).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -193,6 +209,7 @@ fn membership_changes_are_safe_under_random_faults() {
             }
         })
     });
+
     coverage.require([("answered", 3_000), ("change", 600)]);
 }
 
@@ -213,14 +230,17 @@ fn staging_member_is_promoted_under_load_but_learner_is_not() {
         let mut cluster = Cluster::new(seed, 3, &config);
         cluster.add_node(None, config);
         cluster.run(ms(5_000));
+
         for number in 0..300 {
             if number == 50 {
                 cluster.change_membership(0, members_with_fourth(Some(MemberKind::Staging)));
             }
+
             let leader = cluster.leader().expect("a healthy cluster has a leader");
             cluster.invoke(leader, &RegisterOp::Write(number));
             cluster.run(ms(20));
         }
+
         let last_index = |node| {
             cluster
                 .raft(node)
@@ -232,12 +252,14 @@ fn staging_member_is_promoted_under_load_but_learner_is_not() {
             last_index(NodeId(3)) > 200,
             "the new member must catch up under continuous writes"
         );
+
         let kind = |cluster: &Cluster| {
             let leader = cluster.leader().and_then(|node| cluster.raft(node));
             leader?.configuration().kind_of(&replica(3, 1))
         };
         cluster.run(ms(1_000));
         assert_eq!(kind(&cluster), Some(MemberKind::Voter));
+
         cluster.change_membership(1, members_with_fourth(Some(MemberKind::Learner)));
         cluster.run(ms(5_000));
         assert_eq!(kind(&cluster), Some(MemberKind::Learner));
@@ -250,6 +272,7 @@ fn replica_removed_while_down_is_notified_and_can_rejoin() {
         let mut cluster = Cluster::new(seed, 4, &RaftConfig::default());
         cluster.run(ms(5_000));
         cluster.world.inject(Fault::Crash(NodeId(3)));
+
         // Allow time for an election, in case the crashed node was the leader.
         cluster.run(ms(10_000));
         cluster.change_membership(0, members_with_fourth(None));
@@ -259,6 +282,7 @@ fn replica_removed_while_down_is_notified_and_can_rejoin() {
         cluster.coverage.require([("removed", 1)]);
         cluster.change_membership(1, members_with_fourth(Some(MemberKind::Staging)));
         cluster.run(ms(5_000));
+
         let fourth = cluster.raft(NodeId(3)).expect("node is up");
         assert_eq!(
             fourth.configuration().kind_of(fourth.id()),

@@ -30,6 +30,7 @@ impl Oracle {
         let Payload::Command(command) = payload else {
             return self.responses.push(None);
         };
+
         self.responses.push(Some(self.model.apply(command)));
         let value = self.model.apply(&(command.0, RegisterOp::Read));
         let values = self.values.entry(command.0).or_default();
@@ -55,6 +56,7 @@ impl Oracle {
                 index >= index_at_invoke,
                 "read {call} must observe every call completed before it"
             );
+
             let values = self.values.get(&key(call));
             let values = values.into_iter().flatten();
             let value = values.take_while(|(since, _)| *since <= index).last();
@@ -64,10 +66,12 @@ impl Oracle {
                 index > index_at_invoke,
                 "command {call} must be ordered after every call completed before it"
             );
+
             let response = self.responses[index as usize - 1].clone();
             response.expect("the entry is a command")
         };
         assert_eq!(*response, expected, "response to {call} at index {index}");
+
         self.max_observed_index = self.max_observed_index.max(index);
     }
 }
@@ -83,9 +87,11 @@ fn oracle_detects_stale_and_incorrect_responses() {
         oracle.invoke(call);
         oracle.commit(&Payload::Command((key(call), RegisterOp::Write(value))));
     }
+
     let written = RegisterRet::Written;
     oracle.check_response(second, 2, false, &written);
     oracle.invoke(read);
+
     let value = |value| RegisterRet::Value(Some(value));
     let mut is_rejected = |index, response: &RegisterRet<u64>| {
         let check = || oracle.check_response(read, index, true, response);

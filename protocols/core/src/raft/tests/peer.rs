@@ -90,6 +90,7 @@ impl Peer {
                 },
                 output => output,
             };
+
             match output {
                 Output::LoadAndSend(_) => unreachable!("the entries were loaded above"),
                 Output::Send(message) => {
@@ -111,6 +112,7 @@ impl Peer {
                         self.state_machine.applied_index,
                         snapshot.last_included.index
                     );
+
                     self.is_damaged = false;
                     self.emit(PeerEvent::SnapshotRestored);
                 }
@@ -136,6 +138,7 @@ impl Peer {
                 Output::Event(event) => self.emit(PeerEvent::Raft(event)),
             }
         }
+
         if let Some((raft, disk)) = &mut self.replica {
             // Raft ignores a snapshot while another follower catches up, so it is repeated.
             if raft.is_snapshot_requested() && now >= self.next_repair_snapshot {
@@ -155,6 +158,7 @@ impl Peer {
                 entry.id.index, self.state_machine.applied_index,
                 "entries must be applied in order"
             );
+
             let id = proposals.remove(&entry.id.index);
             let event = match &entry.payload {
                 Payload::Command(command) => {
@@ -165,8 +169,10 @@ impl Peer {
                 }
                 _ => id.map(PeerEvent::MembershipChanged),
             };
+
             event.into_iter().for_each(|event| self.emit(event));
         }
+
         assert!(proposals.is_empty(), "each proposal must match an entry");
         let applied_index = self.state_machine.applied_index;
         if let Some((raft, disk)) = &mut self.replica
@@ -208,9 +214,11 @@ impl Machine for Peer {
         let Some((raft, disk)) = &mut self.replica else {
             return;
         };
+
         if let Some(index) = self.unevicted.take() {
             raft.handle(now, Input::EvictCommands { index, min_size: 0 });
         }
+
         let inputs = match peer_input {
             PeerInput::Raft(input) => vec![input],
             PeerInput::Sim(Received::Message { message, .. }) => vec![Input::Received(message)],
@@ -228,14 +236,17 @@ impl Machine for Peer {
                     .for_each(|connections| connections.handle_reset(from));
             }
         };
+
         for input in inputs {
             if input == Input::SetIntegrity(Integrity::Lost) {
                 // Applying an entry to this state fails the test.
                 self.state_machine.applied_index = u64::MAX / 2;
             }
+
             self.is_damaged |= matches!(input, Input::SetIntegrity(_));
             raft.handle(now, input);
         }
+
         self.drain_outputs(now);
     }
 

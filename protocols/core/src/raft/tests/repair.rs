@@ -36,6 +36,7 @@ fn repairs_lose_no_entry_under_random_faults() {
         .with(3, |sampler| Fault::Clog(sampler.node(), sampler.node()))
         .with(3, |sampler| Fault::Custom("idle", sampler.node()))
         .with(2, |sampler| Fault::Custom("burst", sampler.node()));
+
     let coverage = for_schedules(0..60, &mix, |seed, faults| {
         let config = RaftConfig {
             max_size_per_msg: if seed % 2 == 0 { 50 } else { 1 << 18 },
@@ -46,6 +47,7 @@ fn repairs_lose_no_entry_under_random_faults() {
             0 => Cluster::new(seed, 3, &config),
             _ => Cluster::with_connections(seed, 3, &config),
         };
+
         run_with_faults(seed, faults, cluster, |cluster, round| {
             let node = NodeId(((seed + round / 7) % 3) as u32);
             if round % 11 == 5 && cluster.can_lose(node) {
@@ -53,11 +55,13 @@ fn repairs_lose_no_entry_under_random_faults() {
                 if cluster.leader() == Some(node) {
                     cluster.coverage.add("damaged leader", 1);
                 }
+
                 let integrity = [Integrity::Lost, DAMAGED][(seed / 8 + round / 33) as usize % 2];
                 cluster.input(node, Input::SetIntegrity(integrity));
             }
         })
     });
+
     let runs = coverage["run"];
     coverage.require([
         ("answered", 30 * runs),
@@ -79,14 +83,17 @@ fn idle_log_is_repaired_while_the_third_voter_is_down() {
         cluster
             .world
             .inject(Fault::Crash(NodeId((leader.0 + 2) % 3)));
+
         let damaged = NodeId((leader.0 + seed as u32 % 2) % 3);
         let integrity = [Integrity::Lost, DAMAGED][seed as usize / 2 % 2];
         cluster.input(damaged, Input::SetIntegrity(integrity));
         assert_eq!(cluster.damaged(), 1);
+
         // If the network loses a leadership transfer, the next one follows after 6 s.
         cluster.run(ms(15_000));
         assert_eq!(cluster.damaged(), 0);
         assert_ne!(cluster.leader(), Some(damaged));
+
         cluster.world.heal();
         cluster.expect_progress();
         cluster.check_linearizable();
@@ -98,6 +105,7 @@ fn log_stays_available_while_no_voter_can_be_repaired() {
     for_seeds(0..20, |seed| {
         let mut cluster = Cluster::new(seed, 3, &RaftConfig::default());
         cluster.run(ms(5_000));
+
         // Either no voter is intact, or the damaged ones have no room for a snapshot.
         let wants_repair = seed % 2 == 0;
         for node in cluster
@@ -111,6 +119,7 @@ fn log_stays_available_while_no_voter_can_be_repaired() {
                 Input::SetIntegrity(Integrity::Damaged { wants_repair }),
             );
         }
+
         cluster.run(ms(5_000));
         let leader = cluster.leader().expect("there is a leader");
         let completed = cluster.completed;
@@ -118,6 +127,7 @@ fn log_stays_available_while_no_voter_can_be_repaired() {
         cluster.run(ms(2_000));
         assert_eq!(cluster.completed, completed + 10);
         assert_eq!(cluster.damaged(), 2 + usize::from(wants_repair));
+
         for raft in cluster.nodes.iter().filter_map(|node| cluster.raft(*node)) {
             assert_eq!(raft.applied_index, raft.last_entry_id().index);
         }
@@ -129,6 +139,7 @@ fn damaged_follower_keeps_a_bounded_log_in_memory() {
     let mut follower = test_node::TestNode::follower(3);
     follower.raft.config.max_uncommitted_size = 1_000;
     follower.input(Input::SetIntegrity(Integrity::Lost));
+
     let append = |follower: &mut test_node::TestNode, leader_commit| {
         let prev = follower.raft.last_entry_id();
         let entries = test_node::entries(1, prev.index + 1, "a");
@@ -138,9 +149,11 @@ fn damaged_follower_keeps_a_bounded_log_in_memory() {
             leader_commit,
         };
         follower.receive_immediate(1, 1, message);
+
         follower.raft.last_entry_id() != prev
     };
     assert!((0..1_000).any(|commit| !append(&mut follower, commit)));
+
     // A new leader may need this follower to commit anything.
     assert!(append(&mut follower, 0));
 }
@@ -152,6 +165,7 @@ fn lost_probe_without_entries_is_repeated() {
     progress.handle_append_accepted(5);
     progress.become_probe(5);
     progress.record_sent(5);
+
     let state = FollowerState {
         health: Health::Healthy,
         election_timeout: ms(500),

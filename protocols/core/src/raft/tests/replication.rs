@@ -15,6 +15,7 @@ fn log_divergence_is_found_with_one_probe_per_term() {
         state.entries = log.into_iter().flatten().collect();
         TestNode::from_state(state)
     };
+
     let long = "x".repeat(200);
     let mut leader = node_with_log(
         5,
@@ -24,6 +25,7 @@ fn log_divergence_is_found_with_one_probe_per_term() {
             entries(5, 204, &long),
         ],
     );
+
     let mut follower = node_with_log(
         4,
         vec![
@@ -32,13 +34,16 @@ fn log_divergence_is_found_with_one_probe_per_term() {
             entries(4, 204, &long),
         ],
     );
+
     leader.run_until_pre_candidate();
     for from in 1..3 {
         leader.receive_immediate(from, 5, ImmediateMessage::PreVoteGranted(1));
     }
+
     for from in 1..3 {
         leader.receive_persisted(from, 6, PersistedMessage::VoteGranted);
     }
+
     assert!(leader.raft.is_leader());
     let mut probes = 0;
     while probes < 100 {
@@ -49,13 +54,16 @@ fn log_divergence_is_found_with_one_probe_per_term() {
             }
             _ => None,
         });
+
         probes += 1;
         let Some(append) = appends.next_back() else {
             leader.fire_timeout();
             continue;
         };
+
         follower.take_sent();
         follower.receive_immediate(1, 6, append);
+
         let response = follower
             .take_sent()
             .into_iter()
@@ -65,11 +73,13 @@ fn log_divergence_is_found_with_one_probe_per_term() {
                 }
                 _ => None,
             });
+
         match response {
             Some(rejection) => leader.receive_immediate(1, 6, rejection),
             None => break,
         }
     }
+
     assert_eq!(follower.raft.last_entry_id().term, 6);
     assert!(probes <= 5, "expected at most 5 probes, got {probes}");
 }
@@ -80,6 +90,7 @@ fn appends_are_pipelined_up_to_inflight_limit() {
     leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
     leader.take_sent();
     (0..6).for_each(|id| leader.propose(id, 'a'));
+
     let appends = leader.take_sent().into_iter().filter(|(to, body)| {
         to == "n1"
             && matches!(
@@ -108,22 +119,28 @@ impl TestNode {
 fn write_batch_is_sent_as_one_message_before_it_is_persisted() {
     let mut leader = TestNode::leader(3);
     let to_both = |count| [("n1".to_owned(), count), ("n2".to_owned(), count)];
+
     for follower in [1, 2] {
         leader.receive_persisted(follower, 1, PersistedMessage::AppendAccepted(1));
     }
+
     leader.take_outputs();
     leader.auto_persist = false;
     leader.propose(1, 'a');
     assert_eq!(leader.take_append_sizes(), to_both(1));
+
     leader.propose(2, 'b');
     leader.propose(3, 'c');
     assert_eq!(leader.take_append_sizes(), []);
+
     let seq = leader.raft.persisted_seq() + 1;
     leader.input(Input::Persisted(seq));
     assert_eq!(leader.take_append_sizes(), to_both(2));
+
     // During a leadership transfer, replication does not wait for the leader's disk.
     leader.propose(4, 'd');
     assert_eq!(leader.take_append_sizes(), []);
+
     leader.input(Input::TransferLeader(replica(1, 1)));
     assert_eq!(leader.take_append_sizes(), to_both(1));
 }

@@ -54,10 +54,12 @@ fn interrupted_snapshot_transfer_resumes_after_restart() {
     state
         .partial_snapshot
         .clone_from(&node.raft.partial_snapshot);
+
     let mut node = TestNode::from_state(state);
     // The leader is unaware of the progress and starts again from offset 0.
     node.receive_chunk(&snapshot, 0, b"abc");
     assert_eq!(node.acked_bytes(), 3);
+
     node.receive_chunk(&snapshot, 3, b"def");
     assert_eq!(node.acked_bytes(), 6);
     assert_eq!(node.raft.last_entry_id(), entry_id(1, 9));
@@ -69,12 +71,14 @@ fn corrupt_snapshot_is_reported_and_requested_again() {
     let mut node = TestNode::follower(3);
     node.receive_chunk(&snapshot, 0, b"abc");
     assert_eq!(node.acked_bytes(), 3);
+
     // A bit flipped on the leader's disk, so the chunk's own checksum is valid.
     node.receive_chunk(&snapshot, 3, b"dEf");
     let outputs = node.take_outputs();
     let corrupt = Output::Event(Event::CorruptSnapshot(replica(1, 1)));
     assert!(outputs.contains(&corrupt), "{outputs:?}");
     assert_eq!(node.raft.last_entry_id(), entry_id(0, 0));
+
     node.receive_chunk(&snapshot, 0, b"abc");
     assert_eq!(node.acked_bytes(), 3);
 }
@@ -83,8 +87,10 @@ fn corrupt_snapshot_is_reported_and_requested_again() {
 #[test]
 fn snapshot_chunks_are_pipelined_up_to_inflight_limit() {
     const CHUNK_SIZE: usize = 256 << 10;
+
     let mut leader = TestNode::leader(3);
     leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
+
     let length = 40 * CHUNK_SIZE as u64;
     for index in 2..4 {
         leader.propose(index, 'a');
@@ -95,12 +101,14 @@ fn snapshot_chunks_are_pipelined_up_to_inflight_limit() {
         };
         leader.input(Input::SnapshotTaken { index, digest });
     }
+
     // Replica 2 needs compacted entries, which the leader detects after 500 ms.
     for round in 1..12 {
         let received_index = 3;
         leader.receive_immediate(1, 1, heartbeat_response(round, received_index));
         leader.fire_timeout();
     }
+
     assert_eq!(leader.load_chunks(), [0], "expected a single probe chunk");
     let last_included = entry_id(1, 3);
     let mut ack = |chunks: u64, has_gap| {
@@ -111,20 +119,26 @@ fn snapshot_chunks_are_pipelined_up_to_inflight_limit() {
             has_gap,
         };
         leader.receive_persisted(2, 1, response);
+
         leader.load_chunks()
     };
     assert_eq!(ack(1, false), [1, 2, 3, 4]);
     assert_eq!(ack(2, false), [5]);
     assert_eq!(ack(2, false), [], "a duplicate ack must send nothing");
+
     // Two in-flight chunks arrive after a lost one.
     assert_eq!(ack(2, true), [2]);
     assert_eq!(ack(2, true), []);
+
     for chunk in 3..6 {
         assert_eq!(ack(chunk, false), [chunk as usize]);
     }
+
     assert_eq!(ack(6, false), [6, 7, 8, 9]);
+
     // The follower restarted, and has more data from another leader.
     assert_eq!(ack(20, false), [20, 21, 22, 23]);
+
     // The follower lost its disk.
     assert_eq!(ack(0, true), [0]);
     assert_eq!(ack(0, true), []);
@@ -136,11 +150,13 @@ fn evicted_commands_are_loaded_for_a_follower_and_never_accepted_from_a_leader()
     leader.propose(1, 'a');
     leader.propose(2, 'b');
     leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(2));
+
     let index = 3;
     let min_size = 1;
     leader.input(Input::EvictCommands { index, min_size });
     leader.take_outputs();
     leader.receive_persisted(2, 1, PersistedMessage::AppendAccepted(1));
+
     let [Output::LoadAndSend(message)] = &leader.take_outputs()[..] else {
         panic!("expected one message to complete");
     };
@@ -148,6 +164,7 @@ fn evicted_commands_are_loaded_for_a_follower_and_never_accepted_from_a_leader()
     else {
         panic!("expected `AppendEntries`");
     };
+
     let payloads: Vec<_> = entries.iter().map(|entry| &entry.payload).collect();
     assert_eq!(payloads, [&Payload::Evicted, &Payload::Command('b')]);
 
@@ -163,6 +180,7 @@ fn evicted_log_is_kept_longer_for_a_follower_that_is_catching_up() {
     for (evicts, expected) in [(false, 64), (true, 256)] {
         let mut leader = TestNode::leader(3);
         leader.receive_persisted(2, 1, PersistedMessage::AppendAccepted(1));
+
         let mut mebibytes = 0;
         while mebibytes == 0 || leader.raft.is_compaction_deferred() && mebibytes < 1_000 {
             mebibytes += 1;
@@ -174,13 +192,16 @@ fn evicted_log_is_kept_longer_for_a_follower_that_is_catching_up() {
                 size,
                 command,
             });
+
             leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(index));
             let digest = SnapshotDigest::default();
             leader.input(Input::SnapshotTaken { index: 2, digest });
+
             if evicts {
                 leader.input(Input::EvictCommands { index, min_size: 1 });
             }
         }
+
         assert_eq!(mebibytes, expected);
     }
 }
@@ -191,6 +212,7 @@ fn evicted_log_is_kept_longer_for_a_follower_that_is_catching_up() {
 fn log_is_kept_for_a_stalled_follower_until_it_stops_answering_heartbeats() {
     let mut leader = TestNode::leader(3);
     leader.receive_persisted(2, 1, PersistedMessage::AppendAccepted(1));
+
     let mut index = 1;
     let mut run = |duration, responders: &[u32]| {
         let end = leader.now + duration;
@@ -198,8 +220,10 @@ fn log_is_kept_for_a_stalled_follower_until_it_stops_answering_heartbeats() {
             index += 1;
             leader.propose(index, 'a');
             leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(index));
+
             let digest = SnapshotDigest::default();
             leader.input(Input::SnapshotTaken { index, digest });
+
             for &from in responders {
                 // The leader caps the round at its latest one.
                 let round = u64::MAX;
@@ -207,8 +231,10 @@ fn log_is_kept_for_a_stalled_follower_until_it_stops_answering_heartbeats() {
                 let response = heartbeat_response(round, received_index);
                 leader.receive_immediate(from, 1, response);
             }
+
             leader.fire_timeout();
         }
+
         assert!(leader.raft.is_leader());
         leader.raft.log.compacted().index
     };
@@ -227,11 +253,13 @@ impl TestNode {
                 Output::LoadSnapshotChunk(request) => Some(request),
                 _ => None,
             });
+
             let requests: Vec<_> = requests.collect();
             let [request] = &requests[..] else {
                 assert!(requests.is_empty(), "chunks must be loaded one at a time");
                 return loaded;
             };
+
             loaded.push(request.offset as usize / request.length);
             let bytes = vec![0; request.length].into();
             self.input(Input::SnapshotChunkLoaded(request.clone(), Some(bytes)));
@@ -248,13 +276,16 @@ fn log_is_kept_for_an_absent_follower_if_the_snapshot_is_larger() {
             let size = 1 << 20;
             let command = 'a';
             leader.input(Input::Propose { id, size, command });
+
             for follower in [1, 2] {
                 leader.receive_persisted(follower, 1, PersistedMessage::AppendAccepted(index));
             }
+
             let checksum = 0;
             let digest = SnapshotDigest { length, checksum };
             leader.input(Input::SnapshotTaken { index, digest });
         }
+
         assert_eq!(leader.raft.log.compacted().index, compacted, "{length}");
     }
 }

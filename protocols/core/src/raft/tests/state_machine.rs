@@ -25,6 +25,7 @@ impl KvStateMachine {
                 RegisterRet::Written => None,
             })
             .collect();
+
         let padding = vec![self.applied_index; 200];
         postcard::to_allocvec(&(self.applied_index, values, padding)).expect("integers serialize")
     }
@@ -37,11 +38,13 @@ impl KvStateMachine {
             applied_index,
             ..Self::default()
         };
+
         for (id, value) in values.into_iter().enumerate() {
             if let Some(value) = value {
                 state_machine.apply(&(key(id as u64), RegisterOp::Write(value)));
             }
         }
+
         state_machine
     }
 }

@@ -64,12 +64,15 @@ impl TestNode {
     pub(super) fn leader(count: u32) -> Self {
         let mut node = Self::follower(count);
         node.run_until_pre_candidate();
+
         for from in 1..count {
             node.receive_immediate(from, 0, ImmediateMessage::PreVoteGranted(1));
         }
+
         for from in 1..count {
             node.receive_persisted(from, 1, PersistedMessage::VoteGranted);
         }
+
         assert!(node.raft.is_leader());
         node
     }
@@ -169,6 +172,7 @@ impl TestNode {
     pub(super) fn expect_refused(&mut self, input: Input<char>) -> RequestError {
         self.take_outputs();
         self.input(input);
+
         let error = self
             .take_outputs()
             .into_iter()

@@ -24,6 +24,7 @@ fn count_completed_writes(cluster: &mut Cluster, nodes: &[NodeId]) -> u64 {
         }
         cluster.run(ms(100));
     }
+
     cluster.completed - before
 }
 
@@ -31,6 +32,7 @@ fn count_completed_writes(cluster: &mut Cluster, nodes: &[NodeId]) -> u64 {
 /// the fault and checks recovery.
 fn check_availability(cluster: &mut Cluster, fault: &Fault, writers: &[NodeId], others: &[NodeId]) {
     cluster.world.inject(fault.clone());
+
     // Let in-flight requests finish, and let a leader without a quorum step down.
     cluster.run(ms(2_000));
     assert_eq!(
@@ -39,6 +41,7 @@ fn check_availability(cluster: &mut Cluster, fault: &Fault, writers: &[NodeId], 
         "writes must not complete without a majority"
     );
     assert!(writers.is_empty() || count_completed_writes(cluster, writers) > 30);
+
     cluster.world.clear(fault);
     cluster.expect_progress();
     cluster.check_linearizable();
@@ -55,6 +58,7 @@ fn only_a_majority_partition_makes_progress() {
                 true => (left, right),
                 false => (right, left),
             };
+
             if smaller.len() == larger.len() {
                 check_availability(&mut cluster, &fault, &[], &nodes);
             } else {
@@ -70,6 +74,7 @@ fn leader_is_replaced_after_one_way_partition() {
         let (mut cluster, nodes) = cluster_with_leader(seed, 3);
         let outbound_blocked = Fault::OneWay([nodes[0]].into());
         check_availability(&mut cluster, &outbound_blocked, &nodes[1..], &nodes[..1]);
+
         let (mut cluster, nodes) = cluster_with_leader(seed, 3);
         let inbound_blocked = Fault::OneWay(nodes[1..].iter().copied().collect());
         check_availability(&mut cluster, &inbound_blocked, &nodes[1..], &nodes[..1]);
@@ -85,6 +90,7 @@ fn bridge_partition_elects_a_leader() {
         // The leader reaches only the bridge node, which forms a majority with the others.
         let fault = Fault::Bridge(nodes[1], [nodes[0]].into());
         check_availability(&mut cluster, &fault, &nodes[1..], &nodes[..1]);
+
         let (mut cluster, nodes) = cluster_with_leader(seed, 5);
         let fault = Fault::Bridge(nodes[2], nodes[..2].iter().copied().collect());
         check_availability(&mut cluster, &fault, &nodes, &[]);
@@ -110,17 +116,20 @@ fn failover_completes_within_two_election_timeouts() {
         let (mut cluster, nodes) = cluster_with_leader(seed, 3);
         let start = cluster.world.now();
         cluster.world.inject(Fault::Crash(nodes[0]));
+
         while cluster.leader().is_none() {
             cluster.run(ms(5));
         }
         failover_times.push(cluster.world.now() - start);
     });
+
     failover_times.sort_unstable();
     let p99 = failover_times[failover_times.len() * 99 / 100];
     assert!(
         p99 < RaftConfig::default().election_timeout_max * 2,
         "{p99:?}"
     );
+
     // Failover times are sampled at a resolution of 5 ms.
     let distinct: BTreeSet<_> = failover_times.iter().collect();
     assert!(distinct.len() > 30, "election timeouts must be randomized");

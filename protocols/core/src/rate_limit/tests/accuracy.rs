@@ -29,6 +29,7 @@ fn admitted_rate_is_within_5_percent_under_fixed_and_shifting_skew() {
         (Config::per_second(1_000).burst(500), 30),
         (Config::per_second(100).max_cost(10), 60),
     ];
+
     for (seed, (config, seconds)) in (0..).zip(configs) {
         for load in [1.5, 10.0] {
             for shift_every in [seconds, 3, 1] {
@@ -82,10 +83,13 @@ fn share_of_a_crashed_coordinator_is_reserved_and_then_reclaimed() {
     cluster.run(load, secs(5));
     cluster.world.inject(Fault::Crash(NodeId(0)));
     cluster.run(load, ms(100));
+
     let own_share = cluster.total(load, ms(700));
     assert!((0.17..0.23).contains(&own_share), "{own_share}");
+
     cluster.run(load, ms(400));
     assert_within_5_percent("after failover", cluster.total(load, secs(58)), 0.8);
+
     cluster.run(load, secs(1));
     assert_within_5_percent("after reclaiming", cluster.total(load, secs(10)), 1.0);
 }
@@ -120,9 +124,11 @@ fn sides_of_a_partition_admit_what_is_configured() {
             .world
             .inject(Fault::Partition([NodeId(0), NodeId(1)].into()));
         cluster.run(load, secs(3));
+
         let admitted = cluster.run(load, secs(20));
         assert_within_5_percent("minority", admitted[1], minority);
         assert_within_5_percent("majority", admitted[4], majority);
+
         cluster.world.heal();
         cluster.run(load, secs(1));
         assert_within_5_percent("healed", cluster.total(load, secs(10)), 1.0);

@@ -41,9 +41,11 @@ impl SimNode {
     fn make_calls(&mut self, now: Duration) {
         let elapsed = (now - self.now).min(RENEW_INTERVAL).as_secs_f64();
         self.now = now;
+
         if now >= self.expires_at {
             self.available = 0;
         }
+
         let cost = self.machine.max_cost();
         let mut expected_calls = elapsed * self.calls_per_second.get()[self.index];
         loop {
@@ -51,6 +53,7 @@ impl SimNode {
             if expected_calls <= 0.0 {
                 return;
             }
+
             self.demand += u64::from(cost);
             if self.available >= cost {
                 self.available -= cost;
@@ -74,6 +77,7 @@ impl Machine for SimNode {
         self.renew_at = now + RENEW_INTERVAL;
         let withdrawn = self.available.saturating_sub(self.machine.batch_size());
         self.available -= withdrawn;
+
         let usage = Usage {
             demand: std::mem::take(&mut self.demand),
             withdrawn,
@@ -95,6 +99,7 @@ impl Machine for SimNode {
                 }
             }
         }
+
         (self.admitted > 0).then(|| Effect::Event(std::mem::take(&mut self.admitted)))
     }
 
@@ -158,6 +163,7 @@ impl Cluster {
                 }
             });
         }
+
         Self {
             world,
             calls_per_second,
@@ -175,6 +181,7 @@ impl Cluster {
         let calls_per_second = load.map(|load| load * self.rate / self.cost);
         self.calls_per_second.set(calls_per_second);
         self.world.run(duration);
+
         let mut admitted = [0.0; NODES];
         for (at, node, permits) in self.world.take_events() {
             let replenished = (at - self.checked_at).as_secs_f64() * self.rate;
@@ -183,6 +190,7 @@ impl Cluster {
             self.max_excess = self.max_excess.max(self.excess);
             admitted[node.index()] += f64::from(permits) / self.rate / duration.as_secs_f64();
         }
+
         admitted
     }
 

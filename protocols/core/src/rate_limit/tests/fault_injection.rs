@@ -15,15 +15,18 @@ fn scenario(seed: u64, schedule: &Schedule) -> Coverage {
     let mut rng = SeededRng::new(seed);
     let rate = [10, 50, 300][rng.random_below(3) as usize];
     let mut config = GlobalRateLimitConfig::per_second(rate).burst(rate >> rng.random_below(2));
+
     // Either setting keeps a partition within the limit, but only `min_nodes` survives a restart.
     let is_crash = |fault: &Fault| matches!(fault, Fault::Crash(_));
     if schedule.into_iter().any(|next| is_crash(&next.fault)) {
         config = config.min_nodes(NODES as u32).reclaim_after(Duration::ZERO);
     }
+
     let mut cluster = Cluster::new(seed, &config);
     let mut coverage = Coverage::default();
     cluster.run([0.0; NODES], ms(500));
     cluster.world.apply_schedule(schedule);
+
     let mut load = [0.0; NODES];
     for _ in 0..FAULT_SECONDS * 2 {
         match rng.random_below(8) {
@@ -32,6 +35,7 @@ fn scenario(seed: u64, schedule: &Schedule) -> Coverage {
             2 => load = skewed(3.0, rng.random_below(NODES as u64) as usize),
             _ => {}
         }
+
         cluster.run(load, ms(500));
         let nodes = cluster.world.nodes();
         let coordinators =
@@ -45,9 +49,11 @@ fn scenario(seed: u64, schedule: &Schedule) -> Coverage {
         cluster.world.inject(Fault::Removal(NodeId(0)));
         expected = 0.8;
     }
+
     let load = skewed(3.0, 1 + rng.random_below(4) as usize);
     cluster.run(load, ms(1_500));
     let admitted = cluster.total(load, ms(4_000));
+
     // The interval can end with permits that the nodes have not used yet.
     let unused = 2.0 * NODES as f64 / (4.0 * f64::from(rate));
     assert!(
@@ -63,10 +69,12 @@ fn scenario(seed: u64, schedule: &Schedule) -> Coverage {
         excess <= bound,
         "exceeded the rate by {excess} permits, more than {bound}"
     );
+
     coverage.add(
         "burst used",
         (excess >= 0.8 * f64::from(config.burst)).into(),
     );
+
     coverage
 }
 
@@ -84,6 +92,7 @@ fn overshoot_is_bounded_under_random_faults() {
         .with(1, |sampler| {
             Fault::ClockDrift(sampler.node(), sampler.integer(-500..500))
         });
+
     let coverage = for_schedules(0..100, &mix, scenario);
     let runs = coverage["run"];
     coverage.require([

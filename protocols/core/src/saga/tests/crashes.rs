@@ -13,6 +13,7 @@ fn run_with_crash(
     let mut receivers = Receivers::new(graph, scripts);
     let mut journal = Vec::new();
     let mut points = 0;
+
     let config = SagaConfig {
         steps: StepConfig {
             max_attempts: 3,
@@ -21,10 +22,12 @@ fn run_with_crash(
         },
         ..SagaConfig::default()
     };
+
     let mut should_crash = || {
         points += 1;
         points == crash_point
     };
+
     let outcome = 'restart: loop {
         let mut now = Duration::ZERO;
         let records: Vec<SagaLogRecord<usize>> = journal.clone();
@@ -35,6 +38,7 @@ fn run_with_crash(
                 if should_crash() {
                     continue 'restart;
                 }
+
                 let input = match output {
                     Output::Persist(seq, records) => {
                         journal.extend(records);
@@ -50,39 +54,48 @@ fn run_with_crash(
                     Output::CompensationStuck(_) => Input::Resume,
                     Output::Finished(outcome) => break 'restart outcome,
                 };
+
                 if should_crash() {
                     continue 'restart;
                 }
+
                 saga.handle(now, input);
             }
+
             if let Some(outcome) = saga.outcome() {
                 break 'restart outcome;
             }
+
             now = saga.poll_timeout().expect("an idle saga has a retry timer");
             saga.handle_timeout(now);
         }
     };
+
     receivers.check(outcome);
     (outcome, points)
 }
 
 fn graphs() -> Vec<Arc<StepGraph>> {
     use StepKind::{Compensatable, Pivot, Retriable};
+
     let linear = StepGraph::builder("linear")
         .step("a", Compensatable, [])
         .step("b", Compensatable, ["a"])
         .step("c", Compensatable, ["b"]);
+
     let parallel = StepGraph::builder("parallel")
         .step("a", Compensatable, [])
         .step("b", Compensatable, ["a"])
         .step("c", Compensatable, ["a"])
         .step("d", Compensatable, ["b", "c"]);
+
     let with_pivot = StepGraph::builder("decided")
         .step("a", Compensatable, [])
         .step("b", Compensatable, [])
         .step("c", Pivot, ["a", "b"])
         .step("d", Retriable, ["c"])
         .step("e", Retriable, ["c"]);
+
     // The flattened form of nested subsagas, followed by a step that depends on all of them.
     let nested = StepGraph::builder("nested")
         .step("a", Compensatable, [])
@@ -91,6 +104,7 @@ fn graphs() -> Vec<Arc<StepGraph>> {
         .step("b/b/b", Compensatable, ["a", "b/a"])
         .step("b/c", Compensatable, ["a", "b/b/a", "b/b/b"])
         .step("c", Pivot, ["b/a", "b/b/a", "b/b/b", "b/c"]);
+
     let builders = [linear, parallel, with_pivot, nested];
     let built = builders.map(|builder| Arc::new(builder.build().expect("graph is valid")));
     built.into()
@@ -118,13 +132,16 @@ fn crash_at_any_point_preserves_outcome_and_effects() {
                     false => SagaOutcome::Completed,
                 };
                 assert_eq!(outcome, expected);
+
                 for crash_point in 1..=point_count {
                     let (outcome, _) = run_with_crash(&graph, &scripts, crash_point);
                     assert_eq!(outcome, expected, "{}, crash {crash_point}", graph.name());
                 }
+
                 points += point_count;
             }
         }
     }
+
     assert!(points > 1_000, "{points}");
 }

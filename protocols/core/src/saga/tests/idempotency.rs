@@ -37,11 +37,14 @@ fn finished_sagas_are_pruned_and_rejected_as_stale() {
         let key = key(saga, 1, saga + 1, &[saga.min(3), saga]);
         assert_eq!(execute(&mut table, &key, 7), Ok(7));
     }
+
     // The unfinished saga keeps its recorded result, and its step does not run again.
     let open = key(3, 1, 50, &[3]);
     assert_eq!(execute(&mut table, &open, 8), Ok(7));
+
     let finished = key(4, 1, 5, &[3, 4]);
     assert_eq!(execute(&mut table, &finished, 8), Err(ReceiverError::Stale));
+
     let encoded = postcard::to_allocvec(&table).expect("table is serializable");
     assert!(encoded.len() < 60, "not pruned: {} bytes", encoded.len());
 }
@@ -52,6 +55,7 @@ fn executor_with_stale_epoch_is_rejected() {
     let old = key(1, 1, 2, &[1]);
     let new = key(1, 2, 2, &[1]);
     assert_eq!(block_on(table.execute_once(&new, ready(Ok(7)))), Ok(7));
+
     let release = |room| {
         ready(if room == Some(7) {
             Ok(())
@@ -63,12 +67,14 @@ fn executor_with_stale_epoch_is_rejected() {
         block_on(table.compensate(&old, release)),
         Err(ReceiverError::Stale)
     );
+
     let failed = block_on(table.compensate(&new, |_| ready(Err("not now".to_owned()))));
     assert_eq!(
         failed,
         Err(ReceiverError::CompensationFailed("not now".to_owned()))
     );
     assert_eq!(block_on(table.compensate(&new, release)), Ok(()));
+
     let refused = ReceiverError::Refused("step was compensated".to_owned());
     assert_eq!(table.resolve_or_reject(&new), Err(refused));
 }
@@ -80,11 +86,14 @@ fn semantic_lock_excludes_other_sagas() {
     let second = key(2, 1, 3, &[1, 2]);
     assert_eq!(locks.try_lock("room 7", &first), Ok(()));
     assert_eq!(locks.try_lock("room 7", &first), Ok(()));
+
     let error = locks.try_lock("room 7", &second).expect_err("lock is held");
     let expected = "resource is locked by unfinished saga 1 of executor trips";
     assert_eq!(error.to_string(), expected);
+
     locks.unlock(&"room 7", &second);
     assert!(locks.is_locked(&"room 7"));
+
     locks.unlock(&"room 7", &first);
     assert_eq!(locks.try_lock("room 7", &second), Ok(()));
 }
@@ -97,11 +106,13 @@ fn step_of_an_earlier_run_is_forgotten_and_still_compensated_once() {
         block_on(table.execute_once(&first_run, ready(Ok(7)))),
         Ok(7)
     );
+
     let second_run = IdempotencyKey {
         run: 5,
         completed_earlier: true,
         ..key(1, 1, 6, &[5])
     };
+
     let mut results = Vec::new();
     for _ in 0..2 {
         let release = |room| {
@@ -110,6 +121,7 @@ fn step_of_an_earlier_run_is_forgotten_and_still_compensated_once() {
         };
         assert_eq!(block_on(table.compensate(&second_run, release)), Ok(()));
     }
+
     assert_eq!(results, [None]);
     let late = block_on(table.execute_once(&first_run, ready(Ok(8))));
     assert_eq!(late, Err(ReceiverError::Stale));
@@ -122,9 +134,11 @@ fn coarse_key_does_not_reopen_a_run() {
         open_below_watermark: vec![(1, 10)],
         ..key(9, 1, 10, &[])
     };
+
     for key in [key(2, 1, 3, &[1, 2]), key(3, 1, 4, &[1, 3]), coarse] {
         assert_eq!(block_on(table.execute_once(&key, ready(Ok(7)))), Ok(7));
     }
+
     let late = block_on(table.execute_once(&key(2, 1, 3, &[1, 2]), ready(Ok(8))));
     assert_eq!(late, Err(ReceiverError::Stale));
 }

@@ -52,6 +52,7 @@ impl Receivers {
             let is_done = self.effects[*dependency] == Effect::Done;
             assert!(is_done, "step {step} must execute after step {dependency}");
         }
+
         if self.effects[step] == Effect::None {
             self.effects[step] = match self.scripts[step].is_refused {
                 true => Effect::Refused,
@@ -59,6 +60,7 @@ impl Receivers {
             };
             self.counts[step].0 += u32::from(!self.scripts[step].is_refused);
         }
+
         self.resolve_or_reject(step)
     }
 
@@ -66,9 +68,11 @@ impl Receivers {
         if self.effects[step] == Effect::None {
             self.effects[step] = Effect::Refused;
         }
+
         if self.drop_response(step) {
             return StepOutcome::Unknown;
         }
+
         match self.effects[step] {
             Effect::Done => StepOutcome::Completed(step),
             _ => StepOutcome::Refused,
@@ -83,10 +87,12 @@ impl Receivers {
                 "step {step} must be compensated after step {dependent}"
             );
         }
+
         if self.scripts[step].compensation_failures > 0 {
             self.scripts[step].compensation_failures -= 1;
             return false;
         }
+
         self.counts[step].1 += u32::from(self.effects[step] == Effect::Done);
         self.effects[step] = Effect::Refused;
         true

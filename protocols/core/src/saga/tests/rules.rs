@@ -30,6 +30,7 @@ pub(super) fn drain_outputs(saga: &mut Saga<char>) -> Vec<Output<char>> {
             output => outputs.push(output),
         }
     }
+
     outputs
 }
 
@@ -48,6 +49,7 @@ fn step_executes_only_after_its_start_is_persisted() {
     let started = Output::Persist(1, vec![SagaLogRecord::StepStarted(0)]);
     assert_eq!(saga.poll_output(), Some(started));
     assert_eq!(saga.poll_output(), None);
+
     saga.handle(Duration::ZERO, Input::Persisted(1));
     assert_eq!(saga.poll_output(), Some(Output::Execute(0)));
 }
@@ -64,7 +66,9 @@ fn cancel_during_pivot_follows_the_pivot_outcome() {
             finish_step(&mut saga, 0, StepOutcome::Completed('h')),
             [Output::Execute(1)]
         );
+
         saga.handle(Duration::ZERO, Input::Cancel);
+
         // The pivot may have executed, so it is resolved or permanently rejected first.
         assert_eq!(drain_outputs(&mut saga), [Output::ResolveOrReject(1)]);
         assert_eq!(finish_step(&mut saga, 1, pivot_outcome), [expected]);
@@ -89,6 +93,7 @@ fn cancelled_saga_compensates_after_recovery_unless_past_pivot() {
         SagaLogRecord::StepCompleted(1, 'p'),
         SagaLogRecord::StepStarted(2),
     ];
+
     let mut saga = recover_trip(&SagaConfig::default(), past_pivot);
     assert_eq!(drain_outputs(&mut saga), [Output::Execute(2)]);
 }
@@ -100,8 +105,10 @@ fn saga_compensates_when_its_deadline_expires() {
         ..SagaConfig::default()
     });
     assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
+
     saga.handle_timeout(Duration::from_secs(9));
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
+
     // A late result is ignored.
     assert_eq!(finish_step(&mut saga, 0, StepOutcome::Completed('h')), []);
     saga.handle(Duration::ZERO, Input::CompensationFinished(0, true));
@@ -120,6 +127,7 @@ fn exhausted_compensation_is_stuck_until_resumed() {
         },
         ..SagaConfig::default()
     };
+
     let mut saga = trip(&config);
     drain_outputs(&mut saga);
     finish_step(&mut saga, 0, StepOutcome::Completed('h'));
@@ -127,13 +135,16 @@ fn exhausted_compensation_is_stuck_until_resumed() {
         finish_step(&mut saga, 1, StepOutcome::Refused),
         [Output::Compensate(0)]
     );
+
     saga.handle(Duration::ZERO, Input::CompensationFinished(0, false));
     let retry_at = saga.poll_timeout().expect("a retry is scheduled");
     saga.handle_timeout(retry_at);
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
+
     saga.handle(retry_at, Input::CompensationFinished(0, false));
     assert_eq!(drain_outputs(&mut saga), [Output::CompensationStuck(0)]);
     assert_eq!(saga.poll_timeout(), None);
+
     saga.handle(retry_at, Input::Resume);
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
 }
@@ -159,6 +170,7 @@ fn retry_has_jitter_and_is_never_earlier_than_the_receiver_asks() {
         drain_outputs(&mut saga);
         saga.handle(Duration::ZERO, delay.clone());
         assert_eq!(saga.poll_timeout(), None, "the attempt is still in flight");
+
         finish_step(&mut saga, step, StepOutcome::Unknown);
         saga.handle(Duration::ZERO, delay);
         assert_eq!(saga.poll_timeout(), Some(expected));
@@ -173,6 +185,7 @@ fn deadline_includes_time_spent_down() {
     };
     let trip = StepGraph::builder("trip").step("hotel", StepKind::Compensatable, []);
     let trip = plan(trip.build().expect("graph is valid"), &config);
+
     // The saga was started 20 s ago by an executor that has since crashed.
     let now = Duration::from_secs(20);
     let mut saga: Saga<char> = Saga::open(now, trip, [SagaLogRecord::StepStarted(0)]);
@@ -208,8 +221,10 @@ fn compensation_resumes_after_a_crash() {
         SagaLogRecord::StepCompensated(1),
         SagaLogRecord::CompensationStarted,
     ];
+
     let mut saga = recover_trip(&SagaConfig::default(), records);
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
+
     saga.handle(Duration::ZERO, Input::CompensationFinished(0, true));
     assert_eq!(
         drain_outputs(&mut saga),
@@ -225,6 +240,7 @@ fn concurrent_steps_share_a_write_unless_one_is_slow() {
     let graph = graph.build().expect("graph is valid");
     let mut saga = Saga::open(Duration::ZERO, plan(graph, &SagaConfig::default()), []);
     drain_outputs(&mut saga);
+
     let completed = |step| Input::StepFinished(step, StepOutcome::Completed('x'));
     let record = |step| SagaLogRecord::StepCompleted(step, 'x');
     saga.handle(Duration::ZERO, completed(0));

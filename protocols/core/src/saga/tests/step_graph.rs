@@ -16,6 +16,7 @@ fn build<const N: usize>(steps: [(&str, StepKind, &[&str]); N]) -> Result<(), St
 #[test]
 fn invalid_graph_errors_name_the_steps() {
     use StepKind::{Compensatable, Pivot, Retriable};
+
     let cases = [
         (build([]), "a saga must have at least one step"),
         (
@@ -43,6 +44,7 @@ fn invalid_graph_errors_name_the_steps() {
             "step `b` must precede step `a`, which cannot be compensated",
         ),
     ];
+
     for (result, expected) in cases {
         assert_eq!(result, Err(expected.to_owned()));
     }

@@ -22,10 +22,12 @@ fn order(kind: StepKind, deadline: Option<Duration>) -> Saga<char> {
         deadline,
         ..SagaConfig::default()
     };
+
     let mut plan = SagaPlan::new(Arc::new(graph.build().expect("graph is valid")), &config);
     plan.set_wait(WAIT, HOUR);
     let mut saga = Saga::open(Duration::ZERO, Arc::new(plan), []);
     assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
+
     saga
 }
 
@@ -46,6 +48,7 @@ fn end_of_a_wait_continues_or_compensates_by_its_kind() {
     ] {
         let mut saga = waiting(kind, None);
         assert_eq!((saga.waits_until(), saga.is_durable()), (Some(HOUR), true));
+
         saga.handle_timeout(HOUR);
         saga.handle(HOUR, Input::Signal(WAIT, 'p'));
         assert_eq!(drain_outputs(&mut saga), [expected], "{kind:?}");
@@ -60,9 +63,11 @@ fn first_signal_is_kept_whether_it_is_early_or_not() {
         let reserved = Input::StepFinished(0, StepOutcome::Completed('r'));
         let mut inputs = [reserved, Input::Signal(WAIT, 'p'), Input::Signal(WAIT, 'q')];
         inputs.rotate_left(usize::from(is_early));
+
         for input in inputs {
             saga.handle(Duration::ZERO, input);
         }
+
         assert_eq!(drain_outputs(&mut saga), [Output::Execute(2)]);
         assert_eq!(saga.signal(WAIT), SignalState::Received(&'p'));
         assert_eq!(saga.poll_timeout(), None);
@@ -105,6 +110,7 @@ fn no_attempt_starts_after_the_deadline() {
         deadline: Some(HOUR),
         ..SagaConfig::default()
     };
+
     for (kind, expected) in [
         (StepKind::Pivot, Output::ResolveOrReject(0)),
         (StepKind::Compensatable, Output::Compensate(0)),
@@ -118,6 +124,7 @@ fn no_attempt_starts_after_the_deadline() {
         let recovered = Saga::<char>::open(2 * HOUR, Arc::clone(&plan), started);
         let mut paused = Saga::open(Duration::ZERO, plan, []);
         assert_eq!(drain_outputs(&mut paused), [Output::Execute(0)]);
+
         paused.handle(Duration::ZERO, Input::StepFinished(0, StepOutcome::Unknown));
         for mut saga in [recovered, paused] {
             saga.handle_timeout(2 * HOUR);

@@ -89,6 +89,7 @@ fn only_shards_of_the_leaving_node_move() {
     let old = rebalance(&members(&five), 1_000, &[], Hashing::default());
     let mut leaving = members(&five);
     leaving[2].weight = 0;
+
     let new = rebalance(&leaving, 1_000, &old, Hashing::default());
     for (old, new) in old.iter().zip(&new) {
         assert!(old == new || *old == 2, "needless move from {old} to {new}");
@@ -102,6 +103,7 @@ fn keys_are_spread_evenly() {
     for key in 0..10_000 {
         counts[shard_of(&format!("account-{key}"), 10) as usize] += 1;
     }
+
     assert!(
         counts.iter().all(|count| (900..1_100).contains(count)),
         "{counts:?}"

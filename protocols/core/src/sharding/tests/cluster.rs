@@ -53,6 +53,7 @@ impl Cluster {
                 Peer::open(&boot, config)
             });
         }
+
         Self {
             world,
             shard_map: ShardMap::default(),
@@ -86,6 +87,7 @@ impl Cluster {
             if self.world.now() >= self.leader.2 {
                 self.elect(term_length);
             }
+
             let claims = &mut self.claims;
             self.world.run_with_check(ms(10), |world, node| {
                 let peer = world.node(node);
@@ -94,6 +96,7 @@ impl Cluster {
                 let expiry = world.now() + remaining.mul_f64(1.001);
                 claims.insert(node, (peer.owned_shards(), expiry));
             });
+
             self.commit();
             self.check_leases_are_recorded();
         }
@@ -106,6 +109,7 @@ impl Cluster {
             .shard_map
             .apply(ShardMapCommand::ClaimCoordinator)
             .expect("claims always succeed");
+
         // Add a margin, since the leader's clock may be behind by the end of its term.
         self.leader = (node, epoch, now + term_length + ms(50));
         let lead = PeerInput::BecomeLeader(now + term_length, epoch, self.shard_map.clone());
@@ -122,11 +126,13 @@ impl Cluster {
             *count += 1;
             self.proposed.push((at + commit_delay, node, command));
         }
+
         let due = self.proposed.extract_if(.., |(at, ..)| *at <= now);
         for (_, node, command) in due.collect::<Vec<_>>() {
             if self.shard_map.apply(command.clone()).is_err() {
                 continue;
             }
+
             let committed = match command {
                 ShardMapCommand::Assign(epoch, shards) => {
                     self.assignment_count += 1;
@@ -136,11 +142,13 @@ impl Cluster {
                         targets.all(|(name, it)| it.values().all(|(to, _)| hosts(*to, name))),
                         "expected only hosts of each type in {shards:?}"
                     );
+
                     PeerInput::Assigned(epoch)
                 }
                 ShardMapCommand::RecordLease(epoch, _) => PeerInput::LeaseRecorded(epoch),
                 ShardMapCommand::ClaimCoordinator => panic!("expected no claim by a coordinator"),
             };
+
             self.world.input(node, committed);
         }
     }
@@ -203,8 +211,10 @@ impl Cluster {
                     (owned_count - fair_share).abs() <= fair_share * 0.1 + 1.0,
                     "expected {node} to own its fair share of {name}, got {owned_count} shards"
                 );
+
                 owned_shards.extend(owned.into_iter().map(|(_, shard, _)| shard));
             }
+
             assert_eq!(
                 owned_shards.len(),
                 SHARDS as usize,

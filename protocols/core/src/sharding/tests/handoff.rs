@@ -15,23 +15,28 @@ fn term_length(seed: u64) -> Duration {
 fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
     let mut cluster = Cluster::new(seed, 5, 0.05);
     cluster.world.apply_schedule(faults);
+
     for round in 0..40 {
         if round % 8 == 3 {
             let node = NodeId((seed + round) as u32 % 5);
             let weight = (round / 8 % 3) as u32;
             cluster.world.input(node, PeerInput::SetWeight(weight));
         }
+
         if round % 4 == 1 {
             let healths = [Health::Impaired, Health::Suspect, Health::Healthy];
             let health = healths[(seed / 5 + round) as usize % 3];
             let node = NodeId((seed + round / 4) as u32 % 5);
             cluster.world.input(node, PeerInput::SetHealth(health));
         }
+
         cluster.run(ms(500), term_length(seed));
     }
+
     cluster.heal();
     cluster.run(ms(25_000), ms(60_000));
     cluster.expect_balanced();
+
     let mut coverage = cluster.world.coverage();
     coverage.add("assigned", cluster.assignment_count);
     coverage
@@ -44,16 +49,20 @@ fn run_with_mixed_leases(seed: u64, faults: &Schedule) -> Coverage {
     let mut rng = SeededRng::new(seed);
     let mut coverage = Coverage::default();
     cluster.world.apply_schedule(faults);
+
     for _ in 0..20 {
         let recorded = cluster.shard_map.longest_lease();
         cluster.run(ms(2_000), term_length(seed));
         let now_recorded = cluster.shard_map.longest_lease();
         coverage.add("lowered", u64::from(now_recorded < recorded));
         coverage.add("raised", u64::from(now_recorded > recorded));
+
         let node = NodeId(rng.random_below(5) as u32);
         cluster.restart_with_lease(node, durations[rng.random_below(2) as usize]);
     }
+
     cluster.heal();
+
     // Nodes with different durations serve together.
     cluster.run(ms(45_000), ms(60_000));
     cluster.expect_balanced();
@@ -61,6 +70,7 @@ fn run_with_mixed_leases(seed: u64, faults: &Schedule) -> Coverage {
     (0..5).for_each(|node| cluster.restart_with_lease(NodeId(node), duration));
     cluster.run(ms(45_000), ms(60_000));
     assert_eq!(cluster.shard_map.longest_lease(), duration);
+
     cluster.expect_balanced();
     coverage
 }
@@ -107,18 +117,21 @@ fn region_with_expired_lease_evicts_before_accepting_a_grant() {
     region.handle(ms(200), RegionInput::Granted(1, grant(1)));
     assert_eq!(region.owned_epoch(ms(2_699), CART, 0), Some(1));
     assert_eq!(region.owned_epoch(ms(2_700), CART, 0), None);
+
     while region.poll_output().is_some() {}
 
     // The node was paused past its lease while the grant waited to be processed.
     region.handle(ms(5_000), RegionInput::Granted(2, grant(1)));
     assert_eq!(region.owned_epoch(ms(5_000), CART, 0), None);
     assert_eq!(region.poll_output(), Some(RegionOutput::Evict));
+
     let mut expected = renewal(1);
     expected.actor_types.clear();
     assert_eq!(
         region.poll_output(),
         Some(RegionOutput::RenewLease(3, expected))
     );
+
     region.handle(ms(5_001), RegionInput::Granted(3, grant(1)));
     assert_eq!(region.owned_epoch(ms(5_001), CART, 0), Some(1));
 }
@@ -138,6 +151,7 @@ fn late_grant_is_accepted_unless_it_may_predate_an_accepted_one() {
 fn shards_of_lost_node_are_reassigned_despite_pending_handoff() {
     let shard_map = assigned_map(|shard| shard % 2);
     let mut coordinator = ShardCoordinator::new(ms(0), 1, shard_map, cluster::test_config());
+
     // Node 2 joins and triggers moves that no node completes. Then node 1 stops renewing.
     for tick in 0..70 {
         let nodes = 0..3;
@@ -145,6 +159,7 @@ fn shards_of_lost_node_are_reassigned_despite_pending_handoff() {
             coordinator.handle(ms(tick * 100), Input::RenewLease(node, renewal(1)));
         }
     }
+
     let mut outputs = std::iter::from_fn(|| coordinator.poll_output());
     let assigned = outputs.find_map(|output| match output {
         Output::Assign(ShardMapCommand::Assign(_, targets)) => Some(targets),

@@ -36,11 +36,13 @@ fn assigned_map(owner: impl Fn(u32) -> u32) -> ShardMap<u32> {
     shard_map
         .apply(ShardMapCommand::ClaimCoordinator)
         .expect("claims always succeed");
+
     let owners = (0..cluster::SHARDS).map(|shard| (shard, owner(shard)));
     let owners = [(CART.to_owned(), owners.collect())];
     shard_map
         .apply(ShardMapCommand::Assign(1, owners.into()))
         .expect("epoch is current");
+
     shard_map
 }
 
@@ -51,6 +53,7 @@ fn renewal(version: u64) -> LeaseRenewal {
         lease_duration,
         ..
     } = cluster::test_config();
+
     LeaseRenewal {
         shard_count,
         lease_duration,

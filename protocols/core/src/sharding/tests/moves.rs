@@ -24,9 +24,11 @@ impl Group {
             pending: BTreeMap::new(),
             renewal_count: 0,
         };
+
         for types in nodes {
             group.join(types);
         }
+
         group.run(ms(400));
         group
     }
@@ -35,6 +37,7 @@ impl Group {
         let node = self.regions.len() as u32;
         self.regions
             .push(ShardRegion::new(self.now, node, 1, test_config()));
+
         for name in types {
             self.input(node, RegionInput::Host((*name).to_owned()));
         }
@@ -82,6 +85,7 @@ impl Group {
             if is_due(region.poll_timeout()) {
                 region.handle_timeout(now);
             }
+
             while let Some(output) = region.poll_output() {
                 if let RegionOutput::RenewLease(seq, renewal) = output {
                     self.renewal_count += 1;
@@ -91,9 +95,11 @@ impl Group {
                 }
             }
         }
+
         if is_due(self.coordinator.poll_timeout()) {
             self.coordinator.handle_timeout(now);
         }
+
         while let Some(output) = self.coordinator.poll_output() {
             match output {
                 Output::Grant(to, grant) => {
@@ -139,6 +145,7 @@ fn type_is_placed_only_on_its_hosts() {
     group.input(2, RegionInput::Host("order".to_owned()));
     group.run(ms(290));
     assert_eq!(counts(&group, "order"), [0, 0, 0]);
+
     group.run(ms(20));
     assert_eq!(counts(&group, "order"), [0, 0, 12]);
 }
@@ -148,10 +155,12 @@ fn shard_that_is_never_released_delays_no_other_move() {
     let mut group = Group::new(&[&[CART, USER]]);
     group.join(&[CART, USER]);
     group.run(ms(310));
+
     let stuck = group.moving(0, CART)[0];
     for name in [CART, USER] {
         let mut moving = group.moving(0, name);
         assert!(moving.len() >= 5);
+
         while let Some(shard) = moving.pop_if(|shard| (name, *shard) != (CART, stuck)) {
             group.release(0, name, shard);
             group.run(ms(5));
@@ -161,6 +170,7 @@ fn shard_that_is_never_released_delays_no_other_move() {
             assert!(group.moving(1, name).is_empty());
         }
     }
+
     // The pending move does not cut the long poll short: each node renews once in 300 ms.
     group.renewal_count = 0;
     group.run(ms(6_000));
@@ -174,12 +184,15 @@ fn release_survives_a_coordinator_change() {
     let mut group = Group::new(&[&[CART]]);
     group.join(&[CART]);
     group.run(ms(310));
+
     let shard = group.moving(0, CART)[0];
     group.release(0, CART, shard);
+
     // The first report of the release is lost.
     group.regions[0].handle_timeout(group.now + ms(1));
     while group.regions[0].poll_output().is_some() {}
     group.replace_coordinator();
+
     // Once the owner has renewed, nothing waits for the previous leases.
     group.run(ms(1_500));
     assert_eq!(group.owned(1, CART), [shard]);
@@ -192,6 +205,7 @@ fn move_is_withdrawn_when_its_target_stops_taking_shards() {
     let mut group = Group::new(&[&[CART]]);
     group.join(&[CART]);
     group.run(ms(310));
+
     let shard = group.moving(0, CART)[0];
     let epoch = group.epoch(0, CART, shard);
     group.input(1, RegionInput::SetWeight(0));
@@ -202,6 +216,7 @@ fn move_is_withdrawn_when_its_target_stops_taking_shards() {
     // A shard that is released anyway comes back in a higher epoch.
     group.release(0, CART, shard);
     assert_eq!(group.epoch(0, CART, shard), None);
+
     group.run(ms(310));
     assert!(group.epoch(0, CART, shard) > epoch);
     assert_eq!(group.owned(0, CART).len(), SHARDS as usize);
@@ -214,13 +229,16 @@ fn last_host_of_a_type_can_leave() {
     group.run(ms(310));
     assert!(group.moving(0, USER).is_empty());
     assert_eq!(group.moving(0, CART), group.owned(0, CART));
+
     for shard in group.moving(0, CART) {
         group.release(0, CART, shard);
     }
+
     assert!(!group.regions[0].can_leave(group.now));
     group.run(ms(5));
     assert!(group.regions[0].can_leave(group.now));
     assert_eq!(group.owned(0, USER).len(), SHARDS as usize);
+
     // It stays in the map as the owner of the users, but nobody needs to reach it.
     let is_owner = |node| group.regions[1].has_owner(|owner| *owner == node);
     assert_eq!([0, 1].map(is_owner), [false, true]);
@@ -229,6 +247,7 @@ fn last_host_of_a_type_can_leave() {
     group.release(0, USER, 0);
     group.run(ms(1_000));
     assert_eq!([0, 1].map(|node| group.epoch(node, USER, 0)), [None, None]);
+
     group.input(1, RegionInput::Host(USER.to_owned()));
     group.run(ms(310));
     assert_eq!(group.owned(1, USER), [0]);
@@ -239,12 +258,15 @@ fn last_host_of_a_type_can_leave() {
 fn burst_of_releases_is_reported_in_one_renewal() {
     let mut group = Group::new(&[&[CART]]);
     group.renewal_count = 0;
+
     for shard in 0..SHARDS {
         group.release(0, CART, shard);
     }
+
     group.run(ms(1));
     assert_eq!(group.renewal_count, 1);
     assert_eq!(group.owned(0, CART).len(), SHARDS as usize);
+
     // The new epochs supersede the releases, so idle renewals are small again.
     let mut outputs = std::iter::from_fn(|| group.regions[0].poll_output());
     let renew = outputs.find(|output| matches!(output, RegionOutput::RenewLease(..)));
@@ -255,6 +277,7 @@ fn burst_of_releases_is_reported_in_one_renewal() {
 fn release_of_another_epoch_is_ignored() {
     let mut region = ShardRegion::new(ms(0), 1, 1, test_config());
     region.handle(ms(0), RegionInput::Granted(1, grant(2)));
+
     for epoch in [1, 3] {
         let actor_type = CART.to_owned();
         let shard = 0;
@@ -267,6 +290,7 @@ fn release_of_another_epoch_is_ignored() {
             },
         );
     }
+
     assert_eq!(region.owned_epoch(ms(0), CART, 0), Some(2));
     assert_eq!(region.poll_timeout(), Some(ms(1_000)));
 }
@@ -280,6 +304,7 @@ fn unsent_grant_does_not_answer_a_renewal_after_the_expiry() {
         let input = Input::RenewLease(node, renewal(0));
         group.coordinator.handle(now, input);
     }
+
     let outputs = Vec::from_iter(std::iter::from_fn(|| group.coordinator.poll_output()));
     assert!(
         matches!(outputs[..], [Output::Assign(_), Output::Grant(1, _)]),

@@ -76,12 +76,14 @@ impl Peer {
             stopping: BTreeMap::new(),
             effects: VecDeque::new(),
         };
+
         for name in [CART, USER] {
             if hosts(boot.node, name) {
                 peer.region
                     .handle(boot.now, RegionInput::Host(name.to_owned()));
             }
         }
+
         peer.drain_outputs();
         peer
     }
@@ -123,6 +125,7 @@ impl Peer {
                 RegionOutput::Evict => {}
             }
         }
+
         let Some((term_end, _, coordinator)) = &mut self.leadership else {
             return;
         };
@@ -130,6 +133,7 @@ impl Peer {
             self.leadership = None;
             return;
         }
+
         let mut grants = Vec::new();
         while let Some(output) = coordinator.poll_output() {
             match output {
@@ -140,6 +144,7 @@ impl Peer {
                 }
             }
         }
+
         for (to, grant) in grants {
             let seq = self
                 .pending_renewals
@@ -202,11 +207,13 @@ impl Machine for Peer {
             }
             PeerInput::Sim(_) => {}
         }
+
         self.drain_outputs();
     }
 
     fn handle_timeout(&mut self, now: Duration) {
         self.now = now;
+
         // A shard is released even if its move has been withdrawn or its epoch has ended.
         for ((name, shard, epoch), _) in self.stopping.extract_if(.., |_, at| *at <= now) {
             let released = RegionInput::Released {
@@ -216,10 +223,12 @@ impl Machine for Peer {
             };
             self.region.handle(now, released);
         }
+
         self.region.handle_timeout(now);
         if let Some((_, _, coordinator)) = &mut self.leadership {
             coordinator.handle_timeout(now);
         }
+
         self.drain_outputs();
     }
 

@@ -32,6 +32,7 @@ impl TestCoordinator {
                 self.0.handle(self.1, renewed);
             }
         }
+
         std::iter::from_fn(|| self.0.poll_output()).collect()
     }
 }
@@ -48,6 +49,7 @@ fn shard_is_not_granted_before_assignment_commits() {
     shard_map
         .apply(ShardMapCommand::ClaimCoordinator)
         .expect("claims always succeed");
+
     let mut coordinator = TestCoordinator::new(shard_map);
     let renewals = [(0, renewal(0)), (1, renewal(0))];
     let outputs = coordinator.renew_for(ms(10_000), &renewals);
@@ -58,6 +60,7 @@ fn shard_is_not_granted_before_assignment_commits() {
             .count(),
         1
     );
+
     let mut grants = outputs.iter().filter_map(|output| match output {
         Output::Grant(_, grant) => Some(grant),
         Output::Assign(_) | Output::RecordLease(_) => None,
@@ -109,6 +112,7 @@ fn shard_is_not_reassigned_until_its_owner_has_released_it() {
     };
     let outputs = coordinator.renew_for(ms(600_000), &[(0, released(0)), (1, released(1))]);
     assert!(!outputs.iter().any(is_assignment));
+
     let outputs = coordinator.renew_for(ms(100), &[(0, released(1)), (1, renewal(1))]);
     assert!(outputs.iter().any(is_assignment));
 }
@@ -118,6 +122,7 @@ fn expired_owner_gets_no_lease_while_its_shards_are_being_reassigned() {
     let mut coordinator = TestCoordinator::new(assigned_map(|_| 0));
     let outputs = coordinator.renew_for(ms(3_000), &[(1, renewal(1))]);
     assert!(outputs.iter().any(is_assignment));
+
     let is_grant = |output: &Output<u32>| matches!(output, Output::Grant(0, _));
     let outputs = coordinator.renew_for(ms(1_000), &[(0, renewal(1)), (1, renewal(1))]);
     assert!(!outputs.iter().any(is_grant));
@@ -162,13 +167,17 @@ fn partitioned_nodes_lose_their_shards_to_the_majority() {
     let mut cluster = Cluster::new(1, 5, 0.0);
     cluster.run(ms(10_000), ms(60_000));
     cluster.expect_balanced();
+
     let isolated = [NodeId(3), NodeId(4)];
     cluster.world.inject(Fault::Partition(isolated.into()));
     cluster.run(ms(10_000), ms(60_000));
+
     let owned_count = |node| cluster.world.node(node).owned_shards().len();
     assert_eq!(isolated.map(owned_count), [0, 0]);
+
     let others = [0, 1, 2].map(|node| owned_count(NodeId(node)));
     assert_eq!(others.iter().sum::<usize>(), 2 * SHARDS as usize);
+
     cluster.heal();
     cluster.run(ms(10_000), ms(60_000));
     cluster.expect_balanced();
@@ -198,6 +207,7 @@ fn shards_move_only_from_impaired_nodes_to_healthy_ones() {
                 },
             )
         };
+
         let renewals: Vec<_> = (0..).zip(healths).map(renewal).collect();
         // Less than a lease, which the coordinator need not wait for once all owners have renewed.
         let outputs = coordinator.renew_for(ms(1_000), &renewals);
@@ -218,6 +228,7 @@ fn type_is_not_unhosted_before_all_owners_have_renewed_or_expired() {
         weight: 0,
         ..renewal(0)
     };
+
     let mut is_unhosted_within = |duration| {
         let outputs = coordinator.renew_for(duration, &[(0, leaving.clone())]);
         (outputs.iter())

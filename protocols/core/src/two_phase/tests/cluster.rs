@@ -25,6 +25,7 @@ impl Cluster {
             let config = config.clone();
             world.add(move |boot| Peer::open(&boot, config.clone()));
         }
+
         Self {
             world,
             participants: (1..=participants).map(NodeId).collect(),
@@ -56,6 +57,7 @@ impl Cluster {
                 Event::ClientReply(false) => self.aborted += 1,
             }
         }
+
         for (id, history) in &self.histories {
             if let Err(violation) = check_commit_safety(&self.participants, history) {
                 panic!("{id:?}: {violation}");
@@ -75,6 +77,7 @@ impl Cluster {
                 crash = Some(Fault::Crash(node));
             }
         });
+
         crash.iter().for_each(|fault| self.world.clear(fault));
         crash.is_some()
     }
@@ -88,6 +91,7 @@ impl Cluster {
                 "expected no in-doubt transactions on {node}"
             );
         }
+
         for (id, history) in &self.histories {
             let voted = |node: &&NodeId| history.contains(&(**node, CommitEvent::VotedYes));
             let voters: Vec<_> = self.participants.iter().filter(voted).copied().collect();

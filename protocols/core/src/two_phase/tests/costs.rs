@@ -30,6 +30,7 @@ fn drain_outputs(id: u8, participant: &mut Participant<u8, Vote>, network: &mut 
             }
         }
     }
+
     forced
 }
 
@@ -43,6 +44,7 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
     };
     let mut coordinator =
         Coordinator::open(ms(0), 0_u8, 1, CoordinatorLog::default(), config.clone());
+
     let operations: Operations = (1..).zip(votes.iter().cloned()).collect();
     let mut participants: BTreeMap<u8, Participant<u8, Vote>> = operations
         .keys()
@@ -53,9 +55,11 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
             )
         })
         .collect();
+
     let mut messages = 0;
     let mut forced = 0;
     let mut decided = None;
+
     coordinator.handle(
         ms(0),
         CoordinatorInput::Begin {
@@ -64,6 +68,7 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
             operations,
         },
     );
+
     let mut network = Network::new();
     loop {
         while let Some(output) = coordinator.poll_output() {
@@ -79,12 +84,15 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
                 }
             }
         }
+
         for (address, participant) in &mut participants {
             forced += drain_outputs(*address, participant, &mut network);
         }
+
         let Some((from, to, message)) = network.pop_front() else {
             break;
         };
+
         messages += 1;
         match to {
             0 => coordinator.handle(ms(0), CoordinatorInput::Received(from, message)),
@@ -94,33 +102,40 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
             }
         }
     }
+
     assert!(
         participants
             .values()
             .all(|participant| participant.in_doubt().next().is_none())
     );
+
     (decided.expect("transaction is decided"), messages, forced)
 }
 
 #[test]
 fn message_and_forced_write_counts_match_the_formulas() {
     use Vote::{ReadOnly, Yes};
+
     let no = Vote::No(NoVoteReason::LockConflict);
     for count in 2..6 {
         let all_yes = vec![Yes; count];
         let committed = (Decision::Commit, 4 * count, 2 * count + 1);
         assert_eq!(cost(Presumption::Abort, &all_yes), committed);
+
         let committed = (Decision::Commit, 3 * count, count + 2);
         assert_eq!(cost(Presumption::Commit, &all_yes), committed);
+
         // Add one read-only participant.
         let with_read_only = [&all_yes[..], &[ReadOnly]].concat();
         let committed = (Decision::Commit, 4 * count + 2, 2 * count + 1);
         assert_eq!(cost(Presumption::Abort, &with_read_only), committed);
     }
+
     assert_eq!(
         cost(Presumption::Abort, &[ReadOnly, ReadOnly, ReadOnly]),
         (Decision::Commit, 6, 0)
     );
+
     for presumption in [Presumption::Abort, Presumption::Commit] {
         // A sole participant decides alone and logs the outcome together with its changes.
         assert_eq!(cost(presumption, &[Yes]), (Decision::Commit, 2, 0));

@@ -26,6 +26,7 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
     };
     let mut cluster = Cluster::new(seed, 3, link, &config);
     cluster.world.apply_schedule(faults);
+
     for round in 0..100 {
         cluster.begin(
             |node| match (seed + round * 7 + u64::from(node.0) * 3) % 8 {
@@ -35,9 +36,11 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
         );
         cluster.run(ms(30));
     }
+
     cluster.world.heal();
     cluster.run(ms(20_000));
     cluster.check_termination(false);
+
     let mut coverage = cluster.world.coverage();
     coverage.add("committed", cluster.committed);
     coverage.add("aborted", cluster.aborted);
@@ -54,6 +57,7 @@ fn commit_is_atomic_under_random_faults() {
         .with(2, |sampler| {
             Fault::SlowDisk(sampler.node(), sampler.duration(ms(0)..ms(200)))
         });
+
     let coverage = for_schedules(0..200, &mix, run_with_faults);
     coverage.require([("committed", 2_000), ("aborted", 2_000), ("crash", 400)]);
 }
@@ -75,6 +79,7 @@ fn participants_abort_without_coordinator_if_one_has_not_voted() {
     for_seeds(0..20, |seed| {
         let link = Link::datagram(ms(1)..ms(5));
         let mut cluster = Cluster::new(seed, 3, link, &test_config(seed));
+
         // Participant 3 never receives the prepare request, and the coordinator never recovers.
         cluster.world.inject(Fault::Partition([NodeId(3)].into()));
         cluster.begin(|_| Vote::Yes);
@@ -98,10 +103,12 @@ fn crash_after_any_step_preserves_atomicity() {
                 true => Vote::No(NoVoteReason::LockConflict),
                 false => Vote::Yes,
             });
+
             if !cluster.crash_after(step) {
                 assert!(step > 15, "expected more than 15 steps, got {step}");
                 break;
             }
+
             cluster.run(ms(10_000));
             cluster.check_termination(false);
         }

@@ -61,6 +61,7 @@ impl Peer {
             .disk
             .iter()
             .filter_map(|disk_record| disk_record.record.clone());
+
         let role = if boot.node == COORDINATOR {
             let mut log = CoordinatorLog::default();
             records.for_each(|stored| {
@@ -68,6 +69,7 @@ impl Peer {
                     log.apply(&record);
                 }
             });
+
             let epoch = boot.boot_count.into();
             Role::Coordinator(Coordinator::open(boot.now, boot.node, epoch, log, config))
         } else {
@@ -77,8 +79,10 @@ impl Peer {
                     log.apply(&participant_record);
                 }
             });
+
             Role::Participant(Participant::open(boot.now, log, config))
         };
+
         let mut peer = Self {
             role,
             last_seq,
@@ -88,7 +92,9 @@ impl Peer {
             effects: VecDeque::new(),
         };
         peer.persist(StoredRecord::Epoch);
+
         peer.base_seq = peer.last_seq;
+
         // Replay the events: the node may have crashed after a write was durable but before it was
         // reported.
         for record in boot
@@ -110,6 +116,7 @@ impl Peer {
                 _ => {}
             }
         }
+
         peer
     }
 
@@ -164,11 +171,14 @@ impl Peer {
                         let ParticipantRecord::Finished(id, outcome) = &record else {
                             unreachable!("`Finish` always carries a `Finished` record")
                         };
+
                         let id = id.clone();
                         let outcome = *outcome;
                         self.persist(StoredRecord::Participant(record));
+
                         let on_persisted =
                             is_forced.then(|| ParticipantInput::Finished(id.clone()));
+
                         // A transaction that was never prepared has nothing to commit or abort.
                         let decision = outcome.decision().filter(|_| self.prepared.remove(&id));
                         let commit_event = decision.map(decision_event);
@@ -198,11 +208,13 @@ impl Peer {
             if !is_one_phase {
                 self.prepared.insert(id.clone());
             }
+
             let commit_event = if is_one_phase {
                 CommitEvent::Committed
             } else {
                 CommitEvent::VotedYes
             };
+
             let on_persisted = Some(ParticipantInput::Prepared(id.clone(), vote));
             return self.awaiting_persist.push_back((
                 self.last_seq,
@@ -211,6 +223,7 @@ impl Peer {
                 Some(commit_event),
             ));
         }
+
         self.emit(
             &id,
             if matches!(vote, Vote::No(_)) {
@@ -219,6 +232,7 @@ impl Peer {
                 CommitEvent::VotedYes
             },
         );
+
         if let Role::Participant(participant) = &mut self.role {
             participant.handle(now, ParticipantInput::Prepared(id, vote));
         }
@@ -231,6 +245,7 @@ impl Peer {
             }
             return;
         }
+
         while self
             .awaiting_persist
             .front()
@@ -287,6 +302,7 @@ impl Machine for Peer {
             (PeerInput::Sim(Received::Persisted(seq)), _) => self.handle_persisted(now, seq),
             _ => {}
         }
+
         self.drain_outputs(now);
     }
 

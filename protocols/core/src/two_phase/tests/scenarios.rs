@@ -51,6 +51,7 @@ fn deliver(
             ParticipantOutput::PreparedStateLost(_) => actions.push("lost".to_owned()),
         }
     }
+
     actions
 }
 
@@ -87,6 +88,7 @@ fn prepare_from_stale_coordinator_epoch_is_refused() {
         deliver(&mut participant, prepare(1, 9)),
         ["No(AlreadyFinished) to bank"]
     );
+
     // The decision for a prepared transaction is still applied.
     let commit = Message::Decision(id(2, 0), Decision::Commit);
     assert_eq!(deliver(&mut participant, commit), ["finish", "Ack to bank"]);
@@ -97,13 +99,16 @@ fn prepare_from_stale_coordinator_epoch_is_refused() {
 fn commit_of_unprepared_transaction_reports_lost_state() {
     let mut participant = new_participant(TwoPhaseConfig::default());
     let commit = Message::Decision(id(1, 7), Decision::Commit);
+
     // No ack: the coordinator must keep the decision in case the lost state is restored.
     assert_eq!(deliver(&mut participant, commit), ["lost"]);
+
     // An operator has investigated and confirms the commit.
     participant.handle(
         ms(0),
         ParticipantInput::HeuristicDecision(id(1, 7), Decision::Commit),
     );
+
     let commit = Message::Decision(id(1, 7), Decision::Commit);
     assert_eq!(deliver(&mut participant, commit), ["finish", "Ack to bank"]);
 }
@@ -114,14 +119,17 @@ fn participant_refuses_transactions_beyond_max_in_flight() {
         max_in_flight: 2,
         ..TwoPhaseConfig::default()
     });
+
     for number in 0..2 {
         let actions = deliver(&mut participant, prepare(1, number));
         assert_eq!(actions, ["work", "Yes to bank"]);
     }
+
     assert_eq!(
         deliver(&mut participant, prepare(1, 2)),
         ["No(Overloaded) to bank"]
     );
+
     deliver(
         &mut participant,
         Message::Decision(id(1, 0), Decision::Commit),
@@ -138,6 +146,7 @@ fn coordinator_refuses_transactions_beyond_max_in_flight() {
         max_in_flight: 1,
         ..TwoPhaseConfig::default()
     };
+
     let mut bank: Coordinator<&str, &str> =
         Coordinator::open(ms(0), "bank", 1, CoordinatorLog::default(), config);
     for client in 0..2 {
@@ -149,6 +158,7 @@ fn coordinator_refuses_transactions_beyond_max_in_flight() {
         };
         bank.handle(ms(0), begin);
     }
+
     let mut outputs = std::iter::from_fn(|| bank.poll_output());
     assert!(
         outputs.any(|output| output == CoordinatorOutput::Decided(1, Err(CommitError::Overloaded)))
@@ -161,6 +171,7 @@ fn only_the_first_vote_of_each_participant_counts() {
     let config = TwoPhaseConfig::default();
     let mut bank: Coordinator<&str, &str> =
         Coordinator::open(ms(0), "bank", 1, CoordinatorLog::default(), config);
+
     let operations = [("north", "work"), ("south", "work")].into();
     let begin = CoordinatorInput::Begin {
         id: 0,
@@ -168,6 +179,7 @@ fn only_the_first_vote_of_each_participant_counts() {
         operations,
     };
     bank.handle(ms(0), begin);
+
     let mut vote = |from, vote| {
         let vote = Message::Vote(id(1, 0), vote);
         bank.handle(ms(0), CoordinatorInput::Received(from, vote));
@@ -181,6 +193,7 @@ fn only_the_first_vote_of_each_participant_counts() {
     assert_eq!(vote("north", Vote::Yes), []);
     assert_eq!(vote("north", Vote::Yes), []);
     assert_eq!(vote("east", Vote::Yes), []);
+
     let refused = Err(CommitError::Refused("south", NoVoteReason::LockConflict));
     assert_eq!(
         vote("south", Vote::No(NoVoteReason::LockConflict)),
@@ -198,6 +211,7 @@ fn overloaded_participant_is_sent_abort_under_presumed_commit() {
     };
     let mut bank: Coordinator<&str, &str> =
         Coordinator::open(ms(0), "bank", 1, CoordinatorLog::default(), config);
+
     let operations = [("north", "work"), ("south", "work")].into();
     let begin = CoordinatorInput::Begin {
         id: 0,
@@ -206,6 +220,7 @@ fn overloaded_participant_is_sent_abort_under_presumed_commit() {
     };
     bank.handle(ms(0), begin);
     bank.handle(ms(0), CoordinatorInput::Persisted(1));
+
     let overloaded = Message::Vote(id(1, 0), Vote::No(NoVoteReason::Overloaded));
     bank.handle(ms(0), CoordinatorInput::Received("north", overloaded));
     let abort = Message::Decision(id(1, 0), Decision::Abort);
@@ -224,14 +239,17 @@ fn coordinator_beyond_the_limit_is_refused_and_none_is_forgotten() {
         &mut participant,
         Message::Decision(id(1, 7), Decision::Commit),
     );
+
     let (Message::Prepare(_, info, work), mut other) = (prepare(1, 7), id(1, 7)) else {
         unreachable!()
     };
+
     other.coordinator = "shop";
     let mut from_shop = |message| {
         participant.handle(ms(0), ParticipantInput::Received("shop", message));
         std::iter::from_fn(|| participant.poll_output()).collect::<Vec<_>>()
     };
+
     let to_shop = |message| [ParticipantOutput::Send("shop", message)];
     for _ in 0..2 {
         assert_eq!(
@@ -250,6 +268,7 @@ fn coordinator_beyond_the_limit_is_refused_and_none_is_forgotten() {
             []
         );
     }
+
     assert_eq!(participant.coordinator_usage(), (1, 1));
     assert_eq!(deliver(&mut participant, prepare(1, 7)), ["Ack to bank"]);
 }
@@ -264,12 +283,14 @@ fn unanswered_transaction_ends_exactly_at_its_timeout() {
                 ..TwoPhaseConfig::default()
             };
             let mut bank = Coordinator::open(ms(0), "bank", 1, CoordinatorLog::default(), config);
+
             let begin = CoordinatorInput::Begin {
                 id: 0,
                 conflict_retries: 0,
                 operations: participants.iter().map(|name| (*name, "work")).collect(),
             };
             bank.handle(ms(0), begin);
+
             let mut now = ms(0);
             while !std::iter::from_fn(|| bank.poll_output())
                 .any(|output| matches!(output, CoordinatorOutput::Decided(..)))
@@ -277,6 +298,7 @@ fn unanswered_transaction_ends_exactly_at_its_timeout() {
                 now = bank.poll_timeout().expect("a timer is set");
                 bank.handle_timeout(now);
             }
+
             assert_eq!(now, timeout * periods, "{participants:?}");
         }
     }

@@ -19,6 +19,7 @@ fn machine_is_woken_at_its_deadlines_and_not_before() {
         pair.world
             .input(pair.a, ScriptedInput::SetTimer(timer, ms(delay)));
     }
+
     pair.world.run(ms(1_000));
     assert_eq!(
         fired_timers(&mut pair),
@@ -53,14 +54,17 @@ fn clock_drift_wakes_node_early_or_late() {
             .input(pair.a, ScriptedInput::SetTimer(1, ms(1_000)));
         pair.world.run(ms(4_000));
         assert_eq!(fired_timers(&mut pair), [(1, ms(at), ms(1_000))]);
+
         // After the fault is cleared, the clock keeps its offset but runs at the normal rate.
         pair.world.clear(&drift);
         pair.world
             .input(pair.a, ScriptedInput::SetTimer(2, ms(1_000)));
         pair.world.run(ms(4_000));
+
         let [(2, at, _)] = fired_timers(&mut pair)[..] else {
             panic!("expected exactly timer 2 to fire")
         };
+
         assert_eq!(at, ms(5_000));
     }
 }

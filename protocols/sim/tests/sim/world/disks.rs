@@ -31,15 +31,18 @@ fn persisted_records_survive_a_crash() {
     let mut pair = Pair::with_fixed_delay(1);
     pair.persist([3, 1, 2]);
     pair.world.run(ms(5));
+
     let order = [3, 1, 2].map(Received::Persisted);
     assert_eq!(write_results(&mut pair), order);
     assert_eq!(
         pair.restart_and_read_disk(),
         [intact(1), intact(2), intact(3)]
     );
+
     pair.world
         .input(pair.a, ScriptedInput::Perform(Effect::Discard(3)));
     assert_eq!(pair.restart_and_read_disk(), [intact(3)]);
+
     let wipe = Fault::Wipe(pair.a);
     pair.world.inject(wipe.clone());
     pair.world.clear(&wipe);
@@ -54,11 +57,14 @@ fn crash_loses_a_suffix_of_unsynced_writes() {
         pair.persist([1, 2, 3]);
         let disk = pair.restart_and_read_disk();
         assert!(disk == [1, 2, 3].map(intact)[..disk.len()], "{disk:?}");
+
         found[disk.len()] += 1;
+
         // The restarted node receives no completions for writes from before the crash.
         pair.world.run(ms(100));
         assert_eq!(write_results(&mut pair), []);
     }
+
     assert!(found.iter().all(|count| *count > 10), "{found:?}");
 }
 
@@ -81,6 +87,7 @@ fn torn_write_is_corrupt_after_restart() {
     pair.world.inject(Fault::TornWrite(pair.a));
     pair.world.run(ms(10));
     assert_eq!(pair.world.coverage()["torn write"], 0);
+
     pair.persist([2]);
     pair.world.run(ms(10));
     let boot = &pair.world.node(pair.a).boot;
@@ -89,6 +96,7 @@ fn torn_write_is_corrupt_after_restart() {
         (2, &[intact(1), corrupt(2)][..])
     );
     assert_eq!(pair.world.coverage()["torn write"], 1);
+
     // The fault affects only one write.
     pair.persist([2]);
     pair.world.run(ms(10));
@@ -100,9 +108,11 @@ fn bit_rot_corrupts_one_record() {
     let mut pair = Pair::with_fixed_delay(3);
     pair.world.inject(Fault::BitRot(pair.a));
     assert_eq!(pair.world.coverage()["bit rot"], 0, "the disk is empty");
+
     pair.persist(1..=5);
     pair.world.run(ms(10));
     pair.world.inject(Fault::BitRot(pair.a));
+
     let disk = pair.restart_and_read_disk();
     assert_eq!(
         disk.iter().filter(|stored| stored.record.is_none()).count(),
@@ -134,6 +144,7 @@ fn slow_disk_preserves_write_order() {
     pair.persist([2]);
     pair.world.run(ms(499));
     assert_eq!(write_results(&mut pair), []);
+
     pair.world.run(ms(10));
     assert_eq!(write_results(&mut pair), [1, 2].map(Received::Persisted));
 }
@@ -149,11 +160,14 @@ fn failed_write_may_persist_but_full_disk_stores_nothing() {
         pair.world.inject(fault.clone());
         pair.persist(0..100);
         pair.world.run(ms(10));
+
         let failed: Vec<_> = (0..100).map(Received::PersistFailed).collect();
         assert_eq!(write_results(&mut pair), failed);
+
         let found = pair.restart_and_read_disk().len();
         assert!(expected_range.contains(&found), "{fault}: {found}");
         assert_eq!(pair.world.coverage()[fault.name()], 100);
+
         pair.world.heal();
         pair.persist([100]);
         pair.world.run(ms(10));

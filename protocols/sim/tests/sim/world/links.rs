@@ -7,13 +7,16 @@ fn datagrams_are_reordered_lost_and_duplicated() {
     let mut pair = Pair::new(1, Link::datagram(ms(1)..ms(50)).loss(0.2).duplicates(0.1));
     pair.send(0..10_000);
     pair.world.run(ms(50));
+
     let numbers = pair.take_messages();
     assert!(!numbers.is_sorted());
+
     let counts = pair.world.coverage();
     assert_eq!(counts["sent"], 10_000);
     assert_eq!(counts["delivered"], numbers.len() as u64);
     assert!((1_800..2_200).contains(&counts["lost"]), "{counts}");
     assert!((650..950).contains(&counts["duplicated"]), "{counts}");
+
     let duplicates = counts["delivered"] + counts["lost"] - counts["sent"];
     assert_eq!(duplicates, counts["duplicated"]);
 }
@@ -26,8 +29,10 @@ fn stream_delivers_in_order_despite_stalls() {
     );
     pair.send(0..1_000);
     pair.world.run(ms(50));
+
     let early = pair.take_messages().len();
     assert!((1..1_000).contains(&early), "{early}");
+
     pair.world.run(ms(1_000));
     assert_eq!(
         pair.take_messages(),
@@ -49,8 +54,10 @@ fn reset_drops_in_flight_messages_and_notifies_both_ends() {
         pair.take_received(),
         [(a, Received::Closed(b)), (b, Received::Closed(a))]
     );
+
     let counts = pair.world.coverage();
     assert_eq!((counts["lost"], counts["connection reset"]), (2, 1));
+
     // A new stream delivers no messages from the old one.
     pair.world.input(b, ScriptedInput::Perform(Effect::Open(a)));
     pair.world.run(ms(100));
@@ -69,6 +76,7 @@ fn clogged_link_drops_datagrams_and_delays_streams() {
         pair.send([1, 2]);
         pair.world.run(ms(60_000));
         assert_eq!(pair.take_messages(), []);
+
         // The reverse direction is not clogged.
         let back = Effect::Send {
             to: pair.a,
@@ -77,6 +85,7 @@ fn clogged_link_drops_datagrams_and_delays_streams() {
         pair.world.input(pair.b, ScriptedInput::Perform(back));
         pair.world.run(ms(10));
         assert_eq!(pair.take_messages(), [9]);
+
         pair.world.clear(&clog);
         pair.send([3]);
         pair.world.run(ms(10));
@@ -95,8 +104,10 @@ fn stream_opens_once_both_directions_are_unblocked() {
     pair.world.inject(back.clone());
     pair.world.input(a, ScriptedInput::Perform(Effect::Open(b)));
     pair.world.clear(&forward);
+
     pair.world.run(ms(100));
     assert_eq!(pair.take_received(), []);
+
     pair.world.clear(&back);
     pair.world.run(ms(100));
     assert_eq!(pair.take_received().len(), 2);
@@ -113,6 +124,7 @@ fn blocked_messages_are_dropped_when_the_stream_is_reset() {
     pair.world.inject(Fault::ConnectionReset(a, b));
     pair.world.input(a, ScriptedInput::Perform(Effect::Open(b)));
     pair.world.clear(&clog);
+
     pair.world.run(ms(100));
     pair.send([2]);
     pair.world.run(ms(100));
@@ -125,6 +137,7 @@ fn reachable_links(fault: &Fault) -> Vec<(u32, u32)> {
     for _ in 2..5 {
         world.add(ScriptedNode::new);
     }
+
     world.inject(fault.clone());
     let mut reachable = Vec::new();
     for is_active in [true, false] {
@@ -137,6 +150,7 @@ fn reachable_links(fault: &Fault) -> Vec<(u32, u32)> {
                 world.input(NodeId(from), ScriptedInput::Perform(send));
             }
         }
+
         world.run(ms(10));
         let events = world.take_events();
         if is_active {
@@ -150,6 +164,7 @@ fn reachable_links(fault: &Fault) -> Vec<(u32, u32)> {
             assert_eq!(events.len(), 20, "after {fault}");
         }
     }
+
     reachable.sort_unstable();
     reachable
 }
@@ -190,6 +205,7 @@ fn link_stays_blocked_until_all_its_faults_are_cleared() {
     pair.world.inject(clog.clone());
     pair.world.inject(clog.clone());
     pair.world.inject(Fault::Partition([pair.a].into()));
+
     let mut numbers = Vec::new();
     for (number, cleared) in [&clog, &clog, &Fault::Partition([pair.a].into())]
         .into_iter()
@@ -200,5 +216,6 @@ fn link_stays_blocked_until_all_its_faults_are_cleared() {
         pair.world.run(ms(10));
         numbers.extend(pair.take_messages());
     }
+
     assert_eq!(numbers, [2]);
 }

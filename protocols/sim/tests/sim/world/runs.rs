@@ -13,11 +13,13 @@ fn run(seed: u64) -> (u64, Vec<u32>) {
     let mut pair = Pair::new(seed, Link::datagram(ms(1)..ms(50)).loss(0.1));
     pair.world
         .apply_schedule(&FaultMix::all(2, ms(1_000)).sample(seed));
+
     for number in 0..100 {
         pair.send([number]);
         pair.persist([number]);
         pair.world.run(ms(10));
     }
+
     (pair.world.trace_hash(), pair.take_messages())
 }
 
@@ -38,6 +40,7 @@ fn subprocess_stderr(test: &str, variables: &[(&str, &str)]) -> Option<String> {
     if env::var_os(SUBPROCESS_VAR).is_some() {
         return None;
     }
+
     let mut command = Command::new(env::current_exe().expect("the test binary has a path"));
     let test = format!("world::runs::{test}");
     let command = command.args([&test, "--exact", "--nocapture"]);
@@ -46,6 +49,7 @@ fn subprocess_stderr(test: &str, variables: &[(&str, &str)]) -> Option<String> {
         .env("RUST_BACKTRACE", "0")
         .envs(variables.iter().copied())
         .output();
+
     let output = output.expect("the test binary can be spawned");
     Some(String::from_utf8_lossy(&output.stderr).into_owned())
 }
@@ -68,12 +72,14 @@ fn environment_selects_the_seeds() {
         (&[count, first], "[40, 41, 42]"),
         (&[count, first, ("GREENROOM_SEED", "9")], "[9]"),
     ];
+
     for (variables, expected) in cases {
         let Some(stderr) = subprocess_stderr("environment_selects_the_seeds", variables) else {
             let mut seeds = Vec::new();
             for_seeds(5..7, |seed| seeds.push(seed));
             return eprintln!("{seeds:?}");
         };
+
         assert_eq!(stderr.trim(), expected, "{variables:?}");
     }
 }
@@ -84,23 +90,30 @@ fn failure_is_shrunk_to_the_faults_that_matter() {
         let coverage = for_schedules(0..100, &FaultMix::all(2, ms(1_000)), |seed, schedule| {
             let mut pair = Pair::with_fixed_delay(seed);
             pair.world.apply_schedule(schedule);
+
             pair.world.run_with_check(ms(1_000), |world, _| {
                 assert!(
                     world.node(NodeId(1)).boot.boot_count < 3,
                     "node 1 restarted twice"
                 );
             });
+
             pair.world.coverage()
         });
+
         panic!("expected a schedule that restarts node 1 twice:\n{coverage}");
     };
+
     let (_, rest) = stderr.split_once("failed with seed ").expect(&stderr);
     let (schedule, rest) = rest.split_once("to reproduce:").expect(&stderr);
+
     // Two restarts need exactly two faults, whatever else the schedule contained.
     assert!(schedule.contains("shrunk to 2 of "), "{stderr}");
     assert_eq!(schedule.matches(": node 1 is down").count(), 2, "{stderr}");
+
     let command = "cargo test world::runs::failure_is_shrunk_to_the_faults_that_matter";
     assert!(rest.contains(command), "{stderr}");
+
     // Only the original run and the minimal run print their panic. Shrinking runs are silent.
     assert_eq!(stderr.matches("restarted twice").count(), 2, "{stderr}");
 }
@@ -171,9 +184,11 @@ fn sampled_faults_end_in_time_and_overlap() {
             times.iter().all(|(_, rest)| *rest <= duration),
             "{schedule}"
         );
+
         // Count faults that start later but end earlier than their predecessor.
         let pairs = times.iter().zip(times.iter().skip(1));
         swizzled += usize::from(pairs.filter(|(a, b)| b.1 < a.1).count() > 1);
     }
+
     assert!(swizzled > 100, "{swizzled}");
 }
