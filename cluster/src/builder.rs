@@ -284,6 +284,7 @@ impl ClusterBuilder {
         if let Some(error) = self.error {
             return Err(error);
         }
+
         let origins = take(&mut self.config.origins);
         let started = self.start_node(system).await;
         started.map_err(|error| origins.explain(error))
@@ -295,9 +296,11 @@ impl ClusterBuilder {
             config.validate()?;
             let gossip = self.gossip.validate();
             gossip.map_err(|error| ClusterError::in_section("gossip", &error))?;
+
             let topology = Topology::new(&config)?;
             let identity = config.tls.load()?;
             let node = (self.configure_node)(node_builder(&config, &topology, identity.as_ref()));
+
             // The node starts before the data is claimed, so that a name for which the certificate
             // is invalid is not recorded.
             let node = node.start(system).await.map_err(node_error)?;
@@ -306,12 +309,14 @@ impl ClusterBuilder {
             #[cfg(feature = "axum")]
             let admin = crate::admin::Server::bind(&config, identity, token.clone()).await?;
             let local = LocalNode::new(system, node, topology, config.health);
+
             // Opened before the node gossips, so that one whose data is refused never becomes a
             // member.
             let providers = Providers::open(&local, &config, self.storage).await?;
             let membership = start_membership(&local, self.gossip, self.metadata).await?;
             let discovery = two_phase::enable_discovery(&local.node).await;
             discovery.map_err(|error| ClusterError::start("two-phase commit", error))?;
+
             let registry = &local.registry;
             registry.inspect(|inspector| inspector.node(&local.node).membership(&membership));
             let backend = Backend::start(providers, &config, &membership).await?;
@@ -320,6 +325,7 @@ impl ClusterBuilder {
             cluster.start_release_check();
             #[cfg(feature = "axum")]
             crate::admin::start(&cluster, admin, token).await?;
+
             Ok(cluster)
         })
     }
@@ -354,9 +360,11 @@ async fn start_membership(
         .seeds(topology.voters.values())
         .config(gossip)
         .metadata(metadata);
+
     if let Some(address) = &topology.advertise {
         membership = membership.advertise_address(address);
     }
+
     let membership = membership.start(&local.system).await;
     membership.map_err(|error| ClusterError::start("membership", error))
 }
@@ -371,15 +379,19 @@ fn node_builder(config: &Config, topology: &Topology, tls: Option<&TlsIdentity>)
         .cluster_name(cluster_name)
         // Gossip decides for all nodes which members are down.
         .down_after(Duration::MAX);
+
     if let Some(identity) = tls {
         node = node.tls(identity.clone());
     }
+
     if config.insecure {
         node = node.insecure();
     }
+
     if topology.is_lone {
         node = node.without_listener();
     }
+
     node
 }
 

@@ -125,8 +125,10 @@ impl Cluster {
             {
                 tracing::error!(log = name, %error, "failed to start a log in the background");
             }
+
             log
         };
+
         self.tasks().spawn_shared("start of a log", start)
     }
 
@@ -201,12 +203,15 @@ impl Cluster {
             self.register_types(name, Registered::Sharded(KeyType::of::<K>()));
             #[cfg(feature = "testkit")]
             self.node().note_message_type(MessageType::of::<A::Msg>());
+
             let actors = sharding
                 .sharded_actors_with(name, factory, configure)
                 .await?;
             self.host_shards(sharding, name);
+
             Ok(actors)
         };
+
         self.start_component("sharded type", name, start).await
     }
 
@@ -274,6 +279,7 @@ impl Cluster {
             self.host_sagas(name, sagas.erase()).await?;
             Ok(sagas)
         };
+
         self.start_component("sagas", name, start).await
     }
 
@@ -343,12 +349,15 @@ impl Cluster {
                 name,
                 Registered::Choreography(definition.stored_definitions()),
             );
+
             let service = Choreography::open(&runtime, name, definition, steps).await?;
             for entity_type in service.entity_types() {
                 self.host_shards(self.services().await?.sharding, &entity_type);
             }
+
             Ok(service)
         };
+
         self.start_component("choreography", name, start).await
     }
 
@@ -379,6 +388,7 @@ impl Cluster {
             let factory = monitor::singleton(self.0.config.monitor.clone(), name, factory);
             self.registry()
                 .inspect(|inspector| inspector.singleton(name, &election));
+
             let system = self.system().clone();
             let actor_name = format!("singleton-{name}");
             self.tasks().spawn("singleton", async move {
@@ -388,8 +398,10 @@ impl Cluster {
                     Err(error) => system.fail(ClusterError::start(&actor_name, error)),
                 }
             });
+
             Ok(())
         };
+
         self.registry().start_named("singleton", name, start).await
     }
 
@@ -414,6 +426,7 @@ impl Cluster {
             let start = async {
                 let log = self.backend().checked_services().await?.decisions;
                 let node = self.node().name();
+
                 // The name must be unique in the cluster, and is shorter than a node's name can be.
                 let name = format!("{node:.21}.{:08x}", crc32c::crc32c(node.as_bytes()));
                 let config = self.0.config.two_phase.clone();
@@ -421,8 +434,10 @@ impl Cluster {
                     Coordinator::open_replicated(self.system(), &name, &log, config).await?;
                 self.registry()
                     .inspect(|inspector| inspector.coordinator("default", &coordinator));
+
                 Ok(coordinator)
             };
+
             let start = || {
                 self.registry()
                     .start("the two-phase commit coordinator", start)
@@ -457,8 +472,10 @@ impl Cluster {
             self.registry()
                 .admin
                 .add_participant(key.name(), &participant);
+
             Ok(participant)
         };
+
         self.start_component("participant", key.name(), start).await
     }
 
@@ -501,6 +518,7 @@ impl Cluster {
         self.0.release_check.attach(&runtime);
         #[cfg(feature = "testkit")]
         monitor::durable_entities(self.0.config.monitor.clone(), &runtime);
+
         Ok(runtime)
     }
 
@@ -592,14 +610,17 @@ impl Cluster {
         let start = async {
             #[cfg(feature = "testkit")]
             self.register_types(name, Registered::log::<A>());
+
             // A log cannot be stopped once it has started, so the limit is checked first.
             let permit = registry.consistent_log_permits.try_acquire();
             let permit = permit.map_err(|_| ConsistencyError::TooManyLogs)?;
             let log = self.backend().start_log(name).await?;
             let log = registry.consistent_logs.add(name, log)?;
             permit.forget();
+
             Ok(log)
         };
+
         self.start_with_statistics("log", name, start).await
     }
 
@@ -785,6 +806,7 @@ fn first_shard_check(sharding: Sharding, actor_type: &str, takes_shards: bool) -
         if !takes_shards || sharding.local_shard_count(&actor_type) > 0 {
             *served_at = Some(now);
         }
+
         let problem = if sharding.owners(&actor_type).iter().all(Option::is_none) {
             Some("no shard has an owner for")
         } else if sharding.is_unhosted(&actor_type) {
@@ -794,6 +816,7 @@ fn first_shard_check(sharding: Sharding, actor_type: &str, takes_shards: bool) -
             let is_waiting = now < *served_at.get_or_insert(now + lease);
             is_waiting.then_some("the node is waiting for its first shard of")
         };
+
         ready(problem.map(|it| format!("{it} the type {actor_type:?}"))).boxed()
     })
 }

@@ -56,8 +56,10 @@ impl Cluster {
             self.host_shards(self.services().await?.sharding, E::NAME);
             self.registry()
                 .inspect(|inspector| inspector.statistics(E::NAME, &entities));
+
             Ok(entities)
         };
+
         self.start_component("sharded type", E::NAME, start).await
     }
 
@@ -100,6 +102,7 @@ impl Cluster {
         let started = started.map_err(|error| ClusterError::start("a projection", error))?;
         self.registry()
             .inspect(|inspector| inspector.statistics(&name, &started));
+
         Ok(started)
     }
 }

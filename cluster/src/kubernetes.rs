@@ -33,6 +33,7 @@ impl KubernetesConfig {
             let namespace = self.namespace.as_ref();
             assemble(&config, namespace.unwrap_or(&config.default_namespace))
         });
+
         client.map_err(|error| {
             let reason = match &self.kubeconfig {
                 Some(path) => format!("cannot use {}: {error}", path.display()),
@@ -61,6 +62,7 @@ fn assemble(config: &Config, namespace: &str) -> Result<Client, BoxError> {
         let resolver = FixedServerNameResolver::new(name.try_into()?);
         connector = connector.with_server_name_resolver(resolver);
     }
+
     let http = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
         .build::<_, Body>(connector.enable_http1().build());
     let service = ServiceBuilder::new()
@@ -77,11 +79,13 @@ fn tls_config(config: &Config) -> Result<ClientConfig, BoxError> {
     for certificate in config.root_cert.iter().flatten() {
         roots.add(certificate.as_slice().into())?;
     }
+
     if roots.is_empty() && config.cluster_url.scheme_str() == Some("https") {
         return Err(
             "the server's certificate cannot be verified; set `certificate-authority`".into(),
         );
     }
+
     let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);
@@ -91,6 +95,7 @@ fn tls_config(config: &Config) -> Result<ClientConfig, BoxError> {
         .client_key_data
         .as_ref()
         .map(ExposeSecret::expose_secret);
+
     match (
         read_pem(chain, user.client_certificate.as_ref())?,
         read_pem(key, user.client_key.as_ref())?,

@@ -132,12 +132,14 @@ impl Monitor {
                 sequence: None,
                 skip: None,
             };
+
             let scans: Vec<_> = shards.keys().map(scan).collect();
             let pages = store.read(&entity_type, &scans).await?;
             for ((shard, last), page) in shards.into_iter().zip(pages) {
                 self.check_shard(&entity_type, shard, last, page.sequence);
             }
         }
+
         Ok(())
     }
 
@@ -213,6 +215,7 @@ impl NodeMonitor {
         if !is_leased() {
             return;
         }
+
         let process = Arc::clone(&self.process);
         let mut state = self.monitor.state.lock();
         if let Some(previous) = state.activations.get(&actor)
@@ -225,6 +228,7 @@ impl NodeMonitor {
                 format!("{actor} was activated on {second} while {first} has its lease");
             self.monitor.report(violation);
         }
+
         let activation = Activation { process, is_leased };
         let previous = state.activations.insert(actor, activation);
         drop((state, previous));
@@ -259,6 +263,7 @@ pub(crate) fn singleton<A, F: Fn(Leadership) -> A + Clone>(
         let singleton = (name.clone(), Arc::clone(process));
         monitor.state.lock().singletons.push(singleton);
     }
+
     move |leadership| {
         if let Some(monitor) = &monitor {
             let leadership = leadership.clone();
@@ -336,6 +341,7 @@ impl EntityStore for MonitoredEntityStore {
                         .check_shard(entity_type, *shard, *last, *stored);
                 }
             }
+
             Ok(results)
         })
     }
@@ -353,6 +359,7 @@ impl EntityStore for MonitoredEntityStore {
                     .writes
                     .entry(write.entity_type.to_string())
                     .or_default();
+
                 let last = shards.entry(write.shard).or_default();
                 if write.sequence > last.sequence {
                     let inserted = write.inserts.iter().map(|(_, value)| value);
@@ -366,6 +373,7 @@ impl EntityStore for MonitoredEntityStore {
                     last.sequence = write.sequence;
                 }
             }
+
             Ok(results)
         })
     }
@@ -410,12 +418,15 @@ mod tests {
                 let check = Box::new(move || valid.load(Ordering::Relaxed));
                 first.on_activation("entity a/1".to_owned(), check);
                 lease.store(is_leased, Ordering::Relaxed);
+
                 if !is_running {
                     first.on_exit();
                 }
+
                 let second = if is_same { first } else { second };
                 second.on_activation("entity a/1".to_owned(), Box::new(|| true));
             });
+
             let expected = "entity a/1 was activated on n1 while n0 has its lease";
             let expected = (is_leased && is_running && !is_same).then_some(expected);
             assert_eq!(violation.as_deref(), expected);
@@ -430,6 +441,7 @@ mod tests {
             ("a", 2, b"x", true),
             ("a", 1, b"y", true),
         ];
+
         for (log, term, command, is_reported) in cases {
             let violation = violation(|[first, second]| {
                 first.log("a")(5, 1, b"x");

@@ -38,6 +38,7 @@ impl Cluster {
         if !self.backend().has_entity_store() {
             return;
         }
+
         let cluster = self.clone();
         self.tasks().spawn("release check", async move {
             // The errors of both are fatal, and have been reported.

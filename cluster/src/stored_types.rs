@@ -66,6 +66,7 @@ impl Registered {
     pub(crate) fn entity<E: DurableEntity>(config: &DurableConfig) -> Self {
         let mut replies = ReplyTypes::default();
         E::reply_types(&mut replies);
+
         Self::Entity(Box::new(EntityTypes {
             key: KeyType::of::<E::Key>(),
             state: StoredType::versioned(E::STATE_VERSION, E::migrate_state),
@@ -104,5 +105,6 @@ fn replay<E: DurableEntity>(events: &[&[u8]]) -> Result<Vec<u8>, CodecError> {
         let event = codec::decode(event, E::EVENT_VERSION, E::migrate_event)?;
         E::apply(&mut state, &event);
     }
+
     codec::canonical(&state)
 }

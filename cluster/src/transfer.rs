@@ -87,6 +87,7 @@ impl ClusterBuilder {
             (_, Some(_)) => Err("it needs `node.data_dir` instead of a custom storage".into()),
             (None, None) => work(&self.config, &file),
         };
+
         Box::pin(async move {
             let result = spawn_blocking(run)
                 .await

@@ -40,6 +40,7 @@ pub(super) fn read_file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     if !path.metadata()?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
+
     let mut contents = Vec::new();
     File::open(path)?.take(limit).read_to_end(&mut contents)?;
     Ok(contents)
@@ -65,6 +66,7 @@ pub(crate) fn load_token(config: &AdminConfig) -> Result<Option<AdminToken>, Clu
         }
         (None, None) => return Ok(None),
     };
+
     let token = token.parse::<AdminToken>();
     token
         .map(Some)
@@ -88,6 +90,7 @@ impl Access {
         if self.warnings.lock().admit().is_some() {
             tracing::warn!(%client, "admin request without a valid token");
         }
+
         let message = "the token is missing or wrong; use the one in this node's \
                        `admin.token_file` or `admin.token`";
         let error = ApiError(StatusCode::UNAUTHORIZED, message.to_owned());
@@ -106,6 +109,7 @@ pub(super) async fn guard(
     if !access.token.is_in(request.headers()) {
         return access.reject(client);
     }
+
     let method = request.method().clone();
     let uri = request.uri().clone();
     let is_privileged = method != Method::GET;
@@ -115,10 +119,12 @@ pub(super) async fn guard(
                        restart it with `admin.allow_writes = true`";
         return ApiError(StatusCode::FORBIDDEN, message.to_owned()).into_response();
     }
+
     if is_privileged {
         // Logged first, because the handler is dropped if the client disconnects.
         tracing::info!(%client, %method, %uri, "admin write requested");
     }
+
     let response = timeout(REQUEST_TIMEOUT, next.run(request)).await;
     let response = response.unwrap_or_else(|_| {
         ApiError::unavailable("the request timed out, and may have taken effect").into_response()
@@ -127,5 +133,6 @@ pub(super) async fn guard(
         let status = response.status().as_u16();
         tracing::info!(%client, %method, %uri, status, "admin write finished");
     }
+
     response
 }

@@ -37,6 +37,7 @@ pub(super) async fn replicated(State(cluster): State<Cluster>) -> Result<Respons
             .headers_mut()
             .insert(BACKUP_WARNING_HEADER, warning);
     }
+
     Ok(response)
 }
 
@@ -55,8 +56,10 @@ async fn respond(cluster: Cluster, store: Store) -> Result<Response, ApiError> {
             // If a table is damaged, this makes its replica repair it.
             verify::spawn(&cluster);
         }
+
         result
     });
+
     let mut chunks = Box::pin(stream::try_unfold((reader, task), next_chunk));
     // Most errors occur before the first byte, while they can still be the response.
     let first = match chunks.next().await {
@@ -75,6 +78,7 @@ async fn next_chunk(
     if reader.read_buf(&mut chunk).await.map_err(BackupError::Io)? > 0 {
         return Ok(Some((chunk.freeze(), (reader, task))));
     }
+
     let result = task.await.map_err(|error| BackupError::Io(error.into()))?;
     // The client sees only that the response was aborted.
     result.inspect_err(|error| tracing::warn!(%error, "backup failed"))?;

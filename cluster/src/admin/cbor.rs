@@ -37,10 +37,12 @@ fn other_record(bytes: &[u8], levels: usize) -> Value {
         let Some(start) = rest.windows(HEADER.len()).position(|it| it == HEADER) else {
             break;
         };
+
         let found = leading_record(&rest[start..], levels);
         rest = &rest[start + found.as_ref().map_or(1, |(_, length)| *length)..];
         values.extend(found.map(|(value, _)| value));
     }
+
     let runs = bytes.split(|byte| !matches!(byte, b' '..=b'~'));
     let runs = runs.filter(|run| run.len() >= MIN_STRING_LEN);
     let strings: Vec<_> = runs.map(String::from_utf8_lossy).collect();
@@ -100,6 +102,7 @@ fn item(decoder: &mut Decoder<'_>, levels: usize) -> Option<Value> {
             while has_next(decoder, &mut length)? {
                 items.push(item(decoder, levels)?);
             }
+
             items.into()
         }
         Type::Map | Type::MapIndef => map(decoder, levels)?,
@@ -119,9 +122,11 @@ fn map(decoder: &mut Decoder<'_>, levels: usize) -> Option<Value> {
     while has_next(decoder, &mut length)? {
         pairs.push([item(decoder, levels)?, item(decoder, levels)?]);
     }
+
     if !pairs.iter().all(|[key, _]| key.is_string()) {
         return Some(pairs.into_iter().map(Vec::from).collect());
     }
+
     let fields = pairs.into_iter();
     let fields = fields.map(|[key, value]| Some((key.as_str()?.to_owned(), value)));
     fields.collect::<Option<Map<_, _>>>().map(Value::Object)
@@ -138,6 +143,7 @@ fn has_next(decoder: &mut Decoder<'_>, length: &mut Option<u64>) -> Option<bool>
         }
         None => {}
     }
+
     Some(true)
 }
 

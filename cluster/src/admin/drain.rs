@@ -17,10 +17,12 @@ pub(super) async fn start(State(cluster): State<Cluster>) -> ApiResult<NodeStatu
             let node = &own.node;
             Err(ApiError::refused(format!("cannot drain {node}: {what}")))
         };
+
         let mut others = survey.nodes.values().filter(|node| node.node != own.node);
         if own.shards > 0 && !others.any(|other| other.accepts_shards) {
             return refuse("no other running node accepts shards; start or undrain one".to_owned());
         }
+
         for (name, log) in own.led_logs().filter(|(_, log)| log.is_embedded) {
             let can_lead = |other: &NodeStatus| {
                 other.node != own.node
@@ -28,6 +30,7 @@ pub(super) async fn start(State(cluster): State<Cluster>) -> ApiResult<NodeStatu
                     && other.logs.contains_key(name)
                     && log.members.get(&other.node) == Some(&Role::Voter)
             };
+
             if !survey.nodes.values().any(can_lead) {
                 return refuse(format!(
                     "no other voter can lead log {name:?}; start, undrain or add one"
@@ -35,6 +38,7 @@ pub(super) async fn start(State(cluster): State<Cluster>) -> ApiResult<NodeStatu
             }
         }
     }
+
     set_draining(&cluster, true);
     Ok(Json(own))
 }

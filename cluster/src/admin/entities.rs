@@ -85,6 +85,7 @@ pub(super) async fn history(
         .last_event(&entity_type, &key)
         .await
         .map_err(failed)?;
+
     let after = after.unwrap_or_else(|| last.saturating_sub(PAGE_LEN as u64));
     let events = runtime.encoded_history(&entity_type, &key, after, PAGE_LEN);
     let events = events
@@ -96,11 +97,13 @@ pub(super) async fn history(
             time_ms: unix_millis(it.time),
             event: record_to_json(&it.event),
         });
+
     let events = events.collect();
     let tasks = runtime
         .tasks_of(&entity_type, &key, PAGE_LEN)
         .await
         .map_err(failed)?;
+
     Ok(Json(EntityHistory {
         last,
         events,
@@ -115,6 +118,7 @@ pub(super) async fn failing_tasks(State(cluster): State<Cluster>) -> ApiResult<L
     let warning = (items.len() > MAX_LISTED)
         .then(|| format!("listing only {MAX_LISTED} of the failing tasks"));
     items.truncate(MAX_LISTED);
+
     Ok(Json(Listing {
         items,
         warnings: Vec::from_iter(warning),

@@ -47,6 +47,7 @@ pub(super) async fn list(
 ) -> ApiResult<Listing<ParkedMessage>> {
     let limit = options.limit.unwrap_or(MAX_LISTED).min(MAX_LISTED);
     let runtime = runtime(&cluster).await?;
+
     // The extra one shows whether the listing is complete.
     let items = runtime.parked_after(options.after.as_deref(), limit + 1);
     let mut items = items.await.map_err(api_error)?;
@@ -58,6 +59,7 @@ pub(super) async fn list(
              as `after`"
         ));
     }
+
     Ok(Json(Listing { items, warnings }))
 }
 
@@ -70,6 +72,7 @@ pub(super) async fn control(
         Action::Retry => runtime.retry_parked(&id).await,
         Action::Discard => runtime.discard_parked(&id).await,
     };
+
     match result {
         Ok(true) => Ok(Json(())),
         Ok(false) => Err(ApiError::not_found(

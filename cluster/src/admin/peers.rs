@@ -60,6 +60,7 @@ impl<'a> Peers<'a> {
         let node = cluster.node();
         let own = addresses.entry(node.name().to_owned());
         own.or_insert_with(|| node.address().to_string());
+
         Self { cluster, addresses }
     }
 
@@ -75,10 +76,12 @@ impl<'a> Peers<'a> {
                 "no running node is named {node:?}; `greenroom members` shows if it is down"
             )));
         };
+
         let limit = match method == Method::GET {
             true => QUERY_TIMEOUT,
             false => CHANGE_TIMEOUT,
         };
+
         let exchange = async {
             let local = self.cluster.node();
             let own_agent = &self.cluster.registry().admin.agent;
@@ -89,10 +92,12 @@ impl<'a> Peers<'a> {
                     agent.address(address).resolve().await?
                 }
             };
+
             let request = agent.request(method.to_string(), uri.to_owned(), body);
             let (status, body) = request.timeout(limit).await?.map_err(Failure::message)?;
             Ok::<_, Failure>((StatusCode::from_u16(status)?, body))
         };
+
         let result = timeout(limit, exchange).await;
         let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
         result.map_err(|error| ApiError::unavailable(format!("{node} did not respond: {error}")))
@@ -132,6 +137,7 @@ impl<'a> Peers<'a> {
             .map(query)
             .buffer_unordered(MAX_CONCURRENT_QUERIES);
         let mut responses = BTreeMap::new();
+
         let mut errors = Vec::new();
         while let Some((node, result)) = results.next().await {
             match result {
@@ -139,6 +145,7 @@ impl<'a> Peers<'a> {
                 Err(error) => errors.push(error.1),
             }
         }
+
         (responses, errors)
     }
 }

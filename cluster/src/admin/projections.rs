@@ -41,6 +41,7 @@ pub(super) async fn control(
         Err(CommandError::Unavailable(cause) | CommandError::Unknown(cause)) => cause,
         Err(error) => error.to_string(),
     };
+
     let remedy = match command.action {
         ProjectionAction::Rebuild => "pause it and clear its read model before you repeat this",
         _ => "repeat this once the cause is fixed",

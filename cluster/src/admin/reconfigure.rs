@@ -102,6 +102,7 @@ async fn converge(
     if !cluster.backend().has_logs() {
         return Err(ApiError::refused(NOT_EMBEDDED));
     }
+
     let mut retry = Retry::fixed(RETRY_DELAY, cluster.system()).limit(RETRY_PERIOD);
     let mut changed = BTreeSet::new();
     loop {
@@ -127,12 +128,14 @@ async fn converge(
                 join_all(pending.into_iter().map(|it| send_step(&survey, it))).await
             }
         };
+
         if retry.is_expired() {
             return Err(ApiError::unavailable(format!(
                 "the change is incomplete: {}; repeat the request to continue it",
                 problems.join("; ")
             )));
         }
+
         retry.wait().await;
     }
 }
@@ -166,6 +169,7 @@ async fn send_step(survey: &Survey<'_>, (log, next): Pending) -> String {
             return format!("log {log:?} is waiting until all new voters have copied it");
         }
     };
+
     let result = survey
         .peers
         .call(&leader, Method::POST, "/peer/step", &step);
@@ -185,17 +189,21 @@ fn plan(
 ) -> Result<Vec<Pending>, ApiError> {
     check_logs(survey, logs, only)?;
     check_node(survey, logs, node, goal)?;
+
     let mut pending = Vec::new();
     for (&name, log) in logs {
         if only.is_some_and(|only| only != name) {
             continue;
         }
+
         check_quorum(survey, name, &log.members, "has no quorum")?;
+
         // Only a leader's view is known to be current.
         let Some(leader) = log.leader.clone().filter(|_| !log.is_reconfiguring) else {
             pending.push((name.to_owned(), Next::Blocked));
             continue;
         };
+
         let is_data_log = name == LogId::Events.name();
         let next = match goal {
             Goal::Voter if is_data_log => {
@@ -206,12 +214,15 @@ fn plan(
             }
             _ => next_step(survey, name, log, node, goal)?.map(|step| Next::Send(leader, step)),
         };
+
         pending.extend(next.map(|next| (name.to_owned(), next)));
     }
+
     // A log that has not been checked could still refuse the goal, so none may change yet.
     if pending.iter().any(|(_, next)| next.is_blocked()) {
         pending.retain(|(_, next)| next.is_blocked());
     }
+
     Ok(pending)
 }
 
@@ -223,6 +234,7 @@ fn check_logs(
     if only.map_or(!logs.is_empty(), |name| logs.contains_key(name)) {
         return Ok(());
     }
+
     let mut started = survey.nodes.values().flat_map(|node| node.logs.keys());
     let is_external = started.any(|name| only.is_none_or(|only| only == name));
     Err(match only {
@@ -251,6 +263,7 @@ fn check_node(
         (Goal::Leader, Some(status)) if status.is_draining => "is drained; undo that first",
         _ => return Ok(()),
     };
+
     Err(ApiError::refused(format!("{node} {problem}")))
 }
 
@@ -265,10 +278,12 @@ fn check_quorum(
     let (running, down): (Vec<_>, Vec<_>) = voters
         .map(|(name, _)| name.as_str())
         .partition(|name| survey.runs(name, log));
+
     // Without members, the replica did not respond or has not joined, and the request waits.
     if running.len() > down.len() || members.is_empty() {
         return Ok(());
     }
+
     Err(ApiError::refused(format!(
         "log {log:?} {problem}: {} of {} voters are running; start {} first",
         running.len(),
@@ -307,11 +322,13 @@ fn next_step(
         (Goal::Learner, Some(_)) => to.insert(node.to_owned(), Role::Learner),
         (Goal::Removed, Some(_)) => to.remove(node),
     };
+
     if !to.values().any(|role| *role == Role::Voter) {
         return refuse(format!(
             "is the last voter of log {name:?}; add another one first"
         ));
     }
+
     check_quorum(survey, name, &to, "would lose its quorum")?;
     Ok(Some(Step::SetMembers { log, from, to }))
 }
@@ -325,6 +342,7 @@ impl Step {
     pub(super) async fn run(&self, cluster: &Cluster) -> Result<(), ApiError> {
         let (Self::TransferLeader { log, .. } | Self::SetMembers { log, .. }) = self;
         let replica = cluster.registry().admin.replicas.lock().get(log).cloned();
+
         let replica = replica.ok_or_else(|| ApiError::unavailable("its leader has restarted"))?;
         let status = replica.status().await.map_err(ApiError::unavailable)?;
         let outdated = || ApiError::unavailable("its members have changed");
@@ -350,6 +368,7 @@ impl Step {
                 replica.set_members(members.collect())
             }
         };
+
         result.await.map_err(ApiError::unavailable)
     }
 }

@@ -220,6 +220,7 @@ impl<T> Listing<T> {
                 Err(warning) => warnings.push(warning),
             }
         }
+
         Self { items, warnings }
     }
 }

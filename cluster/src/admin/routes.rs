@@ -43,6 +43,7 @@ pub(super) fn for_clients(cluster: &Cluster) -> Router {
         .route("/v1/sagas/{name}", post(sagas::control))
         .route("/v1/transactions", get(transactions::list))
         .route("/v1/transactions/resolve", post(transactions::resolve));
+
     with_node_routes(routes, cluster)
 }
 
@@ -60,6 +61,7 @@ pub(super) fn for_peers(cluster: &Cluster) -> Router {
             "/peer/transactions",
             get(transactions::list_local).post(transactions::resolve_local),
         );
+
     with_node_routes(routes, cluster)
 }
 

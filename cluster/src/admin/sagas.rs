@@ -50,6 +50,7 @@ async fn hosts(peers: &Peers<'_>) -> (BTreeMap<String, String>, Vec<String>) {
     for (node, names) in nodes {
         hosts.extend(names.into_iter().map(|name| (name, node.clone())));
     }
+
     (hosts, warnings)
 }
 
@@ -60,6 +61,7 @@ async fn host_of(peers: &Peers<'_>, name: &str) -> Result<String, ApiError> {
              tasks, so see `greenroom tasks` for those"
         )
     };
+
     let node = hosts(peers).await.0.remove(name);
     node.ok_or_else(|| ApiError::not_found(message()))
 }
@@ -83,6 +85,7 @@ pub(super) async fn list(State(cluster): State<Cluster>) -> Json<Listing<Unfinis
             .await;
         listing.map_err(|error| format!("cannot list the sagas {name:?}: {}", error.1))
     });
+
     Json(Listing::concat(join_all(listings).await, warnings))
 }
 
@@ -94,6 +97,7 @@ pub(super) async fn list_local(
     let all = sagas.in_flight().await;
     let mut all = all.map_err(ApiError::unavailable)?;
     let mut warnings = Vec::new();
+
     // Those that need an operator come first, so that the limit does not hide them.
     all.sort_by_key(|it| {
         (
@@ -101,11 +105,14 @@ pub(super) async fn list_local(
             it.failing.is_empty(),
         )
     });
+
     let waiting = sagas.waiting("", (MAX_LISTED + 1).saturating_sub(all.len()));
     all.extend(waiting.await.map_err(ApiError::unavailable)?);
+
     if all.len() > MAX_LISTED {
         warnings.push(format!("listing only {MAX_LISTED} of the sagas {name:?}"));
     }
+
     let now = cluster.system().wall_time();
     let items = all.into_iter().take(MAX_LISTED).map(|saga| {
         let (state, details) = describe_state(&saga, now);
@@ -120,6 +127,7 @@ pub(super) async fn list_local(
             failing: saga.failing,
         }
     });
+
     let items = items.collect();
     Ok(Json(Listing { items, warnings }))
 }
@@ -144,6 +152,7 @@ fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) 
     if let Some(reason) = &saga.suspended {
         return ("suspended", reason.clone());
     }
+
     let stuck = saga.failed_compensations.iter();
     let stuck = stuck.map(|step| describe_step(step, "cannot be compensated"));
     let failing = saga.failing.iter().map(|it| {
@@ -152,6 +161,7 @@ fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) 
     });
     let waiting = saga.waiting.iter().map(|it| describe_wait(it, now));
     let details: Vec<_> = stuck.chain(failing).chain(waiting).collect();
+
     let state = if !saga.failed_compensations.is_empty() {
         "stuck"
     } else if saga.is_compensating {
@@ -163,6 +173,7 @@ fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) 
     } else {
         "running"
     };
+
     (state, details.join("; "))
 }
 
@@ -179,6 +190,7 @@ fn describe_event(
     }: HistoryEvent,
 ) -> TimelineEvent {
     use HistoryEventKind as Kind;
+
     let text = match kind {
         Kind::StepStarted(step) => describe_step(&step, "started"),
         Kind::StepCompleted(step) => describe_step(&step, "completed"),
@@ -191,6 +203,7 @@ fn describe_event(
         Kind::Finished(outcome) => format!("saga {}", describe_outcome(outcome)),
         other => format!("{other:?}"),
     };
+
     let time_ms = unix_millis(timestamp);
     TimelineEvent { time_ms, text }
 }
@@ -216,16 +229,19 @@ pub(super) async fn timeline_local(
         SagaError::Input(error) => ApiError::not_found(error),
         error => ApiError::unavailable(error),
     };
+
     let (state, details) = match sagas.status(&id).await.map_err(failed)? {
         Some(SagaState::Active(saga)) => describe_state(&saga, cluster.system().wall_time()),
         Some(SagaState::Finished(outcome)) => (describe_outcome(outcome), String::new()),
         None => return Err(ApiError::not_found(SagaError::NotFound(id))),
     };
+
     let events = sagas
         .history(&id)
         .await
         .map_err(failed)?
         .unwrap_or_default();
+
     Ok(Json(SagaTimeline {
         state: state.to_owned(),
         details,
@@ -257,6 +273,7 @@ pub(super) async fn control_local(
         Action::Completed => sagas.force_finish(&id, SagaOutcome::Completed).await,
         Action::Compensated => sagas.force_finish(&id, SagaOutcome::Compensated).await,
     };
+
     match result {
         Ok(true) => Ok(Json(())),
         Ok(false) => Err(ApiError::not_found(format!(
@@ -278,6 +295,7 @@ mod tests {
     #[test]
     fn events_mark_the_step_as_a_name() {
         use HistoryEventKind as Kind;
+
         let paid = || "paid".to_owned();
         let wait = json!({ "step": paid(), "until": UNIX_EPOCH + Duration::from_secs(895) });
         for kind in [

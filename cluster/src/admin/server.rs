@@ -60,16 +60,20 @@ pub(crate) async fn start(
     if let Some(token) = token {
         cluster.registry().admin.token.get_or_init(|| token);
     }
+
     let agent = peers::publish(cluster, routes::for_peers(cluster)).await;
     agent.map_err(|error| ClusterError::start("the admin agent", error))?;
+
     if let Some(server) = server {
         let address = server.address;
         let tls = server.tls.is_some();
         cluster.registry().admin.address.get_or_init(|| address);
         tracing::info!(%address, tls, "admin API listening");
+
         let serve = server.run(routes::for_clients(cluster));
         cluster.tasks().spawn("admin API", serve);
     }
+
     Ok(())
 }
 
@@ -93,12 +97,14 @@ impl Server {
         let Some(listen) = &config.admin.listen else {
             return Ok(None);
         };
+
         let access = Arc::new(Access::new(&config.admin, token)?);
         let tls = ServerTls::new(&config.tls, identity)?;
         let unusable = |error| {
             let remedy = "choose the HOST:PORT of this host and a free port";
             ClusterError::config(LISTEN, format!("cannot bind {listen}: {error}; {remedy}"))
         };
+
         let listener = TcpListener::bind(listen).await.map_err(unusable)?;
         let address = listener.local_addr().map_err(unusable)?;
         if tls.is_none() && !address.ip().is_loopback() && !config.insecure {
@@ -108,6 +114,7 @@ impl Server {
             );
             return Err(ClusterError::config(LISTEN, reason));
         }
+
         Ok(Some(Self {
             listener,
             address,
@@ -120,6 +127,7 @@ impl Server {
         let routes = routes
             .layer(DefaultBodyLimit::max(MAX_REQUEST_SIZE))
             .layer(from_fn_with_state(Arc::clone(&self.access), guard));
+
         let mut connections = Connections::default();
         let mut retry = Retry::polling(ACCEPT_RETRY_DELAY);
         let mut warnings = WarningLimiter::default();
@@ -130,25 +138,30 @@ impl Server {
                     if connections.free_descriptor().await {
                         continue;
                     }
+
                     if warnings.admit().is_some() {
                         tracing::warn!(%error, "admin API failed to accept a connection");
                     }
+
                     retry.wait().await;
                     continue;
                 }
             };
+
             connections.make_room().await;
             let caller = Arc::new(Caller {
                 address: client,
                 access: Arc::clone(&self.access),
                 has_token: AtomicBool::new(false),
             });
+
             let routes = routes.clone();
             let served = Arc::clone(&caller);
             let Some(tls) = &mut self.tls else {
                 connections.spawn(caller, serve(stream, served, routes));
                 continue;
             };
+
             let handshake = timeout(HEADER_TIMEOUT, tls.acceptor().await.accept(stream));
             connections.spawn(caller, async move {
                 match handshake
@@ -197,6 +210,7 @@ impl Connections {
         if can_close {
             self.close_oldest().await;
         }
+
         can_close
     }
 
@@ -229,6 +243,7 @@ async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, caller: Arc<Caller>,
         request.extensions_mut().insert(ConnectInfo(client));
         routes.clone().call(request)
     });
+
     // Without keep-alive, a client that has no token cannot hold a connection.
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -236,6 +251,7 @@ async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, caller: Arc<Caller>,
         .max_buf_size(MAX_REQUEST_SIZE)
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service);
+
     if let Err(error) = connection.await {
         tracing::debug!(%client, %error, "admin connection failed");
     }

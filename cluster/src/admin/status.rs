@@ -26,12 +26,14 @@ pub(super) async fn status(State(cluster): State<Cluster>) -> Json<NodeStatus> {
         let status = timeout(limit, replica.status()).await;
         (name, status.ok().and_then(Result::ok))
     }));
+
     let (readiness, info, replicas) = join3(cluster.readiness(), cluster.inspect(), replicas).await;
     let mut logs: BTreeMap<_, _> = info
         .logs
         .into_iter()
         .map(|(name, leader)| (name, LogStatus::from_leader(leader)))
         .collect();
+
     for (name, status) in replicas {
         // A replica that does not respond is still listed, so that a change cannot skip its log.
         let unknown = || LogStatus {
@@ -43,6 +45,7 @@ pub(super) async fn status(State(cluster): State<Cluster>) -> Json<NodeStatus> {
             status.as_ref().map_or_else(unknown, LogStatus::from_raft),
         );
     }
+
     let health = cluster.registry().health.status();
     let takes_shards = health.takes_shards() && cluster.0.config.weight > 0;
     let owners = info.shards.values().flatten();
@@ -73,6 +76,7 @@ pub(super) async fn members(State(cluster): State<Cluster>) -> Json<Vec<MemberSt
             .collect(),
         status: survey.nodes.get(name).cloned(),
     });
+
     Json(members.collect())
 }
 
@@ -99,6 +103,7 @@ impl LogStatus {
             };
             members.entry(replica.node.to_string()).or_insert(role);
         }
+
         Self {
             is_embedded: true,
             leader: status.leader.as_ref().map(|id| id.node.to_string()),
@@ -126,12 +131,14 @@ impl<'a> Survey<'a> {
             for (name, log) in status.logs.iter().filter(|(_, log)| log.is_embedded) {
                 let mut log = log.clone();
                 log.leader.take_if(|leader| leader != node);
+
                 let known = latest.get(name.as_str());
                 if known.is_none_or(|known| recency(known) < recency(&log)) {
                     latest.insert(name, log);
                 }
             }
         }
+
         latest
     }
 

@@ -46,6 +46,7 @@ impl ServerTls {
         else {
             return Ok(None);
         };
+
         let files = [certificate.clone(), key.clone(), ca.clone()];
         let acceptor = load(&files, &identity);
         let acceptor = acceptor.map_err(|error| ClusterError::config("tls", error.to_string()))?;
@@ -63,11 +64,13 @@ impl ServerTls {
             self.loaded_at = Instant::now();
             let files = self.files.clone();
             let identity = self.identity.clone();
+
             // The node reloads the same files, and warns if they are unusable.
             if let Ok(Ok(acceptor)) = spawn_blocking(move || load(&files, &identity)).await {
                 self.acceptor = acceptor;
             }
         }
+
         self.acceptor.clone()
     }
 }
@@ -81,6 +84,7 @@ fn load(files: &[PathBuf; 3], identity: &TlsIdentity) -> Result<TlsAcceptor, Fai
         // The node's next reload finds no change, and does not log this.
         tracing::info!(path = %files[0].display(), "TLS credentials reloaded");
     }
+
     let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>()?;
     let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&TLS13])?

@@ -38,6 +38,7 @@ fn parse_id(text: &str) -> Result<TransactionId, ApiError> {
             coordinator: parts.next()?.into(),
         })
     };
+
     parse().ok_or_else(|| {
         let message = format!("expected an ID like COORDINATOR/EPOCH/NUMBER, found {text:?}");
         ApiError(StatusCode::BAD_REQUEST, message)
@@ -64,6 +65,7 @@ pub(super) async fn list(State(cluster): State<Cluster>) -> ApiResult<Listing<In
         .query_all::<Listing<InDoubtTransaction>>(PEER_ROUTE)
         .await;
     let mut all = Listing::concat(nodes.into_values().map(Ok), warnings);
+
     if !all.items.is_empty() {
         let ids = all.items.iter().map(|item| parse_id(&item.id));
         let ids = ids.collect::<Result<_, _>>()?;
@@ -75,6 +77,7 @@ pub(super) async fn list(State(cluster): State<Cluster>) -> ApiResult<Listing<In
             Err(warning) => all.warnings.push(warning),
         }
     }
+
     Ok(Json(all))
 }
 
@@ -90,6 +93,7 @@ pub(super) async fn list_local(
             warnings.push(format!("participant {name:?} on {node} failed: {error}"));
             Vec::new()
         });
+
         items.extend(all.into_iter().map(|it| {
             InDoubtTransaction {
                 id: it.id.to_string(),
@@ -106,10 +110,12 @@ pub(super) async fn list_local(
             }
         }));
     }
+
     if items.len() > MAX_LISTED {
         warnings.push(format!("{node} lists {MAX_LISTED} of {}", items.len()));
         items.truncate(MAX_LISTED);
     }
+
     Json(Listing { items, warnings })
 }
 
@@ -134,6 +140,7 @@ pub(super) async fn resolve(
         Ok(_) => Some("no decision is recorded".to_owned()),
         Err(error) => Some(error.clone()),
     };
+
     if let Some(reason) = unverified {
         if !request.force {
             return Err(ApiError::refused(format!(
@@ -144,6 +151,7 @@ pub(super) async fn resolve(
         }
         tracing::warn!(transaction = %id, ?decision, reason, "forcing a heuristic decision");
     }
+
     let peers = Peers::of(&cluster).await;
     let nodes: Vec<_> = peers.addresses.keys().cloned().collect();
     let peers = &peers;
@@ -152,11 +160,13 @@ pub(super) async fn resolve(
         let call = peers.call::<Listing<String>>(&node, Method::POST, PEER_ROUTE, request);
         call.await.map_err(|error| error.1)
     });
+
     let resolved = Listing::concat(join_all(calls).await, Vec::new());
     if resolved.items.is_empty() && resolved.warnings.is_empty() {
         let message = format!("{id} is not in doubt at any running participant");
         return Err(ApiError::not_found(message));
     }
+
     Ok(Json(resolved))
 }
 
@@ -175,10 +185,12 @@ pub(super) async fn resolve_local(
             Ok(_) => participant.resolve(id.clone(), request.decision).await,
             Err(error) => Err(error),
         };
+
         match result {
             Ok(()) => items.push(name),
             Err(error) => warnings.push(format!("participant {name:?} failed: {error}")),
         }
     }
+
     Ok(Json(Listing { items, warnings }))
 }

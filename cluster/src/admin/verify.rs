@@ -15,10 +15,12 @@ pub(super) async fn start(State(cluster): State<Cluster>) -> Json<Vec<LogVerific
 pub(super) fn spawn(cluster: &Cluster) {
     let admin = &cluster.registry().admin;
     let replicas = admin.replicas.lock().clone();
+
     let mut verified = admin.verified.lock();
     if verified.values().any(Option::is_none) {
         return;
     }
+
     *verified = replicas.keys().map(|log| (log.clone(), None)).collect();
     let cluster = cluster.clone();
     tokio::spawn(async move {

@@ -24,6 +24,7 @@ impl Backend {
         for (name, store) in [("replicated", &stores.replicated), ("local", &stores.local)] {
             health.add_check(disk_check(name, store, health.config.max_disk_latency));
         }
+
         let problem = "the process has no free file descriptor; close connections, or raise the \
                        limit with `ulimit -n` or `LimitNOFILE`";
         let check = || ready(are_descriptors_exhausted().then(|| problem.to_owned())).boxed();
@@ -35,12 +36,14 @@ impl Backend {
         if !matches!(self.providers.data, Data::Embedded) {
             return store;
         }
+
         let needs_check = AtomicBool::new(false);
         let store = Arc::new(CheckedStore { store, needs_check });
         let health = &self.providers.local.registry.health;
         let checked = Arc::clone(&store);
         let limit = health.config.timeout;
         health.add_check(Arc::new(move || Arc::clone(&checked).check(limit).boxed()));
+
         store
     }
 }
@@ -58,6 +61,7 @@ fn disk_check(name: &'static str, store: &JournalStore, limit: Duration) -> Chec
                 latency.as_millis()
             )
         });
+
         ready(problem).boxed()
     })
 }
@@ -74,6 +78,7 @@ impl CheckedStore {
         if !self.needs_check.swap(false, Ordering::Relaxed) {
             return None;
         }
+
         let scan = Scan {
             shard: 0,
             keys: vec![]..vec![],
@@ -81,11 +86,13 @@ impl CheckedStore {
             sequence: None,
             skip: None,
         };
+
         let problem = match timeout(limit, self.store.read("greenroom.health", &[scan])).await {
             Ok(result) => format!("failed: {}", result.err()?),
             Err(_) => "does not respond".to_owned(),
         };
         self.needs_check.store(true, Ordering::Relaxed);
+
         Some(format!("the entity store {problem}"))
     }
 

@@ -105,6 +105,7 @@ impl Data {
             }
             _ => None,
         };
+
         let location = self.location();
         let compare = |recorded: String| match recorded == location {
             true => Ok(()),
@@ -113,9 +114,11 @@ impl Data {
         if let Some(recorded) = read_location(store).await? {
             return Ok(compare(recorded));
         }
+
         if !should_record {
             return Ok(Ok(()));
         }
+
         #[cfg(feature = "postgres")]
         if let Some(schema) = used_schema {
             let reason = format!(
@@ -126,6 +129,7 @@ impl Data {
             );
             return Ok(Err(ClusterError::config(self.key(), reason)));
         }
+
         // All nodes are the same owner, so the first write wins and the others count as repeats.
         let write = ShardWrite {
             entity_type: RECORD.into(),
@@ -133,6 +137,7 @@ impl Data {
             changes: [(vec![0], Some(location.clone().into_bytes()))].into(),
             ..ShardWrite::default()
         };
+
         store.claim(RECORD, 1, &[(0, Owner::default())]).await?;
         store.write(&[Arc::new(write)]).await?;
         let recorded = read_location(store).await?;
@@ -157,6 +162,7 @@ async fn read_location(store: &ReplicatedEntityStore) -> Result<Option<String>, 
         sequence: None,
         skip: None,
     };
+
     let pages = store.read(RECORD, &[scan]).await?;
     let record = pages.iter().find_map(|page| page.records.first());
     Ok(record.map(|(_, value)| String::from_utf8_lossy(value).into_owned()))
@@ -208,6 +214,7 @@ impl Backend {
                 Either::Left((services, _)) => services?.events,
                 Either::Right((events, _)) => events.clone(),
             };
+
             let mut retry = Retry::fixed(RETRY_DELAY, &local.system);
             let mut warnings = WarningLimiter::new(WARNING_DELAY).delayed();
             loop {
@@ -224,9 +231,11 @@ impl Backend {
                     }
                     Err(_) => {}
                 }
+
                 retry.wait().await;
             }
         };
+
         local.registry.until_shutdown(check).await?
     }
 }

@@ -75,10 +75,12 @@ impl<A: StateMachine> DataLog<A> {
             proxy: proxy.clone(),
             replica: None,
         };
+
         // A former voter may still be needed for the quorum.
         if has_replica(&this.journal).await? {
             this.start_replica(&voters(&status(shards).await)).await?;
         }
+
         this.follow_role().await?;
         let shards = shards.clone();
         let checked = proxy.clone();
@@ -86,11 +88,13 @@ impl<A: StateMachine> DataLog<A> {
         let limit = health.config.timeout;
         let check = move || check(name, shards.clone(), checked.clone(), limit).boxed();
         local.registry.add_check(Arc::new(check));
+
         if matches!(providers.data, Data::Embedded) {
             let proxy = proxy.clone();
             let check = move || check_leader(name, proxy.replica(), limit).boxed();
             health.add_check(Arc::new(check));
         }
+
         local.registry.inspect(|it| it.statistics(name, &proxy));
         local.tasks.spawn("data log membership", this.run());
         Ok(proxy)
@@ -104,6 +108,7 @@ impl<A: StateMachine> DataLog<A> {
                 Err(failure) => break failure,
             }
         };
+
         let local = &self.providers.local;
         let component = format!("log {:?}", self.id.name());
         if !local.is_shutting_down() {
@@ -117,11 +122,13 @@ impl<A: StateMachine> DataLog<A> {
         let (Some(replica), Some(own)) = (self.replica.clone(), own) else {
             return Ok(STABLE_INTERVAL);
         };
+
         let voters = voters(&shards);
         let has_former_voter = own
             .members
             .members()
             .any(|member| !voters.contains(&member.0.node));
+
         if own.leader.as_ref() == Some(&own.id) {
             if has_former_voter {
                 let _ = timeout(STEP_TIMEOUT, self.remove_former_voters(&replica)).await;
@@ -133,6 +140,7 @@ impl<A: StateMachine> DataLog<A> {
             }
             return Ok(CHANGING_INTERVAL);
         }
+
         Ok(match has_former_voter {
             true => CHANGING_INTERVAL,
             false => STABLE_INTERVAL,
@@ -146,15 +154,18 @@ impl<A: StateMachine> DataLog<A> {
             let shards = status(&self.shards).await;
             let voters = voters(&shards);
             self.proxy.set_voters(&voters);
+
             let own = match &self.replica {
                 Some(replica) => Some(status(replica).await),
                 None => None,
             };
             let kind = own.as_ref().and_then(|own| own.members.kind_of(&own.id));
             self.set_serving(is_voter(&shards) && kind == Some(MemberKind::Voter));
+
             if own.is_some() || !is_voter(&shards) {
                 return Ok((shards, own));
             }
+
             // The start waits for these voters, so it is repeated if they are replaced.
             let replaced = until_replaced(self.shards.clone(), self.journal.clone(), &voters);
             let start = Box::pin(self.start_replica(&voters));
@@ -168,6 +179,7 @@ impl<A: StateMachine> DataLog<A> {
         let Logs::Raft(raft) = &self.providers.logs else {
             unreachable!("only embedded Raft has voters");
         };
+
         let replica = raft.start_data_log(self.id, voters.clone()).await?;
         self.providers.register_log(self.id.name(), &replica);
         self.replica = Some(replica);
@@ -177,6 +189,7 @@ impl<A: StateMachine> DataLog<A> {
     fn set_serving(&self, is_serving: bool) {
         let replica = self.replica.clone().filter(|_| is_serving);
         self.proxy.set_replica(replica);
+
         let mut remote_logs = self.providers.remote_logs.lock();
         match is_serving {
             true => remote_logs.remove(self.id.name()),
@@ -203,10 +216,12 @@ impl<A: StateMachine> DataLog<A> {
             .members
             .members()
             .filter(|member| member.1.is_voting());
+
         let have_all_caught_up = voting.all(|(id, kind)| kept.get(&id.node) == Some(&kind));
         if former.is_empty() || !have_all_caught_up || !own.are_members_committed {
             return None;
         }
+
         replica.change_membership(kept).await.ok()
     }
 
@@ -216,9 +231,11 @@ impl<A: StateMachine> DataLog<A> {
         if own.is_awaiting_join && is_voter(shards) {
             return Some(false);
         }
+
         if self.proxy.members().await.ok()??.kind_of(&own.id).is_some() {
             return Some(false);
         }
+
         // A node that is outside of the cluster, such as an old copy of a disk, keeps its data.
         let shards = self.confirmed_shards().await?;
         Some(shards.members.kind_of(&shards.id).is_some())
@@ -235,6 +252,7 @@ impl<A: StateMachine> DataLog<A> {
         raft(replica).discard(&self.journal).await?;
         registry.inspect(|inspector| inspector.without_log(log));
         tracing::info!(log, "deleted the replica, because it has left the log");
+
         Ok(())
     }
 }
@@ -292,6 +310,7 @@ async fn check<A: StateMachine>(
     if let Some(replica) = proxy.replica() {
         return check_log(name.to_owned(), Arc::new(replica), limit).await;
     }
+
     let check = async {
         if is_voter(&status(&shards).await) {
             return Some("has not promoted this node to voter yet".to_owned());
@@ -299,6 +318,7 @@ async fn check<A: StateMachine>(
         let error = proxy.members().await.err()?;
         Some(format!("failed: {error}"))
     };
+
     let problem = timeout(limit, check).await;
     let problem = problem.unwrap_or_else(|_| Some("is not served by any voter".to_owned()))?;
     Some(format!("log {name:?} {problem}"))

@@ -49,6 +49,7 @@ impl DiskSpace {
     pub(super) fn start(self, providers: &Arc<Providers>) {
         let local = &providers.local;
         (local.registry).inspect(|inspector| inspector.statistics("data_dir", &self));
+
         // The logs alone do not grow with the data.
         if matches!(providers.data, Data::Embedded) {
             let keep_reserve = self.keep_reserve(Arc::clone(providers));
@@ -81,6 +82,7 @@ impl DiskSpace {
                         "the disk of node {node} has {available} free, which is less than \
                          `disk.reserve` ({reserve})"
                     );
+
                     // Without a quorum nothing is written anyway, and readiness reports that.
                     drop(store.raise_space_alarm(&reason).await);
                 }
@@ -95,6 +97,7 @@ impl DiskSpace {
                 }
                 Err(_) => {}
             }
+
             sleep(interval).await;
         }
     }

@@ -48,14 +48,17 @@ impl Backend {
         let lease = super::lease::start(&local, &config.kubernetes)?;
         #[cfg(not(feature = "kubernetes"))]
         let lease = None;
+
         #[cfg(feature = "postgres")]
         if let Data::Postgres(database) = &providers.data {
             database.register(&local.registry);
         }
+
         let providers = Arc::new(providers);
         if let Some(disk) = providers.disk.clone() {
             disk.start(&providers);
         }
+
         let backend = Arc::new(Self {
             services: Services::spawn(&providers, config, membership),
             providers,
@@ -63,6 +66,7 @@ impl Backend {
             location_check: OnceCell::new(),
         });
         backend.add_local_checks();
+
         let checker = Arc::clone(&backend);
         let check = async move { checker.check_data_location_at_start().await };
         local.tasks.spawn("data location check", check);
@@ -151,6 +155,7 @@ impl Backend {
             let store = PostgresEntityStore::partitioned(system, &database.databases);
             return Ok(Arc::new(store));
         }
+
         Ok(Arc::new(self.services().await?.events))
     }
 

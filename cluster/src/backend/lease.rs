@@ -93,14 +93,17 @@ pub(super) fn start(
     let Some(name) = config.lease.clone() else {
         return Ok(None);
     };
+
     let client = config.client()?;
     let clock_origin = Instant::now();
     let path = format!("{}/{name}", client.default_namespace());
+
     let status = Status {
         lease: LeaderLease::new(clock_origin),
         leader: Arc::default(),
         problem: Arc::new(Mutex::new(Some("has not been read yet".to_owned()))),
     };
+
     let candidate = Candidate {
         api: Api::default_namespaced(client),
         name,
@@ -114,6 +117,7 @@ pub(super) fn start(
         token: None,
         highest_token: 0,
     };
+
     let resigned = Arc::new(Notify::new());
     let lease = Arc::clone(&status.lease);
     let campaign = candidate.run(local.system.clone(), Arc::clone(&resigned));
@@ -123,14 +127,17 @@ pub(super) fn start(
     };
     let limit = (local.system.stop_grace()).saturating_add(MAX_REQUEST_TIMEOUT);
     (local.system).on_shutdown(ShutdownPhase::Announce, "leadership", limit, resign);
+
     local
         .tasks
         .spawn_with_cleanup("lease", MAX_REQUEST_TIMEOUT * 3, campaign);
+
     let problem = Arc::clone(&status.problem);
     local.registry.add_check(Arc::new(move || {
         let problem = problem.lock().clone();
         ready(problem.map(|problem| format!("the Lease {path} {problem}"))).boxed()
     }));
+
     Ok(Some(LeaderElection::new(status)))
 }
 
@@ -144,6 +151,7 @@ impl Candidate {
             let result = timeout(request_timeout, self.step()).await;
             let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
             self.report(result.err().as_ref(), &mut warnings);
+
             let delay = pin!(sleep(self.duration / 8));
             let terminated = pin!(system.terminated());
             let resigned = pin!(resigned.notified());
@@ -151,8 +159,10 @@ impl Candidate {
                 break;
             }
         }
+
         self.status.lease.close();
         self.status.leader.lock().take();
+
         let result = timeout(MAX_REQUEST_TIMEOUT, self.release()).await;
         if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             tracing::warn!(
@@ -168,6 +178,7 @@ impl Candidate {
             Some(status) => status.message.clone(),
             None => format!("{error:#}"),
         });
+
         if let Some(error) = &text
             && warnings.admit_key(error.clone()).is_some()
         {
@@ -177,6 +188,7 @@ impl Candidate {
                 "cannot use the Kubernetes Lease; retrying"
             );
         }
+
         // An outage of the API server must not take the running Pods out of their Service.
         let is_refused = error
             .and_then(api_status)
@@ -191,15 +203,18 @@ impl Candidate {
         if self.renew().await? {
             return Ok(());
         }
+
         let mut lease = self.read().await?;
         let has_successor = lease.annotations().contains_key(SUCCESSOR);
         if self.token.is_some() && has_successor && self.health() < Health::Suspect {
             return self.hand_over(lease).await;
         }
+
         // The conflict can be with an edit of the metadata, or with a renewal that timed out.
         if self.renew().await? || self.token.is_some() {
             return Ok(());
         }
+
         let mut observed = self.observed.iter();
         let has_expired = observed.any(|(lease, since)| since.elapsed() >= self.duration_of(lease));
         let is_preferred = holder_health(&lease).map(|it| it.yields_to(self.health()));
@@ -211,6 +226,7 @@ impl Candidate {
                 self.observe(written);
             }
         }
+
         Ok(())
     }
 
@@ -225,9 +241,11 @@ impl Candidate {
         tracing::info!(lease = self.name, "{message}");
         self.token = None;
         self.status.lease.revoke();
+
         if let Some(written) = self.replace(&released(lease)).await? {
             self.observe(written);
         }
+
         Ok(())
     }
 
@@ -240,6 +258,7 @@ impl Candidate {
                 let mut lease = Lease::default();
                 lease.metadata.name = Some(self.name.clone());
                 lease.spec.get_or_insert_default().lease_duration_seconds = Some(self.seconds());
+
                 match self.api.create(&PostParams::default(), &lease).await {
                     Err(kube::Error::Api(status)) if status.is_already_exists() => {
                         self.api.get(&self.name).await?
@@ -248,6 +267,7 @@ impl Candidate {
                 }
             }
         };
+
         self.observe(lease.clone());
         Ok(lease)
     }
@@ -258,10 +278,12 @@ impl Candidate {
         lease
             .annotations_mut()
             .insert(TOKEN.to_owned(), token.to_string());
+
         let spec = lease.spec.get_or_insert_default();
         spec.holder_identity = Some(self.node.clone());
         spec.acquire_time = Some(MicroTime(Timestamp::now()));
         spec.lease_transitions = Some(spec.lease_transitions.map_or(0, |n| n.saturating_add(1)));
+
         self.hold(lease, token).await.map(drop)
     }
 
@@ -278,22 +300,28 @@ impl Candidate {
         let spec = lease.spec.get_or_insert_default();
         spec.lease_duration_seconds = Some(self.seconds());
         spec.renew_time = Some(MicroTime(Timestamp::now()));
+
         let health = self.health();
         let annotations = lease.annotations_mut();
         annotations.remove(SUCCESSOR);
+
         match UNWELL.iter().find(|it| it.0 == health) {
             Some((_, value)) => annotations.insert(HOLDER_HEALTH.to_owned(), (*value).to_owned()),
             None => annotations.remove(HOLDER_HEALTH),
         };
+
         let sent_at = self.clock_origin.elapsed();
         let Some(written) = self.replace(&lease).await? else {
             return Ok(false);
         };
+
         if self.token.replace(token).is_none() {
             tracing::info!(lease = self.name, token, "acquired the Kubernetes Lease");
             self.status.lease.on_elected(Epoch::new(self.scope, token));
         }
+
         self.observe(written);
+
         // 10% earlier than the other nodes assume, to allow for clock drift.
         let validity = self.duration.mul_f64(0.9);
         self.status.lease.extend(sent_at + validity);
@@ -304,15 +332,18 @@ impl Candidate {
         if self.token.is_none() {
             return Ok(());
         }
+
         // The last renewal may have been applied although it timed out.
         let mut lease = self.api.get(&self.name).await?;
         self.observe(lease.clone());
         self.status.leader.lock().take();
+
         if self.token.is_some() {
             // Any node is better than one that has stopped.
             lease.annotations_mut().remove(HOLDER_HEALTH);
             self.replace(&released(lease)).await?;
         }
+
         Ok(())
     }
 
@@ -339,12 +370,14 @@ impl Candidate {
         let token = lease.annotations().get(TOKEN);
         let term = token.and_then(|token| token.parse().ok()).unwrap_or(0);
         self.highest_token = self.highest_token.max(term);
+
         let holder = holder(&lease);
         let is_held = holder == Some(self.node.as_str()) && self.token == Some(term);
         if !is_held && self.token.take().is_some() {
             tracing::info!(lease = self.name, holder, "lost the Kubernetes Lease");
             self.status.lease.revoke();
         }
+
         let leader = holder.map(str::to_owned);
         let leader = leader.map(|node| LeaderInfo::new(node, term));
         let expires_at = since + self.duration_of(&lease);

@@ -47,6 +47,7 @@ pub(super) fn list(config: &Config) -> Result<Vec<(Postgres, ShardRange)>, Clust
         let reason = format!("with `{key}`, use at most {MAX_CLUSTER_NAME_LEN} bytes");
         return Err(ClusterError::config("cluster.name", reason));
     }
+
     let select = |it: Postgres| it.schema(&schema(config)).cluster_id(config.cluster_id);
     let list = config
         .postgres
@@ -66,15 +67,18 @@ impl Database {
         if !config.uses_postgres() {
             return Ok(None);
         }
+
         let key = config.postgres.key();
         let shard_count = config.sharding.values().shard_count;
         let list = list(config)?;
         let schema = schema(config);
+
         let open = async {
             let databases = Databases::open(&list, shard_count, expected_id).await?;
             let storage = PostgresStorage::open(&databases.unsharded()).await?;
             Ok((databases, storage))
         };
+
         let (databases, storage) = open.await.map_err(|error: PostgresError| {
             let is_refused = matches!(&error, PostgresError::Database { source, .. } if matches!(
                 **source,
@@ -83,12 +87,14 @@ impl Database {
             if is_refused {
                 return ClusterError::config(key, error.to_string());
             }
+
             let remedy = format!(
                 "check that the server runs, and that the role may log in and may create or use \
                  the schema {schema:?}"
             );
             ClusterError::config(key, format!("{error}; {remedy}"))
         })?;
+
         let journals = JournalStore::open(system, "postgres-journals", storage).await;
         Ok(Some(Arc::new(Self {
             journals: journals.map_err(|error| ClusterError::start("the journals", error))?,
@@ -112,10 +118,12 @@ impl Database {
                 unavailable_since: Arc::default(),
             };
             registry.inspect(|it| it.statistics(&database.shards().to_string(), &probe));
+
             probes.push(probe.clone());
             let check = move || probe.clone().problem().boxed();
             registry.health.add_check(Arc::new(check));
         }
+
         registry.add_check(Arc::new(move || {
             let checks = join_all(probes.iter().cloned().map(Probe::problem));
             let all = |problems: Vec<_>| problems.into_iter().collect::<Option<Vec<String>>>();
@@ -151,6 +159,7 @@ impl Probe {
             let now = problem.as_ref().map(|_| since.unwrap_or_else(Instant::now));
             std::mem::replace(&mut *since, now)
         };
+
         match (&problem, since) {
             (Some(error), None) => {
                 tracing::warn!(%shards, error, "PostgreSQL readiness check failed");
@@ -160,6 +169,7 @@ impl Probe {
             }
             _ => {}
         }
+
         problem.map(|it| format!("the PostgreSQL database for shards {shards}: {it}"))
     }
 
@@ -168,6 +178,7 @@ impl Probe {
         if let Err(error) = database.check().await {
             return Some(error.to_string());
         }
+
         let overdue = self.writes.overdue(self.position);
         let overdue = overdue.or_else(|| self.overdue_journal_write())?;
         Some(match database.waits_for_standby().await {

@@ -85,11 +85,13 @@ impl Providers {
         let has_data_dir = custom.is_none();
         let (logs, stores) = open_logs(local, config, custom).await?;
         let has_files = has_data_dir && matches!(logs, Logs::Raft(_));
+
         let data = match logs {
             Logs::Raft(_) | Logs::None => Data::Embedded,
             #[cfg(feature = "etcd")]
             Logs::Etcd(_) => Data::None,
         };
+
         #[cfg(feature = "postgres")]
         let expected_id = super::data_location::recorded_database_id(&stores.replicated).await;
         #[cfg(feature = "postgres")]
@@ -122,6 +124,7 @@ impl Providers {
             Logs::Etcd(etcd) => etcd.attach(membership),
             Logs::None => {}
         }
+
         Ok(())
     }
 
@@ -155,6 +158,7 @@ impl Providers {
                     // A node without the database has another log of this name, and must not lead.
                     return Ok(etcd.start_log_in(&format!("postgres/{name}"), store));
                 }
+
                 Ok(etcd.start_log(name))
             }
             Logs::None => Err(no_logs().into()),
@@ -172,29 +176,36 @@ async fn open_logs(
     if has_data_dir {
         shared_settings::check_etcd_cluster(config)?;
     }
+
     #[cfg(feature = "etcd")]
     if config.etcd.is_enabled() {
         shared_settings::check_no_replicas(config)?;
         let etcd = Etcd::join(local, config).await?;
+
         if has_data_dir {
             shared_settings::record_etcd_cluster(config);
         }
+
         let stores = custom.unwrap_or_else(|| storage::diskless(config, no_database()));
         return Ok((Logs::Etcd(etcd), Stores::open(system, stores).await?));
     }
+
     if config.is_election_only() {
         let stores = custom.unwrap_or_else(|| storage::refusing(no_logs()));
         return Ok((Logs::None, Stores::open(system, stores).await?));
     }
+
     let stores = match custom {
         Some(custom) => custom,
         None => storage::files(config).await?,
     };
     let stores = Stores::open(system, stores).await?;
     stores.claim(local.node.name(), config).await?;
+
     if has_data_dir {
         shared_settings::check_data_dir(config)?;
     }
+
     let raft = Raft::start(local, config, &stores.replicated).await?;
     Ok((Logs::Raft(Box::new(raft)), stores))
 }

@@ -49,6 +49,7 @@ impl Services {
         let tasks = &providers.local.tasks;
         let providers = Arc::clone(providers);
         let sharding = config.sharding.clone();
+
         let two_phase = config.two_phase.clone();
         let sharding = sharding.partition_starts(config.postgres.partition_starts());
         let membership = membership.clone();
@@ -56,6 +57,7 @@ impl Services {
             if matches!(providers.logs, Logs::None) {
                 return Err(no_logs());
             }
+
             let services = providers
                 .start_services(sharding, two_phase, membership)
                 .await;
@@ -64,6 +66,7 @@ impl Services {
             {
                 providers.local.system.fail(error.clone());
             }
+
             services
         })
     }
@@ -90,6 +93,7 @@ impl Providers {
             true => check_optional_log(name.clone(), Arc::clone(&log), limit).boxed(),
             false => check_log(name.clone(), Arc::clone(&log), limit).boxed(),
         };
+
         if self.needs_log(id) {
             registry.add_check(Arc::new(check));
         }
@@ -133,6 +137,7 @@ impl Providers {
             let log = self.start_built_in(LogId::Events).await?;
             return Ok(ReplicatedEntityStore::new(&log));
         }
+
         let proxy = self.start_data_log(LogId::Events, shards).await?;
         let store = ReplicatedEntityStore::start(&self.local.system, &proxy).await;
         store.map_err(|error| ClusterError::start("the entity store", error))
@@ -155,11 +160,14 @@ impl Providers {
             self.start_built_in(LogId::Decisions),
         )
         .await?;
+
         let local = &self.local;
         let registry = &self.local.registry;
         split_detector::start(local, membership, &shards).await?;
+
         let check = check_shard_count(local.clone(), shards.clone(), sharding.values().shard_count);
         local.tasks.spawn("shard count check", check);
+
         // The node must not receive shards until it has actors to host in them.
         let region = Sharding::builder(&local.node, "greenroom")
             .config(sharding)
@@ -167,10 +175,12 @@ impl Providers {
         let region = async { Ok(region.coordinator_log(&shards).start(&local.system).await?) };
         let sharding = registry.start("sharding", region).await?;
         registry.inspect(|inspector| inspector.sharding("region", &sharding));
+
         let system = local.system.clone();
         let log = decisions.clone();
         let failover = async move { run_coordinator_failover(&system, &log, two_phase).await };
         local.tasks.spawn("coordinator failover", failover);
+
         Ok(Services {
             sharding,
             events,
@@ -206,12 +216,14 @@ pub(super) async fn check_log(
         if log.leader().await?.is_none() {
             return Ok(Some("has no leader"));
         }
+
         log.catch_up().await?;
         Ok::<_, ProposeError>(match log.raft_handle() {
             Some(raft) => check_role(&raft.status().await?),
             None => None,
         })
     };
+
     let problem = match timeout(limit, check).await {
         Ok(Ok(problem)) => problem?.to_owned(),
         Ok(Err(error)) => format!("failed: {error}"),
@@ -239,6 +251,7 @@ fn check_role(status: &RaftStatus) -> Option<&'static str> {
     if status.members.members().any(|member| member == staging) {
         return Some("has not promoted this node to voter yet");
     }
+
     // The configuration may still list the replica that this node had before it lost its journal.
     let kind = status.members.kind_of(&status.id);
     match kind {

@@ -46,6 +46,7 @@ pub(super) fn compare(
             return Err(ClusterError::config(key, reason));
         }
     }
+
     Ok(())
 }
 
@@ -54,11 +55,13 @@ pub(super) fn check_data_dir(config: &Config) -> Result<(), ClusterError> {
     if config.voters.len() < 2 && config.expected_voters.is_none() {
         return Ok(());
     }
+
     let path = config.data_dir.join(FILE);
     let own = describe(config);
     let recorded = read(&path)?;
     let remedy = format!("stop all nodes, and delete {} on each", path.display());
     compare(&own, &recorded, "at the last start", &remedy)?;
+
     match recorded == own {
         true => Ok(()),
         false => fs::write(&path, own).map_err(|error| unusable(&path, &error)),
@@ -84,6 +87,7 @@ pub(super) fn record_etcd_cluster(config: &Config) {
     if config.data_dir == Config::default().data_dir || read(&path).is_ok_and(|it| it == own) {
         return;
     }
+
     let created = super::storage::create_data_dir(&config.data_dir);
     // The node works without a disk, so this must not stop it.
     if let Err(error) = created.and_then(|()| fs::write(&path, own)) {
@@ -123,6 +127,7 @@ pub(super) fn check_no_replicas(config: &Config) -> Result<(), ClusterError> {
     if !replicas.exists() {
         return Ok(());
     }
+
     let reason = format!(
         "is set, but {} has logs of the embedded Raft, which are not migrated; remove this key, \
          or stop all nodes and move that directory aside to start without them",

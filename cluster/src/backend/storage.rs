@@ -89,10 +89,12 @@ pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
         let reason = format!("cannot create {directory}: {error}; choose a writable directory");
         ClusterError::config(DATA_DIR, reason)
     })?;
+
     let replicated = open_storage(&directory.join(REPLICATED_DIR), true).await?;
     if config.uses_postgres() {
         return Ok(custom(replicated, NoStorage::with_database()));
     }
+
     Ok(custom(
         replicated,
         open_storage(&directory.join(LOCAL_DIR), false).await?,
@@ -169,6 +171,7 @@ async fn open_storage(path: &Path, is_replicated: bool) -> Result<FileStorage, C
             }
         }
     };
+
     Err(ClusterError::config(DATA_DIR, reason))
 }
 
@@ -184,6 +187,7 @@ fn corruption(directory: &Path, is_replicated: bool, error: &StorageError) -> Cl
              then copies the logs from them; otherwise keep it, and restore a backup"
         ),
     };
+
     ClusterError::Corrupt {
         directory: directory.to_owned(),
         reason: format!(
@@ -218,6 +222,7 @@ impl Stores {
         } else if local_owner.is_ok_and(|records| records.is_empty()) {
             stores.reverse();
         }
+
         for store in stores {
             let other_node = claim(store, NODE_NAME, node).await?;
             // A refused node must not record its cluster, if a crash has left that unrecorded.
@@ -225,6 +230,7 @@ impl Stores {
                 Some(_) => recorded_owner(store, CLUSTER_NAME).await,
                 None => claim(store, CLUSTER_NAME, cluster).await?,
             };
+
             if other_node.is_some() || other_cluster.is_some() {
                 let reason = format!(
                     "the data belongs to node {} of cluster {:?}, not to node {node} of cluster \
@@ -237,6 +243,7 @@ impl Stores {
                 return Err(ClusterError::config(DATA_DIR, reason));
             }
         }
+
         let id = config.cluster_id.to_string();
         if let Some(recorded) = claim(&self.replicated, CLUSTER_ID, &id).await? {
             let reason = format!(
@@ -246,6 +253,7 @@ impl Stores {
             );
             return Err(ClusterError::config("cluster.id", reason));
         }
+
         let count = config.sharding.values().shard_count.to_string();
         match claim(&self.replicated, SHARD_COUNT, &count).await? {
             None => Ok(()),
@@ -270,16 +278,19 @@ pub(crate) async fn reassign(
     if owner.is_empty() {
         return Err(Failure::message("the data is not that of a `Cluster` node"));
     }
+
     let owners = [
         node.map(|node| (NODE_NAME, node.to_string())),
         cluster_id.map(|id| (CLUSTER_ID, id.to_string())),
     ];
+
     for (journal, owner) in owners.into_iter().flatten() {
         let mut batch = WriteBatch::default();
         batch.put(OWNER_KEYSPACE, 0, journal.into());
         batch.put(OWNER_KEYSPACE, 1, owner.into_bytes());
         store.journal(journal).write(batch).await?;
     }
+
     // The voters that `cluster.expected_voters` has recorded are those of the old cluster.
     let mut batch = WriteBatch::default();
     batch.delete_range(0, ..);

@@ -50,6 +50,7 @@ pub(crate) fn export(
     if path.symlink_metadata().is_ok() {
         return Err("the file exists; delete it, or choose another name".into());
     }
+
     #[allow(
         clippy::disallowed_methods,
         reason = "the IDs of two exports must differ"
@@ -73,6 +74,7 @@ pub(crate) fn export(
         databases: super::postgres::list(config)?,
         ..Export::default()
     };
+
     let mut voters = Vec::new();
     if config.etcd.is_enabled() {
         export
@@ -84,6 +86,7 @@ pub(crate) fn export(
         }
         check_voters_stopped(config)?;
     }
+
     let path = absolute(path)?;
     let parent = path.parent().unwrap_or(&path);
     let scratch = tempfile::Builder::new()
@@ -91,15 +94,19 @@ pub(crate) fn export(
         .suffix(".partial")
         .tempdir_in(parent)?;
     export.scratch = scratch.path().to_owned();
+
     let mut file = NamedTempFile::new_in(&scratch)?;
     export.run(&mut voters, &mut file, progress)?;
     file.as_file().sync_all()?;
     file.rewind()?;
+
     let summary = verify(&mut file, progress)?;
     file.persist(&path)?;
+
     if cfg!(unix) {
         File::open(parent)?.sync_all()?;
     }
+
     Ok(summary)
 }
 
@@ -138,12 +145,14 @@ fn open_voter(
                 )
                 .into());
             }
+
             #[cfg(feature = "postgres")]
             if let Some(id) = location.strip_prefix(data_location::POSTGRES) {
                 export.store_id = Some(id.to_owned());
             }
         }
     }
+
     let local = directory.join(LOCAL_DIR);
     if local.exists() && has_own_journals(&mut open(&local)?)? {
         export.left_behind.push(format!(
@@ -151,6 +160,7 @@ fn open_voter(
             local.display()
         ));
     }
+
     Ok(storage)
 }
 
@@ -172,6 +182,7 @@ fn check_voters_stopped(config: &Config) -> Result<(), Failure> {
             );
         }
     }
+
     Ok(())
 }
 
@@ -185,6 +196,7 @@ pub(crate) fn import(
     if !topology.is_voter() {
         return Err("`node.name` is not in `cluster.voters`; import on a voter".into());
     }
+
     let mut file = File::open(path)?;
     let shard_count = config.sharding.values().shard_count;
     let mut import = Import {
@@ -206,6 +218,7 @@ pub(crate) fn import(
         database_claim: (data_location::JOURNAL, data_location::POSTGRES),
         ..Import::default()
     };
+
     if config.etcd.is_enabled() {
         let discarded = &mut MemoryStorage::with_disk(&MemoryDisk::default());
         let mut summary = import.run(&mut file, &topology.name, discarded, progress)?;
@@ -215,13 +228,16 @@ pub(crate) fn import(
             .extend(summary.journals.drain(..).map(describe));
         return Ok(summary);
     }
+
     if !config.uses_postgres() {
         import
             .claims
             .push((data_location::JOURNAL, EMBEDDED.to_owned()));
     }
+
     let directory = config.data_dir.join(REPLICATED_DIR);
     let mut storage = open_destination(config, &directory)?;
+
     // The node deletes the temporary files that it finds here.
     import.scratch = storage.directory().unwrap_or(directory);
     fs::create_dir_all(&import.scratch)?;
@@ -238,6 +254,7 @@ fn open_destination(config: &Config, path: &Path) -> Result<FileStorage, Failure
                     // It cannot rename a directory with open files.
                     drop(storage);
                 }
+
                 // Moved at once, because a part of it could look complete.
                 let removed = tempfile::tempdir_in(&config.data_dir)?;
                 fs::rename(path, removed.path().join(REPLICATED_DIR))?;
@@ -252,5 +269,6 @@ fn open_destination(config: &Config, path: &Path) -> Result<FileStorage, Failure
         Err(_) => storage::create_data_dir(&config.data_dir)
             .map_err(|error| format!("cannot create {}: {error}", config.data_dir.display()))?,
     }
+
     FileStorage::open(path).map_err(|error| explain(path, &error))
 }

@@ -63,6 +63,7 @@ impl Backend {
                 }
                 Logs::None => return Err(no_logs()),
             };
+
             // The local store can be restored into a running cluster, which would bring back an
             // acceptor that has forgotten its promises. This store cannot.
             let store = &self.providers.stores.replicated;
@@ -88,6 +89,7 @@ impl Backend {
                         Replicator::start_with_voters(members, name, config, journal, voters);
                     return Ok(start.await?);
                 }
+
                 config = config.initial_nodes(raft.agreed_voters().await);
             }
             #[cfg(feature = "etcd")]
@@ -101,6 +103,7 @@ impl Backend {
             }
             Logs::None => return Err(no_logs().into()),
         }
+
         Ok(Replicator::start(members, name, config, journal).await?)
     }
 }

@@ -68,6 +68,7 @@ fn restore_boxed<'a>(
             .map_err(|error| ClusterBackupError::file(data_dir, error))?;
         let partial = data_dir.join(PARTIAL_DIR);
         remove_if_present(&partial)?;
+
         let restore = Restore::new(cluster_id, node.clone());
         let run = move |storage: &mut _| {
             let logs = restore.run(backup, storage)?;
@@ -75,6 +76,7 @@ fn restore_boxed<'a>(
             check_data_logs(storage, "the backup")?;
             Ok(logs)
         };
+
         let result = async {
             let logs = recover(&partial, Some(node), cluster_id, run).await?;
             let file = data_dir.join(match logs.is_empty() {
@@ -82,12 +84,14 @@ fn restore_boxed<'a>(
                 false => REPLICATED_DIR,
             });
             rename_durably(&partial, &file, data_dir)?;
+
             Ok(Recovery {
                 file,
                 cluster_id,
                 logs,
             })
         };
+
         let result = result.await;
         remove_if_present(&partial)?;
         result
@@ -129,10 +133,12 @@ fn force_new_cluster_boxed(
                 file.display()
             )));
         }
+
         let run = move |storage: &mut _| {
             check_data_logs(storage, "this node")?;
             Ok(backup::force_new_cluster(cluster_id, storage)?)
         };
+
         let logs = recover(&file, None, cluster_id, run).await?;
         Ok(Recovery {
             file,
@@ -154,6 +160,7 @@ fn check_data_logs(storage: &mut FileStorage, subject: &str) -> Result<(), Clust
             )));
         }
     }
+
     Ok(())
 }
 
@@ -177,6 +184,7 @@ async fn recover(
         })?;
         Ok::<_, ClusterBackupError>((run(&mut storage)?, storage))
     });
+
     let (logs, storage) = task
         .await
         .map_err(|error| ClusterBackupError::file(path, error))??;
@@ -186,11 +194,13 @@ async fn recover(
         storage::reassign(&store, node, (!logs.is_empty()).then_some(cluster_id)).await
     };
     let reassigned = reassign.await;
+
     // This closes the storage.
     let closed = system.shutdown().await.map_err(Failure::from);
     reassigned
         .and(closed)
         .map_err(|error| ClusterBackupError::file(path, error))?;
+
     Ok(logs)
 }
 
@@ -202,11 +212,13 @@ fn rename_durably(partial: &Path, file: &Path, directory: &Path) -> Result<(), C
             file.display()
         )));
     }
+
     fs::rename(partial, file).map_err(|error| ClusterBackupError::file(file, error))?;
     if cfg!(unix) {
         let synced = File::open(directory).and_then(|directory| directory.sync_all());
         synced.map_err(|error| ClusterBackupError::file(directory, error))?;
     }
+
     Ok(())
 }
 

@@ -52,6 +52,7 @@ impl Cluster {
             ),
             (Store::Replicated, store) => store,
         };
+
         store.map_err(|reason| ClusterBackupError::Refused(reason.to_owned()))
     }
 }

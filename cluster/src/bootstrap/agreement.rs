@@ -46,6 +46,7 @@ impl Acceptor {
             }
             Proposal::Prepare(_) | Proposal::Accept(..) => return None,
         }
+
         Some(next)
     }
 }
@@ -65,10 +66,12 @@ pub(super) async fn propose<N, F: Future<Output = Option<Acceptor>>>(
             .collect();
         join_all(answers)
     };
+
     let mut latest = None;
     for promise in ask_all(Proposal::Prepare(ballot.clone())).await {
         latest = latest.max(promise?.accepted);
     }
+
     let voters = latest.map_or(voters, |(_, earlier)| earlier);
     let answers = ask_all(Proposal::Accept(ballot, voters.clone())).await;
     answers.iter().all(Option::is_some).then_some(voters)
@@ -97,8 +100,10 @@ mod tests {
                     let next = next.filter(|_| random(20) > 0)?;
                     acceptors.borrow_mut()[node] = next.clone();
                     sleep(Duration::from_millis(random(20))).await;
+
                     (random(20) > 0).then_some(next)
                 };
+
                 let proposers = (0..4).map(async |id: usize| {
                     let name: NodeName = format!("n{id}").parse().unwrap();
                     let group = [0, 1, 2, 3].map(|other| 4 * id.min(other) + id.max(other));
@@ -109,9 +114,11 @@ mod tests {
                         if let Some(chosen) = propose(&group, ballot, own, ask).await {
                             return chosen;
                         }
+
                         sleep(Duration::from_millis(random(200))).await;
                     }
                 });
+
                 let chosen: BTreeSet<_> = join_all(proposers).await.into_iter().collect();
                 assert_eq!(chosen.len(), 1, "expected one choice, got {chosen:?}");
             });

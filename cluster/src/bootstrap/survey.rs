@@ -73,12 +73,15 @@ impl Survey {
                 if let Status::Undecided { contacts: more, .. } = &status {
                     contacts.extend_from_slice(more);
                 }
+
                 let is_final = matches!(status, Status::Joined(Some(_)));
                 survey.nodes.insert(name, (actor, status));
+
                 if is_final {
                     return survey;
                 }
             }
+
             for address in std::mem::take(&mut contacts) {
                 if visited.len() >= MAX_ADDRESSES {
                     survey
@@ -86,10 +89,12 @@ impl Survey {
                         .insert(address, "too many addresses".to_owned());
                     break;
                 }
+
                 if visited.insert(address.clone()) {
                     visits.push(visit(node, address));
                 }
             }
+
             match visits.next().await {
                 Some((_, Ok(found))) => answers = found,
                 Some((address, Err(cause))) => drop(survey.silent.insert(address, cause)),
@@ -115,6 +120,7 @@ impl Survey {
                 Status::Undecided { .. } | Status::Founding(_) => {}
             }
         }
+
         result
     }
 
@@ -136,6 +142,7 @@ impl Survey {
                 self.silent.len()
             ));
         }
+
         let mut highest = 0;
         for (name, (_, status)) in &self.nodes {
             if let Status::Undecided {
@@ -151,6 +158,7 @@ impl Survey {
                 highest = highest.max(*round);
             }
         }
+
         Ok(highest.saturating_add(1))
     }
 }
@@ -178,6 +186,7 @@ async fn ask_all_at(node: &Node, address: &str) -> Result<Vec<Answer>, Failure> 
             Err(error) => failure = Some(error),
         }
     }
+
     match failure {
         Some(error) if answers.is_empty() && !is_local => Err(error.into()),
         _ => Ok(answers),

@@ -100,12 +100,14 @@ impl Actor for Responder {
         let tracker = Arc::clone(&self.0);
         let myself = ctx.myself();
         tracker.node.publish(PUBLISHED_NAME, &myself);
+
         self.1.spawn_in(ctx, "voter tracker", async move {
             if let Err(failure) = tracker.run(&myself).await {
                 // The node has left, or the journal has failed the system.
                 tracing::debug!(%failure, "stopped tracking the voters");
             }
         })?;
+
         if self.0.is_recovered {
             let tracker = Arc::clone(&self.0);
             let myself = ctx.myself();
@@ -116,6 +118,7 @@ impl Actor for Responder {
                 }
             })?;
         }
+
         Ok(())
     }
 
@@ -128,6 +131,7 @@ impl Actor for Responder {
                 Request::Vote(proposal, reply) => reply.send(tracker.vote(proposal).await),
             }
         });
+
         Ok(())
     }
 
@@ -154,11 +158,13 @@ impl VoterTracker {
             }
             None => Record::default(),
         };
+
         // A replica exists without a record after a restore, or if `cluster.voters` was used.
         let is_member = has_replica(&store.journal(REFERENCE_LOG.name())).await?;
         if is_member {
             record.stage = Stage::Joined;
         }
+
         let voters = match is_member || record.stage == Stage::Founding {
             true => Ok(record.voters.keys().cloned().collect()),
             false => Err("looking for other nodes".to_owned()),
@@ -166,9 +172,11 @@ impl VoterTracker {
         let addresses = record.voters.clone().into_iter();
         let addresses = addresses.filter_map(|(name, address)| Some((name, address?)));
         let addresses: BTreeMap<_, _> = addresses.collect();
+
         // These seeds let the node restart during an outage of discovery.
         let seeds = addresses.values().cloned().collect();
         membership.set_seeds(seeds).await?;
+
         let tracker = Arc::new(Self {
             system: local.system.clone(),
             node: local.node.clone(),
@@ -184,15 +192,18 @@ impl VoterTracker {
             addresses: Arc::new(Mutex::new(addresses)),
             reference: OnceLock::new(),
         });
+
         let voters = Arc::clone(&tracker.voters);
         local.registry.add_check(Arc::new(move || {
             let reason = voters.lock().clone().err();
             ready(reason.map(|reason| format!("bootstrap is waiting: {reason}"))).boxed()
         }));
+
         let shared = Arc::clone(&tracker);
         let tasks = local.tasks.clone();
         let responder = move || Responder(Arc::clone(&shared), tasks.clone());
         local.system.spawn("cluster-bootstrap", responder).await?;
+
         Ok(tracker)
     }
 
@@ -268,6 +279,7 @@ impl VoterTracker {
             if let Some(voters) = self.read_voters(true).await {
                 return voters;
             }
+
             if warnings.admit().is_some() {
                 tracing::warn!(log, "new replica is waiting for a majority of the voters");
             }
@@ -318,12 +330,14 @@ impl VoterTracker {
         let mut record = self.record.lock().await;
         let mut next = record.clone();
         let result = change(&mut next);
+
         if next != *record {
             let mut batch = WriteBatch::default();
             batch.put(0, 0, codec::encode(RECORD_VERSION, &next)?);
             self.journal.write(batch).await?;
             *record = next;
         }
+
         Ok(result)
     }
 
@@ -333,12 +347,15 @@ impl VoterTracker {
         let with_addresses = {
             let mut addresses = self.addresses.lock();
             addresses.retain(|name, _| voters.contains(name));
+
             for member in members {
                 addresses.insert(member.id.name.clone(), member.address.clone());
             }
+
             let entry = |name: &NodeName| (name.clone(), addresses.get(name).cloned());
             voters.iter().map(entry).collect()
         };
+
         let change = |record: &mut Record| (record.stage, record.voters) = (stage, with_addresses);
         self.update(change).await?;
         *self.voters.lock() = Ok(voters);
@@ -353,6 +370,7 @@ impl VoterTracker {
             tracing::info!(node = %self.name, voters = ?names, is_new, "joining the cluster");
             self.set_voters(stage, voters).await?;
         }
+
         loop {
             let (stage, voters) = match self.read_voters(false).await {
                 Some(voters) => (Stage::Joined, voters),
@@ -377,6 +395,7 @@ impl VoterTracker {
         loop {
             let local = (self.name.clone(), (myself.clone(), Status::Joined(None)));
             let survey = Survey::run(&self.node, local, self.contacts().await).await;
+
             // Read last, because this node may have given up its vote in the meantime.
             match (survey.existing_voters(), self.read_voters(true).await) {
                 (_, Some(ours)) if !ours.iter().eq([&self.name]) => return None,
@@ -405,14 +424,17 @@ impl VoterTracker {
             if !survey.nodes.keys().eq(&group.0) {
                 group = (survey.nodes.keys().cloned().collect(), Instant::now());
             }
+
             let is_stable = group.1.elapsed() >= STABLE_MARGIN;
             let reason = match self.decide(&survey, is_stable).await {
                 Ok(decision) => return decision,
                 Err(reason) => reason,
             };
+
             if started_at.elapsed() >= FIRST_WARNING_DELAY && warnings.admit().is_some() {
                 tracing::warn!(node = %self.name, reason, "bootstrap is waiting");
             }
+
             *self.voters.lock() = Err(reason);
             retry.wait().await;
         }
@@ -423,35 +445,44 @@ impl VoterTracker {
         if let Some(voters) = survey.existing_voters()? {
             return Ok((Stage::Joined, voters));
         }
+
         match survey.chosen_voters() {
             Some(voters) if voters.contains(&self.name) => return Ok((Stage::Founding, voters)),
             Some(_) => return Err("the voters are creating the cluster".to_owned()),
             None => {}
         }
+
         if let Some(problem) = self.discovery.problem() {
             return Err(format!("discovery failed: {problem}"));
         }
+
         // Starting over without the recovered data would issue fencing tokens a second time.
         if self.is_recovered {
             return Err("`cluster.id` is set, but no node has the recovered data".to_owned());
         }
+
         if self.must_exist {
             return Err("`cluster.must_exist` is set, but no node has its data".to_owned());
         }
+
         let round = survey.next_round(&self.expected)?;
         let names = survey.nodes.keys().cloned().collect();
         let voters = self.expected.choose(&names)?;
+
         // Any node could propose safely, but competing proposals would delay each other.
         if let Some(first) = voters.first().filter(|first| **first != self.name) {
             return Err(format!("{first} starts the cluster; see its readiness"));
         }
+
         if !is_stable {
             return Err("nodes are still being found".to_owned());
         }
+
         let mut group = Vec::new();
         for (actor, _) in survey.nodes.values() {
             group.push(actor.clone());
         }
+
         let chosen = agreement::propose(&group, (round, self.name.clone()), voters, ask_to_vote);
         let chosen = chosen.await.ok_or("a node did not confirm the voters")?;
         Ok((Stage::Founding, chosen))
@@ -488,6 +519,7 @@ async fn read_voters(log: &dyn AnyLog, is_linearizable: bool) -> Option<Voters> 
     if is_linearizable {
         log.catch_up().await.ok()?;
     }
+
     let members = log.raft_handle()?.status().await.ok()?.members;
     let mut voters = Voters::new();
     for (replica, kind) in members.members() {
@@ -495,5 +527,6 @@ async fn read_voters(log: &dyn AnyLog, is_linearizable: bool) -> Option<Voters> 
             voters.insert(replica.node.clone());
         }
     }
+
     (!voters.is_empty() && !members.is_joint()).then_some(voters)
 }

@@ -40,6 +40,7 @@ impl DiscoveryConfig {
             ("discovery.dns_srv", self.dns_srv.is_some()),
             ("discovery.pod_selector", self.pod_selector.is_some()),
         ];
+
         let sources = sources.into_iter().filter(|(_, is_set)| *is_set);
         sources.map(|(key, _)| key)
     }
@@ -52,31 +53,39 @@ impl DiscoveryConfig {
             if let Some(other) = sources.next() {
                 return refuse(key, &format!("`{other}` is also set; use only one source"));
             }
+
             if key.starts_with("discovery.dns") && !cfg!(feature = "dns") {
                 return refuse(key, "enable the `dns` feature of greenroom");
             }
+
             if self.pod_selector.is_some() && !cfg!(feature = "kubernetes") {
                 return refuse(key, "enable the `kubernetes` feature of greenroom");
             }
         }
+
         if !self.name_servers.is_empty() && self.dns.is_none() && self.dns_srv.is_none() {
             let reason = "applies only to `discovery.dns` and `discovery.dns_srv`; remove it";
             return refuse("discovery.name_servers", reason);
         }
+
         if self.port.is_some() && self.dns.is_none() && self.pod_selector.is_none() {
             let reason = "applies only to `discovery.dns` and `discovery.pod_selector`; remove it";
             return refuse("discovery.port", reason);
         }
+
         if self.port.is_some_and(|port| !(1..=65_535).contains(&port)) {
             return refuse("discovery.port", "use a port from 1 to 65535");
         }
+
         if !(Duration::from_millis(100)..=Duration::from_hours(1)).contains(&self.interval) {
             return refuse("discovery.interval", "use a duration from 100 ms to 1 hour");
         }
+
         if self.interval != Self::default().interval && self.sources().next().is_none() {
             let reason = "needs a source, such as `discovery.dns`; set one, or remove this key";
             return refuse("discovery.interval", reason);
         }
+
         Ok(())
     }
 }

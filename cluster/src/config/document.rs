@@ -198,6 +198,7 @@ fn voters(table: BTreeMap<String, toml::Value>) -> Result<Vec<(String, String)>,
     if table.is_empty() {
         return Err("the table is empty; list the voters, or remove it".to_owned());
     }
+
     let voters = table.into_iter().map(|(name, address)| match address {
         toml::Value::String(address) => Ok((name, address)),
         toml::Value::Table(_) => Err(format!("put the name that starts with {name}. in quotes")),

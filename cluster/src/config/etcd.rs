@@ -51,9 +51,11 @@ impl Endpoints {
             }
             Self::List(urls) => urls.join(","),
         };
+
         if text.contains('@') {
             return Err("move the credentials to `etcd.user` and `etcd.password`".to_owned());
         }
+
         let urls = text.split(',').map(|url| {
             let url = url.trim().trim_end_matches('/');
             let address = url.strip_prefix("http://");
@@ -67,6 +69,7 @@ impl Endpoints {
                 )),
             }
         });
+
         urls.collect()
     }
 }
@@ -104,6 +107,7 @@ impl EtcdConfig {
             let reason = "enable the `etcd` feature of greenroom";
             return Err(ClusterError::config("etcd.endpoints", reason));
         }
+
         let refuse = |key, reason: &str| Err(ClusterError::config(key, reason));
         if !self.is_enabled() {
             return match *self == Self::default() {
@@ -114,6 +118,7 @@ impl EtcdConfig {
                 ),
             };
         }
+
         let has_scheme = |scheme| self.endpoints.iter().any(|url| url.starts_with(scheme));
         if !config.voters.is_empty() {
             refuse(

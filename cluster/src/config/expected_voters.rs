@@ -36,15 +36,18 @@ impl CountOrNames {
                 if names.len() < list.len() {
                     return Err("a name is listed twice; list each voter once".to_owned());
                 }
+
                 (names.len(), ExpectedVoters::Names(names))
             }
         };
+
         if count.is_multiple_of(2) || count > Node::MAX_PEERS {
             return Err(format!(
                 "use an odd number of voters below {}, such as 3, instead of {count}",
                 Node::MAX_PEERS
             ));
         }
+
         Ok(expected)
     }
 }

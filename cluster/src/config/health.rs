@@ -48,6 +48,7 @@ impl HealthConfig {
                 ));
             }
         }
+
         let round = self.interval + self.timeout;
         if self.failure_duration <= round {
             let reason = format!(
@@ -56,6 +57,7 @@ impl HealthConfig {
             );
             return Err(ClusterError::config("health.failure_duration", reason));
         }
+
         Ok(())
     }
 }

@@ -44,6 +44,7 @@ impl KubernetesConfig {
         {
             return refuse(key, "enable the `kubernetes` feature of greenroom");
         }
+
         // Without its Lease, each Pod would be the leader of a cluster of its own.
         let has_client_keys = self.kubeconfig.is_some() || self.namespace.is_some();
         let has_duration = self.lease_duration != Self::default().lease_duration;
@@ -51,21 +52,25 @@ impl KubernetesConfig {
             let reason = "not set; set it, or remove the other `kubernetes` keys";
             return refuse("kubernetes.lease", reason);
         }
+
         if !self.namespace.as_deref().is_none_or(is_label) {
             let reason = "use at most 63 lowercase letters, digits and inner hyphens";
             return refuse("kubernetes.namespace", reason);
         }
+
         let is_subdomain = |name: &str| name.len() <= 253 && name.split('.').all(is_label);
         if !self.lease.as_deref().is_none_or(is_subdomain) {
             let reason = "use a lowercase DNS name, such as \"shop-leader\"";
             return refuse("kubernetes.lease", reason);
         }
+
         // A duration of 1 s marks a released Lease.
         let duration = self.lease_duration;
         if !(2..=86_400).contains(&duration.as_secs()) || duration.subsec_nanos() != 0 {
             let reason = "use a whole number of seconds from 2 s to 24 hours";
             return refuse("kubernetes.lease_duration", reason);
         }
+
         Ok(())
     }
 }

@@ -80,11 +80,13 @@ impl PostgresConfig {
             let reason = "both `postgres.url` and `postgres.databases` are set; remove one";
             return Err(ClusterError::config("postgres", reason));
         }
+
         #[cfg(feature = "postgres")]
         if let Some(databases) = &self.databases {
             ShardRange::check_list(databases.iter().map(|database| database.1), shard_count)
                 .map_err(|error| ClusterError::config(self.key(), error.reason()))?;
         }
+
         #[cfg(not(feature = "postgres"))]
         let _ = shard_count;
         Ok(())
@@ -129,6 +131,7 @@ impl DatabaseList {
             };
             Ok::<_, String>((url(field("url")?)?, shards(field("shards")?)?))
         };
+
         let entries = (1..).zip(&self.0);
         let entries = entries.map(|(n, it)| parse(it).map_err(|why| format!("entry {n}: {why}")));
         entries.collect()

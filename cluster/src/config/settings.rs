@@ -120,22 +120,27 @@ impl Config {
         if !(1..=63).contains(&self.cluster_name.len()) {
             return refuse("cluster.name", "use a name of 1 to 63 bytes".to_owned());
         }
+
         self.etcd.validate(self)?;
         if self.must_exist && (self.etcd.is_enabled() || self.is_election_only()) {
             let reason = "applies only to the embedded Raft; remove this key";
             return refuse("cluster.must_exist", reason.to_owned());
         }
+
         self.discovery.validate()?;
         self.kubernetes
             .validate(self.discovery.pod_selector.is_some())?;
+
         if self.is_election_only() && self.node_name.is_none() {
             let reason =
                 "not set; give each candidate for the Lease its own name, such as its Pod's";
             return refuse("node.name", reason.to_owned());
         }
+
         if let Err(error) = self.raft.validate() {
             return Err(ClusterError::in_section("raft", &error));
         }
+
         let sharding = self.sharding.values();
         for (key, duration) in [
             ("sharding.lease_duration", sharding.lease_duration),
@@ -150,9 +155,11 @@ impl Config {
                 return refuse(key, "use a duration from 100 ms to 24 hours".to_owned());
             }
         }
+
         if self.sharding.values().buffer_size == 0 {
             return refuse("sharding.buffer_size", "use a number above 0".to_owned());
         }
+
         self.health.validate()?;
         self.validate_shards()
     }
@@ -189,6 +196,7 @@ impl TlsConfig {
         if self.certificate.is_none() && self.key.is_none() && self.ca.is_none() {
             return Ok(self.identity.clone());
         }
+
         let files = [
             ("tls.certificate", &self.certificate),
             ("tls.key", &self.key),
@@ -199,6 +207,7 @@ impl TlsConfig {
             path.as_ref()
                 .ok_or_else(|| ClusterError::config(key, missing))
         });
+
         let identity = TlsIdentity::from_files(certificate?, key?, ca?).map_err(|error| {
             let unreadable = match &error {
                 IdentityError::Read { path, .. } => {
@@ -206,10 +215,12 @@ impl TlsConfig {
                 }
                 _ => None,
             };
+
             let key = unreadable.map_or("tls", |(key, _)| key);
             let remedy = "give the node's certificate, its private key and the CA as PEM files";
             ClusterError::config(key, format!("{error}; {remedy}"))
         })?;
+
         Ok(Some(identity))
     }
 }

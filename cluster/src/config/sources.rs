@@ -35,8 +35,10 @@ impl Origins {
         let ClusterError::Config(refused) = &error else {
             return error;
         };
+
         let key = refused.key();
         let reason = refused.reason();
+
         // The timeouts of Raft limit each other, so any of them can be the one to correct.
         let scope = if is_within(key, "raft") { "raft" } else { key };
         let origins = self.0.iter().filter(|(known, _)| is_within(known, scope));
@@ -45,6 +47,7 @@ impl Origins {
             let section = key.split('.').next().and_then(|name| self.0.get(name));
             origins.extend(section.map(String::as_str));
         }
+
         origins.dedup();
         match origins.is_empty() {
             true => error,
@@ -65,17 +68,20 @@ impl Config {
             let newlines = text.bytes().take(offset).filter(|byte| *byte == b'\n');
             format!("{source}, line {}", newlines.count() + 1)
         };
+
         if let Some(offset) = excessive_nesting(text) {
             return Err(ClusterError::Read {
                 location: location(offset),
                 reason: format!("values are nested more than {MAX_NESTING} levels deep"),
             });
         }
+
         // The `Display` of a TOML error quotes the line, which may contain a secret.
         let root = DeTable::parse(text).map_err(|error| ClusterError::Read {
             location: location(error.span().map_or(text.len(), |span| span.start)),
             reason: error.message().to_owned(),
         })?;
+
         let sections = root.get_ref();
         let origin = |key: &str| {
             let mut parts = key.split(['.', '[']);
@@ -84,12 +90,14 @@ impl Config {
             let value = section.map(|section| section.get_ref().get(name).unwrap_or(section));
             value.map_or_else(|| source.to_owned(), |at| location(at.span().start))
         };
+
         let refuse = |key: &str, reason: &str| invalid(key, reason, &origin(key));
         // serde would quote the value, as in `postgres = "URL"`, and take an array for a section.
         if let Some((key, _)) = sections.iter().find(|(_, v)| !v.get_ref().is_table()) {
             let reason = "not a section; put each key in its section, such as `name` in `[node]`";
             return Err(refuse(key.get_ref(), reason));
         }
+
         let document: Document = serde_path_to_error::deserialize(Deserializer::from(root.clone()))
             .map_err(|error| {
                 let key = error.path().to_string();
@@ -100,6 +108,7 @@ impl Config {
                 };
                 refuse(&key, &(rename_types(reason) + example))
             })?;
+
         let applied = document.apply(self, &origin);
         applied.map_err(|(key, reason)| refuse(key, &reason))
     }
@@ -114,9 +123,11 @@ impl Config {
             let reason = format!("unknown environment variable; rename it to {variable}");
             return Err(ClusterError::config(&name, reason));
         }
+
         let Some(key) = name.strip_prefix(ENV_PREFIX) else {
             return Ok(());
         };
+
         let key = key.to_lowercase().replace("__", ".");
         let origin = format!("the environment variable {name}");
         match value.to_str() {

@@ -54,6 +54,7 @@ impl<'de> Deserializer<'de> for Untyped<'_> {
                 return Err(Error::custom(reason));
             }
         }
+
         visitor.visit_map(MapDeserializer::new(table.into_iter()))
     }
 

@@ -32,11 +32,13 @@ impl Dns {
             Some(name) => ("discovery.dns_srv", name.as_str()),
             None => ("discovery.dns", config.dns.as_deref().unwrap_or_default()),
         };
+
         // The resolver's own conversion from a string refuses underscores within a label.
         let name = Name::from_ascii(text).map_err(|error| {
             let reason = format!("expected a DNS name without a port, found {text:?}: {error}");
             ClusterError::config(key, reason)
         })?;
+
         let servers = config.name_servers.iter().map(|address| {
             let mut server = NameServerConfig::udp_and_tcp(address.ip());
             for connection in &mut server.connections {
@@ -44,6 +46,7 @@ impl Dns {
             }
             server
         });
+
         let builder = match config.name_servers.is_empty() {
             true => TokioResolver::builder_tokio(),
             false => Ok(TokioResolver::builder_with_config(
@@ -51,16 +54,19 @@ impl Dns {
                 TokioRuntimeProvider::default(),
             )),
         };
+
         let resolver = builder.and_then(|mut builder| {
             // Records appear while nodes start, and a cached NXDOMAIN could hide them for a day.
             builder.options_mut().negative_max_ttl = Some(Duration::ZERO);
             builder.options_mut().positive_max_ttl = Some(Duration::ZERO);
             builder.build()
         });
+
         let resolver = resolver.map_err(|error| {
             let reason = format!("cannot create a DNS resolver: {error}; list the servers to ask");
             ClusterError::config("discovery.name_servers", reason)
         })?;
+
         Ok(Self {
             resolver,
             name,
@@ -92,15 +98,18 @@ impl Dns {
             true => [RecordType::A, RecordType::AAAA],
             false => [RecordType::AAAA, RecordType::A],
         };
+
         let mut addresses = BTreeSet::new();
         for kind in kinds {
             let records = self.query(name, kind).await?;
             let ips = records.iter().filter_map(RData::ip_addr);
             addresses.extend(ips.map(|ip| SocketAddr::new(ip, port).to_string()));
+
             if !addresses.is_empty() {
                 break;
             }
         }
+
         Ok(addresses)
     }
 
@@ -112,6 +121,7 @@ impl Dns {
             let host = target.to_ascii();
             addresses.insert(format!("{}:{port}", host.trim_end_matches('.')));
         }
+
         Ok(addresses)
     }
 
@@ -125,6 +135,7 @@ impl Dns {
                 lookups.push(self.resolve_target(srv.target, srv.port));
             }
         }
+
         let lookups = stream::iter(lookups).buffer_unordered(CONCURRENT_QUERIES);
         lookups.try_concat().await
     }
@@ -140,6 +151,7 @@ impl Source for Dns {
                     self.resolve(&self.name, self.local.port()).await?,
                 ),
             };
+
             if addresses.is_empty() {
                 return Err(format!(
                     "{} has no {kind} records; check the name, and in Kubernetes set \
@@ -147,6 +159,7 @@ impl Source for Dns {
                     self.name
                 ));
             }
+
             Ok(addresses)
         }
         .boxed()

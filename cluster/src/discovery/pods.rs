@@ -39,6 +39,7 @@ impl Pods {
         if has_finished || pod.metadata.deletion_timestamp.is_some() {
             return None;
         }
+
         let ips = status.pod_ips.iter().flatten().map(|entry| &entry.ip);
         let ips = ips.chain(&status.pod_ip);
         let ips = ips.filter_map(|ip| ip.parse::<IpAddr>().ok());
@@ -63,6 +64,7 @@ impl Pods {
                 (cause.to_string(), "check the connection to the API server")
             }
         };
+
         let namespace = &self.namespace;
         format!("cannot list the Pods in the namespace {namespace}: {cause}; {remedy}")
     }
@@ -83,6 +85,7 @@ impl Source for Pods {
                     self.namespace, self.selector
                 ));
             }
+
             Ok(addresses)
         }
         .boxed()

@@ -70,6 +70,7 @@ impl Discovery {
         if config.discovery.sources().next().is_none() {
             return Ok(None);
         }
+
         Ok(Some(Arc::new(Self {
             source: source::open(config, &local.topology, &local.node)?,
             interval: config.discovery.interval,
@@ -92,6 +93,7 @@ impl Discovery {
         let poller = move || Poller(Arc::clone(&self), membership.clone(), tasks.clone());
         let poller = local.system.spawn("cluster-discovery", poller).await;
         poller.map_err(|error| ClusterError::start("discovery", error))?;
+
         Ok(())
     }
 
@@ -110,6 +112,7 @@ impl Discovery {
             let remedy = "check the connection to the name server or the API server";
             return Err(format!("no answer within {LOOKUP_TIMEOUT:?}; {remedy}"));
         };
+
         match answer? {
             addresses if addresses.len() > Node::MAX_PEERS => Err(format!(
                 "{} addresses exceed the limit of {} nodes; select only this cluster's nodes",
@@ -144,6 +147,7 @@ impl Discovery {
                     self.state.lock().problem = Some(problem);
                 }
             }
+
             let interval = match started_at.elapsed() < STARTUP_PERIOD {
                 true => self.interval.min(STARTUP_INTERVAL),
                 false => self.interval,
@@ -156,13 +160,16 @@ impl Discovery {
     fn update(&self, addresses: BTreeSet<String>) -> Option<Vec<String>> {
         let mut state = self.state.lock();
         state.problem = None;
+
         if state.addresses == addresses {
             return None;
         }
+
         tracing::info!(count = addresses.len(), "discovered addresses changed");
         state.addresses.clone_from(&addresses);
         let mut seeds = addresses;
         seeds.extend(self.voters.iter().cloned());
+
         Some(seeds.into_iter().collect())
     }
 }

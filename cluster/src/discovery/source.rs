@@ -50,12 +50,14 @@ pub(super) fn open(
         let local = local_address(config, topology, node);
         return Ok(Box::new(Dns::new(discovery, local)?));
     }
+
     #[cfg(feature = "kubernetes")]
     if let Some(selector) = &discovery.pod_selector {
         let local = local_address(config, topology, node);
         let client = config.kubernetes.client()?;
         return Ok(Box::new(Pods::new(client, selector, local)));
     }
+
     Ok(Box::new(discovery.addresses.clone()))
 }
 
@@ -68,5 +70,6 @@ fn local_address(config: &Config, topology: &Topology, node: &Node) -> SocketAdd
     if let Some(port) = configured.or_else(|| advertised.rsplit_once(':')?.1.parse().ok()) {
         address.set_port(port);
     }
+
     address
 }

@@ -46,6 +46,7 @@ impl Agent {
                 to_bytes(response.into_body(), MAX_RESPONSE_SIZE).await?,
             ))
         };
+
         // If there are too many tasks, the request is dropped, and fails at its sender.
         let _ = ctx.spawn_task(async move {
             let response: Result<_, Failure> = timeout(CHANGE_TIMEOUT, respond)

@@ -144,6 +144,7 @@ impl NodeHealth {
             |it: &HealthStatus| (it.for_leadership(), it.for_shards(), it.takes_shards());
         let before = decisions(&state.status);
         let result = change(&mut state.status);
+
         let after = decisions(&state.status);
         if before.0 != after.0 {
             state
@@ -151,9 +152,11 @@ impl NodeHealth {
                 .values()
                 .for_each(|set_health| set_health(after.0));
         }
+
         if before != after {
             self.changed.notify_one();
         }
+
         result
     }
 }

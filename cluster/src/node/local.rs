@@ -35,6 +35,7 @@ impl LocalNode {
         let announce = async move || flag.store(true, Ordering::Relaxed);
         let timeout = Duration::from_secs(10);
         system.on_shutdown(ShutdownPhase::Announce, "readiness", timeout, announce);
+
         Self {
             system: system.clone(),
             node,

@@ -89,6 +89,7 @@ impl Registry {
             None => ClusterError::start(component, failure),
         })?;
         reservation.keep();
+
         Ok(started)
     }
 
@@ -100,6 +101,7 @@ impl Registry {
                 reason: "this node has already started it; clone its handle or use another name",
             });
         }
+
         components.insert(component.to_owned(), false);
         Ok(Reservation(self, component))
     }
@@ -175,6 +177,7 @@ fn validate_name(kind: &str, name: &str) -> Result<String, ClusterError> {
     } else {
         return Ok(component);
     };
+
     Err(ClusterError::Name { component, reason })
 }
 

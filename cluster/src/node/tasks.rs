@@ -44,6 +44,7 @@ impl Tasks {
         let wait = move || join_all(mem::take(&mut *tasks.lock())).map(drop);
         let name = "cluster tasks";
         system.on_shutdown(ShutdownPhase::Close, name, CANCEL_TIMEOUT, wait);
+
         Self {
             system: system.clone(),
             running,

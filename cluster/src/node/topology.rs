@@ -45,6 +45,7 @@ impl Topology {
         let listed = listed.map(|text| Address::dialable("discovery.addresses", text));
         let listed: Vec<_> = listed.collect::<Result<_, _>>()?;
         check_discovery(config)?;
+
         let voters = parse_voters(&config.voters)?;
         let name = match &config.node_name {
             Some(name) => parse_name(NAME, name)?,
@@ -54,6 +55,7 @@ impl Topology {
                 return Err(ClusterError::config(NAME, reason));
             }
         };
+
         let listen = config
             .listen
             .as_deref()
@@ -63,6 +65,7 @@ impl Topology {
             .advertise
             .as_deref()
             .map(|text| Address::dialable(ADVERTISE, text));
+
         let advertise = match (voters.get(&name), advertise.transpose()?) {
             (Some(listed), Some(advertise)) if *listed != advertise => {
                 let reason = format!(
@@ -73,8 +76,10 @@ impl Topology {
             }
             (listed, advertise) => listed.cloned().or(advertise),
         };
+
         let has_address = listen.is_some() || advertise.is_some();
         let is_lone = !has_address && voters.is_empty() && !config.etcd.is_enabled();
+
         let listen = match listen.or_else(|| advertise.clone()) {
             Some(listen) => listen,
             None if voters.values().all(Address::is_loopback) => {
@@ -88,8 +93,10 @@ impl Topology {
                 return Err(ClusterError::config(LISTEN, reason));
             }
         };
+
         check_reachable(&name, &listen, advertise.as_ref(), &voters)?;
         check_discoverable(&listed, advertise.as_ref().unwrap_or(&listen))?;
+
         let advertise = advertise.or_else(|| (listen.port != 0).then(|| listen.clone()));
         let voters = voters
             .into_iter()
@@ -166,12 +173,14 @@ fn parse_voters(list: &[(String, String)]) -> Result<BTreeMap<NodeName, Address>
                 "{other} and {name} are both at {text}; give each voter its own address"
             ));
         }
+
         if voters.insert(parse_name(VOTERS, name)?, address).is_some() {
             return refuse(format!(
                 "{name} is listed twice; give each voter its own name"
             ));
         }
     }
+
     match voters.len() {
         count if count > 0 && count.is_multiple_of(2) => refuse(format!(
             "{count} voters tolerate no more failures than {}; list an odd number, and let \
@@ -194,11 +203,13 @@ fn check_reachable(
     let public = advertise.unwrap_or(listen);
     let listen_text = &listen.text;
     let public_text = &public.text;
+
     if public.is_unspecified() {
         let reason =
             format!("not set, and peers cannot dial {listen_text}; give this node's HOST:PORT");
         return refuse(ADVERTISE, reason);
     }
+
     let is_forwarded = listen.port != public.port;
     if listen.is_loopback() && public.is_external() || public.is_loopback() && is_forwarded {
         let reason = format!(
@@ -208,6 +219,7 @@ fn check_reachable(
         );
         return refuse(LISTEN, reason);
     }
+
     for (voter, address) in voters.iter().filter(|(voter, _)| *voter != name) {
         if address == public {
             let reason = format!(
@@ -215,12 +227,14 @@ fn check_reachable(
             );
             return refuse(NAME, reason);
         }
+
         if public.is_loopback() && address.is_external() {
             let reason = format!(
                 "{voter} at {} cannot reach {name} at the loopback address {public_text}; use an \
                  address of the network that they share",
                 address.text
             );
+
             let key = match advertise {
                 _ if voters.contains_key(name) => VOTERS,
                 Some(_) => ADVERTISE,
@@ -229,6 +243,7 @@ fn check_reachable(
             return refuse(key, reason);
         }
     }
+
     Ok(())
 }
 
@@ -238,6 +253,7 @@ impl Address {
             let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
             !host.is_empty() && host.chars().all(is_allowed)
         };
+
         let parts = match (text.parse::<SocketAddr>(), text.rsplit_once(':')) {
             (Ok(address), _) => Some((Some(address.ip()), address.port())),
             (_, Some((host, port))) if is_host(host) && text.len() <= MAX_ADDRESS_LEN => {
@@ -246,10 +262,12 @@ impl Address {
             }
             _ => None,
         };
+
         let Some((ip, port)) = parts else {
             let reason = format!("expected HOST:PORT, such as \"shop-1:7000\", found {text:?}");
             return Err(ClusterError::config(key, reason));
         };
+
         let text = text.to_owned();
         Ok(Self { text, ip, port })
     }
@@ -261,6 +279,7 @@ impl Address {
             let reason = format!("peers cannot dial {text}; give a specific host and port");
             return Err(ClusterError::config(key, reason));
         }
+
         Ok(address)
     }
 

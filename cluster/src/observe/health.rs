@@ -25,6 +25,7 @@ async fn run_checks(cluster: Cluster) {
     let config = health.config;
     let mut tracker = HealthTracker::new(config.failure_duration, config.recovery_duration);
     let mut links = Links::default();
+
     let mut checked_at = Instant::now();
     let mut next = checked_at + config.interval;
     let mut slow_until = checked_at;
@@ -32,10 +33,12 @@ async fn run_checks(cluster: Cluster) {
         sleep_until(next).await;
         next = Instant::now() + config.interval;
         let checks = join_all(health.checks().into_iter().map(|check| check())).await;
+
         // A shutdown hands the work over in its own order.
         if cluster.is_shutting_down() {
             return;
         }
+
         let mut problems: Vec<_> = checks.into_iter().flatten().collect();
         let mut is_isolated = false;
         let mut lacks_only_lease = false;
@@ -44,31 +47,38 @@ async fn run_checks(cluster: Cluster) {
             let isolation = links.check_isolation(sharding, cluster.backend().registered_peers());
             is_isolated = isolation.is_some();
             problems.extend(isolation);
+
             if let Some(broken) = links.check_owners(sharding, cluster.node().name()) {
                 problems.extend(broken.gives_way.then(|| broken.problem.clone()));
                 broken_links = Some(broken.problem);
             }
+
             if !sharding.has_lease() && sharding.granted_lease().is_some() {
                 lacks_only_lease = problems.is_empty();
                 problems.push(NO_LEASE.to_owned());
             }
         }
+
         // A node that was paused has checked nothing in that time.
         let elapsed = checked_at.elapsed().min(config.interval + config.timeout);
         checked_at = Instant::now();
         let tracked = tracker.record(elapsed, problems.is_empty());
+
         if cluster.backend().log_write_latency() > config.max_disk_latency {
             // The disks of the other voters may recover later.
             slow_until = checked_at + config.recovery_duration;
         }
+
         if let Some(sharding) = cluster.backend().sharding() {
             sharding.set_log_slow(tracked != Health::Healthy && checked_at < slow_until);
         }
+
         let checked = if is_isolated {
             Health::Withdrawn
         } else {
             tracked
         };
+
         let node = cluster.node().name();
         health.update(|status| {
             match (status.checked < Health::Suspect, checked < Health::Suspect) {
@@ -80,6 +90,7 @@ async fn run_checks(cluster: Cluster) {
                 (true, false) => tracing::info!(node, "the node passes its health checks again"),
                 _ => {}
             }
+
             status.checked = checked;
             status.problems = problems;
             status.lacks_only_lease = lacks_only_lease;
@@ -93,6 +104,7 @@ async fn update_sharding(cluster: Cluster) {
     let Ok(services) = cluster.services().await else {
         return;
     };
+
     let health = &cluster.registry().health;
     let sharding = services.sharding;
     let mut current = (0, Health::Healthy);
@@ -103,9 +115,11 @@ async fn update_sharding(cluster: Cluster) {
         if wanted.0 != current.0 {
             sharding.set_weight(wanted.0).await;
         }
+
         if wanted.1 != current.1 {
             sharding.set_health(wanted.1).await;
         }
+
         current = wanted;
         health.changed.notified().await;
     }

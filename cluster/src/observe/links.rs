@@ -41,6 +41,7 @@ impl Links {
                     .min(*registered)
                     > lease * 2 / 3
             };
+
             let members = peers.len() + 1;
             let silent: Vec<_> = peers
                 .into_iter()
@@ -54,6 +55,7 @@ impl Links {
             // The lease is from another node.
             self.isolated_from = None;
         }
+
         let names = self.isolated_from.as_ref()?.join(", ");
         Some(format!(
             "the node is isolated: {names} run, but cannot reach it"
@@ -66,12 +68,15 @@ impl Links {
         let mut owners = sharding.unreachable_owners(lease / 4);
         owners.retain(|_| sharding.has_lease());
         self.unreachable.retain(|name, _| owners.contains(name));
+
         for name in owners {
             self.unreachable.entry(name).or_insert_with(Instant::now);
         }
+
         // An owner that is down loses its shards sooner.
         let links = self.unreachable.iter();
         let broken: Vec<_> = links.filter(|link| link.1.elapsed() > lease * 2).collect();
+
         // Of two that cannot reach each other, the one with the lower name waits longer, and is
         // fine once the other has no shards.
         let (name, since) = *broken.first()?;

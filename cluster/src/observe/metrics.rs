@@ -36,6 +36,7 @@ impl Cluster {
             let system = cluster.system();
             let inspector = || cluster.inspector();
             let protocols = Inspector::report_metrics_with(inspector, system, period);
+
             let pipelines = cluster.registry().until_shutdown(async {
                 loop {
                     let pipelines = cluster.registry().pipelines.lock().clone();

@@ -53,27 +53,33 @@ impl Cluster {
                 let reasons = vec!["the node is shutting down".to_owned()];
                 return Err(NotReady { reasons });
             }
+
             let starting = self.registry().starting().into_iter();
             let mut reasons: Vec<_> = starting.map(|name| format!("{name} is starting")).collect();
             let has_services = self.backend().has_services();
             if reasons.is_empty() && !has_services && self.backend().has_logs() {
                 reasons.push("the built-in logs have not started".to_owned());
             }
+
             let checks = join_all(self.registry().checks().into_iter().map(|check| check()));
             let (membership, checks) = join(self.check_membership(), checks).await;
             let checks: Vec<_> = checks.into_iter().flatten().collect();
+
             // The logs may have other voters than the configuration, and only those matter.
             let has_quorum = has_services && checks.is_empty();
             reasons.extend(membership.map_or_else(Some, |missing| missing.filter(|_| !has_quorum)));
             reasons.extend(checks);
+
             for problem in self.problems() {
                 if !reasons.contains(&problem) {
                     reasons.push(problem);
                 }
             }
+
             if has_services {
                 reasons.extend(self.release_problems());
             }
+
             match reasons.is_empty() {
                 true => Ok(()),
                 false => Err(NotReady { reasons }),
@@ -92,17 +98,21 @@ impl Cluster {
         let mut problems = status.problems;
         problems.retain(|_| status.checked.yields_to(best));
         problems.extend(status.broken_links);
+
         if sharding
             .is_some_and(|sharding| !sharding.has_lease() && !sharding.actor_types().is_empty())
         {
             problems.push(NO_LEASE.to_owned());
         }
+
         let runtime = self.started_entity_runtime();
         problems.extend(runtime.iter().flat_map(|it| it.unusable_types()));
+
         // Each database has its own check, because the node is ready while any of them works.
         if !self.0.config.uses_postgres() {
             problems.extend(self.registry().health.writes.overdue(0));
         }
+
         problems.extend(status.is_drained.then(|| "the node is drained".to_owned()));
         problems
     }
@@ -115,12 +125,14 @@ impl Cluster {
             Ok(Err(error)) => return Err(error.to_string()),
             Err(_) => return Err("membership does not respond".to_owned()),
         };
+
         let voters = self.backend().voters();
         let missing: Vec<_> = voters
             .iter()
             .filter(|(name, _)| members.iter().all(|member| member.id.name != **name))
             .map(|(name, address)| format!("{name} at {address}"))
             .collect();
+
         // The first start needs all voters, and afterwards a majority suffices.
         let is_starting = self.backend().is_starting();
         let tolerated = if is_starting { 0 } else { voters.len() / 2 };
@@ -169,6 +181,7 @@ impl Cluster {
         };
         let cluster = self.clone();
         let healthz = async move || respond(cluster.check_liveness());
+
         let cluster = self.clone();
         let readyz = async move || {
             respond(
@@ -179,6 +192,7 @@ impl Cluster {
                     .map(|error| error.reasons.join("\n")),
             )
         };
+
         axum::Router::new()
             .route("/healthz", get(healthz))
             .route("/readyz", get(readyz))

@@ -79,13 +79,16 @@ impl ClusterFault {
         fn node(sampler: &mut FaultSampler) -> usize {
             sampler.node().index()
         }
+
         fn up_to(millis: i32, sampler: &mut FaultSampler) -> Duration {
             Duration::from_millis(sampler.integer(1..millis).unsigned_abs().into())
         }
+
         /// Returns up to 32 s, and less than 4 s in two of three cases.
         fn lateness(sampler: &mut FaultSampler) -> Duration {
             up_to(1_000 << sampler.integer(0..6), sampler)
         }
+
         let nodes = u32::try_from(deployment.node_count).unwrap_or(u32::MAX);
         let between = move |fault: fn(usize, usize) -> Self| {
             move |sampler: &mut FaultSampler| {
@@ -94,6 +97,7 @@ impl ClusterFault {
                 fault(first, (first + step as usize) % nodes as usize)
             }
         };
+
         let links = u32::from(nodes > 1);
         let mut mix = FaultMix::new(nodes, within)
             .with(3, |sampler| Self::Crash(node(sampler)))
@@ -115,18 +119,22 @@ impl ClusterFault {
             .with(1, |sampler| Self::StoreUnreachable(node(sampler)))
             .with(1, |it| Self::ClockAhead(node(it), up_to(10_000, it)))
             .with(1, |it| Self::ClockBehind(node(it), up_to(10_000, it)));
+
         if deployment.next_release.is_some() {
             mix = mix.with(2, |sampler| Self::Upgrade((0..=node(sampler)).collect()));
         }
+
         for name in deployment.services.iter().map(|service| service.name()) {
             mix = mix
                 .with(1, move |it| Self::ServiceSlow(name, up_to(5_000, it)))
                 .with(1, move |_| Self::ServiceDown(name))
                 .with(2, move |_| Self::ServiceLosesReplies(name));
         }
+
         for name in deployment.services.iter().map(|service| service.name()) {
             mix = mix.with(2, move |it| Self::ServiceLateRequests(name, lateness(it)));
         }
+
         // Many of these are too short to meet an attempt.
         mix.with(4, |it| Self::LateAttempts(node(it), lateness(it)))
     }

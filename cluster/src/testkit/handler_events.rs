@@ -34,6 +34,7 @@ impl Fields {
                 ["sagas", "saga", "action", "step", "outcome"].map(field);
             return format!("saga {sagas}/{saga}: {action} {step} {outcome}");
         }
+
         let [entity_type, key, kind, handler, outcome] =
             ["entity_type", "key", "kind", "handler", "outcome"].map(field);
         let id = self.0.get("request_id");

@@ -47,14 +47,17 @@ impl LateRequests {
     pub(super) fn hold(&self) -> Option<Held> {
         let mut state = self.0.lock();
         let delay = state.delay?;
+
         if std::mem::take(&mut state.lets_next_pass) || state.held.len() >= MAX_HELD {
             return None;
         }
+
         let number = state.next_number;
         let (release, released) = oneshot::channel();
         state.next_number = number + 1;
         state.lets_next_pass = true;
         state.held.insert(number, (Instant::now(), Some(release)));
+
         Some(Held {
             requests: self.clone(),
             number,

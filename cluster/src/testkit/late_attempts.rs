@@ -40,6 +40,7 @@ impl Nodes {
     ) -> impl Fn(InterceptedAttempt) -> bool + Send + Sync + use<> {
         let host = self.host(node);
         let sender = self.late_attempts.sender.clone();
+
         let name = host.name.clone();
         let late = host.late.clone();
         let trace = self.trace.clone();
@@ -47,6 +48,7 @@ impl Nodes {
             let Some(held) = late.hold() else {
                 return false;
             };
+
             let event = format!("an attempt to {} is held back", attempt.recipient());
             trace.record(&name, event);
             sender.unbounded_send((node, attempt, held)).is_ok()
@@ -57,16 +59,19 @@ impl Nodes {
     pub(super) async fn send_late_attempts(&self) {
         let attempts = self.late_attempts.receiver.take();
         let attempts = attempts.expect("the nodes are supervised once");
+
         let send = async |(node, attempt, mut held): Late| {
             held.wait().await;
             let Some((host, runtime)) = self.wait_for(|| self.relay()).await else {
                 return;
             };
+
             let event = format!("a late attempt to {} is sent", attempt.recipient());
             self.trace.record(&self.host(node).name, event);
             let send = attempt.send(&runtime, SEND_TIMEOUT);
             self.world.run_on(&host.name, send).await;
         };
+
         attempts.for_each_concurrent(None, send).await;
     }
 
@@ -84,6 +89,7 @@ impl Nodes {
             let runtime = host.application()?.0.started_entity_runtime()?;
             Some((fault_count(node), (host, runtime)))
         });
+
         let relay = relays.min_by_key(|relay| relay.0).map(|relay| relay.1);
         let all_run = || self.hosts().iter().all(|host| host.application().is_some());
         (relay.is_some() || all_run()).then_some(relay)

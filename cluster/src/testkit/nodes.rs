@@ -139,17 +139,20 @@ impl Nodes {
                 booted: Rc::default(),
                 process: RefCell::default(),
             };
+
             let booted = Rc::clone(&host.booted);
             let boot = async move |system, _| booted.set(Some(system));
             world.start(&host.name, boot).await;
             hosts.push(host);
         }
+
         let traffic = trace.clone();
         world.on_send(move |from, to, bytes| traffic.record_send(from, to, bytes));
         deployment
             .services
             .iter()
             .for_each(|service| service.reset(&trace));
+
         Self {
             deployment,
             world,
@@ -208,28 +211,35 @@ impl Nodes {
             };
             self.wait_for(|| (!is_down()).then_some(())).await;
             self.world.restart_at(&host.name, &host.address()).await;
+
             let system = host.booted.take().expect("a restart boots a process");
             let subscriber = self.trace.subscriber(&host.name);
             self.world.set_subscriber(&host.name, subscriber);
+
             let monitor = self.monitor.on_start(&host.name);
             monitor.intercept_attempts(self.interceptor(node));
             let builder = self.builder(node, monitor.clone());
+
             host.process.replace(Some(Process {
                 monitor,
                 application: None,
                 is_stopping: false,
                 has_had_stalled_disk: false,
             }));
+
             self.trace.record(&host.name, "starts".to_owned());
             self.apply_faults();
             let refused_writes = host.refused_writes();
+
             let main = Box::pin(self.main(host, builder, self.setup(node), &system));
             let Some(result) = self.world.run_on(&host.name, main).await else {
                 continue;
             };
+
             let is_failure_expected = host.refused_writes() > refused_writes
                 || host.is(|process| process.has_had_stalled_disk);
             self.kill(host);
+
             match result {
                 Ok(()) => self.trace.record(&host.name, "exits".to_owned()),
                 Err(error) if is_failure_expected => {
@@ -247,6 +257,7 @@ impl Nodes {
     fn builder(&self, node: usize, monitor: NodeMonitor) -> ClusterBuilder {
         let voters = self.hosts.iter();
         let voters = voters.map(|host| (&host.name, host.address()));
+
         let host = &self.hosts[node];
         let network = self.world.network().clone();
         let [replicated, local] = host.disks.each_ref().map(MemoryStorage::with_disk);
@@ -256,6 +267,7 @@ impl Nodes {
             .listen(host.address())
             .storage(replicated, local)
             .configure_node(move |node| node.with_network(&network));
+
         builder.config.monitor = Some(monitor);
         builder.config.sharding = builder.config.sharding.shard_count(SHARD_COUNT);
         let mut builder = (self.deployment.configure)(node, builder);
@@ -265,15 +277,18 @@ impl Nodes {
         };
         let factor = self.faults.borrow().iter().filter_map(factor).max();
         let longer = |timeout: Duration| timeout.saturating_mul(factor.unwrap_or(1));
+
         let config = &mut builder.config;
         let raft = config.raft.values();
         let lease = config.sharding.values().lease_duration;
+
         config.raft = config
             .raft
             .clone()
             .heartbeat_interval(longer(raft.heartbeat_interval))
             .election_timeout_min(longer(raft.election_timeout_min))
             .election_timeout_max(longer(raft.election_timeout_max));
+
         config.sharding = config.sharding.clone().lease_duration(longer(lease));
         builder
     }
@@ -302,19 +317,23 @@ impl Nodes {
             let handles = setup(cluster.clone()).await?;
             host.update(|process| process.application = Some((cluster, handles)));
             self.changed.notify_waiters();
+
             match system.terminated().await.failure() {
                 Some(failure) => Err(format!("{failure:#}")),
                 None => Ok(()),
             }
         };
+
         let stop = self.wait_for(|| host.is(|process| process.is_stopping).then_some(()));
         if let Either::Right((result, _)) = select(pin!(stop), pin!(serve)).await {
             return result;
         }
+
         // During a partition, a node cannot hand anything over, and its hooks time out.
         if let Err(error) = system.shutdown().await {
             self.trace.record(&host.name, format!("shutdown: {error}"));
         }
+
         Ok(())
     }
 
@@ -337,6 +356,7 @@ impl Nodes {
             }
             _ => self.restart_for(&fault),
         }
+
         self.faults.borrow_mut().push(fault);
         self.apply_faults();
     }
@@ -385,6 +405,7 @@ impl Nodes {
             self.apply_node_faults(a, &faults);
             (0..a).for_each(|b| self.apply_link_faults(a, b, &faults));
         }
+
         let services = &self.deployment.services;
         services
             .iter()
@@ -395,6 +416,7 @@ impl Nodes {
     fn apply_node_faults(&self, node: usize, faults: &[ClusterFault]) {
         let host = &self.hosts[node];
         let mut latency = DISK_LATENCY;
+
         let mut clock_offset = 0_i64;
         let mut lateness = None;
         let millis = |by: Duration| i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
@@ -411,17 +433,21 @@ impl Nodes {
                 _ => {}
             }
         }
+
         host.late.set_delay(lateness);
         let is_full = faults.contains(&ClusterFault::FullDisk(node));
+
         host.update(|process| {
             process.has_had_stalled_disk |= latency >= STALLING_LATENCY;
             let is_unreachable = faults.contains(&ClusterFault::StoreUnreachable(node));
             process.monitor.set_store_unreachable(is_unreachable);
         });
+
         for disk in &host.disks {
             disk.set_latency(latency);
             disk.set_full(is_full);
         }
+
         self.world.set_clock_offset(&host.name, clock_offset);
         match self.skips.get() > 0 || faults.contains(&ClusterFault::Pause(node)) {
             true => self.world.pause(&host.name),
@@ -437,6 +463,7 @@ impl Nodes {
         let max_delay = delays.fold(MAX_LINK_DELAY, Duration::saturating_add);
         let name = |node: usize| self.hosts[node].name.as_str();
         self.world.heal(name(a), name(b));
+
         for (from, to) in [(a, b), (b, a)] {
             let link = Link::stream(MIN_LINK_DELAY..max_delay);
             self.world.set_link(name(from), name(to), link);

@@ -27,6 +27,7 @@ impl Nodes {
     pub(super) async fn settle(&self, limit: Duration) {
         self.heal_all();
         let mut unfinished = vec!["no node answers".to_owned()];
+
         // A periodic timer is always about to be due, so only earlier ticks count.
         let mut timers_due_by = None;
         let wait = async {
@@ -37,23 +38,28 @@ impl Nodes {
                     Ok(unfinished) => unfinished,
                     Err(error) => vec![format!("the cluster cannot be read: {error:#}")],
                 };
+
                 if unfinished.is_empty() {
                     if late.is_empty() {
                         return;
                     }
+
                     for (description, requests) in late {
                         requests.release(MAX_AWAITED_LATENESS.min(limit / 2));
                         unfinished.push(description);
                     }
                 }
+
                 sleep(CHECK_INTERVAL).await;
             }
         };
+
         if timeout(limit, wait).await.is_err() {
             if unfinished.len() > ITEMS_SHOWN {
                 let more = unfinished.split_off(ITEMS_SHOWN).len();
                 unfinished.push(format!("and {more} more"));
             }
+
             let unfinished = unfinished.join("\n  ");
             panic!("the cluster has not settled {limit:?} after the last fault:\n  {unfinished}");
         }
@@ -63,18 +69,21 @@ impl Nodes {
     fn late_requests(&self) -> Vec<(String, LateRequests)> {
         let hosts = self.hosts().iter();
         let services = self.deployment.services.iter();
+
         let hosts = hosts.map(|host| {
             (
                 format!("an attempt of {} is late", host.name),
                 host.late.clone(),
             )
         });
+
         let services = services.map(|service| {
             (
                 format!("a call to {} is late", service.name()),
                 service.late(),
             )
         });
+
         let all = hosts.chain(services);
         all.filter(|(_, requests)| !requests.is_empty()).collect()
     }
@@ -87,29 +96,36 @@ impl Nodes {
                 unfinished.push(format!("{} has not finished its setup", host.name));
                 continue;
             };
+
             if let Err(error) = cluster.readiness().await {
                 unfinished.push(format!("{}: {error}", host.name));
             }
+
             clusters.push(cluster);
         }
+
         unfinished.extend(unowned_shards(&clusters));
         let Some(first) = clusters.first().filter(|_| unfinished.is_empty()) else {
             return Ok(unfinished);
         };
+
         let due_by = *due_by.get_or_insert_with(|| first.system().wall_time());
         let runtimes = clusters.iter().filter_map(Cluster::started_entity_runtime);
         unfinished.extend(runtimes.flat_map(|runtime| runtime.unfinished(due_by)));
+
         // Nodes can run different saga types.
         let sagas = clusters.iter().flat_map(Cluster::all_sagas);
         for (name, sagas) in sagas.collect::<BTreeMap<_, _>>() {
             let running = sagas.in_flight().await?.into_iter();
             unfinished.extend(running.map(|saga| format!("saga {name}/{} is running", saga.id)));
         }
+
         unfinished.extend(self.monitor.missing_singletons());
         let services = self.deployment.services.iter();
         let services = services.filter(|service| service.has_delayed_request());
         unfinished
             .extend(services.map(|service| format!("a request to {} is delayed", service.name())));
+
         let store = first.services().await?.events;
         self.monitor.check_store(&store).await?;
         Ok(unfinished)
@@ -124,6 +140,7 @@ fn unowned_shards(clusters: &[Cluster]) -> BTreeSet<String> {
             .iter()
             .filter_map(|cluster| cluster.backend().sharding())
     };
+
     let mut unowned = BTreeSet::new();
     for node in nodes() {
         for name in node.actor_types() {
@@ -134,5 +151,6 @@ fn unowned_shards(clusters: &[Cluster]) -> BTreeSet<String> {
             }
         }
     }
+
     unowned
 }

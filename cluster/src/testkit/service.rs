@@ -108,12 +108,14 @@ impl<S> ExternalService<S> {
             sleep(TIMEOUT).await;
             return Err(ServiceError::TimedOut);
         }
+
         let delay = LATENCY.saturating_add(service.faults.lock().delay / 2);
         let arrival = sleep(delay).deadline();
         if delay > LATENCY {
             let mut until = service.delayed_until.lock();
             *until = until.max(Some(arrival));
         }
+
         // Unlike a task of the node, this one outlives a crash.
         let reply = tokio::spawn(async move {
             sleep_until(arrival).await;
@@ -122,16 +124,19 @@ impl<S> ExternalService<S> {
                 service.record("refuses a call");
                 return Err(ServiceError::Refused);
             }
+
             let reply = request(&mut service.state.lock());
             if faults.loses_replies {
                 service.record("executes a call, and loses the reply");
                 sleep(TIMEOUT).await;
                 return Err(ServiceError::TimedOut);
             }
+
             service.record("executes a call");
             sleep(delay).await;
             Ok(reply)
         });
+
         match reply.await.map_err(|error| error.try_into_panic()) {
             Ok(result) => result,
             Err(Ok(panic)) => resume_unwind(panic),
@@ -152,6 +157,7 @@ impl<S> Service<S> {
         if self.faults.lock().is_down {
             return self.record("refuses a late call");
         }
+
         request(&mut self.state.lock());
         self.record("executes a late call");
     }
@@ -218,6 +224,7 @@ impl<S: Default + Debug> AnyService for Service<S> {
                 _ => faults.loses_replies = true,
             }
         }
+
         *self.faults.lock() = faults;
         self.late.lock().set_delay(lateness);
     }

@@ -148,6 +148,7 @@ impl<T: 'static> SimulatedCluster<T> {
     pub async fn retry<R, E: Display>(&self, request: impl AsyncFn(&T) -> Result<R, E>) -> R {
         let nodes = &self.run.nodes;
         let limit = self.run.attempt_timeout;
+
         // Concurrent requests must not make one of them skip a node forever.
         let mut node = self.run.next_node.replace(self.run.next_node.get() + 1);
         loop {
@@ -158,6 +159,7 @@ impl<T: 'static> SimulatedCluster<T> {
                 Ok(None) => "the node is down".to_owned(),
                 Err(_) => format!("no response within {limit:?}; see `attempt_timeout`"),
             };
+
             let event = format!("request to n{node} fails: {error}");
             nodes.trace.record("client", event);
             sleep(RETRY_DELAY).await;
@@ -315,6 +317,7 @@ impl Run {
         for node in fault.nodes() {
             self.nodes.host(node);
         }
+
         if let Some(name) = fault.service() {
             let mut services = self.nodes.deployment.services.iter();
             assert!(
@@ -322,11 +325,13 @@ impl Run {
                 "there is no service {name:?}; add it with `Simulation::service`"
             );
         }
+
         assert!(
             !matches!(fault, ClusterFault::Upgrade(_))
                 || self.nodes.deployment.next_release.is_some(),
             "there is no release to upgrade to; add it with `Simulation::next_release`"
         );
+
         self.nodes.inject(fault);
     }
 
@@ -346,11 +351,13 @@ impl Run {
             if (faults.only.as_ref()).is_none_or(|only| only.contains(&drawn.len())) {
                 enabled.push(scheduled);
             }
+
             drawn.push(ScheduledFault {
                 at: self.nodes.trace.elapsed() + scheduled.at,
                 ..scheduled.clone()
             });
         }
+
         // The end does not depend on the faults, so that shrinking does not move what follows.
         let end = sleep(mix.duration());
         join_all(enabled.into_iter().map(async |scheduled| {
@@ -359,6 +366,7 @@ impl Run {
             self.inject_for(fault, scheduled.duration).await;
         }))
         .await;
+
         end.await;
     }
 
@@ -367,17 +375,20 @@ impl Run {
             host.setup.replace(Rc::clone(&setup));
             self.inject(ClusterFault::Stop(node));
             self.nodes.heal(&ClusterFault::Stop(node));
+
             let started_at = Instant::now();
             loop {
                 let (cluster, _) = self.application(node).await;
                 if cluster.readiness().await.is_ok() {
                     break;
                 }
+
                 let stranded = cluster.0.release_check.findings().join("\n  ");
                 assert!(
                     stranded.is_empty() || started_at.elapsed() < self.settle_timeout,
                     "the deployment stops at n{node}, which is not ready:\n  {stranded}"
                 );
+
                 sleep(PROBE_INTERVAL).await;
             }
         }

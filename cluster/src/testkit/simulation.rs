@@ -100,6 +100,7 @@ impl<T: 'static> Simulation<T> {
         setup: impl AsyncFn(Cluster) -> Result<T, E> + 'static,
     ) -> Self {
         assert!(node_count > 0, "a simulation needs at least one node");
+
         let runner = Runner {
             deployment: Deployment {
                 node_count,
@@ -114,6 +115,7 @@ impl<T: 'static> Simulation<T> {
             repeat_every: 10,
             allows_panics: false,
         };
+
         Self {
             runner,
             handles: PhantomData,
@@ -224,6 +226,7 @@ impl Runner {
                 });
             })
         });
+
         outcome.failure.map_or_else(|| Ok(application.take()), Err)
     }
 
@@ -233,9 +236,11 @@ impl Runner {
             let first = self.run_once(seed, None, test);
             let is_sampled = self.repeat_every > 0 && count.is_multiple_of(self.repeat_every);
             count += 1;
+
             if first.failure.is_none() && !is_sampled {
                 return;
             }
+
             let second = without_panic_output(|| self.run_once(seed, None, test));
             if let Some(difference) = first_difference(&first.events, &second.events) {
                 let failure = first.failure.or(second.failure);
@@ -243,11 +248,13 @@ impl Runner {
                 let failure = failure.unwrap_or_default();
                 panic!("two runs of seed {seed} differ:\n{difference}{failure}{USUAL_CAUSES}");
             }
+
             let outcome = if first.failure.is_some() {
                 first
             } else {
                 second
             };
+
             if outcome.failure.is_some() {
                 let report = without_panic_output(|| self.explain(seed, outcome, test));
                 panic!("{report}");
@@ -266,8 +273,10 @@ impl Runner {
             if fails {
                 outcome = candidate;
             }
+
             fails
         });
+
         let failure = outcome.failure.unwrap_or_default();
         let mut report = format!("seed {seed} fails: {failure}\n");
         if !all.is_empty() {
@@ -275,6 +284,7 @@ impl Runner {
             let all = all.len();
             let _ = writeln!(report, "it needs {needed} of the {all} random faults");
         }
+
         for scheduled in needed
             .iter()
             .filter_map(|it| outcome.random_faults.get(*it))
@@ -283,6 +293,7 @@ impl Runner {
             let duration = scheduled.duration;
             let _ = writeln!(report, "  {at:8.3}s for {duration:?}: {}", scheduled.fault);
         }
+
         report + &last_events(&outcome.events)
     }
 
@@ -303,6 +314,7 @@ impl Runner {
                 random_faults: Rc::clone(&random_faults),
                 next_node: Cell::new(0),
             });
+
             let _finish = FinishTrace(&run.nodes, &events);
             let test = async {
                 run.settle().await;
@@ -312,10 +324,12 @@ impl Runner {
             let violation = &monitor.violation;
             let nodes = run.nodes.supervise();
             select(pin!(violation.wait()), select(pin!(nodes), pin!(test))).await;
+
             if let Some(violation) = violation.get() {
                 panic!("{violation}");
             }
         };
+
         let last_location = Rc::new(RefCell::new(String::new()));
         let location = Rc::clone(&last_location);
         let reporter = Arc::clone(&monitor);
@@ -325,12 +339,15 @@ impl Runner {
                 .location()
                 .map(ToString::to_string)
                 .unwrap_or_default();
+
             if !allows_panics {
                 let message = panic_message(panic.payload());
                 reporter.report(format!("the code at {at} panicked: {message}"));
             }
+
             location.replace(at);
         };
+
         let run = AssertUnwindSafe(|| run_cluster(seed, run));
         let result = observe_panics(on_panic, || catch_unwind(run));
         Outcome {
@@ -353,6 +370,7 @@ impl Drop for FinishTrace<'_> {
                 .trace
                 .record_state(service.name(), service.format_state());
         }
+
         for (entity_type, shards) in nodes.monitor.acknowledged_writes() {
             for (shard, writes) in shards {
                 let source = format!("shard {shard} of {entity_type}");
@@ -360,6 +378,7 @@ impl Drop for FinishTrace<'_> {
                 nodes.trace.record_state(&source, state);
             }
         }
+
         events.get_or_init(|| nodes.trace.finish());
     }
 }

@@ -109,6 +109,7 @@ impl Trace {
         let handlers = HandlerEvents(move |line| trace.push(&node, Kind::Handler(line)));
         let filter = Targets::new().with_default(Level::INFO);
         let filter = filter.with_target(handler_events::TARGET, Level::TRACE);
+
         let subscriber = tracing_subscriber::registry().with(log).with(handlers);
         Dispatch::new(subscriber.with(filter))
     }
@@ -143,9 +144,11 @@ fn last_handlers(events: &[Event]) -> String {
     if !last.is_empty() {
         text.push_str("last commands and saga steps:\n");
     }
+
     for Event { at, source, kind } in last.into_iter().rev() {
         let _ = writeln!(text, "  {:8.3}s {source} {kind}", at.as_secs_f64());
     }
+
     text
 }
 
@@ -158,6 +161,7 @@ pub(super) fn last_events(events: &[Event]) -> String {
             by_source.entry(&event.source).or_default().push(event);
         }
     }
+
     let mut text = last_handlers(events);
     for (source, events) in by_source {
         let _ = writeln!(text, "last events of {source}:");
@@ -165,6 +169,7 @@ pub(super) fn last_events(events: &[Event]) -> String {
             let _ = writeln!(text, "  {:8.3}s {kind}", at.as_secs_f64());
         }
     }
+
     text
 }
 

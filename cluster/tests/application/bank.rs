@@ -147,14 +147,17 @@ async fn submit(sim: &Sim, number: u32) -> bool {
         };
         return sim.retry(pay).await.is_ok();
     }
+
     sim.retry(async |bank| bank.transfers.start(&id, transfer).await)
         .await;
+
     if number % 3 == 1 {
         // During the debit, the review or the credit.
         sleep([Duration::ZERO, Duration::ZERO, INTERVAL / 2, INTERVAL][number as usize % 4]).await;
         sim.retry(async |bank| bank.transfers.cancel(&id).await)
             .await;
     }
+
     let outcome = sim.retry(async |bank| bank.transfers.outcome(&id).await);
     outcome.await == Some(SagaOutcome::Completed)
 }
@@ -176,9 +179,11 @@ fn bank_conserves_its_money() {
     let simulation = simulation.configure(|_, it| it.toml("sharding.shard_count = 6"));
     simulation.repeat_every(25).run(0..3, async |sim| {
         deposit_into_all(sim, OPENING_BALANCE, "open").await;
+
         // Random faults alone seldom delay an attempt that is then refused.
         let late = ClusterFault::LateAttempts(sim.seed() as usize % 3, 12 * SECOND);
         let late = sim.inject_for(late, INTERVAL * TRANSFERS / 2);
+
         let transfers = async {
             let transfers = (0..TRANSFERS).map(async |number| {
                 sleep(INTERVAL * number).await;
@@ -186,8 +191,10 @@ fn bank_conserves_its_money() {
             });
             let results = join_all(transfers).await;
             deposit_into_all(sim, SALARY, "salary").await;
+
             results
         };
+
         let faults = async {
             sim.inject_random_faults(INTERVAL * TRANSFERS * 3 / 4).await;
             sim.rolling_restart(second::setup).await;
@@ -197,6 +204,7 @@ fn bank_conserves_its_money() {
 
         let repeats = join_all((0..TRANSFERS).map(|number| submit(sim, number))).await;
         assert_eq!(repeats, results, "a repeat has another result");
+
         sim.settle().await;
         let mut expected = vec![OPENING_BALANCE + SALARY; ACCOUNTS as usize];
         for (number, _) in (0..).zip(results).filter(|(_, is_done)| *is_done) {
@@ -204,6 +212,7 @@ fn bank_conserves_its_money() {
             expected[from as usize] -= cents;
             expected[to as usize] += cents;
         }
+
         assert_eq!(balances(sim).await, expected);
     });
 }

@@ -109,9 +109,11 @@ impl Clients {
             let read = |bank: &mut Bank| bank.ledger(read_fence).cloned();
             let mut ledger = bank.call(read).await?.ok_or("the read was fenced")?;
             ledger.insert(order);
+
             let write = move |bank: &mut Bank| bank.ledger(fence).map(|stored| *stored = ledger);
             Ok(bank.call(write).await?.ok_or("the write was fenced")?)
         };
+
         lock.run(2 * SECOND, book).await?
     }
 
@@ -147,6 +149,7 @@ async fn setup(
         cluster: cluster.clone(),
         bank,
     };
+
     let order = SagaDefinition::builder("order")
         .retriable("charge", [], clients.step(Clients::charge))
         .retriable_on(
@@ -157,6 +160,7 @@ async fn setup(
             move |account, step| account.promise_bonus(*step.input(), bonus_delay),
         )
         .retriable("book", ["charge"], clients.step(Clients::book));
+
     let orders = cluster.sagas("orders", order.build()?).await?;
     Ok(Shop { accounts, orders })
 }
@@ -183,6 +187,7 @@ async fn received_bonuses(sim: &SimulatedCluster<Shop>) -> Vec<u32> {
         let received = async |shop: &Shop| shop.accounts.get(&account).received().await;
         bonuses.extend(sim.retry(received).await);
     }
+
     bonuses.sort_unstable();
     bonuses
 }
@@ -195,6 +200,7 @@ fn orders_take_effect_once_under_all_faults() {
         drop(cluster.log_in_background::<KeyValue>("prices"));
         setup(cluster, client.clone(), SECOND)
     };
+
     let simulation = simulation(&bank, SECOND).next_release(next_release.clone());
     simulation.repeat_every(25).run(0..2, async |sim| {
         // The faults of a long run outlast more timeouts, and those of a short one overlap more.
@@ -202,16 +208,19 @@ fn orders_take_effect_once_under_all_faults() {
         let faults = sim.inject_random_faults(count * SECOND);
         join(faults, place_orders(sim, count, SECOND)).await;
         sim.settle().await;
+
         // A timer may have been set by a clock that was up to 10 s ahead.
         sim.fast_forward(11 * SECOND).await;
         if count == ORDERS {
             // What the rollbacks have left on the disks must not keep an upgraded node unready.
             sim.rolling_restart(next_release.clone()).await;
         }
+
         sim.settle().await;
 
         let orders = Vec::from_iter(0..count);
         assert_eq!(received_bonuses(sim).await, orders, "bonuses");
+
         bank.inspect(|bank| {
             let mut charges = Vec::from_iter(bank.charges.values().copied());
             charges.sort_unstable();
@@ -233,6 +242,7 @@ fn timer_fires_after_a_day() {
             sim.fast_forward(day - 120 * SECOND).await;
             sim.settle().await;
             assert_eq!(received_bonuses(sim).await, [0; 0]);
+
             sim.fast_forward(120 * SECOND).await;
             sim.settle().await;
             assert_eq!(received_bonuses(sim).await, Vec::from_iter(0..ORDERS));
@@ -251,6 +261,7 @@ fn saga_is_compensated_after_a_week() {
         let loan = loan.compensatable("approve", [], wait, async |_| Ok(()));
         cluster.sagas("loans", loan.build().unwrap()).await
     };
+
     Simulation::new(3, setup)
         .repeat_every(0)
         .run(0..1, async |sim| {
@@ -258,6 +269,7 @@ fn saga_is_compensated_after_a_week() {
             sim.fast_forward(week - 120 * SECOND).await;
             sleep(5 * SECOND).await;
             assert_eq!(sim.retry(async |it| it.in_flight().await).await.len(), 1);
+
             sim.fast_forward(120 * SECOND).await;
             let outcome = sim.retry(async |loans| loans.outcome("a").await).await;
             assert_eq!(outcome, Some(SagaOutcome::Compensated));
@@ -272,17 +284,20 @@ fn last_node_of_a_stopping_cluster_exits_without_a_quorum() {
         .run(0..1, async |sim| {
             place_orders(sim, ORDERS, Duration::ZERO).await;
             sleep(2 * SECOND).await;
+
             let stop = async |node: usize| {
                 let system = sim.cluster(node).await.system().clone();
                 sleep(Duration::from_millis(
                     system.random() % (20 << (sim.seed() % 6)),
                 ))
                 .await;
+
                 let start = Instant::now();
                 sim.inject(ClusterFault::Stop(node));
                 system.terminated().await;
                 start.elapsed()
             };
+
             let times = join_all((0..3).map(stop)).await;
             assert!(times.iter().all(|time| *time < 15 * SECOND), "{times:?}");
         });

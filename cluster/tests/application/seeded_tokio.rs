@@ -22,6 +22,7 @@ fn watch_channel_follows_the_seed() {
                 order.call(move |order| order.push(number)).await
             });
         }
+
         sleep(SECOND).await;
         sender.send(()).expect("the receivers are alive");
         sleep(SECOND).await;

@@ -85,6 +85,7 @@ impl Load {
             sleep(ms(40)).await;
             number
         });
+
         let numbers = numbers.take_while(|_| ready(!is_done.get()));
         let requests = numbers.for_each_concurrent(None, |number| self.request(sim, number));
         join(requests, async {
@@ -93,6 +94,7 @@ impl Load {
         })
         .await;
         sim.settle().await;
+
         let added = total(sim).await - before;
         let results = self.results.borrow();
         let acknowledged = results.iter().filter(|(_, result)| result.is_ok()).count();
@@ -102,6 +104,7 @@ impl Load {
     async fn request(&self, sim: &Nodes, number: u64) {
         let mut nodes = (number as usize..).map(|node| node % 3);
         let node = nodes.find(|node| self.excluded.get() != Some(*node));
+
         let key = (number % KEYS).to_string();
         let start = Instant::now();
         let request = async |member: &Member| {
@@ -111,11 +114,13 @@ impl Load {
                 put.map_err(|error| error.to_string())?
                     .expect("no conflict");
             }
+
             let added = member.counters.get(&key).add(1).await;
             added
                 .map(|_| start.elapsed())
                 .map_err(|error| error.to_string())
         };
+
         let result = sim.call(node.expect("a node is left"), request).await;
         let result = result.unwrap_or_else(|| Err("the node is down".to_owned()));
         self.results.borrow_mut().push((start, result));
@@ -134,6 +139,7 @@ impl Load {
         let latencies = results.map(|(_, result)| result.clone().expect("the request succeeds"));
         let mut latencies: Vec<_> = latencies.collect();
         latencies.sort_unstable();
+
         latencies
     }
 }
@@ -173,6 +179,7 @@ fn graceful_stops_and_rolling_changes_fail_no_request_and_cause_no_pause() {
             uses_log: true,
             ..Load::default()
         };
+
         let scenario = async {
             // The second coordinator is younger than the slow actor, so it would stop before it.
             for _ in 0..2 {
@@ -181,17 +188,21 @@ fn graceful_stops_and_rolling_changes_fail_no_request_and_cause_no_pause() {
                 sim.inject_for(Stop(node), Duration::ZERO).await;
                 wait_until_ready(sim, node).await;
             }
+
             for step in 0..6 {
                 let node = step % 3;
                 let change = LongerTimeouts(step % 3, 6);
                 load.exclude(node).await;
+
                 match step < 3 {
                     true => sim.inject(change),
                     false => sim.heal(&change),
                 }
+
                 wait_until_ready(sim, node).await;
             }
         };
+
         load.during(sim, scenario).await;
         let slowest = load.latencies(..).pop().unwrap();
         assert!(slowest <= ms(300), "{slowest:?}");
@@ -227,6 +238,7 @@ fn all_settings_change_and_roll_back_one_node_at_a_time() {
         true => builder.toml(CHANGED_SETTINGS),
         false => builder,
     };
+
     three_nodes().configure(configure).run(0..1, async |sim| {
         let load = Load::default();
         let scenario = async {
@@ -237,6 +249,7 @@ fn all_settings_change_and_roll_back_one_node_at_a_time() {
                 wait_until_ready(sim, step % 3).await;
             }
         };
+
         load.during(sim, scenario).await;
         let slowest = load.latencies(..).pop().unwrap();
         assert!(slowest <= ms(300), "{slowest:?}");
@@ -255,6 +268,7 @@ fn crash_of_any_node_fails_no_request_with_the_default_timeout() {
                 wait_until_ready(sim, node).await;
             }
         };
+
         load.during(sim, scenario).await;
         assert!(load.latencies(..).pop().unwrap() > SECOND);
     });
@@ -284,21 +298,26 @@ async fn check_gray_failure(
         start.set(Instant::now());
         sim.inject(fault(node));
         sleep(7 * SECOND).await;
+
         let cluster = sim.cluster(node).await;
         let error = cluster.readiness().await.expect_err("the node is ready");
         assert_contains(&error.to_string(), &[why]);
+
         let info = cluster.inspect().await;
         assert_eq!(info.local_shards["counters"], 0, "{}", fault(node));
         assert!(info.replicas.values().all(|it| !it.is_leader), "{info:?}");
         assert_eq!(metric(&cluster, "greenroom_node_impaired").await, 1);
         assert!(metric(&cluster, "greenroom_node_impairments_total").await > 0);
+
         for other in [1, 2] {
             let other = sim.cluster((node + other) % 3).await;
             assert_eq!(metric(&other, "greenroom_node_impaired").await, 0);
             assert_eq!(other.readiness().await, Ok(()), "{}", fault(node));
         }
     };
+
     load.during(sim, scenario).await;
+
     // Requests succeed even while the work moves.
     load.latencies(..);
     let median = |latencies: Vec<Duration>| latencies[latencies.len() / 2];
@@ -306,6 +325,7 @@ async fn check_gray_failure(
     let after = load.latencies(start.get() + 5 * SECOND..);
     assert!(after[after.len() - 1] < ms(300), "{}", fault(node));
     assert!(median(after) <= 2 * before, "{}", fault(node));
+
     wait_until_balanced(sim).await;
 }
 
@@ -343,15 +363,18 @@ fn one_end_of_a_broken_link_gives_way() {
                 }
             }
         };
+
         wait_until_balanced(sim).await;
         let ends = [1, 2 + sim.seed() as usize % 2].map(|offset| (events + offset) % 3);
         let load = Load::default();
         let is_one_idle = sim.seed() == 2;
+
         // Then only the node that waits longer notices the cut.
         load.excluded.set(is_one_idle.then(|| ends[0].max(ends[1])));
         let scenario = async {
             sim.inject(PartialPartition(ends[0], ends[1]));
             let is_ready = async |node| sim.cluster(node).await.readiness().await.is_ok();
+
             // Before the first call times out, and only until the other end has given its shards
             // away. A leader takes them sooner.
             let waiting = sim.cluster(ends[0].min(ends[1])).await;
@@ -361,10 +384,12 @@ fn one_end_of_a_broken_link_gives_way() {
                 let readiness = format!("{:?}", waiting.readiness().await);
                 says_so |= readiness.contains("cannot reach the shards");
             }
+
             assert!(ends.contains(&events) || says_so);
             sleep(if is_one_idle { 5 } else { 2 } * SECOND).await;
             let are_ready = join_all(ends.map(is_ready)).await;
             assert_ne!(are_ready, [true; 2]);
+
             // Ready means that requests succeed.
             let serving = ends.into_iter().zip(&are_ready).filter(|it| *it.1);
             for node in serving.map(|it| it.0).chain([3 - ends[0] - ends[1]]) {
@@ -374,8 +399,10 @@ fn one_end_of_a_broken_link_gives_way() {
                     assert!(call.timeout(ms(300)).await.is_ok(), "n{node} {are_ready:?}");
                 }
             }
+
             assert!(is_ready(3 - ends[0] - ends[1]).await);
         };
+
         load.during(sim, scenario).await;
     });
 }
@@ -392,6 +419,7 @@ fn problem_of_all_nodes_moves_nothing() {
         let faults: [fn(usize) -> ClusterFault; 2] =
             [|node| SlowDisk(node, ms(300)), StoreUnreachable];
         wait_until_balanced(sim).await;
+
         for fault in faults {
             let before = assignment(sim).await;
             let scenario = async {
@@ -404,6 +432,7 @@ fn problem_of_all_nodes_moves_nothing() {
                 join_all((0..3).map(inject)).await;
                 sleep(7 * SECOND).await;
             };
+
             Load::default().during(sim, scenario).await;
             assert_eq!(assignment(sim).await, before, "{}", fault(0));
         }
@@ -417,6 +446,7 @@ fn slow_disks_of_all_voters_move_nothing_to_a_learner() {
         let counters = counters(&cluster).await;
         Member { counters, store }
     };
+
     let voters = [0, 1, 2].map(|node| (format!("n{node}"), format!("n{node}:7000")));
     let configure = move |_, builder: ClusterBuilder| {
         (builder.voters(voters.clone())).toml("sharding.shard_count = 12")
@@ -471,15 +501,18 @@ fn node_whose_disk_keeps_relapsing_gets_its_shards_back_ever_later() {
         let member = sim.node(0).await;
         let mut waits = Vec::new();
         wait_until_balanced(sim).await;
+
         for _ in 0..3 {
             sim.inject(SlowDisk(1, ms(300)));
             add(&member.counters, "a", 1).await;
             eventually("n1 has no shards", async || shards(sim, 1).await == 0).await;
             sim.heal(&SlowDisk(1, ms(300)));
+
             let healed_at = Instant::now();
             wait_until_balanced(sim).await;
             waits.push(healed_at.elapsed().as_secs());
         }
+
         assert_eq!(waits, [5, 10, 20]);
     });
 }
@@ -490,10 +523,12 @@ fn clock_that_jumps_ahead_is_reported_and_fires_no_timer() {
         wait_until_balanced(sim).await;
         let member = sim.node(0).await;
         let day = Duration::from_hours(24);
+
         for key in 0..KEYS {
             let counter = member.counters.get(&key.to_string());
             counter.add_after(Duration::from_hours(1), 1).await.unwrap();
         }
+
         // One of the nodes is the coordinator.
         for node in 0..3 {
             sim.inject(ClockAhead(node, day));
@@ -502,18 +537,22 @@ fn clock_that_jumps_ahead_is_reported_and_fires_no_timer() {
                 assert_eq!(metric(&other, "greenroom_clock_offset_seconds").await, 0);
                 sleep(ms(5)).await;
             }
+
             sleep(SECOND).await;
             assert_eq!(total(sim).await, 0);
+
             for other in 0..3 {
                 let cluster = sim.cluster(other).await;
                 let offset = metric(&cluster, "greenroom_clock_offset_seconds");
                 assert_eq!(offset.await, if other == node { 86_399 } else { 0 });
             }
+
             // It gets shards again while the lease of its previous run still counts.
             sim.inject_for(Stop(node), Duration::ZERO).await;
             wait_until_ready(sim, node).await;
             wait_until_balanced(sim).await;
             assert_eq!(total(sim).await, 0);
+
             sim.heal(&ClockAhead(node, day));
             sleep(SECOND).await;
         }
@@ -526,6 +565,7 @@ fn log_in_the_background_blocks_neither_a_rollback_nor_the_next_rollout() {
         drop(cluster.log_in_background::<KeyValue>("new"));
         Ok::<_, String>(())
     };
+
     simulation(3, async |_| ()).run(0..1, async |sim| {
         for _ in 0..2 {
             let rollout = tokio::time::timeout(20 * SECOND, sim.rolling_restart(new_release));
@@ -578,6 +618,7 @@ fn singleton_stops_within_its_grace_period_and_starts_elsewhere_before_its_node_
             cluster.singleton("only", singleton).await.unwrap();
             cluster.system().spawn("slow", || SlowToStop).await.unwrap();
         };
+
         simulation(3, start).run(0..1, async |sim| {
             sleep(SECOND).await;
             events.lock().clear();

@@ -40,19 +40,23 @@ async fn both_stores_are_restored_for_another_node_and_mistakes_are_refused() {
     let new = dir.path().join("new");
     let node = start(Cluster::builder().data_dir(&old)).await;
     add(&counters(&node).await, "a", 5).await;
+
     let mut batch = WriteBatch::default();
     batch.put(0, 0, vec![7]);
     node.journal("notes").write(batch).await.unwrap();
+
     let logs = take(&node, Store::Replicated).await;
     let local = take(&node, Store::Local).await;
     let running = backup::force_new_cluster(&old, 1).await.unwrap_err();
     assert_contains(&running.to_string(), &["stop its node first"]);
+
     stop(&node).await;
 
     let truncated = restore(&logs[..logs.len() - 1], &new, 1).await;
     assert_contains(&truncated.unwrap_err(), &["truncated"]);
     assert_contains(&restore(&logs, &new, 0).await.unwrap_err(), &["too low"]);
     assert_eq!(fs::read_dir(&new).unwrap().count(), 0);
+
     let empty = backup::force_new_cluster(&new, 1).await.unwrap_err();
     assert_contains(&empty.to_string(), &["does not exist"]);
     assert!(!restore(&logs, &new, 1).await.unwrap().logs.is_empty());
@@ -67,16 +71,20 @@ async fn both_stores_are_restored_for_another_node_and_mistakes_are_refused() {
         &refusal(builder()).await,
         &["`cluster.id`: is 0", "with ID 1"],
     );
+
     let misnamed = refusal(builder().cluster_id(1).node_name("local")).await;
     assert_contains(&misnamed, &["belongs to node new"]);
+
     let resharded = refusal(builder().cluster_id(1).toml("sharding.shard_count = 8")).await;
     assert_contains(&resharded, &["set it back to 256"]);
+
     let node = start(builder().toml("cluster.id = 1")).await;
     assert_eq!(add(&counters(&node).await, "a", 1).await, 6);
     assert_eq!(
         node.journal("notes").read_all(0).await.unwrap(),
         [(0, vec![7])]
     );
+
     stop(&node).await;
 }
 
@@ -88,6 +96,7 @@ async fn node_with_another_cluster_id_is_kept_out() {
     wait_until_ready(&nodes).await;
     sleep(Duration::from_secs(15)).await;
     assert_eq!(nodes[0].membership().members().await.unwrap().len(), 3);
+
     let refused = other.node().connect("n1:7000").await.unwrap_err();
     assert_contains(&refused.to_string(), &["greenroom with cluster.id 1"]);
 }
@@ -97,8 +106,10 @@ async fn empty_nodes_do_not_form_a_recovered_cluster() {
     let mut deployment = Deployment::default();
     let nodes = join_all(VOTERS.map(|name| start(deployment.builder(name).cluster_id(1)))).await;
     sleep(Duration::from_secs(15)).await;
+
     let reasons = nodes[0].readiness().await.unwrap_err().to_string();
     assert_contains(&reasons, &["greenroom.shards"]);
+
     let refused = nodes[0].backup(Store::Replicated, Vec::new()).await;
     assert_contains(&refused.unwrap_err().to_string(), &["still starting"]);
 }
@@ -115,8 +126,10 @@ async fn restored_executor_does_not_reopen_a_finished_saga() {
         completed_earlier: false,
         open_below_watermark: open.iter().map(|run| (*run, run + 1)).collect(),
     };
+
     let mut table = IdempotencyTable::default();
     let mut pay = async |key| table.execute_once(&key, ready(Ok(()))).await;
+
     // The backup has sagas 0 and 1 in flight. Saga 0 finishes afterwards.
     pay(key(0, 0, 2, &[0, 1])).await.unwrap();
     pay(key(2, 0, 3, &[1, 2])).await.unwrap();
@@ -139,6 +152,7 @@ async fn stale_saga_is_finished_by_the_operator() {
         notify.notify_one();
         ready(Err::<(), StepError>(ReceiverError::Stale.into()))
     });
+
     let orders = node.sagas("orders", order.build().unwrap()).await.unwrap();
     let finish = async {
         attempted.notified().await;
@@ -147,6 +161,7 @@ async fn stale_saga_is_finished_by_the_operator() {
             .await
             .unwrap()
     };
+
     let (outcome, was_running) = tokio::join!(orders.run("a", 1), finish);
     assert!(was_running);
     assert_eq!(outcome.unwrap(), Ok(()));

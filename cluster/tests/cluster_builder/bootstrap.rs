@@ -61,6 +61,7 @@ impl<'a> Hosts<'a> {
             ..Host::default()
         };
         self.hosts.borrow_mut().insert(id, host);
+
         let hosts = Rc::clone(&self.hosts);
         let setup = async move |system: System, node: NodeBuilder| {
             let builder = {
@@ -70,10 +71,12 @@ impl<'a> Hosts<'a> {
                 let builder = builder.storage(replicas, MemoryStorage::default());
                 builder.node_name(format!("n{id}")).listen(&host.address)
             };
+
             let builder = builder.configure_node(|_| node.down_after(Duration::MAX));
             let cluster = builder.start(&system).await.expect("start the node");
             hosts.borrow_mut().entry(id).or_default().cluster = Some(cluster);
         };
+
         let name = format!("n{id}");
         self.network.start_as(&address(id), &name, setup).await;
     }
@@ -131,25 +134,31 @@ impl<'a> Hosts<'a> {
             for node in ids.iter().map(|id| self.get(*id)) {
                 let failure = node.system().failed().now_or_never();
                 assert!(failure.is_none(), "{node:?} has failed: {failure:?}");
+
                 problems.extend(
                     node.readiness()
                         .await
                         .err()
                         .map(|it| format!("{node:?} {it}")),
                 );
+
                 let members = node.membership().members().await.expect("a member");
                 if members.len() != ids.len() {
                     problems.push(format!("{node:?} has {} members", members.len()));
                 }
+
                 let mut logs = node.inspect().await.logs;
                 logs.retain(|name, _| !DATA_LOGS.contains(&name.as_str()));
                 leaders.insert(format!("{logs:?}"));
             }
+
             if problems.is_empty() && leaders.len() == 1 {
                 return;
             }
+
             let is_late = Instant::now() > deadline;
             assert!(!is_late, "not one cluster: {problems:#?} {leaders:#?}");
+
             sleep(Duration::from_secs(2)).await;
         }
     }
@@ -161,10 +170,12 @@ impl<'a> Hosts<'a> {
         let logs = logs.expect("the log starts");
         self.wait_for_one_cluster(ids).await;
         sleep(Duration::from_secs(5)).await;
+
         let mut answers = BTreeSet::new();
         for log in logs {
             answers.insert(voters(&log.expect("open the log")).await);
         }
+
         assert_eq!(answers.len(), 1, "different voters: {answers:?}");
         answers.pop_first().expect("there is a node")
     }
@@ -192,11 +203,13 @@ fn seven_nodes_with_partial_views_form_one_cluster_under_random_faults() {
             let random = |bound: u64| (dice.random() % bound) as usize;
             let mut order = SEVEN;
             (1..7).for_each(|index| order.swap(index, random(index as u64 + 1)));
+
             // Both sides have enough nodes. The only node that all lists have is `order[0]`.
             let (left, right) = order.split_at(3 + random(2));
             for (a, b) in left.iter().flat_map(|a| right.iter().map(move |b| (a, b))) {
                 network.partition(&address(*a), &address(*b));
             }
+
             for id in order {
                 let side = if left.contains(&id) { left } else { right };
                 let mut view: Vec<_> = side.iter().copied().filter(|_| random(4) > 0).collect();
@@ -204,6 +217,7 @@ fn seven_nodes_with_partial_views_form_one_cluster_under_random_faults() {
                 hosts.start(id, expecting("3", &view)).await;
                 sleep(Duration::from_millis(random(2_000) as u64)).await;
             }
+
             // In half of the runs, the faults hit the first start itself.
             sleep(Duration::from_secs(seed % 2 * 15)).await;
             let killable = [address(order[random(7)]), address(order[random(7)])];
@@ -241,6 +255,7 @@ fn named_voters_keep_groups_that_never_meet_from_both_starting() {
         for ids in [[0, 1, 2], [3, 4, 5]] {
             hosts.start_all(&ids, &expecting(names, &ids)).await;
         }
+
         assert_eq!(hosts.voters_of("new", &[3, 4, 5]).await, ["n3", "n4", "n5"]);
         hosts.assert_waiting(0, "voter n3 was not found").await;
     });
@@ -260,6 +275,7 @@ fn readiness_reports_missing_nodes_and_differing_settings() {
         hosts
             .start(3, expecting("1", &[3]) + "\ncluster.id = 1")
             .await;
+
         sleep(Duration::from_secs(5)).await;
         hosts
             .assert_waiting(3, "no node has the recovered data")
@@ -287,6 +303,7 @@ fn nodes_without_data_join_the_cluster_and_never_replace_it() {
         hosts
             .start_all(&[0, 1, 2], &expecting("3", &[0, 1, 2, 3]))
             .await;
+
         // The earlier partitions do not include the new nodes, which n3 may refer to the others.
         hosts.isolate(&[4]);
         hosts.isolate(&[5]);
@@ -299,6 +316,7 @@ fn nodes_without_data_join_the_cluster_and_never_replace_it() {
         let restarted = counters(&hosts.get(3)).await;
         assert_eq!(hosts.voters_of("new", &all).await, ["n3", "n4", "n5"]);
         assert_eq!(add(&restarted, "tea", 1).await, 8);
+
         for id in all {
             assert_eq!(has_data_logs(&hosts.get(id)).await, id >= 3, "n{id}");
         }
@@ -312,6 +330,7 @@ fn nodes_without_data_join_the_cluster_and_never_replace_it() {
             };
             hosts.restart(id, erase).await;
         }
+
         sleep(Duration::from_secs(12)).await;
         hosts.assert_waiting(3, "has no leader").await;
     });
@@ -331,8 +350,10 @@ fn the_smaller_of_two_clusters_stops_when_they_meet() {
         hosts
             .restart(0, |host| host.toml = expecting("3", &three))
             .await;
+
         let failure = hosts.failure_of(0).await;
         assert_contains(&failure, &["separate clusters", r#"{"n1", "n2", "n3"}"#]);
+
         hosts.wait_for_one_cluster(&three).await;
         hosts.restart_empty(0).await;
         hosts.wait_for_one_cluster(&[0, 1, 2, 3]).await;
@@ -344,19 +365,23 @@ fn a_cluster_that_formed_while_another_was_stopped_does_not_run_beside_it() {
     run_cluster(9, async |network| {
         let hosts = Hosts::new(network);
         let all = [0, 1, 2, 3, 4, 5];
+
         for ids in [[0, 1, 2], [3, 4, 5]] {
             hosts.start_all(&ids, &expecting("3", &ids)).await;
             hosts.wait_for_one_cluster(&ids).await;
             hosts.kill(&ids);
         }
+
         for id in all {
             hosts
                 .restart(id, |host| host.toml = expecting("3", &all))
                 .await;
         }
+
         sleep(Duration::from_secs(30)).await;
         let runs = |id: &usize| hosts.get(*id).system().failed().now_or_never().is_none();
         assert!(!(all[..3].iter().any(runs) && all[3..].iter().any(runs)));
+
         hosts.kill(&all);
     });
 }
@@ -369,6 +394,7 @@ fn voters_are_found_after_all_addresses_change() {
         hosts.start_all(&all, &expecting("3", &all)).await;
         add(&counters(&hosts.get(0)).await, "tea", 7).await;
         hosts.kill(&all);
+
         for (id, moved) in [(0, 10), (1, 11), (2, 12)] {
             let change = |host: &mut Host| {
                 host.address = address(moved);
@@ -376,6 +402,7 @@ fn voters_are_found_after_all_addresses_change() {
             };
             hosts.restart(id, change).await;
         }
+
         let restarted = counters(&hosts.get(0)).await;
         hosts.wait_for_one_cluster(&all).await;
         assert_eq!(add(&restarted, "tea", 1).await, 8);
@@ -387,6 +414,7 @@ fn voters_are_found_after_all_addresses_change() {
                 .restart(id, |host| host.toml = expecting("3", &[99]))
                 .await;
         }
+
         counters(&hosts.get(0)).await;
         hosts.wait_for_one_cluster(&all).await;
     });
@@ -401,12 +429,14 @@ fn voters_come_from_the_logs_and_not_from_the_settings() {
             .start_all(&all, "cluster.voters.n2 = 'ip2:7000'")
             .await;
         hosts.wait_for_one_cluster(&all).await;
+
         for id in all {
             hosts
                 .restart(id, |host| host.toml = expecting("3", &all))
                 .await;
             hosts.wait_for_one_cluster(&all).await;
         }
+
         hosts.restart_empty(0).await;
         assert_eq!(hosts.voters_of("new", &all).await, ["n2"]);
     });
@@ -419,6 +449,7 @@ fn a_learner_joins_although_it_does_not_know_the_leader() {
         let voters = "cluster.voters = {n0 = 'ip0:7000', n1 = 'ip1:7000', n2 = 'ip2:7000'}";
         hosts.start_all(&[0, 1, 2], voters).await;
         hosts.wait_for_one_cluster(&[0, 1, 2]).await;
+
         let logs = hosts.get(0).inspect().await.logs;
         let leader = &logs["greenroom.locks"].as_ref().unwrap().node;
         let other = usize::from(leader == "n0");
@@ -441,8 +472,10 @@ async fn voter_changes_through_the_admin_api_survive_the_loss_of_a_disk() {
         let builder = builder.storage(MemoryStorage::default(), MemoryStorage::default());
         start(builder.configure_node(move |node| node.with_network(&network)))
     };
+
     let mut nodes = join_all(all.map(start_empty)).await;
     wait_until_ready(&nodes).await;
+
     for (method, node) in [("PUT", 1), ("PUT", 2), ("PUT", 3), ("DELETE", 0)] {
         change_voter(&nodes[1], method, &format!("n{node}")).await;
     }
@@ -450,11 +483,13 @@ async fn voter_changes_through_the_admin_api_survive_the_loss_of_a_disk() {
     // The settings would make this node the only voter.
     stop(&nodes[0]).await;
     nodes[0] = start_empty(0).await;
+
     let logs = join_all(nodes.iter().map(|node| node.log::<KeyValue>("new")));
     for log in timeout(Duration::from_secs(120), logs).await.unwrap() {
         let log = log.unwrap();
         let is_current = async || voters(&log).await == ["n1", "n2", "n3"];
         eventually("the new log has the current voters", is_current).await;
     }
+
     join_all(nodes.iter().map(stop)).await;
 }

@@ -58,6 +58,7 @@ impl Database {
         self.0.lock().1.push(key.clone());
         let version = self.0.lock().0;
         sleep(QUERY_TIME).await;
+
         let description = match key.as_str() {
             "fails" => return Err(Failure::message("connection refused")),
             "panics" => panic!("no such column"),
@@ -65,6 +66,7 @@ impl Database {
             "huge" => "x".repeat(20_000),
             _ => format!("{key:x<1000}"),
         };
+
         Ok(Product {
             version,
             description,
@@ -79,6 +81,7 @@ impl Database {
             .max_loads(100)
             .retained_invalidations(200)
             .shard_count(64);
+
         let database = self.clone();
         let cache = cluster.cache("products", config, move |key| database.clone().select(key));
         cache.await.expect("start the cache")
@@ -106,6 +109,7 @@ async fn hosts(sim: &SimulatedCluster<Products>) -> ([usize; 3], [Products; 3]) 
     for cache in &caches {
         wait_for_hosts(cache, 3).await;
     }
+
     let owners = caches[0].owners(&tea());
     let primary = number(&owners[0]);
     let second = number(&owners[1]);
@@ -138,6 +142,7 @@ fn callers_share_one_load_until_it_is_invalidated_or_expires() {
         let (_, caches) = hosts(sim).await;
         let versions = async || join_all(caches.iter().cycle().take(30).map(version)).await;
         assert_eq!(versions().await, [0; 30]);
+
         database.write();
         assert_eq!((versions().await, database.queries()), (vec![0; 30], 1));
         assert_eq!(metric(&caches[0], "coalesced_total").await, 29);
@@ -168,6 +173,7 @@ fn burst_of_invalidations_leaves_other_keys_cached() {
     simulate(6, async |sim, database| {
         let (_, [primary, _, other]) = hosts(sim).await;
         assert_eq!(version(&other).await, 0);
+
         // Three times `retained_invalidations`.
         let keys: Vec<_> = (0..600).map(|key| key.to_string()).collect();
         let results = join_all(keys.iter().map(|key| other.invalidate(key))).await;
@@ -180,6 +186,7 @@ fn burst_of_invalidations_leaves_other_keys_cached() {
 #[test]
 fn staleness_is_bounded_under_random_faults() {
     const DURATION: Duration = Duration::from_secs(60);
+
     simulate(0, async |sim, database| {
         let ([primary, ..], [_, writer, reader]) = hosts(sim).await;
         let started_at = Instant::now();
@@ -188,6 +195,7 @@ fn staleness_is_bounded_under_random_faults() {
             while started_at.elapsed() < DURATION {
                 database.write();
                 written_at.lock().push(Instant::now());
+
                 match writer.invalidate(&tea()).await {
                     Ok(()) => {
                         let served = version(&writer).await;
@@ -195,9 +203,11 @@ fn staleness_is_bounded_under_random_faults() {
                     }
                     Err(error) => assert!(matches!(error, CacheError::Unconfirmed(_))),
                 }
+
                 sleep(QUERY_TIME).await;
             }
         };
+
         let read = async {
             while started_at.elapsed() < DURATION {
                 let oldest = written_at.lock().partition_point(|at| at.elapsed() > TTL);
@@ -205,6 +215,7 @@ fn staleness_is_bounded_under_random_faults() {
                 sleep(QUERY_TIME).await;
             }
         };
+
         let faults = network_faults(DURATION).with(3, move |_| Crash(primary));
         let faults = faults.with(3, move |_| Pause(primary));
         join(sim.inject_mix(&faults), join(write, read)).await;
@@ -219,9 +230,11 @@ fn stalled_membership_does_not_remove_the_node() {
     // Timers must fire while the membership is busy.
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().start_paused(true).event_interval(1);
+
     runtime.build().unwrap().block_on(async {
         let node = Deployment::default().start("n1").await;
         let cache = Database::default().cache(&node).await;
+
         // The cache's query of the member list waits behind these for more than 5 s.
         for _ in 0..5 {
             let slow_query = |_| {
@@ -230,6 +243,7 @@ fn stalled_membership_does_not_remove_the_node() {
             };
             tokio::task::coop::unconstrained(join_all((0..2_000).map(slow_query))).await;
         }
+
         sleep(Duration::from_secs(60)).await;
         cache.invalidate(&tea()).await.unwrap();
     });
@@ -238,21 +252,26 @@ fn stalled_membership_does_not_remove_the_node() {
 #[tokio::test(start_paused = true)]
 async fn largest_values_are_served_and_replicated() {
     const SIZE: usize = (3 << 20) - 16;
+
     let config = DistributedCacheConfig::default()
         .max_bytes(u64::MAX)
         .max_value_bytes(3 << 20)
         .shard_count(1);
+
     let nodes = Deployment::default().start_all(&VOTERS).await;
     let mut caches = Vec::new();
     for node in &nodes {
         let load = async |_: String| Ok("x".repeat(SIZE));
         caches.push(node.cache("pages", config, load).await.unwrap());
     }
+
     let is_known = async || caches.iter().all(|cache| cache.hosts().len() == 3);
     eventually("the hosts are known", is_known).await;
+
     for cache in &caches {
         assert_eq!(cache.get(&String::new()).await.unwrap().len(), SIZE);
     }
+
     sleep(QUERY_TIME).await;
     let total = async |name| {
         let values = join_all(caches.iter().map(|cache| metric(cache, name))).await;
@@ -268,6 +287,7 @@ async fn largest_values_are_served_and_replicated() {
     for value in join_all((0..UNBATCHED_GETS + 2).map(|_| other.get(&key))).await {
         assert_eq!(value.unwrap().len(), SIZE);
     }
+
     assert_eq!(total("failovers_total").await, 0);
 }
 
@@ -276,12 +296,14 @@ fn batched_gets_return_their_own_values_and_hits_do_not_wait_for_loads() {
     simulate(8, async |sim, database| {
         let (_, [_, _, other]) = hosts(sim).await;
         let keys = (0..1_000).map(|key| key.to_string());
+
         let keys = keys.filter(|key| other.owners(key) == other.owners(&tea()));
         let keys: Vec<_> = keys.take(20).collect();
         let stored = &keys[..10];
         for key in stored {
             other.get(key).await.unwrap();
         }
+
         let started_at = Instant::now();
         let get = async |index: usize| {
             let key = &keys[index % keys.len()];
@@ -290,6 +312,7 @@ fn batched_gets_return_their_own_values_and_hits_do_not_wait_for_loads() {
             let is_fast = started_at.elapsed() < QUERY_TIME;
             assert_eq!(is_fast, stored.contains(key), "{key}");
         };
+
         // Enough for several batches.
         join_all((0..90).map(get)).await;
         assert_eq!(database.queries(), 20);
@@ -302,6 +325,7 @@ fn batch_outlives_the_caller_that_opened_it() {
     simulate(9, async |sim, _| {
         let (_, [_, _, other]) = hosts(sim).await;
         assert_eq!(version(&other).await, 0);
+
         let mut unbatched = pin!(join_all((0..UNBATCHED_GETS).map(|_| version(&other))));
         assert_eq!(unbatched.as_mut().now_or_never(), None);
 
@@ -312,6 +336,7 @@ fn batch_outlives_the_caller_that_opened_it() {
         let guard = idle.enter();
         let cancelled = version(&other).now_or_never();
         drop(guard);
+
         let joined = timeout(QUERY_TIME, version(&other)).await;
         idle.shutdown_background();
         assert_eq!((cancelled, joined.ok()), (None, Some(0)));
@@ -323,8 +348,10 @@ fn batched_gets_fail_over_in_time_and_deadlines_still_apply() {
     simulate(10, async |sim, _| {
         let ([primary, ..], [_, _, other]) = hosts(sim).await;
         assert_eq!(version(&other).await, 0);
+
         sleep(QUERY_TIME).await;
         sim.inject(Partition(vec![primary]));
+
         let key = tea();
         let started_at = Instant::now();
         let hurried = async {
@@ -334,9 +361,11 @@ fn batched_gets_fail_over_in_time_and_deadlines_still_apply() {
         };
         let versions = join_all((0..20).map(|_| version(&other)));
         assert_eq!(join(versions, hurried).await.0, [0; 20]);
+
         let limit = DistributedCacheConfig::default().request_timeout();
         assert!(started_at.elapsed() < limit + Duration::from_secs(1));
         assert_eq!(metric(&other, "failovers_total").await, 20);
+
         sim.heal(&Partition(vec![primary]));
         wait_for_hosts(&other, 3).await;
     });
@@ -349,6 +378,7 @@ fn abandoned_get_does_not_cause_another_load() {
         let key = tea();
         let hurried = Deadline::after(QUERY_TIME / 4).scope(other.get(&key)).await;
         assert!(matches!(hurried, Err(CacheError::Unavailable(_))));
+
         timeout(QUERY_TIME / 4, other.get(&key)).await.unwrap_err();
         assert_eq!((version(&other).await, database.queries()), (0, 1));
         assert_eq!(metric(&other, "failovers_total").await, 0);
@@ -374,6 +404,7 @@ fn failed_loads_reach_all_callers_and_are_not_cached() {
                 assert_eq!(database.queries(), before + 1, "{key}");
             }
         }
+
         assert_eq!(version(&caches[2]).await, 0);
     });
 }
@@ -392,6 +423,7 @@ fn other_owner_takes_over_from_a_killed_primary() {
                 .await;
                 sim.inject(Crash(primary));
             };
+
             let started_at = Instant::now();
             assert_eq!(join(version(&other), kill).await.0, 0);
             assert_eq!(version(&other).await, 0);
@@ -415,12 +447,15 @@ fn partitioned_host_is_stale_until_the_ttl_or_the_repair() {
         let ([node, ..], [primary, _, other]) = hosts(sim).await;
         let loaded_at = Instant::now();
         assert_eq!(version(&primary).await, 0);
+
         sim.inject(Partition(vec![node]));
         database.write();
         let error = other.invalidate(&tea()).await.unwrap_err();
         assert!(matches!(&error, CacheError::Unconfirmed(hosts) if *hosts == [format!("n{node}")]));
+
         wait_for_hosts(&other, 2).await;
         assert_eq!((version(&primary).await, version(&other).await), (0, 1));
+
         tokio::time::sleep_until(loaded_at + TTL).await;
         let loaded_at = Instant::now();
         assert_eq!(version(&primary).await, 1);
@@ -428,6 +463,7 @@ fn partitioned_host_is_stale_until_the_ttl_or_the_repair() {
         database.write();
         other.invalidate(&tea()).await.unwrap();
         assert_eq!(version(&primary).await, 1);
+
         sim.heal(&Partition(vec![node]));
         wait_for_hosts(&other, 3).await;
         assert_eq!((version(&other).await, version(&primary).await), (2, 2));
@@ -444,10 +480,12 @@ fn host_that_missed_too_many_invalidations_clears_its_store() {
         let ([node, ..], [primary, _, other]) = hosts(sim).await;
         let loaded_at = Instant::now();
         assert_eq!(version(&primary).await, 0);
+
         sim.inject(Partition(vec![node]));
         wait_for_hosts(&other, 2).await;
         database.write();
         other.invalidate(&tea()).await.unwrap();
+
         let keys: Vec<_> = (0..200).map(|key| key.to_string()).collect();
         join_all(keys.iter().map(|key| other.invalidate(key))).await;
         sim.heal(&Partition(vec![node]));
@@ -474,6 +512,7 @@ async fn limits_are_enforced_without_a_quorum() {
         cache.get(&long).await.err(),
         cache.invalidate(&long).await.err(),
     ];
+
     for error in errors {
         assert_contains(&error.unwrap().to_string(), &["257 bytes", "limit is 256"]);
     }
@@ -508,6 +547,7 @@ async fn mistakes_are_reported() {
         &error,
         &["cache \"products\"", "`max_bytes`: must be at least"],
     );
+
     let config = DistributedCacheConfig::default()
         .replication_factor(1)
         .shard_count(64);
@@ -518,6 +558,7 @@ async fn mistakes_are_reported() {
     let products = Database::default().cache(&nodes[0]).await;
     wait_for_hosts(&products, 2).await;
     products.invalidate(&tea()).await.unwrap();
+
     let owned_by_numbers = |prefix: &str| {
         let mut keys = (0..100).map(|id| format!("{prefix}{id}"));
         keys.find(|key| products.owners(key)[0] == "n2").unwrap()
@@ -527,9 +568,11 @@ async fn mistakes_are_reported() {
         matches!(error, CacheError::Load(LoadError::Codec(_))),
         "{error}"
     );
+
     let key = owned_by_numbers("");
     let error = products.get(&key).await.unwrap_err();
     assert_contains(&error.to_string(), &["cannot decode", "Product"]);
+
     let id = key.parse().unwrap();
     assert_eq!(numbers.get(&id).await.unwrap(), id);
 }

@@ -70,6 +70,7 @@ impl Client {
             node: node.clone(),
             guests: Vec::new(),
         };
+
         let rooms =
             cluster.sharded_actors_with("rooms", room, |it| it.passivate_after(idle_timeout));
         let rooms = rooms.await.expect("start the rooms");
@@ -112,14 +113,18 @@ async fn lose_room(sim: &SimulatedCluster<Client>, fault: Fault, limit: Duration
     let chat = async {
         client.say_until_heard("hello").await;
         assert_eq!(ends.get(), 0, "the subscription ended early");
+
         let start = Instant::now();
         if let Some(fault) = fault {
             sim.inject(fault(owner));
         }
+
         eventually("the subscriber is told", async || ends.get() > 0).await;
         assert!(start.elapsed() < limit, "told after {:?}", start.elapsed());
+
         client.say_until_heard("welcome back").await;
     };
+
     tokio::select! {
         biased;
         () = client.follow(&ends) => {}
@@ -136,6 +141,7 @@ fn subscriber_is_told_when_its_room_is_passivated_moves_or_crashes() {
         // The ask fails only when gossip has declared the node dead.
         (Some(Crash), HOUR, 30 * SECOND),
     ];
+
     for (fault, idle_timeout, limit) in cases {
         simulation(3, move |cluster: Cluster| {
             Client::start(cluster, idle_timeout)

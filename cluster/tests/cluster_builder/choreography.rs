@@ -46,12 +46,14 @@ fn trip(agency: &ExternalService<Agency>) -> SagaDefinition<usize> {
                     *booked.entry((trip, step)).or_default() += change;
                     Ok(())
                 };
+
                 let result = match change {
                     1 => table.execute_once(&key, apply).now_or_never(),
                     _ => table.compensate(&key, |_| apply).now_or_never(),
                 };
                 result.expect("the agency does not wait")
             };
+
             async move {
                 agency.call(request).await.map_err(StepError::unknown)??;
                 match (trip % 5, step, change) {
@@ -61,6 +63,7 @@ fn trip(agency: &ExternalService<Agency>) -> SagaDefinition<usize> {
             }
         }
     };
+
     SagaDefinition::builder("trip")
         .compensatable(STEPS[0], [], handler(0, 1), handler(0, -1))
         .compensatable(STEPS[1], [], handler(1, 1), handler(1, -1))
@@ -85,6 +88,7 @@ fn trips_are_booked_atomically_under_random_faults() {
         let steps = [0, 1].map(|it| STEPS[(usize::from(number) + it) % 3]);
         async move { cluster.choreography("trips", definition, &steps).await }
     };
+
     let simulation = Simulation::new(3, setup).service(&agency);
     simulation.run(0..1, async |sim| {
         let trips = join_all((0..20).map(async |trip| {
@@ -95,6 +99,7 @@ fn trips_are_booked_atomically_under_random_faults() {
         let faults = sim.inject_random_faults(Duration::from_secs(5));
         let ((), outcomes) = tokio::join!(biased; faults, trips);
         sim.settle().await;
+
         for (trip, outcome) in outcomes.into_iter().enumerate() {
             let completes = trip % 5 >= STEPS.len();
             assert_eq!(outcome == SagaOutcome::Completed, completes, "trip {trip}");
@@ -111,6 +116,7 @@ async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
     let mut start = |name| start_in(deployment.system(), deployment.builder(name));
     let nodes = join_all(VOTERS.map(&mut start)).await;
     let (sender, mut paths) = mpsc::channel(8);
+
     // Each step appends the name of its node to the result of the one before.
     let serve = async |cluster: &Cluster, own| {
         let step = |previous| {
@@ -125,6 +131,7 @@ async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
                 async { Ok(path) }
             }
         };
+
         let config = greenroom::saga::SagaConfig::default().retention(Duration::from_secs(60));
         let order = SagaDefinition::builder("order")
             .config(config)
@@ -136,28 +143,36 @@ async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
             .choreography("orders", order.build().unwrap(), &steps)
             .await
     };
+
     let unknown = serve(&nodes[0], "wrap").await.unwrap_err();
     assert_contains(&format!("{unknown:?}"), &["wrap"]);
+
     let orders = serve(&nodes[0], "reserve").await.unwrap();
     serve(&nodes[1], "pay").await.unwrap();
     serve(&nodes[2], "ship").await.unwrap();
+
     let run = |input: &str| orders.run("1", input.to_owned());
 
     stop(&nodes[2]).await;
     let waiting = timeout(Duration::from_secs(5), run("book")).await;
     waiting.expect_err("the last service is down");
     serve(&start("n3").await, "ship").await.unwrap();
+
     for _repeat in 0..2 {
         assert_eq!(run("book").await.unwrap(), SagaOutcome::Completed);
     }
+
     assert!(matches!(
         run(&"x".repeat(400_000)).await,
         Err(SagaError::Input(_))
     ));
+
     sleep(Duration::from_secs(55)).await;
     assert!(matches!(run("pen").await, Err(SagaError::DuplicateId)));
+
     sleep(Duration::from_secs(10)).await;
     assert_eq!(run("pen").await.unwrap(), SagaOutcome::Completed);
+
     let paths: Vec<_> = std::iter::from_fn(|| paths.try_recv().ok()).collect();
     assert_eq!(paths, ["book n1 n2 n3", "pen n1 n2 n3"]);
 

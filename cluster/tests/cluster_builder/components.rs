@@ -47,6 +47,7 @@ async fn unlisted_nodes_join_as_learners_and_host_entities() {
     let mut logs = join_all(nodes.iter().map(kv)).await;
     nodes.push(deployment.start("z").await);
     logs.push(kv(&nodes[4]).await);
+
     let counters = join_all(nodes.iter().map(counters)).await;
     wait_until_ready(&nodes).await;
 
@@ -56,6 +57,7 @@ async fn unlisted_nodes_join_as_learners_and_host_entities() {
         kinds(&logs[4]).await,
         [learner, voter, voter, voter, learner]
     );
+
     let put = KvCommand::Put("tea".to_owned(), vec![3]);
     logs[0].propose(&put).await.unwrap().unwrap();
     assert!(logs[4].read(|kv| kv.get("tea").is_some()).await.unwrap());
@@ -66,15 +68,18 @@ async fn unlisted_nodes_join_as_learners_and_host_entities() {
         })
         .await;
     }
+
     for (round, counters) in (1..).zip(&counters) {
         for key in 0..20 {
             assert_eq!(add(counters, &key.to_string(), 1).await, round);
         }
     }
+
     // The learners do not count toward the quorum, and their entities move with their state.
     for node in [0, 4, 1] {
         stop(&nodes[node]).await;
     }
+
     for key in 0..20 {
         assert_eq!(add(&counters[2], &key.to_string(), 0).await, 5);
     }
@@ -85,6 +90,7 @@ async fn one_voter_grows_to_three() {
     let mut deployment = Deployment::default();
     let alone = start(deployment.builder("n2").voters([("n2", "n2:7000")])).await;
     assert_eq!(add(&counters(&alone).await, "tea", 3).await, 3);
+
     kv(&alone).await;
 
     let nodes = deployment.start_all(&["n1", "n3"]).await;
@@ -97,6 +103,7 @@ async fn one_voter_grows_to_three() {
     .await;
     stop(&alone).await;
     assert_eq!(add(&counters[1], "tea", 1).await, 4);
+
     let restarted = deployment.start("n2").await;
     crate::shop::counters(&restarted).await;
     wait_until_ready(&[restarted]).await;
@@ -107,9 +114,11 @@ async fn only_nodes_with_entities_and_weight_get_shards() {
     let mut deployment = Deployment::default();
     let mut nodes = deployment.start_all(&["n1", "n2"]).await;
     nodes.push(start(deployment.builder("n3").toml("sharding.weight = 0")).await);
+
     let _host = counters(&nodes[0]).await;
     let client = counters(&nodes[2]).await;
     assert_eq!(add(&client, "tea", 1).await, 1);
+
     sleep(Duration::from_secs(5)).await;
     assert_eq!(shard_count(&nodes[1], "n1").await, 256);
 }
@@ -153,6 +162,7 @@ async fn singleton_runs_once_and_moves_when_its_node_stops() {
             .await
             .unwrap();
     }
+
     wait_until_ready(&nodes).await;
     sleep(Duration::from_secs(3)).await;
     let host = nodes[3].inspect().await.singletons["scheduler"]
@@ -167,6 +177,7 @@ async fn singleton_runs_once_and_moves_when_its_node_stops() {
             .unwrap(),
     )
     .await;
+
     let has_moved = async || matches!(&scheduler_hosts(&nodes[3]).await[..], [new] if *new != host);
     eventually("it has moved", has_moved).await;
 }
@@ -177,6 +188,7 @@ async fn lock_excludes_other_nodes() {
         .start_all(&["n1", "n2", "n3", "n4"])
         .await;
     wait_until_ready(&nodes).await;
+
     // Only this node has asked for a lock so far, and the longest TTL does not overflow.
     let other = nodes[3].lock("another lock").await.unwrap();
     let is_held = AtomicBool::new(false);
@@ -187,11 +199,14 @@ async fn lock_excludes_other_nodes() {
                 !is_held.swap(true, Ordering::SeqCst),
                 "the lock has two holders"
             );
+
             sleep(Duration::from_secs(1)).await;
             is_held.store(false, Ordering::SeqCst);
         };
+
         lock.run(Duration::from_secs(10), task).await.unwrap();
     };
+
     let all = other.run(Duration::from_hours(24), async |_| {
         join_all(nodes.iter().map(take)).await
     });
@@ -227,6 +242,7 @@ async fn transactions_span_nodes_and_lost_coordinators_are_replaced() {
         node.participant(key, Arc::clone(&table)).await.unwrap();
         tables.push(table);
     }
+
     wait_until_ready(&nodes).await;
     for node in [0, 3, 4, 3] {
         let coordinator = nodes[node].coordinator().await.unwrap();
@@ -237,6 +253,7 @@ async fn transactions_span_nodes_and_lost_coordinators_are_replaced() {
             .await
             .unwrap();
     }
+
     sleep(Duration::from_secs(1)).await;
     assert_eq!(tables[0].rows().await["cents"], -20);
     assert_eq!(tables[1].rows().await["cents"], 20);
@@ -260,6 +277,7 @@ pub(crate) fn order(is_bank_up: bool) -> SagaDefinition<u32> {
             false => Err(StepError::Unknown("the bank is down".to_owned())),
         }
     };
+
     let order = SagaDefinition::builder("order").retriable("pay", [], pay);
     order.build().expect("a valid saga")
 }
@@ -269,6 +287,7 @@ async fn node_that_lost_its_replicas_rejoins_and_resumes_its_sagas() {
     let mut deployment = Deployment::default();
     let nodes = deployment.start_all(&VOTERS).await;
     assert_eq!(add(&counters(&nodes[0]).await, "tea", 3).await, 3);
+
     let orders = nodes[0].sagas("orders", order(false)).await.unwrap();
     orders.start("order-1", 7).await.unwrap();
     stop(&nodes[0]).await;
@@ -290,6 +309,7 @@ async fn invalid_and_duplicate_names_are_refused() {
     )
     .await;
     kv(&node).await;
+
     for (name, reason) in [
         ("kv", "already started it"),
         ("", "1 to 30 ASCII letters"),
@@ -299,6 +319,7 @@ async fn invalid_and_duplicate_names_are_refused() {
         let error = node.log::<KeyValue>(name).await.unwrap_err();
         assert_contains(&error.to_string(), &[&format!("log {name:?}"), reason]);
     }
+
     // The refusal did not free the name, and other kinds of components can use it.
     node.log::<KeyValue>("kv").await.unwrap_err();
     node.sagas("kv", order(true)).await.unwrap();
@@ -311,6 +332,7 @@ async fn waiting_for_voters_can_be_cancelled_and_ends_at_shutdown() {
     timeout(Duration::from_secs(1), node.log::<KeyValue>("kv"))
         .await
         .unwrap_err();
+
     let shutdown = async {
         sleep(Duration::from_secs(1)).await;
         stop(&node).await;

@@ -23,6 +23,7 @@ async fn later_sources_override_earlier_ones() {
     let file = dir.path().join("cluster.toml");
     let text = "[cluster]\nname = 'shop'\n[node]\nname = 'from-file'\n[sharding]\nshard_count = 8";
     fs::write(&file, text).unwrap();
+
     let env = [
         ("GREENROOM__NODE__NAME", "from-env"),
         ("GREENROOM__SHARDING__SHARD_COUNT", "16"),
@@ -31,10 +32,13 @@ async fn later_sources_override_earlier_ones() {
         ("GREENROOM_CLUSTER_PORT", "tcp://10.0.0.1:7000"),
         ("PATH", "/bin"),
     ];
+
     let node = start(builder().cluster_name("from-code").file(&file).env(env)).await;
     assert_contains(&format!("{node:?}"), &["\"shop\"", "\"from-env\""]);
+
     counters(&node).await;
     assert_eq!(node.inspect().await.shards["counters"].len(), 16);
+
     stop(&node).await;
 }
 
@@ -362,6 +366,7 @@ async fn nodes_connect_over_tcp_with_certificates_from_files() {
         fs::write(dir.path().join(key), pem).unwrap();
         (format!("GREENROOM__TLS__{key}"), dir.path().join(key))
     });
+
     let wrong_name = refusal(builder().node_name("n2").env(env.clone())).await;
     assert_contains(&wrong_name, &["`tls.certificate`", "list n2 as a DNS name"]);
 
@@ -373,12 +378,14 @@ async fn nodes_connect_over_tcp_with_certificates_from_files() {
             .tls(ca.issue("n2").unwrap().identity()),
     )
     .await;
+
     eventually("both are members", async || {
         voter.inspect().await.members.len() == 2
     })
     .await;
     wait_until_ready(std::slice::from_ref(&learner)).await;
     assert!(voter.inspect().await.certificate.is_some());
+
     stop(&learner).await;
     stop(&voter).await;
 }

@@ -21,6 +21,7 @@ async fn put(log: &ConsistentLog<KeyValue>, token: &mut SessionToken, key: &str)
     let log = log.clone();
     let mut sent = token.clone();
     let put = KvCommand::Put(key.to_owned(), Vec::new());
+
     // Handlers of web frameworks need futures that are `Send`.
     let task = tokio::spawn(async move { log.propose(&mut sent, put).await.map(|_| sent) });
     let result = task.await.expect("the task completes");
@@ -36,11 +37,13 @@ async fn restore_from_a_backup_rejects_tokens_with_lost_writes() {
     let posts = open(&node, "posts").await;
     let replies = open(&node, "replies").await;
     assert!(node.log::<KeyValue>("posts").await.is_err());
+
     wait_until_ready(std::slice::from_ref(&node)).await;
     let mut token = SessionToken::default();
     let mut bytes = Vec::new();
     put(&posts, &mut token, "kept").await;
     put(&replies, &mut token, "kept").await;
+
     let mut survivor = token.clone();
     node.backup(Store::Replicated, &mut bytes).await.unwrap();
     put(&posts, &mut token, "lost").await;
@@ -49,6 +52,7 @@ async fn restore_from_a_backup_rejects_tokens_with_lost_writes() {
     let name = "new".parse().unwrap();
     let restored = backup::restore(Cursor::new(bytes), &new, &name, 1).await;
     restored.unwrap();
+
     let builder = Cluster::builder().data_dir(&new).node_name("new");
     let node = start(builder.cluster_id(1)).await;
     let posts = open(&node, "posts").await;
@@ -56,11 +60,14 @@ async fn restore_from_a_backup_rejects_tokens_with_lost_writes() {
     for log in [&posts, &posts, &replies] {
         put(log, &mut survivor, "new").await;
     }
+
     let read = posts.read(Consistency::Causal, &mut token, |_| ()).await;
     let lost = ConsistencyError::UnknownPosition("posts".to_owned());
     assert_eq!(read, Err(lost));
+
     let rejected = r#""greenroom_consistency_rejected_tokens_total","value":1"#;
     assert_contains(&get(&node, "/cluster").await.1, &[rejected]);
+
     stop(&node).await;
 }
 
@@ -69,6 +76,7 @@ async fn log_above_the_limit_is_refused_before_it_starts() {
     let builder = Deployment::default().builder("n1");
     let node = start(builder.voters([("n1", "n1:7000")])).await;
     let names: Vec<_> = (1..=17).map(|number| format!("log-{number}")).collect();
+
     // Logs that are still starting count toward the limit too.
     let starts = names
         .iter()
@@ -76,11 +84,14 @@ async fn log_above_the_limit_is_refused_before_it_starts() {
     let mut results = join_all(starts).await;
     let concurrent = results.pop().unwrap();
     assert!(results.iter().all(Result::is_ok), "{results:?}");
+
     for refused in [concurrent, node.consistent_log("log-17").await] {
         let error = refused.unwrap_err().to_string();
         assert_contains(&error, &["log-17", "more than 16 logs"]);
     }
+
     let logs = node.inspect().await.logs;
     assert!(logs.contains_key("log-16") && !logs.contains_key("log-17"));
+
     node.log::<KeyValue>("log-17").await.unwrap();
 }

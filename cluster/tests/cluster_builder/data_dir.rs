@@ -20,10 +20,12 @@ async fn only_a_new_data_directory_is_made_private() {
     let dir = TempDir::new().unwrap();
     let [existing, created, restored] = ["a", "b/data", "c"].map(|name| dir.path().join(name));
     fs::create_dir(&existing).unwrap();
+
     let default_mode = mode(&existing);
     for data in [&existing, &created] {
         stop(&start(Cluster::builder().data_dir(data)).await).await;
     }
+
     // The directory is created before the backup is read.
     let node = "n1".parse().unwrap();
     restore(&[][..], &restored, &node, 1).await.unwrap_err();
@@ -42,6 +44,7 @@ async fn default_node_keeps_its_data_and_refuses_other_owners() {
     for run in 1..=2 {
         let node = start(builder()).await;
         assert_eq!(add(&counters(&node).await, "runs", 1).await, run);
+
         let mut batch = WriteBatch::default();
         batch.put(0, run, Vec::new());
         node.journal("runs").write(batch).await.unwrap();
@@ -57,6 +60,7 @@ async fn default_node_keeps_its_data_and_refuses_other_owners() {
         &refusal(builder().cluster_name("shop")).await,
         &[owner, "\"shop\""],
     );
+
     let resharded = refusal(builder().toml("sharding.shard_count = 8")).await;
     assert_contains(
         &resharded,
@@ -66,12 +70,15 @@ async fn default_node_keeps_its_data_and_refuses_other_owners() {
     // Emptying the replicas keeps the node-local journals, and the directory keeps its owner.
     fs::remove_dir_all(data.join("replicated")).unwrap();
     assert_contains(&refusal(builder().node_name("n2")).await, &[owner]);
+
     let node = start(builder()).await;
     assert_eq!(node.journal("runs").read_all(0).await.unwrap().len(), 2);
+
     stop(&node).await;
 
     fs::remove_dir_all(data.join("local")).unwrap();
     assert_contains(&refusal(builder().node_name("n2")).await, &[owner]);
+
     // The refused node has not claimed the new local storage.
     stop(&start(builder()).await).await;
 }
@@ -83,6 +90,7 @@ async fn corrupt_storage_is_reported_with_its_remedy() {
         let storage = dir.path().join(name);
         drop(FileStorage::open(&storage).unwrap());
         fs::write(storage.join("manifest"), [7; 512]).unwrap();
+
         let error = refusal(Cluster::builder().data_dir(dir.path())).await;
         let parts = ["data is damaged", "manifest is corrupt at offset 0", remedy];
         assert_contains(&error, &parts);

@@ -45,6 +45,7 @@ async fn storage_and_components_work_after_the_deadline() {
         assert_eq!(log.read(|_| ()).await, Err(ProposeError::DeadlineExceeded));
         let error = counters.get("ann").add(1).await.unwrap_err();
         assert!(error.to_string().contains("deadline"), "{error}");
+
         let order = SagaDefinition::<u32>::builder("order");
         let order = order.retriable("pay", [], async |_| Ok::<_, StepError>(()));
         let orders = node.sagas("orders", order.build().unwrap());
@@ -56,8 +57,10 @@ async fn storage_and_components_work_after_the_deadline() {
             ),
             "{outcome:?}"
         );
+
         counters
     };
+
     let counters = Deadline::after(Duration::ZERO).scope(work).await;
     assert_eq!(add(&counters, "ann", 3).await, 3);
 }
@@ -68,6 +71,7 @@ fn commit_is_written_after_the_deadline_of_its_command() {
         let counters = sim.node(0).await;
         add(&counters, "ann", 1).await;
         sim.inject(SlowDisk(0, SECOND / 5));
+
         let call = counters.get("ann").add(2);
         Deadline::after(SECOND / 20).scope(call).await.unwrap_err();
         assert_eq!(add(&counters, "ann", 4).await, 7);
@@ -86,6 +90,7 @@ async fn lock_is_renewed_and_released_after_the_deadline() {
             Deadline::current()
         });
         assert_eq!(deadline.scope(run).await, Ok(Some(deadline)));
+
         let next = other.run(ttl * SECOND, async |_| ());
         assert_eq!(timeout(SECOND, next).await, Ok(Ok(())));
     }

@@ -179,6 +179,7 @@ fn hosts(nodes: usize, config: DurableConfig) -> Simulation<Member> {
         let node = cluster.node().name()[1..].parse().expect("a name like n0");
         let site = Site { node, visits: 0 };
         let counters = cluster.durable_with::<Counter>(config.clone(), move |_| Counter(site));
+
         let counters = counters.await?;
         let journals = cluster.durable_with::<Journal>(config.clone(), move |_| Journal(site));
         let journals = journals.await?;
@@ -188,6 +189,7 @@ fn hosts(nodes: usize, config: DurableConfig) -> Simulation<Member> {
             journals,
         })
     };
+
     let simulation = Simulation::new(nodes, setup);
     simulation.configure(few_shards).repeat_every(0)
 }
@@ -235,6 +237,7 @@ fn assert_failed<T: std::fmt::Debug>(result: Result<T, CommandError>, reason: &s
 fn state_survives_passivation_and_a_restart() {
     // Without a snapshot, exactly at one, and beyond two with more events than a load's first page.
     const JOURNALS: [(&str, u64); 4] = [("a", 3), ("b", 20), ("c", 41), ("d", 58)];
+
     let config = DurableConfig::default()
         .snapshot_interval(20)
         .passivate_after(ms(500));
@@ -243,6 +246,7 @@ fn state_survives_passivation_and_a_restart() {
         let counter = node.counters.get("a");
         assert_eq!(counter.add(5).await, Ok(5));
         assert_eq!(counter.locate_counter().await, Ok((0, 1)));
+
         for (key, len) in JOURNALS {
             let journal = node.journals.get(key);
             record_all(&journal, 1..=len).await;
@@ -252,6 +256,7 @@ fn state_survives_passivation_and_a_restart() {
         sleep(ms(1_500)).await;
         assert_eq!(counter.locate_counter().await, Ok((0, 1)), "not passivated");
         assert_eq!(counter.add(2).await, Ok(7));
+
         for (key, len) in JOURNALS {
             let journal = node.journals.get(key);
             assert_eq!(journal.locate_journal().await, Ok((0, 1)), "not passivated");
@@ -262,6 +267,7 @@ fn state_survives_passivation_and_a_restart() {
         let node = restart(sim).await;
         assert_eq!(node.counters.get("a").value().await, Ok(7));
         assert_eq!(node.counters.get("b").value().await, Ok(0));
+
         for (key, len) in JOURNALS {
             let contents = node.journals.get(key).contents().await;
             assert_eq!(contents, Ok((up_to(len + 1), false)));
@@ -276,10 +282,12 @@ fn command_that_is_rejected_or_fails_stores_nothing() {
         (Flaw::TimerName, "the name of a timer"),
         (Flaw::RecipientKey, "1 to 1024 bytes"),
     ];
+
     one_host().run(0..1, async |sim| {
         let node = sim.node(0).await;
         let journal = node.journals.get("a");
         let rejected = Ok(Err("rejected".to_owned()));
+
         // Changes that were left behind would become part of the next commit.
         let mut len = 0;
         let mut commit_next = async || {
@@ -288,19 +296,24 @@ fn command_that_is_rejected_or_fails_stores_nothing() {
             record_all(&journal, [len]).await;
         };
         commit_next().await;
+
         // Without an event, the entity is not loaded again, which would hide what it has kept.
         for event in [Some(99), None] {
             assert_eq!(journal.reject(event).await, rejected);
+
             commit_next().await;
             assert_eq!(journal.reject_by_alias(event).await, rejected);
+
             commit_next().await;
             assert_failed(journal.fail(event).await, "out of ink");
+
             commit_next().await;
             for (flaw, reason) in FLAWS {
                 assert_failed(journal.spoil(event, flaw).await, reason);
                 commit_next().await;
             }
         }
+
         assert_eq!(node.statistic("journals", "commits_total").await, len);
         let counter = node.counters.get("a");
         assert_eq!(counter.add(1).await, Ok(1));
@@ -354,8 +367,10 @@ fn repeated_request_gets_the_first_reply_and_has_no_effect() {
         assert_eq!(counter.add(1).request_id("r1").await, Ok(1));
         assert_eq!(node.statistic("counters", "commits_total").await, 2);
         assert_eq!(node.statistic("counters", "duplicates_total").await, 8);
+
         let conflict = Err(CommandError::Conflict);
         assert_eq!(counter.add(2).request_id("r1").await, conflict);
+
         // An ID belongs to one entity.
         assert_eq!(node.counters.get("b").add(2).request_id("r1").await, Ok(2));
 
@@ -375,6 +390,7 @@ fn order_of_a_hash_map_does_not_make_a_repeat_conflict() {
         for _ in 0..4 {
             assert_eq!(counter.add_all(amounts(1)).request_id("r1").await, Ok(32));
         }
+
         let other = counter.add_all(amounts(2)).request_id("r1").await;
         assert_eq!(other, Err(CommandError::Conflict));
     });
@@ -386,6 +402,7 @@ fn request_is_forgotten_after_the_retention() {
     hosts(1, config).run(0..1, async |sim| {
         let counter = sim.node(0).await.counters.get("a");
         assert_eq!(counter.add(1).request_id("r1").await, Ok(1));
+
         for (seconds, reply) in [(550, 1), (100, 2)] {
             sim.fast_forward(Duration::from_secs(seconds)).await;
             sim.settle().await;
@@ -399,11 +416,13 @@ fn request_is_forgotten_after_the_retention() {
 async fn lose_owner_under_load(sim: &SimulatedCluster<Member>, fault: fn(usize) -> ClusterFault) {
     const CALLERS: u64 = 64;
     const CALLS: u64 = 4;
+
     // The shards must have stopped moving.
     sleep(ms(2_000)).await;
     let located = sim.node(0).await.counters.get("a").locate_counter().await;
     let owner = located.expect("an answer").0;
     let counter = sim.node((owner + 1) % 3).await.counters.get("a");
+
     // Spreads the calls out, so that some are not stored yet, and others lack only their reply.
     sim.inject(Delay(owner, ms(20)));
     let callers = (0..CALLERS).map(async |caller| {
@@ -416,8 +435,10 @@ async fn lose_owner_under_load(sim: &SimulatedCluster<Member>, fault: fn(usize) 
             }
             replies.push(reply);
         }
+
         replies
     });
+
     let mut replies = join_all(callers).await.concat();
     replies.sort_unstable();
     assert_eq!(replies, up_to(CALLERS * CALLS));
@@ -442,14 +463,17 @@ fn calls_in_flight_take_effect_once_when_their_owner_leaves() {
 #[test]
 fn concurrent_commands_share_their_disk_writes() {
     const WRITE: Duration = ms(50);
+
     one_host().run(0..1, async |sim| {
         let counter = sim.node(0).await.counters.get("a");
         assert_eq!(counter.value().await, Ok(0));
+
         sim.inject(SlowDisk(0, WRITE));
         let started_at = Instant::now();
         let replies = join_all((0..64).map(|_| counter.add(1))).await;
         let elapsed = started_at.elapsed();
         assert!((WRITE..6 * WRITE).contains(&elapsed), "{elapsed:?}");
+
         let mut replies: Vec<_> = replies.into_iter().flatten().collect();
         replies.sort_unstable();
         assert_eq!(replies, up_to(64));
@@ -460,17 +484,20 @@ fn concurrent_commands_share_their_disk_writes() {
 fn nothing_reveals_a_state_that_a_power_loss_can_undo() {
     one_host().run(0..1, async |sim| {
         assert_eq!(sim.node(0).await.counters.get("a").add(1).await, Ok(1));
+
         sim.inject(SlowDisk(0, ms(400)));
         let add = async |delay: u64| {
             sleep(ms(delay)).await;
             let add = async |it: &Member| it.counters.get("a").add(1).request_id("r1").await;
             sim.call(0, add).await.and_then(Result::ok)
         };
+
         let read = async {
             sleep(ms(20)).await;
             let read = async |it: &Member| it.counters.get("a").value().await;
             sim.call(0, read).await.and_then(Result::ok)
         };
+
         let follow = async {
             sleep(ms(20)).await;
             let follow = async |it: &Member| it.counters.get("a").subscribe().next().await;
@@ -480,8 +507,10 @@ fn nothing_reveals_a_state_that_a_power_loss_can_undo() {
             sleep(ms(200)).await;
             sim.inject(Crash(0));
         };
+
         let (first, repeat, read, update, ()) =
             join5(add(0), add(20), read, follow, power_loss).await;
+
         // The power was lost before the write was synced.
         assert_eq!((first, repeat), (None, None));
         assert_ne!(read, Some(2));
@@ -520,10 +549,12 @@ fn client_continues_with_a_type_that_its_node_hosts_later() {
             };
             let (waiting, hosted) = join(client.get("a").add(1), host).await;
             assert_eq!(waiting, Ok(1));
+
             let hosted = hosted.expect("the type starts");
             assert_eq!(hosted.get("a").add(1).await, Ok(2));
             assert_eq!(client.get("a").add(1).await, Ok(3));
         };
+
         sim.call(0, test).await.expect("the node is up");
     });
 }
@@ -553,10 +584,12 @@ fn zero_setting_is_refused_and_leaves_the_name_free() {
                 text.contains("`snapshot_interval`: must not be 0"),
                 "{text}"
             );
+
             let journals = cluster.durable::<Journal>(|_| Journal(Site::FIRST)).await;
             let journal = journals.expect("the type starts").get("a");
             assert_eq!(journal.record(1).await, Ok(1));
         };
+
         sim.call(0, test).await.expect("the node is up");
     });
 }
@@ -570,40 +603,48 @@ fn subscriber_sees_each_event_once_across_passivation_and_a_kill() {
         let located = sim.node(0).await.journals.get("a").locate_journal().await;
         let owner = located.expect("an answer").0;
         let journal = sim.node((owner + 1) % 3).await.journals.get("a");
+
         // One subscriber waits for each event, and the other reads them from the store.
         let mut waiting = journal.subscribe();
         let mut late = journal.subscribe();
         assert_eq!(waiting.next().await, Ok(Update::State(Vec::new())));
         assert_eq!(late.next().await, Ok(Update::State(Vec::new())));
+
         let write = async {
             record_all(&journal, 1..=5).await;
             sleep(ms(1_200)).await;
             let located = journal.locate_journal().await;
             assert_eq!(located, Ok((owner, 1)), "not passivated");
+
             record_all(&journal, 6..=10).await;
             sim.inject(Crash(owner));
             record_all(&journal, 11..=15).await;
         };
+
         let follow = async {
             for event in 1..=15 {
                 assert_eq!(waiting.next().await, Ok(Update::Event(event)));
             }
             Instant::now()
         };
+
         let write = async {
             write.await;
             Instant::now()
         };
         let (written_at, seen_at) = join(write, follow).await;
+
         // The subscriber must not have waited for its request to the dead node to time out.
         assert!(
             seen_at < written_at + ms(1_000),
             "{:?}",
             seen_at - written_at
         );
+
         for event in 1..=15 {
             assert_eq!(late.next().await, Ok(Update::Event(event)));
         }
+
         let extra = timeout(ms(200), waiting.next()).await;
         assert!(extra.is_err(), "{extra:?}");
     });
@@ -620,14 +661,19 @@ fn subscriber_whose_next_event_is_deleted_gets_the_state() {
         let mut near = journal.subscribe();
         record_all(&journal, 1..=7).await;
         assert_eq!(far.next().await, Ok(Update::State(up_to(7))));
+
         record_all(&journal, 8..=12).await;
         assert_eq!(near.next().await, Ok(Update::State(up_to(12))));
+
         record_all(&journal, 13..=14).await;
+
         // The retention deletes the events in the snapshot at 12.
         sleep(ms(500)).await;
         assert_eq!(far.next().await, Ok(Update::State(up_to(14))));
+
         record_all(&journal, [15]).await;
         assert_eq!(far.next().await, Ok(Update::Event(15)));
+
         for event in 13..=15 {
             assert_eq!(near.next().await, Ok(Update::Event(event)));
         }
@@ -640,6 +686,7 @@ fn entity_without_events_sends_its_latest_state() {
         let counter = sim.node(0).await.counters.get("a");
         let mut updates = counter.subscribe();
         assert_eq!(updates.next().await, Ok(Update::State(0)));
+
         let write = async {
             sleep(ms(50)).await;
             assert_eq!(counter.add(0).await, Ok(0));
@@ -663,11 +710,14 @@ fn handler_can_be_tested_by_a_direct_call() {
 
     assert_eq!(ctx.take_events(), [3]);
     assert!(ctx.take_messages::<Journal>().is_empty());
+
     let message = ("witness".to_owned(), CounterCommand::Add { amount: 1 });
     assert_eq!(ctx.take_messages::<Counter>(), [message]);
+
     let command = JournalCommand::Record { value: 77 };
     let timer = ("later".to_owned(), now + ms(200), command);
     assert_eq!(ctx.take_timers(), [timer]);
+
     let sagas = ctx.take_sagas::<Vec<u64>, ()>("publications".into());
     assert_eq!(sagas, [("a".to_owned(), up_to(3))]);
     assert_eq!(journal.contents(&mut ctx), (up_to(3), true));

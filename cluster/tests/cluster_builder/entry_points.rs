@@ -68,12 +68,14 @@ async fn call_components(cluster: &Cluster) {
     drop(cluster.saga_client::<(), ()>("sagas").await);
     drop(cluster.choreography::<(), ()>("sagas", any(), &[]).await);
     drop(any::<Transaction<'_>>().commit().await);
+
     let table = any::<Arc<TransactionalTable<Deposit>>>();
     drop(cluster.participant(any(), table).await);
     drop(cluster.consistent_log::<KeyValue>("log").await);
     drop(cluster.paxos::<u64>("register").await);
     drop(cluster.pbft::<KeyValue>("group", any()).await);
     drop(cluster.replicator::<u64, GCounter>("crdts", any()).await);
+
     drop(
         cluster
             .cache("cache", any(), |key: u64| ready(Ok(key)))
@@ -86,6 +88,7 @@ fn pass_closures_that_own_a_client(cluster: &Cluster, client: &Arc<str>) {
     async fn call<T>(_client: &str) -> Result<T, Failure> {
         any()
     }
+
     let [feed, cache, pool, keyed] = [(); 4].map(|()| Arc::clone(client));
     let system = cluster.system();
     drop(Projection::<Counter>::at_least_once(
@@ -95,6 +98,7 @@ fn pass_closures_that_own_a_client(cluster: &Cluster, client: &Arc<str>) {
     drop(cluster.cache("cache", any(), async move |_: u64| {
         call::<u64>(&cache).await
     }));
+
     drop(system.pool_async("pool", 1, async move || call::<Idle>(&pool).await));
     drop(system.keyed_actors_async("keyed", async move |_: u64| call::<Idle>(&keyed).await));
 }
@@ -115,10 +119,12 @@ async fn call_common(cluster: &Cluster, system: System, sagas: Sagas<()>) {
     drop(cluster.election().await);
     drop(cluster.readiness().await);
     drop(cluster.inspect().await);
+
     if let Ok(counters) = cluster.durable(|_| Counter).await {
         drop(counters.get("ann").add(1).timeout(Duration::ZERO).await);
         drop(counters.keys(None, 1).await);
     }
+
     drop(sagas.start("id", ()).await);
     drop(sagas.run("id", ()).await);
     drop(system.shutdown_on_signal().await);

@@ -231,14 +231,17 @@ fn transfer_completes_or_is_refused_by_either_account() {
     simulation(1, transfer).run(0..1, async |sim| {
         let app = sim.node(0).await;
         app.add("ann", 15).await;
+
         let refused = |step: &str, reason: &str| {
             let step = step.to_owned();
             let reason = reason.to_owned();
             Err(Aborted::Refused { step, reason })
         };
         assert_eq!(app.sagas.run("1", 10).await.unwrap(), Ok(Ok(10)));
+
         let result = app.sagas.run("2", 10).await.unwrap();
         assert_eq!(result, refused("debit", "insufficient funds"));
+
         app.accounts.get("bob").toggle_freeze().await.unwrap();
         assert_eq!(
             app.sagas.run("3", 5).await.unwrap(),
@@ -258,6 +261,7 @@ fn step_without_a_command_is_decided_by_its_entity() {
                 cents => Ok(account.add(sign * cents)),
             }
         };
+
         let ann = |_: &Step| "ann".to_owned();
         let bob = |_: &Step| "bob".to_owned();
         let undo = |account: &EntityRef<Account>, step: &Step| match step.output_of("debit")? {
@@ -268,15 +272,18 @@ fn step_without_a_command_is_decided_by_its_entity() {
             .compensatable_on("debit", [], accounts, ann, command(-1, 20), undo)
             .pivot_on("credit", ["debit"], accounts, bob, command(1, 10))
     }
+
     simulation(1, picky_transfer).run(0..1, async |sim| {
         let app = sim.node(0).await;
         app.add("ann", 100).await;
+
         for (cents, step) in [(30, "debit"), (20, "credit")] {
             let step = step.to_owned();
             let reason = "over the limit".to_owned();
             let result = app.sagas.run(cents.to_string(), cents).await.unwrap();
             assert_eq!(result, Err(Aborted::Refused { step, reason }));
         }
+
         app.sagas.start("7", 7).await.unwrap();
         let result = app.sagas.result("7").await.unwrap();
         assert!(matches!(result, Err(Aborted::Exhausted { .. })));
@@ -294,12 +301,15 @@ fn compensation_that_calls_another_entity_fails() {
             .compensatable_on("debit", [], accounts, ann, credit, refund)
             .pivot_on("credit", ["debit"], accounts, ann, |it, _| it.add(-100))
     }
+
     simulation(1, refund_elsewhere).run(0..1, async |sim| {
         let app = sim.node(0).await;
         app.sagas.start("1", 10).await.unwrap();
         sleep(5 * SECOND).await;
+
         let status = format!("{:?}", app.sagas.status("1").await);
         assert!(status.contains("has called another entity"), "{status}");
+
         let repaired = |it| {
             setup(it, |accounts| {
                 let ann = |_: &Step| "ann".to_owned();
@@ -316,12 +326,14 @@ fn step_that_is_cancelled_while_its_entity_is_busy_is_compensated_only_if_it_too
         simulation(1, approved_transfer).run(0..1, async |sim| {
             let app = sim.node(0).await;
             app.add("ann", balance).await;
+
             let cancel = async {
                 app.sagas.start("1", 10).await.unwrap();
                 sleep(SECOND).await;
                 assert!(app.sagas.cancel("1").await.unwrap());
                 app.sagas.result("1").await.unwrap()
             };
+
             let (_, result) = join(app.accounts.get("ann").hang(), cancel).await;
             assert_eq!(result, Err(Aborted::Cancelled));
             assert_eq!(app.balances().await, [balance, 0]);
@@ -341,14 +353,18 @@ fn late_attempt_of_a_step_has_no_effect_even_after_its_record_is_removed() {
             simulation(1, transfer).run(0..1, async |sim| {
                 let app = sim.node(0).await;
                 app.add("ann", balance).await;
+
                 if is_frozen {
                     app.accounts.get("bob").toggle_freeze().await.unwrap();
                 }
+
                 drop(with_late_attempt(sim, (0, delay), app.sagas.run("1", 10)).await);
                 app.add("ann", 100).await;
+
                 if is_frozen {
                     app.accounts.get("bob").toggle_freeze().await.unwrap();
                 }
+
                 skip(sim, delay * 2 / 3).await;
                 sim.inject_for(ClusterFault::Crash(0), 5 * SECOND).await;
                 skip(sim, delay / 2).await;
@@ -364,12 +380,14 @@ fn step_that_is_given_up_before_it_arrives_has_no_effect() {
     simulation(1, transfer).run(0..1, async |sim| {
         let app = sim.node(0).await;
         app.add("ann", 10).await;
+
         // The retry of the call follows after about 2 ms.
         let cancel = join(app.sagas.run("1", 10), async {
             while !app.sagas.cancel("1").await.unwrap() {}
         });
         let (result, ()) = with_late_attempt(sim, (0, 5 * SECOND), cancel).await;
         assert_eq!(result.unwrap(), Err(Aborted::Cancelled));
+
         sim.settle().await;
         assert_eq!(app.balances().await, [10, 0]);
     });
@@ -380,23 +398,29 @@ fn steps_run_once_after_a_wait_of_months() {
     simulation(1, approved_transfer).run(0..1, async |sim| {
         let app = sim.node(0).await;
         app.add("ann", 111).await;
+
         for (id, cents) in [("early", 1), ("late", 10), ("never", 100)] {
             app.sagas.start(id, cents).await.unwrap();
         }
+
         // Its records are removed, after which the entities doubt the attempts of the others.
         sleep(SECOND).await;
         app.sagas.start("other", 0).await.unwrap();
+
         for id in ["early", "other"] {
             app.sagas.signal(id, APPROVED, ()).await.unwrap();
         }
+
         for _ in 0..3 {
             sim.settle().await;
             skip(sim, 29 * DAY).await;
         }
+
         app.accounts.get("bob").toggle_freeze().await.unwrap();
         app.sagas.signal("late", APPROVED, ()).await.unwrap();
         sleep(SECOND).await;
         assert_eq!(app.balances().await, [0, 1]);
+
         app.accounts.get("bob").toggle_freeze().await.unwrap();
         sim.settle().await;
         skip(sim, 5 * DAY).await;
@@ -418,15 +442,18 @@ fn saga_is_suspended_if_its_step_on_an_entity_becomes_a_plain_call() {
             credit,
         )
     }
+
     simulation(1, approved_transfer).run(0..1, async |sim| {
         let app = sim.node(0).await;
         app.add("ann", 10).await;
         app.sagas.start("1", 10).await.unwrap();
         sim.settle().await;
+
         let rollout = sim.rolling_restart(|it| setup(it, plain_debit));
         tokio::time::timeout(5 * SECOND, rollout).await.unwrap_err();
         assert!(sim.node(0).await.sagas.cancel("1").await.unwrap());
         assert_error(sim.node(0).await.sagas.outcome("1").await, "is suspended");
+
         sim.rolling_restart(|it| setup(it, approved_transfer)).await;
         sim.settle().await;
         assert_eq!(sim.node(0).await.balances().await, [10, 0]);
@@ -458,13 +485,16 @@ fn reply_to_a_request_id_is_final_even_if_nothing_has_changed() {
             let take = ann.try_take(10).request_id("take").await.unwrap();
             (add, take, ann.balance().request_id("read").await.unwrap())
         };
+
         let app = sim.node(0).await;
         let first = with_late_attempt(sim, (0, 20 * SECOND), replies(&app)).await;
         assert_eq!(first, (Err("insufficient funds".to_owned()), false, 0));
+
         app.add("ann", 100).await;
         let app = restart(sim).await;
         assert_eq!(replies(&app).await, first);
         assert_eq!(app.balances().await, [100, 0]);
+
         let other = app.accounts.get("ann").add(-1).request_id("add").await;
         assert_eq!(other, Err(CommandError::Conflict));
     });
@@ -481,6 +511,7 @@ fn late_attempt_of_a_call_has_no_effect_under_a_later_owner() {
                 with_late_attempt(sim, (0, 20 * SECOND), take).await,
                 Ok(false)
             );
+
             sim.inject_for(ClusterFault::Stop(0), SECOND).await;
             sim.inject_for(ClusterFault::Stop(1), 3 * SECOND).await;
             sleep(3 * SECOND).await;
@@ -504,6 +535,7 @@ fn late_message_has_no_effect_after_its_record_is_removed() {
                 .unwrap();
             sleep(SECOND).await;
         };
+
         with_late_attempt(sim, (0, 3 * DAY), pay).await;
         skip(sim, 2 * DAY).await;
         sim.inject_for(ClusterFault::Crash(0), 5 * SECOND).await;
@@ -520,14 +552,17 @@ fn late_attempt_of_a_discarded_message_has_no_effect() {
         let ann = accounts.get("ann");
         let bob = accounts.get("bob");
         bob.toggle_freeze().await.unwrap();
+
         let fault = ClusterFault::LateAttempts(0, 30 * SECOND);
         sim.inject(fault.clone());
         ann.pay("bob".to_owned(), 10).await.unwrap();
         sleep(10 * SECOND).await;
         sim.heal(&fault);
+
         let runtime = cluster.entity_runtime().await.unwrap();
         let parked = runtime.parked(10).await.unwrap();
         assert_eq!(runtime.discard_parked(&parked[0].id).await, Ok(true));
+
         bob.toggle_freeze().await.unwrap();
         sim.settle().await;
         assert_eq!(bob.balance().await, Ok(0));
@@ -542,11 +577,14 @@ fn handler_of_a_call_is_cancelled_at_its_timeout() {
         let ann = app.accounts.get("ann");
         let start = Instant::now();
         ann.add_later(5).await.unwrap();
+
         let reason = "the handler of `Hang` has exceeded `call_timeout` (30s)";
         assert_error(ann.hang().timeout(HOUR).await, reason);
         assert!((limit..limit + SECOND).contains(&start.elapsed()));
+
         sim.settle().await;
         assert_eq!(app.balances().await, [5, 0]);
+
         let timeouts = app
             .statistic("greenroom_entity_handler_timeouts_total")
             .await;
@@ -563,6 +601,7 @@ fn call_waits_for_the_sagas_that_it_starts_and_names_missing_ones() {
             order().await,
             "this node has not started the sagas \"orders\"",
         );
+
         let start = sim.call(0, async |app| {
             sleep(SECOND).await;
             let definition = transfer(&app.accounts).build().unwrap();
@@ -570,6 +609,7 @@ fn call_waits_for_the_sagas_that_it_starts_and_names_missing_ones() {
         });
         let (ordered, orders) = join(order(), start).await;
         assert_eq!(ordered, Ok(()));
+
         sim.settle().await;
         assert!(orders.unwrap().status("order").await.unwrap().is_some());
     });
@@ -581,6 +621,7 @@ fn id_of_a_parked_message_that_names_sagas_is_unknown() {
         let app = sim.node(0).await;
         app.add("ann", 10).await;
         assert_eq!(app.sagas.run("1", 10).await.unwrap(), Ok(Ok(10)));
+
         let runtime = app.cluster.entity_runtime().await.unwrap();
         let id = "1-1-1@greenroom.sagas.transfers/0";
         assert_eq!(runtime.retry_parked(id).await, Ok(false));
@@ -597,6 +638,7 @@ fn projection(nodes: usize) -> Simulation<Projected> {
             .retry_delays(ms(10)..=ms(20));
         let totals = cluster.durable(|_| Total).await?;
         let accounts = cluster.durable_with(config, |_| Account).await?;
+
         let projection = Projection::to_entities("total", |it: FeedItem<Account>, outbox| {
             if let Change::Event(Some(cents)) = it.change {
                 outbox.send::<Total>("all").count(cents);
@@ -604,8 +646,10 @@ fn projection(nodes: usize) -> Simulation<Projected> {
             Ok(())
         });
         cluster.project(projection).await?;
+
         Ok::<_, Failure>((accounts, totals, cluster))
     };
+
     let simulation = Simulation::new(nodes, setup);
     simulation.configure(shards(4)).repeat_every(0)
 }
@@ -617,6 +661,7 @@ fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
             let control = async |it: &Projected| it.0.projection("total").control(action).await;
             sim.retry(control).await;
         };
+
         let add = async |numbers: std::ops::Range<i64>| {
             for number in numbers {
                 let key = (number % 5).to_string();
@@ -627,6 +672,7 @@ fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
                 sleep(ms(100)).await;
             }
         };
+
         let work = async {
             add(0..20).await;
             control(ProjectionAction::Pause).await;
@@ -635,6 +681,7 @@ fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
         };
         join(sim.inject_random_faults(4 * SECOND), work).await;
         sleep(5 * SECOND).await;
+
         // A rebuild that is repeated counts again, so it gets no faults.
         let (accounts, ..) = &*sim.node(0).await;
         accounts
@@ -644,6 +691,7 @@ fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
             .unwrap();
         join(sim.inject_random_faults(3 * SECOND), add(20..40)).await;
         sim.settle().await;
+
         let total = sim.retry(async |it| it.1.get("all").total().await).await;
         assert_eq!(total, (0..40).sum::<i64>());
     });
@@ -663,8 +711,10 @@ fn wait_and_pause_of_a_projection_include_its_messages() {
         accounts.get("ann").add(2).await.unwrap().unwrap();
         let reason = "a message to totals/all is parked: the handler returned an error: broken";
         assert_error(projection.wait_for("ann", SECOND).await, reason);
+
         let error = async || projection.status().await.unwrap().unwrap().error;
         assert!(error().await.is_some_and(|it| it.contains(reason)));
+
         // After a rebuild, the message would count twice.
         for action in [ProjectionAction::Pause, ProjectionAction::Rebuild] {
             assert_error(projection.control(action).await, "undelivered messages");
@@ -675,6 +725,7 @@ fn wait_and_pause_of_a_projection_include_its_messages() {
         let [parked] = &runtime.parked(10).await.unwrap()[..] else {
             panic!("one message is parked");
         };
+
         assert_eq!(runtime.retry_parked(&parked.id).await, Ok(true));
         projection.control(ProjectionAction::Pause).await.unwrap();
         assert_eq!(all.total().await, Ok(3));
@@ -689,15 +740,18 @@ fn pause_of_a_projection_includes_the_messages_of_an_earlier_release() {
         totals.get("all").set((0, true)).await.unwrap();
         accounts.get("ann").add(1).await.unwrap().unwrap();
         sleep(SECOND).await;
+
         sim.rolling_restart(async |cluster: Cluster| {
             let accounts = cluster.durable(|_| Account).await?;
             Ok::<_, Failure>((accounts, cluster.durable(|_| Total).await?, cluster))
         })
         .await;
+
         let (accounts, _, cluster) = &*sim.node(0).await;
         let projection = accounts.projection("total");
         let pause = async || projection.control(ProjectionAction::Pause).await;
         assert_error(pause().await, "undelivered messages");
+
         let runtime = cluster.entity_runtime().await.unwrap();
         let parked = runtime.parked(10).await.unwrap();
         assert_eq!(runtime.discard_parked(&parked[0].id).await, Ok(true));

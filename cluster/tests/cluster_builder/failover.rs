@@ -56,6 +56,7 @@ impl Member {
                 calls: 0,
             })
         });
+
         Self {
             witnesses: witnesses.await.expect("start the witnesses"),
             counters: counters(&cluster).await,
@@ -89,9 +90,11 @@ async fn start(sim: &SimulatedCluster<Member>) -> Vec<Rc<Member>> {
     let logs = members[0].cluster.inspect().await.logs;
     let leader = logs["greenroom.shards"].as_ref().expect("a leader");
     members.sort_by_key(|member| member.cluster.node().name() != leader.node);
+
     for key in 0..KEYS {
         add(&members[1].counters, &key.to_string(), 1).await;
     }
+
     members
 }
 
@@ -104,10 +107,12 @@ fn check_failover(victim: usize, limit: Duration) {
         let victim = members[victim].cluster.node().name();
         let before = client.activations().await;
         assert!(before.iter().any(|actor| actor.node == victim));
+
         let term = async || client.cluster.inspect().await.replicas["greenroom.shards"].term;
         let first_term = term().await;
         let killed_at = Instant::now();
         sim.inject(Crash(number(victim)));
+
         // What is sent before the connection is seen to be closed is lost with the node.
         sleep(ms(10)).await;
         let (after, ()) = tokio::join!(client.activations(), client.append_to_all());
@@ -117,6 +122,7 @@ fn check_failover(victim: usize, limit: Duration) {
             split_votes == 0 || sim.seed() != 2,
             "one seed must check the usual case"
         );
+
         for (before, after) in before
             .iter()
             .zip(client.activations().await.iter().zip(after))
@@ -128,6 +134,7 @@ fn check_failover(victim: usize, limit: Duration) {
                 assert_eq!(latest.calls, 3, "a survivor lost its lease");
             }
         }
+
         assert!(elapsed < limit + ms(1_000 * split_votes), "{elapsed:?}");
     });
 }
@@ -150,6 +157,7 @@ fn node_that_stalls_for_a_second_keeps_its_actors() {
             let pause = Pause(number(stalled.cluster.node().name()));
             sim.inject_for(pause, ms(1_000)).await;
             sleep(ms(2_040)).await;
+
             let activations = members[1].activations().await;
             let is_kept = |actor: &Activation| actor.calls == round;
             assert!(activations.iter().all(is_kept), "{activations:?}");

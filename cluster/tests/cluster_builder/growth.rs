@@ -56,13 +56,16 @@ async fn data_and_timers_outlive_the_first_node_in_any_order_of_starts() {
             nodes.push(start_voter(&mut deployment, name, must_exist).await);
             sleep(2 * SECOND).await;
         }
+
         let mut hosts = Vec::new();
         for node in &nodes {
             hosts.push(counters(node).await);
         }
+
         wait_until_ready(&nodes).await;
         stop(&nodes.remove(first)).await;
         assert_eq!(add(&hosts[1], "a", 0).await, 1);
+
         eventually("the timer fires", async || {
             add(&hosts[1], "a", 0).await == 11
         })
@@ -70,6 +73,7 @@ async fn data_and_timers_outlive_the_first_node_in_any_order_of_starts() {
 
         let lone = start_in(deployment.system(), alone(&mut deployment, VOTERS[first])).await;
         assert_contains(&failure(&lone).await, &["`cluster.voters`", "n1, n2, n3"]);
+
         for node in &nodes {
             drop(node.system().shutdown().await);
         }
@@ -88,6 +92,7 @@ async fn wrong_directory_is_an_error_that_a_restart_of_one_node_corrects() {
     for name in VOTERS {
         nodes.push(start_voter(&mut deployment, name, true).await);
     }
+
     assert_contains(
         &failure(&nodes[0]).await,
         &["`cluster.must_exist`", "empty"],
@@ -96,5 +101,6 @@ async fn wrong_directory_is_an_error_that_a_restart_of_one_node_corrects() {
     deployment.disks.insert("n1".to_owned(), data);
     nodes[0] = start_voter(&mut deployment, "n1", true).await;
     assert_eq!(add(&counters(&nodes[0]).await, "a", 1).await, 2);
+
     wait_until_ready(&nodes).await;
 }

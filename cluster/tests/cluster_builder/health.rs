@@ -26,20 +26,24 @@ async fn first_start_is_healthy_but_not_ready_until_all_voters_run() {
     let mut nodes = deployment.start_all(&["n1", "n2"]).await;
     sleep(Duration::from_secs(3)).await;
     assert_eq!(get(&nodes[0], "/healthz").await, (200, "ok\n".to_owned()));
+
     let (status, body) = get(&nodes[0], "/readyz").await;
     assert_eq!(status, 503);
+
     let missing = "voters are missing: n3 at n3:7000\n";
     assert_contains(&body, &["log \"greenroom.events\" is starting\n", missing]);
 
     nodes.push(deployment.start("n3").await);
     wait_until_ready(&nodes).await;
     assert_eq!(get(&nodes[0], "/readyz").await, (200, "ok\n".to_owned()));
+
     let (_, body) = get(&nodes[0], "/cluster").await;
     assert_contains(
         &body,
         &[r#""n3":"alive""#, r#""greenroom.events":{"node":"n"#],
     );
     assert_contains(&get(&nodes[0], "/actors").await.1, &["membership-n1"]);
+
     for (path, status) in [
         ("/healthz", 200),
         ("/readyz", 200),
@@ -70,10 +74,12 @@ async fn readiness_follows_the_quorum() {
     wait_until_ready(&nodes[..2]).await;
 
     stop(&nodes[1]).await;
+
     // The node still knows a leader of each log, so only a read reveals that it cannot serve.
     let reasons = nodes[0].readiness().await.unwrap_err().reasons;
     let logs = reasons.iter().filter(|reason| reason.starts_with("log "));
     assert_eq!(logs.count(), 4, "{reasons:?}");
+
     sleep(Duration::from_secs(3)).await;
     let (_, body) = get(&nodes[0], "/readyz").await;
     let missing = "voters are missing: n2 at n2:7000, n3 at n3:7000";
@@ -103,6 +109,7 @@ async fn replaced_voter_is_not_ready_until_it_votes() {
 
     let node = start(deployment.builder("n3").toml(SLOW_RAFT)).await;
     let log = node.log::<KeyValue>("kv").await.unwrap();
+
     let mut reasons = BTreeSet::new();
     let become_ready = async {
         while let Err(error) = node.readiness().await {
@@ -110,8 +117,10 @@ async fn replaced_voter_is_not_ready_until_it_votes() {
             sleep(Duration::from_millis(500)).await;
         }
     };
+
     let result = timeout(Duration::from_secs(600), become_ready).await;
     assert!(result.is_ok(), "never ready: {reasons:?}");
+
     let status = log.raft_handle().unwrap().status().await.unwrap();
     let kinds: Vec<_> = status.members.members().map(|(_, kind)| kind).collect();
     assert_eq!(kinds, [MemberKind::Voter; 3]);
@@ -126,11 +135,14 @@ async fn read_that_times_out_is_reported_as_safe_to_retry() {
     let logs = logs.await.unwrap();
     let find_leader = || logs.iter().position(|log| log.leadership().is_some());
     eventually("the log has a leader", async || find_leader().is_some()).await;
+
     let leader = find_leader().unwrap();
     for follower in [1, 2] {
         stop(&nodes[(leader + follower) % 3]).await;
     }
+
     assert_eq!(logs[leader].read(|_| ()).await, Err(ProposeError::NoLeader));
+
     // The leader has not stepped down, so only the timeout can have ended the read.
     assert!(logs[leader].leader().await.unwrap().is_some());
 }
@@ -157,6 +169,7 @@ async fn draining_node_is_healthy_but_not_ready() {
     nodes[0]
         .system()
         .on_shutdown(ShutdownPhase::Drain, "http", Duration::from_secs(10), drain);
+
     let probe = async {
         sleep(Duration::from_secs(1)).await;
         let expected = (503, "the node is shutting down\n".to_owned());

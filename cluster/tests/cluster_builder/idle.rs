@@ -18,6 +18,7 @@ async fn start_all(cluster: Cluster) -> Counters {
     let saga = SagaDefinition::<()>::builder("order").retriable("ship", [], async |_| Ok(()));
     let sagas = cluster.sagas("orders", saga.build().expect("a valid saga"));
     sagas.await.expect("start the sagas");
+
     for name in ["a", "b", "c", "d", "e"] {
         cluster.log::<KeyValue>(name).await.expect("start the log");
     }
@@ -37,10 +38,12 @@ fn ten_logs_and_a_waiting_timer_need_few_messages() {
         let counters = sim.node(0).await;
         let hour = Duration::from_hours(1);
         counters.get("a").add_after(hour, 1).await.unwrap();
+
         // At most 120 heartbeats and responses, about 40 messages of sharding and gossip, and a
         // few separate acknowledgments. Ten logs with their own heartbeats would send 800 messages.
         let writes = writes_per_second(sim).await;
         assert!(writes < 200, "{writes} writes per second");
+
         sim.inject_for(Crash(1), SECOND).await;
         sim.settle().await;
         let writes = writes_per_second(sim).await;
@@ -63,6 +66,7 @@ fn idle_leader_keeps_its_lease_and_loses_it_before_the_next_one_is_elected() {
             |leader| Vec::from_iter((1..3).map(|it| OneWayPartition(leader, (leader + it) % 3))),
             |leader| Vec::from_iter((1..3).map(|it| OneWayPartition((leader + it) % 3, leader))),
         ];
+
         let logs = futures::future::join_all((0..3).map(|node| sim.node(node))).await;
         let leases = || logs.iter().filter_map(|log| log.leadership()?.epoch());
         for faults in faults {
@@ -76,12 +80,14 @@ fn idle_leader_keeps_its_lease_and_loses_it_before_the_next_one_is_elected() {
             let faults: Vec<_> = faults(leader);
             let epoch = leadership.epoch();
             faults.iter().for_each(|fault| sim.inject(fault.clone()));
+
             let start = Instant::now();
             while leases().all(|current| Some(current) == epoch) {
                 // A leader that cannot hear steps down only after `election_timeout_max`.
                 assert!(start.elapsed() < 4 * SECOND, "no failover: {faults:?}");
                 sleep(Duration::from_millis(5)).await;
             }
+
             assert_eq!(leadership.epoch(), None, "two leaders: {faults:?}");
         }
     });

@@ -21,6 +21,7 @@ async fn holder_keeps_its_lock_while_others_are_used() {
     let ttl = 60 * SECOND;
     let report = node.lock("report").await.unwrap();
     let job = report.run(ttl, async |_| sleep(ttl).await);
+
     let user = async |user: u32| {
         let lock = node.lock(&format!("user-{user}")).await.unwrap();
         sleep(2 * SECOND).await;

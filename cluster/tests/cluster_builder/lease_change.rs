@@ -42,6 +42,7 @@ async fn call_all(sim: &Nodes) -> bool {
         };
         sim.call(node, activate).await != Some(false)
     };
+
     let calls = (0..=LEARNER).flat_map(|node| (0..KEYS).map(move |key| (node, key)));
     !join_all(calls.map(call)).await.contains(&false)
 }
@@ -67,6 +68,7 @@ fn actors_are_active_once_and_failover_follows_the_new_lease() {
         let actors = cluster.sharded_actors("idle", |_: &u32, _| Idle).await;
         actors.expect("start the actors")
     });
+
     let nodes = nodes
         .configure(three_slow_voters)
         .configure(move |_, builder| {
@@ -75,6 +77,7 @@ fn actors_are_active_once_and_failover_follows_the_new_lease() {
                 "sharding = {{shard_count = 8, lease_duration = '{millis}ms'}}"
             ))
         });
+
     nodes.run(1..2, async |sim| {
         let learner = sim.cluster(LEARNER).await;
         let uses_learner =
@@ -89,6 +92,7 @@ fn actors_are_active_once_and_failover_follows_the_new_lease() {
             sim.node(voter).await;
             call_for(sim, Duration::from_secs(1)).await;
         }
+
         sim.inject(Crash(first_leader));
         call_for(sim, LONG + Duration::from_secs(3)).await;
 
@@ -97,6 +101,7 @@ fn actors_are_active_once_and_failover_follows_the_new_lease() {
         sim.settle().await;
         eventually("all actors answer", async || call_all(sim).await).await;
         sim.inject(Crash(leader(sim).await));
+
         let killed_at = Instant::now();
         eventually("all answer again", async || call_all(sim).await).await;
         let elapsed = killed_at.elapsed();

@@ -63,6 +63,7 @@ impl Account {
         });
         let admitted = stored.guard.admit(fenced);
         stored.balance = admitted.expect("a valid lease has the highest epoch");
+
         self.balance = balance;
         Some(balance)
     }
@@ -98,13 +99,16 @@ fn acknowledged_deposits_survive_random_faults() {
                     let balance = balance.ok_or_else(|| Failure::message("the lease is lost"))?;
                     Ok::<u64, Failure>(balance)
                 };
+
                 let balance = sim.retry(deposit).await;
                 assert!(balance > acknowledged, "a deposit was lost");
                 assert!(balance <= attempts.get(), "a deposit was repeated");
+
                 acknowledged = balance;
                 sleep(SECOND / 10).await;
             }
         }));
+
         join(sim.inject_random_faults(duration), clients).await;
     });
 }
@@ -124,6 +128,7 @@ fn coordinator_survives_a_brief_leader_lease_lapse() {
             replicas["greenroom.shards"].commit_index
         };
         let before = last_entry().await;
+
         // Longer than the leader lease, but too short for the leader to step down.
         let block = |step: usize| {
             let fault = OneWayPartition((leader + step) % 3, leader);
@@ -131,6 +136,7 @@ fn coordinator_survives_a_brief_leader_lease_lapse() {
         };
         join(block(1), block(2)).await;
         sleep(2 * SECOND).await;
+
         // Each new coordinator first claims the shard map.
         assert_eq!(last_entry().await, before, "the coordinator has restarted");
     });

@@ -170,9 +170,11 @@ impl Member {
             ledgers,
             world,
         };
+
         for &name in projections {
             member.cluster.project(member.recorder(name)).await?;
         }
+
         Ok(member)
     }
 
@@ -192,8 +194,10 @@ impl Member {
                     item: (item.number, item.change),
                 });
             }
+
             handle(Arc::clone(&shared), world.work, broken.map(|it| it.1))
         };
+
         Projection::at_least_once(projection, handler)
             .timeout(ms(500))
             .retry_delays(ms(10)..=ms(100))
@@ -245,6 +249,7 @@ async fn handle(world: Arc<Mutex<World>>, work: Duration, flaw: Option<Flaw>) ->
     if !work.is_zero() {
         sleep(work).await;
     }
+
     match flaw {
         Some(Flaw::Error) => Err(Failure::message("out of ink")),
         Some(Flaw::Panic) => panic!("out of paper"),
@@ -309,6 +314,7 @@ pub(crate) async fn projected(sim: &Sim, projection: &str, key: u32) -> Vec<Item
         projection.wait_for(&key, ms(4_000)).await
     };
     sim.retry(wait).await;
+
     sim.node(0).await.items(projection, key)
 }
 

@@ -19,12 +19,14 @@ use crate::shop::{
 async fn metrics_cover_components_that_start_later() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _guard = metrics::set_default_local_recorder(&recorder);
+
     let node = start(
         Deployment::default()
             .builder("n1")
             .voters([("n1", "n1:7000")]),
     )
     .await;
+
     let reporter = tokio::spawn(node.report_metrics(Duration::from_secs(1)));
     wait_until_ready(std::slice::from_ref(&node)).await;
     sleep(Duration::from_secs(3)).await;
@@ -32,15 +34,18 @@ async fn metrics_cover_components_that_start_later() {
     add(&counters(&node).await, "a", 1).await;
     let bank = Pipeline::builder("bank").build().unwrap();
     node.register_pipeline(&bank);
+
     let orders = node.sagas("orders", order(true)).await.unwrap();
     orders.run("order-1", 7).await.unwrap().unwrap();
     let [north, missing] = ["north", "missing"].map(ParticipantKey::<Deposit>::from_static);
     let table = Arc::new(TransactionalTable::new(node.journal("wallet")));
     node.participant(&north, table).await.unwrap();
+
     let coordinator = node.coordinator().await.unwrap();
     let deposit = || coordinator.begin().enlist(&north, &Deposit(5));
     deposit().commit().await.unwrap();
     deposit().commit().await.unwrap();
+
     deposit()
         .enlist(&missing, &Deposit(5))
         .commit()
@@ -66,6 +71,7 @@ async fn metrics_cover_components_that_start_later() {
             "greenroom_mailbox_max_utilization_ratio{",
         ],
     );
+
     stop(&node).await;
     timeout(Duration::from_secs(10), reporter)
         .await
@@ -100,18 +106,21 @@ async fn metrics_count_waiting_running_and_ended_tasks() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _guard = metrics::set_default_local_recorder(&recorder);
     let builder = Deployment::default().builder("n1");
+
     // Due times are those of the wall clock, which must follow virtual time.
     let origin = Instant::now();
     let clock = move || UNIX_EPOCH + Duration::from_secs(1 << 30) + origin.elapsed();
     let system = System::builder("shop").wall_clock(clock).build();
     let node = start_in(system, builder.voters([("n1", "n1:7000")])).await;
     tokio::spawn(node.report_metrics(Duration::from_millis(250)));
+
     let hook = node.durable(|_| Hook).await.unwrap().get("ann");
     let ending = [200, 200, 200, 404, 404, 404, 503].map(Some);
     for statuses in [ending.to_vec(), vec![None; 4]] {
         hook.fire(statuses).await.unwrap();
         sleep(Duration::from_millis(7_500)).await;
     }
+
     let lines = [
         ("tasks_running", 2),
         ("task_keys", 1),
@@ -121,6 +130,7 @@ async fn metrics_count_waiting_running_and_ended_tasks() {
         ("tasks_completed_total", 4),
         ("tasks_unsuccessful_total", 3),
     ];
+
     let text = recorder.handle().render();
     let labels = r#"{system="shop",name="hooks",task="post"}"#;
     for (name, value) in lines {
@@ -129,5 +139,6 @@ async fn metrics_count_waiting_running_and_ended_tasks() {
             &[&format!("greenroom_entity_{name}{labels} {value}\n")],
         );
     }
+
     stop(&node).await;
 }

@@ -67,6 +67,7 @@ impl Services {
                 action,
                 key: step.idempotency_key().clone(),
             });
+
             async move {
                 sleep(services.latency).await;
                 match action {
@@ -79,6 +80,7 @@ impl Services {
                     "ship" => step.persist_with_step(SHIPMENTS, order, Vec::new()),
                     _ => {}
                 }
+
                 Ok(())
             }
             .boxed()
@@ -97,6 +99,7 @@ impl Services {
                     .initial_backoff(Duration::from_millis(2))
                     .max_backoff(Duration::from_secs(2)),
             );
+
         let order = SagaDefinition::builder("order")
             .config(config)
             .compensatable("reserve", [], step("reserve"), step("release"))
@@ -105,6 +108,7 @@ impl Services {
         if release == 1 {
             return order.build().expect("a valid saga");
         }
+
         let order = order.retriable("notify", ["ship"], step("notify")).build();
         let order = order.expect("a valid saga");
         order.with_previous_version(self.definition(node, 1))
@@ -127,6 +131,7 @@ impl Services {
     pub(crate) fn check(&self) -> usize {
         let mut sagas = BTreeMap::new();
         let mut orders = BTreeMap::new();
+
         let mut owners = BTreeMap::new();
         let mut nodes = BTreeMap::<_, BTreeSet<_>>::new();
         let attempts = self.attempts.lock();
@@ -135,16 +140,20 @@ impl Services {
             let saga = (&key.executor, key.saga);
             let first = *sagas.entry(order).or_insert(saga);
             assert_eq!(first, saga, "an order has two sagas: {attempt:?}");
+
             let first = *orders.entry(saga).or_insert(order);
             assert_eq!(first, order, "two orders share their keys: {attempt:?}");
+
             let owner = (key.epoch, &attempt.node);
             let last = owners.insert(&key.executor, owner).unwrap_or(owner);
             assert!(
                 last == owner || last.0 < owner.0,
                 "a former owner started a step after {last:?} took over: {attempt:?}"
             );
+
             nodes.entry(order).or_default().insert(&attempt.node);
         }
+
         nodes.values().filter(|nodes| nodes.len() > 1).count()
     }
 }

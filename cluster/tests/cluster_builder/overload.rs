@@ -46,6 +46,7 @@ where
     let orders = node.sagas("orders", order.build().expect("a valid saga"));
     let orders = orders.await.expect("start the sagas");
     sleep(6 * SECOND).await;
+
     (node, orders)
 }
 
@@ -92,6 +93,7 @@ async fn offer<F: Future<Output: Send> + Send + 'static>(
         let call = call(index.into());
         calls.spawn(async move { (index, (call.await, scheduled.elapsed())) });
     }
+
     let mut results = calls.join_all().await;
     results.sort_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
@@ -105,6 +107,7 @@ fn fixed_limit(limit: usize) -> AdmissionConfig {
 async fn clients_share_the_delay_of_a_hot_key() {
     let (_node, orders) = sagas_with_hot_key().await;
     let next = RefCell::new(0..1_500);
+
     let latencies = RefCell::new(Vec::new());
     let start = Instant::now();
     let next_order = || next.borrow_mut().next();
@@ -117,12 +120,15 @@ async fn clients_share_the_delay_of_a_hot_key() {
                 };
                 sleep(retry_after).await;
             }
+
             latencies.borrow_mut().push(start.elapsed());
         }
     };
+
     join_all((0..100).map(client)).await;
     let mut latencies = latencies.into_inner();
     latencies.sort_unstable();
+
     let p50 = latencies[750];
     let p99 = latencies[1_485];
     let elapsed = start.elapsed();
@@ -137,6 +143,7 @@ async fn excess_sagas_are_refused_at_once_and_never_start() {
         let orders = orders.clone();
         async move { run(&orders, order).await }
     });
+
     let mut refused = Vec::new();
     for (order, (result, latency)) in results.await.into_iter().enumerate() {
         match result {
@@ -149,10 +156,12 @@ async fn excess_sagas_are_refused_at_once_and_never_start() {
             Err(error) => panic!("{error}"),
         }
     }
+
     assert!((2_000..2_600).contains(&refused.len()), "{}", refused.len());
     for order in &refused {
         assert_eq!(orders.status(order.to_string()).await.unwrap(), None);
     }
+
     let admission = node.inspect().await.sagas["orders"].admission;
     assert_eq!(
         (admission.refused, admission.queued),
@@ -187,10 +196,12 @@ async fn retry_hint_is_bounded_for_any_target_wait() {
         let (_node, orders) = sagas_that_take(8 * SECOND).await;
         let config = fixed_limit(1).target_wait(target_wait);
         orders.set_admission(&config).unwrap();
+
         let (_, second) = tokio::join!(run(&orders, 1), run(&orders, 2));
         let Err(SagaError::Overloaded { retry_after }) = second else {
             panic!("{second:?}");
         };
+
         let bounds = SECOND / 100..=10 * SECOND;
         assert!(bounds.contains(&retry_after), "{retry_after:?}");
     }
@@ -200,6 +211,7 @@ async fn retry_hint_is_bounded_for_any_target_wait() {
 async fn queued_calls_are_admitted_in_order_until_their_time_is_up() {
     let (_node, orders) = sagas_that_take(2 * SECOND).await;
     orders.set_admission(&fixed_limit(1)).unwrap();
+
     let start = Instant::now();
     let call = async |order| {
         let result = match order {
@@ -209,6 +221,7 @@ async fn queued_calls_are_admitted_in_order_until_their_time_is_up() {
         let is_refused = matches!(result, Err(SagaError::Overloaded { .. }));
         (is_refused, start.elapsed().as_secs())
     };
+
     let expected = [(false, 2), (true, 1), (false, 4), (false, 6), (true, 5)];
     assert_eq!(join_all((0..5).map(call)).await, expected);
 }
@@ -217,9 +230,11 @@ async fn queued_calls_are_admitted_in_order_until_their_time_is_up() {
 async fn long_running_sagas_do_not_exclude_others() {
     let (_node, orders) = sagas_that_take(50 * SECOND).await;
     orders.set_admission(&fixed_limit(2)).unwrap();
+
     for order in 0..10 {
         orders.start(order.to_string(), order).await.unwrap();
     }
+
     let late = async {
         sleep(11 * SECOND).await;
         orders.start("12", 12).await
@@ -235,6 +250,7 @@ async fn limit_rises_for_steps_that_are_slow_but_not_overloaded() {
         let orders = orders.clone();
         async move { run(&orders, order).await }
     });
+
     for (result, latency) in &results.await[1_400..] {
         assert!(
             result.is_ok() && *latency < SECOND * 6 / 10,
@@ -248,6 +264,7 @@ async fn invalid_admission_config_changes_nothing() {
     let (_node, orders) = sagas_that_take(SECOND).await;
     let error = orders.set_admission(&fixed_limit(0)).unwrap_err();
     assert_eq!(error.key(), "concurrency");
+
     let config = fixed_limit(1).max_wait(Duration::ZERO);
     assert_eq!(orders.set_admission(&config).unwrap_err().key(), "max_wait");
     assert_eq!(orders.admission().limit, 16);
@@ -265,8 +282,10 @@ async fn overloaded_sharded_actor_answers_in_time() {
         .into_iter()
         .map(Result::unwrap)
         .collect();
+
     wait_until_ready(&nodes).await;
     sleep(6 * SECOND).await;
+
     let mut answered = Vec::new();
     for (key, limit) in [(1, Some(SECOND)), (2, None)] {
         let results = offer(150, 15, |index| {
@@ -278,10 +297,12 @@ async fn overloaded_sharded_actor_answers_in_time() {
                 }
             }
         });
+
         let results = results.await;
         let last_seconds = results[1_500..].iter();
         answered.push(last_seconds.filter(|(result, _)| result.is_ok()).count());
     }
+
     assert!(
         answered.iter().all(|count| *count > 225),
         "{answered:?} of 250 possible"
@@ -298,12 +319,14 @@ fn isolated_entity_acknowledges_no_event_that_is_lost() {
             let call = counters.get(&(index % 6).to_string()).add(1);
             call.timeout(60 * SECOND)
         });
+
         let isolate = async {
             sleep(SECOND).await;
             let partition = Partition(vec![1 + sim.seed() as usize % 2]);
             sim.inject_for(partition, 3 * SECOND).await;
         };
         let (results, ()) = tokio::join!(calls, isolate);
+
         // These calls have ended before the partition. The failover may take any time.
         let usual = results[100..200].iter().map(|(_, it)| *it).max().unwrap();
         let mut counts = vec![Vec::new(); 6];
@@ -311,6 +334,7 @@ fn isolated_entity_acknowledges_no_event_that_is_lost() {
             counts[index % 6].push(count.unwrap());
             was_in_flight.set(was_in_flight.get() || latency > 2 * usual);
         }
+
         // An entity that had lost an acknowledged event would repeat its count.
         for mut counts in counts {
             counts.sort_unstable();
@@ -325,6 +349,7 @@ fn isolated_entity_acknowledges_no_event_that_is_lost() {
 async fn contend_for_lock(patience: Duration) -> Vec<Duration> {
     let nodes = Deployment::default().start_all(&VOTERS).await;
     wait_until_ready(&nodes).await;
+
     let start = Instant::now();
     let is_held = Cell::new(false);
     let client = async |index: usize| {
@@ -339,6 +364,7 @@ async fn contend_for_lock(patience: Duration) -> Vec<Duration> {
                 sleep(SECOND / 20).await;
                 is_held.set(false);
             };
+
             let mut call = pin!(lock.run(10 * SECOND, task));
             if timeout(patience, &mut call).await.is_err() {
                 if !has_started.get() {
@@ -346,10 +372,13 @@ async fn contend_for_lock(patience: Duration) -> Vec<Duration> {
                 }
                 call.await.expect("hold the lock");
             }
+
             latencies.push(called_at.elapsed());
         }
+
         latencies
     };
+
     join_all((0..12).map(client)).await.concat()
 }
 

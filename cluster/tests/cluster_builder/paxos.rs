@@ -79,6 +79,7 @@ async fn metrics(cluster: &Cluster) -> Metrics {
         sample.expect("the register has the metric").value
     };
     assert_eq!(value("greenroom_paxos_joined"), 1);
+
     Metrics {
         is_acceptor: value("greenroom_paxos_is_acceptor"),
         chosen: value("greenroom_paxos_chosen"),
@@ -95,9 +96,11 @@ async fn chosen_without_n3() -> Deployment {
         register.wait_until_joined().await.expect("join");
         assert_eq!(metrics(cluster).await, IDLE_ACCEPTOR);
     }
+
     stop(&nodes[2].0).await;
     let first = plan("first");
     assert_eq!(nodes[0].1.propose(&first, LONG).await, Ok(first));
+
     stop(&nodes[1].0).await;
     stop(&nodes[0].0).await;
     deployment
@@ -109,9 +112,11 @@ fn competing_proposers_agree_across_a_partition() {
     nodes.configure(three_slow_voters).run(1..2, async |sim| {
         let registers = join_all((0..3).map(|node| sim.node(node))).await;
         let learner = sim.node(3).await;
+
         for register in &registers {
             register.wait_until_joined().await.unwrap();
         }
+
         sim.inject(ClusterFault::Partition(vec![2]));
         let proposals = registers.iter().zip(VOTERS);
         let proposals = proposals.map(async |(it, name)| it.propose(&plan(name), SHORT).await);
@@ -120,6 +125,7 @@ fn competing_proposers_agree_across_a_partition() {
         assert!([plan("n1"), plan("n2")].contains(&chosen));
         assert_eq!(results[1..], [Ok(chosen.clone()), Err(PaxosError::Timeout)]);
         assert_eq!(learner.wait_for_value().await, Ok(chosen.clone()));
+
         sim.heal(&ClusterFault::Partition(vec![2]));
         assert_eq!(registers[2].propose(&plan("late"), LONG).await, Ok(chosen));
     });
@@ -137,8 +143,10 @@ async fn acceptor_that_lost_its_disk_does_not_vote() {
 
     let (_n1, recovered) = start_with_register(deployment.builder("n1")).await;
     assert_eq!(recovered.wait_for_value().await, Ok(plan("first")));
+
     let result = register.propose(&plan("second"), LONG).await;
     assert_eq!(result, Ok(plan("first")));
+
     let expected = Metrics {
         is_acceptor: 0,
         chosen: 1,
@@ -169,8 +177,10 @@ async fn invalid_input_is_refused_and_changes_nothing() {
     let (n1, register) = start_with_register(deployment.builder("n1")).await;
     let error = n1.paxos::<Plan>("plan").await.unwrap_err();
     assert_contains(&error.to_string(), &["Paxos register", "already started"]);
+
     let error = n1.paxos::<Plan>("a/b").await.unwrap_err();
     assert_contains(&error.to_string(), &["use a name of"]);
+
     let oversized = plan(&"x".repeat(MAX_VALUE_SIZE));
     let result = register.propose(&oversized, LONG).await;
     assert!(matches!(result, Err(PaxosError::TooLarge(_))), "{result:?}");
@@ -185,6 +195,7 @@ async fn invalid_input_is_refused_and_changes_nothing() {
     // The proposal that timed out continues.
     let _n3 = start_with_register(deployment.builder("n3")).await;
     assert!(register.wait_for_value().await == Ok(large));
+
     let result = mistyped.propose(&7, Duration::MAX).await;
     assert!(matches!(result, Err(PaxosError::Decode(_))), "{result:?}");
 }
@@ -217,6 +228,7 @@ async fn malformed_packets_change_nothing() {
     let inbox = ReconnectingRef::<Packet>::new(n2.node(), "n1", "greenroom/paxos/plan");
     let inbox = inbox.address("n1:7000");
     eventually("n2 reaches n1", async || inbox.resolve().await.is_ok()).await;
+
     let inbox = inbox.resolve().await.unwrap();
     // The sender, the ID of its journal, the variant `Chosen`, and the length of the value.
     let value = codec::encode(1, &plan("first")).unwrap();
@@ -229,6 +241,7 @@ async fn malformed_packets_change_nothing() {
     for bytes in [&b""[..], &[0xff; 64], b"\x02n2\x01\x7f", truncated] {
         assert!(inbox.tell(Packet(bytes.to_vec())).await.is_ok());
     }
+
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(register.chosen(), Ok(None));
 
@@ -246,6 +259,7 @@ async fn shutdown_ends_waiting_calls() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     stop(&n1).await;
     assert_eq!(waiting.await.unwrap(), Err(PaxosError::Stopped));
+
     let result = register.propose(&plan("late"), LONG).await;
     assert_eq!(result, Err(PaxosError::Stopped));
 }
@@ -257,6 +271,7 @@ async fn voters_from_discovery_are_the_acceptors() {
         cluster.expected_voters = 3
         discovery.addresses = ["n1:7000", "n2:7000", "n3:7000"]
     "#;
+
     let nodes = VOTERS.map(|name| {
         let network = network.clone();
         let builder = Cluster::builder().toml(config).node_name(name);
@@ -264,11 +279,13 @@ async fn voters_from_discovery_are_the_acceptors() {
         let builder = builder.storage(MemoryStorage::default(), MemoryStorage::default());
         start_with_register(builder.configure_node(move |node| node.with_network(&network)))
     });
+
     let nodes = join_all(nodes).await;
     for (cluster, register) in &nodes {
         register.wait_until_joined().await.unwrap();
         assert_eq!(metrics(cluster).await, IDLE_ACCEPTOR);
     }
+
     let first = plan("first");
     assert_eq!(nodes[0].1.propose(&first, LONG).await, Ok(first.clone()));
     assert_eq!(nodes[1].1.propose(&plan("second"), LONG).await, Ok(first));
@@ -280,6 +297,7 @@ async fn value_outlives_all_of_its_acceptors() {
     let nodes = join_all(VOTERS.map(|name| start_with_register(deployment.builder(name)))).await;
     let first = plan("first");
     assert_eq!(nodes[0].1.propose(&first, LONG).await, Ok(first.clone()));
+
     for (name, (old, _)) in VOTERS.into_iter().zip(&nodes) {
         stop(old).await;
         deployment.disks.remove(name);
@@ -296,8 +314,10 @@ async fn proposal_without_waiting_is_chosen() {
     let first = plan("first");
     let register = &nodes[0].1;
     register.propose(&first, Duration::ZERO).await.unwrap_err();
+
     let result = register.propose(&plan("second"), LONG).await;
     assert_eq!(result, Ok(first.clone()));
+
     let result = register.propose(&plan("third"), Duration::ZERO).await;
     assert_eq!(result, Ok(first));
 }
@@ -310,6 +330,7 @@ async fn value_is_restored_from_a_backup_under_another_node_name() {
     let (node, register) = start_with_register(Cluster::builder().data_dir(old)).await;
     let first = plan("first");
     assert_eq!(register.propose(&first, LONG).await, Ok(first.clone()));
+
     wait_until_ready(std::slice::from_ref(&node)).await;
     let mut bytes = Vec::new();
     node.backup(Store::Replicated, &mut bytes).await.unwrap();
@@ -318,8 +339,10 @@ async fn value_is_restored_from_a_backup_under_another_node_name() {
     let name = "new".parse().unwrap();
     let restored = backup::restore(Cursor::new(bytes), &new, &name, 1).await;
     restored.unwrap();
+
     let builder = Cluster::builder().data_dir(new).node_name("new");
     let (node, register) = start_with_register(builder.cluster_id(1)).await;
     assert_eq!(register.propose(&plan("second"), LONG).await, Ok(first));
+
     stop(&node).await;
 }

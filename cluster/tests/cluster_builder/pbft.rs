@@ -100,11 +100,13 @@ async fn hash_collections_survive_view_change_state_transfer_and_restart() {
     stop(&nodes[0]).await;
     let stopped = groups[0].propose(&(0, "lost".to_owned())).await;
     assert_eq!(stopped, Err(PbftError::Stopped));
+
     for tag in 0..16 {
         let command = (tag % 4 + 1, tag.to_string());
         let tags = groups[4].propose(&command).await.unwrap();
         assert_eq!(tags.len() as u32, tag / 4 + 1);
     }
+
     assert!(metric(&nodes[1], "view").await > 0);
 
     nodes[0] = deployment.start("n1").await;
@@ -113,6 +115,7 @@ async fn hash_collections_survive_view_change_state_transfer_and_restart() {
     let has_all = async || groups[0].read_local(count).await == Ok(17);
     eventually("n1 has caught up", has_all).await;
     assert_eq!(metric(&nodes[0], "state_transfers_total").await, 1);
+
     for node in &nodes[..4] {
         assert_eq!(metric(node, "divergences_total").await, 0);
         assert_eq!(metric(node, "rejected_messages_total").await, 0);
@@ -122,6 +125,7 @@ async fn hash_collections_survive_view_change_state_transfer_and_restart() {
     let nodes = deployment.start_all(&NODES).await;
     let groups = join_all(nodes.iter().map(join::<Tags>)).await;
     assert_eq!(groups[0].read_local(count).await, Ok(17));
+
     let tags = groups[4].propose(&(0, "second".to_owned())).await.unwrap();
     assert_eq!(tags, ["first", "second"].map(String::from).into());
 }
@@ -194,6 +198,7 @@ impl StateMachine for Victim {
                 }
             }
         }
+
         (self.0, Defective::default())
     }
 }
@@ -210,10 +215,12 @@ async fn faulty_commands_change_nothing_across_state_transfer_and_restart() {
         (Attack::Respond(Defect::PanicsOnEncode), "cannot be encoded"),
         (Attack::Nest, "cannot be encoded"),
     ];
+
     let mut deployment = Deployment::default();
     let mut nodes = deployment.start_all(&NODES).await;
     let mut groups = join_all(nodes.iter().map(join::<Victim>)).await;
     stop(&nodes[3]).await;
+
     // The first attack precedes all snapshots, and the others fall on and between checkpoints.
     for (count, (attack, expected)) in (1..).zip(&attacks) {
         for _ in 0..2 {
@@ -222,6 +229,7 @@ async fn faulty_commands_change_nothing_across_state_transfer_and_restart() {
         }
         assert_eq!(groups[4].propose(&Attack::None).await.unwrap().0, count);
     }
+
     assert_eq!(metric(&nodes[0], "rejected_commands_total").await, 16);
 
     nodes[3] = deployment.start("n4").await;
@@ -229,10 +237,12 @@ async fn faulty_commands_change_nothing_across_state_transfer_and_restart() {
     let has_caught_up = async || groups[3].read_local(|it| it.0).await == Ok(8);
     eventually("n4 has caught up", has_caught_up).await;
     assert_eq!(metric(&nodes[3], "state_transfers_total").await, 1);
+
     // These follow the last checkpoint, so each replica executes them again after a restart.
     for (attack, _) in &attacks[..2] {
         groups[4].propose(attack).await.unwrap_err();
     }
+
     assert_eq!(groups[3].read_local(|it| it.0).await, Ok(8));
 
     join_all(nodes.iter().map(stop)).await;
@@ -241,6 +251,7 @@ async fn faulty_commands_change_nothing_across_state_transfer_and_restart() {
     for count in 9..13 {
         assert_eq!(groups[4].propose(&Attack::None).await.unwrap().0, count);
     }
+
     for node in &nodes[..4] {
         assert_eq!(metric(node, "divergences_total").await, 0);
     }
@@ -261,6 +272,7 @@ async fn concurrent_commands_are_applied_once() {
     for group in groups.iter().cycle().take(10) {
         group.propose(&1).await.unwrap();
     }
+
     assert!(start.elapsed() < Duration::from_millis(200));
 }
 
@@ -289,10 +301,12 @@ async fn bad_input_is_rejected_and_changes_nothing() {
 
     let inbox = ReconnectingRef::<Packet>::new(nodes[4].node(), "n1", "greenroom/pbft/group");
     let inbox = inbox.address("n1:7000").resolve().await.unwrap();
+
     // An unknown kind, a truncated request, and a request that claims a length of 4 GiB.
     for garbage in [&[99][..], &[0, 1], &[0, 1, 1, 1, 255, 255, 255, 255, 15]] {
         inbox.tell(Packet(garbage.to_vec().into())).await.unwrap();
     }
+
     let is_counted = async || metric(&nodes[0], "rejected_messages_total").await == 3;
     eventually("the garbage is rejected", is_counted).await;
     let panicked = groups[0].read_local(|tags| tags.0[&0].len()).await;
@@ -300,6 +314,7 @@ async fn bad_input_is_rejected_and_changes_nothing() {
 
     let tags = groups[0].propose(&(0, "x".repeat(600))).await.unwrap();
     assert_eq!(tags.len(), 1);
+
     let error = groups[0].propose(&(0, "y".repeat(600))).await.unwrap_err();
     assert_contains(&error.to_string(), &["was applied", "max_command_size"]);
 }
@@ -311,6 +326,7 @@ async fn signatures_are_invalid_under_another_configuration() {
     let second = join::<Sum>(&nodes[1]).await;
     let other = config("n3").checkpoint_interval(5);
     nodes[2].pbft::<Sum>("group", other).await.unwrap();
+
     let has_rejected = async || metric(&nodes[0], "rejected_messages_total").await > 0;
     eventually("n1 has rejected a message of n3", has_rejected).await;
     assert_eq!(first.propose(&1).await, Err(PbftError::Unknown));
@@ -325,9 +341,11 @@ async fn nondeterministic_state_is_reported() {
     let nodes = Deployment::default().start_all(&NODES[..4]).await;
     let groups = join_all(nodes[..3].iter().map(join::<Shuffled>)).await;
     let last = join_with_short_timeout::<Shuffled>(&nodes[3]).await;
+
     for _ in 0..8 {
         groups[0].propose(&()).await.unwrap();
     }
+
     assert_eq!(last.propose(&()).await, Err(PbftError::Unknown));
     assert!(metric(&nodes[0], "divergences_total").await > 0);
 }
@@ -351,12 +369,14 @@ async fn invalid_or_changed_configuration_is_refused() {
         let error = node.pbft::<Sum>("group", config).await.unwrap_err();
         assert_contains(&error.to_string(), &["PBFT group \"group\"", expected]);
     }
+
     join::<Sum>(&node).await;
 
     stop(&node).await;
     let node = deployment.start("n1").await;
     let changed = node.pbft::<Sum>("group", valid().client("n9", spare)).await;
     assert_contains(&changed.unwrap_err().to_string(), &["other names, members"]);
+
     join::<Sum>(&node).await;
 }
 
@@ -382,6 +402,7 @@ fn signing_key_is_read_in_the_format_of_openssl() {
     let der = [header.as_slice(), &[b'1'; 32]].concat();
     let read = SigningKey::from_pkcs8(&der).unwrap();
     assert_eq!(read.public_key(), key("n1").public_key());
+
     let error = SigningKey::from_pkcs8(&der[..40]).unwrap_err();
     assert_contains(&error.to_string(), &["openssl genpkey"]);
 }

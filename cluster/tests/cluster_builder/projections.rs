@@ -48,6 +48,7 @@ where
         }
         ready(Ok(()))
     };
+
     let started = cluster.project(Projection::at_least_once("texts", handler));
     (started.await.expect("the projection starts"), texts)
 }
@@ -60,17 +61,21 @@ fn projection_that_is_added_later_gets_all_events_and_migrates_them() {
         for number in 1..=110 {
             join_all((0..3).map(|key| node.book(key, [number]))).await;
         }
+
         assert_eq!(node.status("audit").await, None);
         let node = restart(sim).await;
         add_projection(sim, node.recorder("audit")).await;
+
         for key in 0..3 {
             node.book(key, 111..=400).await;
             assert_eq!(projected(sim, "audit", key).await, events(1..=400));
         }
+
         sim.settle().await;
         let status = node.status("audit").await.unwrap();
         let progress = (status.handled, status.remaining, status.lag_ms);
         assert_eq!((progress, status.shards), ((1_200, 0, 0), SHARDS));
+
         let runtime = node.cluster.entity_runtime().await.unwrap();
         assert_eq!(runtime.projections().await, Ok(vec![status]));
 
@@ -89,6 +94,7 @@ fn pause_stops_the_handlers_across_a_restart_and_a_rebuild_starts_again() {
         join_all((0..4).map(|key| node.book(key, 1..=10))).await;
         sleep(ms(250)).await;
         node.control("audit", Pause).await;
+
         let handled = node.world.lock().seen.len();
         assert!((1..40).contains(&handled), "{handled}");
         assert_eq!(node.world.lock().finished, handled, "a handler still runs");
@@ -97,6 +103,7 @@ fn pause_stops_the_handlers_across_a_restart_and_a_rebuild_starts_again() {
         join_all((0..4).map(|key| node.book(key, [11]))).await;
         sleep(ms(500)).await;
         assert_eq!(node.world.lock().seen.len(), handled);
+
         let status = node.status("audit").await.unwrap();
         let handled = handled as u64;
         assert_eq!((status.handled, status.remaining), (handled, 44 - handled));
@@ -110,6 +117,7 @@ fn pause_stops_the_handlers_across_a_restart_and_a_rebuild_starts_again() {
                 let items = projected(sim, "audit", key).await;
                 assert_eq!(items, events(1..=11), "{action:?}");
             }
+
             node.control("audit", Pause).await;
             node.world.lock().seen.clear();
         }
@@ -127,6 +135,7 @@ fn wait_for_returns_after_the_handler_or_tells_why_not() {
             result
         };
         assert_eq!(wait("audit", 5_000).await, Ok(()));
+
         node.world.lock().work = ms(200);
         node.book(1, 1..=3).await;
         assert_error(wait("audit", 100).await, "\"audit\" has not caught up");
@@ -136,8 +145,10 @@ fn wait_for_returns_after_the_handler_or_tells_why_not() {
 
         node.control("audit", Pause).await;
         assert_eq!(wait("audit", 100).await, Ok(()));
+
         node.book(1, [4]).await;
         assert_error(wait("audit", 100).await, "is paused");
+
         let resume = async {
             sleep(ms(100)).await;
             node.control("audit", Resume).await;
@@ -154,8 +165,10 @@ fn wait_for_tells_of_a_failure_that_happens_while_it_waits() {
         node.world.lock().work = ms(100);
         node.world.lock().broken = Some(((1, 1), Flaw::Error));
         node.book(1, [1]).await;
+
         let audit = node.ledgers.projection("audit");
         assert_error(audit.wait_for(&1, ms(1_000)).await, "out of ink");
+
         node.world.lock().broken = None;
     });
 }
@@ -169,9 +182,11 @@ fn wait_for_ignores_a_later_item_that_fails_in_the_same_shard() {
         node.book(1, [1]).await;
         node.book(2, [1]).await;
         sleep(ms(1_000)).await;
+
         let audit = node.ledgers.projection("audit");
         assert_eq!(audit.wait_for(&1, ms(3_000)).await, Ok(()));
         assert_error(audit.wait_for(&2, ms(3_000)).await, "is failing");
+
         node.world.lock().broken = None;
     });
 }
@@ -188,10 +203,12 @@ fn items_that_keep_timing_out_leave_a_handler_to_the_other_shards() {
             }
             Ok(())
         };
+
         let projection = Projection::at_least_once("audit", hang).timeout(ms(2_000));
         add_projection(sim, projection.concurrency(2)).await;
         join(node.book(1_000, [1]), node.book(1_001, [1])).await;
         sleep(ms(3_000)).await;
+
         for key in 1..4 {
             node.book(key, [1]).await;
             let audit = node.ledgers.projection("audit");
@@ -203,6 +220,7 @@ fn items_that_keep_timing_out_leave_a_handler_to_the_other_shards() {
 
 async fn fail_and_recover(sim: &Sim, flaw: Flaw, reason: &str) {
     const OTHERS: u32 = 36;
+
     let node = begin(sim).await;
     node.world.lock().broken = Some(((0, 3), flaw));
     node.book(0, 1..=5).await;
@@ -212,18 +230,22 @@ async fn fail_and_recover(sim: &Sim, flaw: Flaw, reason: &str) {
     assert_eq!(node.items("audit", 0), events(1..=2));
     let is_held = |key: &u32| node.items("audit", *key).is_empty();
     let held = (1..=OTHERS).filter(is_held).count() as u64;
+
     // About a sixth of them are in the same shard.
     assert!((1..18).contains(&held), "{held} entities are held up");
     let status = node.status("audit").await.expect("it is registered");
     assert_eq!(status.handled, 2 + u64::from(OTHERS) - held);
     assert_eq!((status.remaining, status.failing_shards), (3 + held, 1));
     assert!((2_000..3_000).contains(&status.lag_ms), "{status:?}");
+
     let error = status.error.expect("the failure is stored");
     assert!(error.contains("item 3 of ledgers/0"), "{error}");
     assert!(error.contains(reason), "{error}");
+
     for (name, value) in [("lag", 3 + held), ("lag_seconds", 2), ("failing_shards", 1)] {
         assert_eq!(metric(&node, name).await, value, "{name}");
     }
+
     assert!(metric(&node, "failures_total").await >= 3, "not retried");
     let audit = node.ledgers.projection("audit");
     let expected = format!("is failing: {error}");
@@ -231,11 +253,14 @@ async fn fail_and_recover(sim: &Sim, flaw: Flaw, reason: &str) {
 
     node.world.lock().broken = None;
     assert_eq!(projected(sim, "audit", 0).await, events(1..=5));
+
     sim.settle().await;
     assert!((1..=OTHERS).all(|key| node.items("audit", key) == events([1])));
+
     let status = node.status("audit").await.expect("it is registered");
     assert_eq!((status.remaining, status.failing_shards), (0, 0));
     assert_eq!(status.error, None);
+
     for name in ["lag", "lag_seconds", "failing_shards"] {
         assert_eq!(metric(&node, name).await, 0, "{name}");
     }
@@ -291,17 +316,22 @@ fn invalid_projection_is_refused_and_leaves_its_name_free() {
             ] {
                 assert_error(cluster.project(projection).await, reason);
             }
+
             cluster.durable::<Note>(|_| Note).await.unwrap();
             assert_error(cluster.project(idle::<Note>("a")).await, "have no events");
+
             cluster.durable_client::<Blob>().await.unwrap();
             assert_error(
                 cluster.project(idle::<Blob>("a")).await,
                 "start the entities",
             );
+
             let unknown = node.ledgers.projection("a").control(Pause).await;
             assert_error(unknown, "has no projection \"a\"");
+
             cluster.project(idle::<Ledger>("a")).await.unwrap();
         };
+
         sim.call(0, test).await.expect("the node is up");
     });
 }
@@ -315,6 +345,7 @@ fn events_that_exceed_a_page_are_all_projected_and_in_the_history() {
         let blobs = it.durable::<Blob>(|_| Blob).await.expect("a new type");
         (it, blobs)
     };
+
     let simulation = simulation(1, setup).configure(shards(1));
     simulation.run(0..1, async |sim| {
         let test = async |(cluster, blobs): &(Cluster, DurableEntities<Blob>)| {
@@ -323,17 +354,20 @@ fn events_that_exceed_a_page_are_all_projected_and_in_the_history() {
                     blobs.get(&key).grow(len).await.unwrap();
                 }
             }
+
             let (projection, texts) = collect::<Blob>(cluster).await;
             for key in 0..2 {
                 projection.wait_for(&key, ms(5_000)).await.unwrap();
                 let history = blobs.history(&key, 0, 100).await.unwrap();
                 let history = history.iter().map(|it| (it.number, it.event.len()));
                 assert_eq!(Vec::from_iter(history), expected);
+
                 let texts = texts.lock();
                 let items = texts.iter().filter(|text| text.0 == key);
                 assert_eq!(Vec::from_iter(items.map(|it| (it.1, it.2.len()))), expected);
             }
         };
+
         sim.call(0, test).await.expect("the node is up");
     });
 }
@@ -348,17 +382,21 @@ fn each_node_projects_its_own_entities_and_any_node_can_pause_them() {
         for key in 0..24 {
             node.book(key, [1]).await;
             assert_eq!(projected(sim, "audit", key).await, events([1]));
+
             let owner = node.ledgers.get(&key).locate().await.unwrap();
             let world = node.world.lock();
             let seen = world.seen.last().unwrap();
             assert_eq!((seen.key, &seen.node), (key, &owner));
+
             owners.insert(owner);
         }
+
         assert!(owners.len() > 1, "{owners:?}");
 
         sim.node(1).await.control("audit", Pause).await;
         join_all((0..24).map(|key| node.book(key, [2]))).await;
         sleep(ms(300)).await;
+
         let status = sim.node(2).await.status("audit").await.unwrap();
         assert_eq!((status.handled, status.remaining), (24, 24));
     });
@@ -391,6 +429,7 @@ async fn follow_script(sim: &Sim, key: u32, count: u64) {
 fn projection_misses_and_reorders_nothing_under_random_faults() {
     const KEYS: u32 = 8;
     const COMMANDS: u64 = 34;
+
     let config = DurableConfig::default()
         .snapshot_interval(4)
         .event_retention(ms(20));
@@ -409,12 +448,14 @@ fn projection_misses_and_reorders_nothing_under_random_faults() {
         for key in 0..KEYS {
             let items = projected(sim, "audit", key).await;
             let mut previous = 0;
+
             // After a move, the projection can go back, but it never jumps ahead.
             for item in &items {
                 assert!(item.0 <= previous + 1, "entity {key} has a gap: {items:?}");
                 assert_eq!(*item, scripted(item.0), "entity {key}");
                 previous = item.0;
             }
+
             assert_eq!(previous, COMMANDS, "entity {key}");
         }
 
@@ -424,6 +465,7 @@ fn projection_misses_and_reorders_nothing_under_random_faults() {
         for key in 0..KEYS {
             assert_eq!(node.history(key).await, events(33..=COMMANDS));
         }
+
         let status = node.status("audit").await.unwrap();
         assert_eq!(status.handled, u64::from(KEYS) * COMMANDS);
         assert_eq!((status.remaining, status.error), (0, None));

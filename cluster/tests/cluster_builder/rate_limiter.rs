@@ -51,6 +51,7 @@ fn simulate(seed: u64, config: Config, test: impl AsyncFn(&SimulatedCluster<Memb
         let limiter = cluster.rate_limiter("api", config.clone()).await;
         (cluster, pipeline(&limiter.expect("start the limiter")))
     });
+
     members.run(seed..seed + 1, async |sim| {
         let nodes = join_all((0..3).map(async |node| Member::clone(&*sim.node(node).await))).await;
         for (cluster, _) in &nodes {
@@ -75,6 +76,7 @@ async fn saturate(pipeline: &Pipeline, duration: Duration) -> u32 {
         }
         sleep(ms(20)).await;
     }
+
     admitted
 }
 
@@ -93,12 +95,15 @@ fn one_node_uses_the_whole_limit_through_a_crash_a_restart_and_a_shutdown() {
     simulate(1, Config::per_second(LIMIT), async |sim, nodes| {
         let (cluster, busy) = &nodes[2];
         assert_rate(busy, LIMIT).await;
+
         sim.inject(Crash(0));
         assert_rate(busy, LIMIT * 2 / 3).await;
         assert_eq!(metric(cluster, "nodes").await, 3);
+
         sim.heal(&Crash(0));
         wait_for(cluster, "reachable_nodes", 3).await;
         assert_rate(busy, LIMIT).await;
+
         sim.inject(Stop(1));
         nodes[1].0.system().terminated().await;
         assert_rate(busy, LIMIT).await;
@@ -113,6 +118,7 @@ fn partition_stays_within_the_limit_until_shares_are_reclaimed() {
         let minority = &nodes[0].1;
         let majority = &nodes[2].1;
         sim.inject(Partition(vec![0]));
+
         join_all([
             assert_rate(minority, LIMIT / 3),
             assert_rate(majority, LIMIT * 2 / 3),
@@ -121,9 +127,11 @@ fn partition_stays_within_the_limit_until_shares_are_reclaimed() {
         sleep(ms(15_000)).await;
         join_all([assert_rate(minority, LIMIT), assert_rate(majority, LIMIT)]).await;
         sim.heal(&Partition(vec![0]));
+
         for (cluster, _) in nodes {
             wait_for(cluster, "reachable_nodes", 3).await;
         }
+
         assert_rate(majority, LIMIT).await;
     });
 }
@@ -145,6 +153,7 @@ fn min_nodes_keeps_the_limit_through_random_faults_and_a_long_partition() {
             let (admitted, ()) = tokio::join!(join_all(load), faults);
             let admitted: u32 = admitted.iter().sum();
             assert!(admitted <= 36 * LIMIT, "{admitted} calls in 35 s");
+
             let members = nodes[2].0.membership().members().await.unwrap();
             assert_eq!(members.len(), 2, "gossip has declared n0 down");
 
@@ -152,6 +161,7 @@ fn min_nodes_keeps_the_limit_through_random_faults_and_a_long_partition() {
             for (cluster, _) in nodes {
                 wait_for(cluster, "reachable_nodes", 3).await;
             }
+
             assert_rate(&nodes[0].1, LIMIT).await;
             assert_rate(&nodes[2].1, LIMIT).await;
         },
@@ -167,6 +177,7 @@ fn limiter_on_some_members_is_independent_of_another_limiter() {
             let limiter = cluster.rate_limiter(&name, Config::per_second(100)).await;
             others.push(pipeline(&limiter.unwrap()));
         }
+
         sleep(ms(5_000)).await;
         let api = &nodes[2].1;
         join_all([assert_rate(&others[1], 100), assert_rate(api, LIMIT)]).await;
@@ -181,6 +192,7 @@ fn node_that_leaves_but_keeps_running_admits_only_its_own_share() {
         let left = &nodes[0].1;
         let member = &nodes[2].1;
         join_all([assert_rate(left, LIMIT / 3), assert_rate(member, LIMIT)]).await;
+
         // Only a new process can join again.
         sim.inject(Crash(0));
     });
@@ -194,13 +206,16 @@ async fn calls_pay_their_cost_and_are_rejected_after_shutdown() {
     let first = pipeline(&limiter);
     let second = pipeline(&limiter);
     assert_eq!(first.snapshot().rate_limit_permits_available, Some(8));
+
     let too_large = RejectReason::InsufficientCapacity { cost: 4, limit: 3 };
     assert_eq!(call(&first, 4).await.unwrap_err().reason, too_large);
+
     call(&first, 3).await.unwrap();
     call(&second, 3).await.unwrap();
     let rejected = call(&first, 3).await.unwrap_err();
     assert_eq!(rejected.reason, RejectReason::RateLimit);
     assert_eq!(rejected.retry_after, Some(ms(100)));
+
     sleep(ms(2_000)).await;
     assert_eq!(metric(&cluster, "admitted_total").await, 6);
     assert_eq!(metric(&cluster, "rejected_total").await, 3);
@@ -212,6 +227,7 @@ async fn calls_pay_their_cost_and_are_rejected_after_shutdown() {
         call(&first, 1).await.unwrap_err().reason,
         RejectReason::RateLimit
     );
+
     let late = cluster.rate_limiter("late", Config::per_second(1)).await;
     assert_contains(&late.unwrap_err().to_string(), &["shutting down"]);
 }
@@ -260,6 +276,7 @@ async fn invalid_limiter_is_refused_and_leaves_its_name_free() {
         let error = cluster.rate_limiter(name, config).await.unwrap_err();
         assert_contains(&error.to_string(), &[name, reason]);
     }
+
     cluster.rate_limiter("api", valid.clone()).await.unwrap();
     let again = cluster.rate_limiter("api", valid).await.unwrap_err();
     assert_contains(&again.to_string(), &["already started"]);

@@ -46,6 +46,7 @@ impl Member {
     async fn start(cluster: Cluster) -> Self {
         let tenants = cluster.sharded_actors("tenants", |_: &u32, lease| Tenant(lease));
         let tenants = tenants.await.expect("start the tenants");
+
         let kv = cluster.log("kv").await.expect("start the log");
         let tickets = cluster.log("tickets").await.expect("start the log");
         let counters = counters(&cluster).await;
@@ -67,6 +68,7 @@ impl Member {
         let cluster = start(builder.voters([(name, format!("{name}:7000"))])).await;
         let member = Self::start(cluster).await;
         wait_until_ready(std::slice::from_ref(&member.cluster)).await;
+
         member
     }
 
@@ -75,6 +77,7 @@ impl Member {
         let mut deployment = Deployment::default();
         let disks = deployment.disks.entry("new".to_owned()).or_default();
         let mut storage = MemoryStorage::with_disk(&disks.0);
+
         // The other journals record the name of the old node and the ID of the old cluster.
         let restore = Restore::new(id, "new".parse().expect("a valid name"));
         let logs = restore.contents(Contents::Logs).run(backup, &mut storage);
@@ -105,6 +108,7 @@ impl Member {
         let ticket = ticket.expect("the command commits");
         let lock = self.cluster.lock("report").await.expect("the node runs");
         let fenced = lock.run(5 * SECOND, async |lease| lease.fence(())).await;
+
         let fenced = fenced.expect("the lock is free").expect("it is held");
         let tenant = self.tenants.get(&0).expect("the key is valid");
         let epoch = tenant.epoch().await.expect("the tenant replies");
@@ -124,21 +128,25 @@ impl Member {
 async fn restored_cluster_issues_tokens_above_all_earlier_ones() {
     let old = Member::start_alone(&mut Deployment::default(), "old", 0).await;
     assert_eq!(add(&old.counters, "savings", 10).await, 10);
+
     let mut earlier = old.tokens().await;
     let backup = old.backup().await.unwrap();
     assert_eq!(add(&old.counters, "savings", 10).await, 20);
+
     stop(&old.cluster).await;
 
     // The second restore is from the same backup, so only the cluster ID tells them apart.
     for id in [1, u8::MAX] {
         let new = Member::restore(&backup, id).await;
         assert_eq!(add(&new.counters, "savings", 1).await, 11);
+
         let tokens = new.tokens().await;
         let floor = token_floor(id);
         for ((kind, before), (_, after)) in earlier.into_iter().zip(tokens) {
             assert!(before < floor, "the earlier {kind} is {before}");
             assert!(after >= floor, "the {kind} is {after}, below {floor}");
         }
+
         earlier = tokens;
         stop(&new.cluster).await;
     }
@@ -160,6 +168,7 @@ fn backup_of_a_lagging_follower_has_every_acknowledged_write() {
         let partition = Partition(vec![(node + 1) % 3]);
         sim.inject(partition.clone());
         leader.put("late").await;
+
         let error = follower.backup().await.err();
         let is_refused = matches!(
             error,
@@ -176,9 +185,11 @@ fn backup_of_a_lagging_follower_has_every_acknowledged_write() {
                 Err(_) => sleep(SECOND / 10).await,
             }
         };
+
         let restored = Member::restore(&backup, 1).await;
         let has_write = restored.kv.read(|kv| kv.get("late").is_some()).await;
         assert!(has_write.unwrap(), "the backup lacks an acknowledged write");
+
         stop(&restored.cluster).await;
     });
 }
@@ -191,11 +202,13 @@ fn stalled_destination_delays_neither_writes_nor_heartbeats() {
         let term = leader.term().unwrap();
         let (writer, _reader) = tokio::io::duplex(1);
         let mut backup = Box::pin(leader.cluster.backup(Store::Replicated, writer));
+
         // Longer than a replica waits for a disk that has stalled.
         for _ in 0..12 {
             assert!(timeout(SECOND, &mut backup).await.is_err());
             timeout(SECOND, leader.put("key")).await.unwrap();
         }
+
         assert_eq!(leader.term(), Some(term));
     });
 }

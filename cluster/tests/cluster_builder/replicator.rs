@@ -40,6 +40,7 @@ fn simulate<T: Crdt>(seed: u64, config: ReplicatorConfig, test: impl AsyncFn(&No
         let replicator = cluster.replicator("data", config.clone()).await;
         replicator.expect("start the replicator")
     });
+
     nodes
         .configure(three_slow_voters)
         .run(seed..seed + 1, async |sim| {
@@ -116,6 +117,7 @@ fn add_to_a_large_set_sends_writes_and_reads_a_tiny_part_of_it() {
         let add = |value| SetOp::Add(Element(value));
         let fill = SetOp::AddAll((0..100_000).map(Element).collect());
         set.update(KEY, fill, All).await.unwrap();
+
         // The next disk write is a checkpoint, so trigger it before the measurement.
         set.update(KEY, add(0), All).await.unwrap();
         sleep(Duration::from_secs(2)).await;
@@ -127,6 +129,7 @@ fn add_to_a_large_set_sends_writes_and_reads_a_tiny_part_of_it() {
 
         set.update(KEY, add(100_000), All).await.unwrap();
         sleep(Duration::from_secs(10)).await;
+
         // Compares the totals of all nodes, including acknowledgments and forwarded deltas, with
         // the size of one copy of the state.
         let sent = total(sim, "sent_bytes_total").await - sent;
@@ -135,6 +138,7 @@ fn add_to_a_large_set_sends_writes_and_reads_a_tiny_part_of_it() {
         assert!((1..full_state / 1000).contains(&sent), "{sent}");
         assert!((1..full_state / 1000).contains(&written), "{written}");
         assert!(ACCESSES.get() < 1000, "{} accesses", ACCESSES.get());
+
         let len = sim.node(2).await.read(KEY, Local, |set| set.len()).await;
         assert_eq!(len, Ok(100_001));
     });
@@ -147,6 +151,7 @@ fn minority_accepts_only_local_requests_and_merges_after_the_partition() {
         sim.inject(Partition(vec![2]));
         let is_down = async || n2.unreachable_nodes().await.unwrap().len() == 2;
         eventually("the minority is the only member", is_down).await;
+
         let timeout = |responded, required| ReplicatorError::Timeout {
             responded,
             required,
@@ -154,15 +159,18 @@ fn minority_accepts_only_local_requests_and_merges_after_the_partition() {
         n0.update(KEY, 100, Majority).await.unwrap();
         assert_eq!(n1.get(KEY, Majority).await.unwrap().value(), 100);
         assert_eq!(n0.get(KEY, All).await, Err(timeout(2, 3)));
+
         n2.update(KEY, -1, Local).await.unwrap();
         assert_eq!(n2.update(KEY, -10, Majority).await, Err(timeout(1, 2)));
         assert_eq!(n2.get(KEY, Majority).await, Err(timeout(1, 2)));
 
         let mut changes = n0.subscribe(KEY).await.unwrap();
         assert_eq!(changes.changed().now_or_never(), None);
+
         sim.heal(&Partition(vec![2]));
         changes.changed().await.unwrap();
         wait_until_connected(sim).await;
+
         for node in [n0, n1, n2] {
             assert_eq!(node.get(KEY, Local).await.unwrap().value(), 89);
         }
@@ -195,9 +203,11 @@ async fn start_with_learners(
          raft = {{heartbeat_interval = '1s', election_timeout_min = '3s', \
          election_timeout_max = '5s'}}\nsharding = {{shard_count = 4, lease_duration = '10s'}}"
     );
+
     for (name, address) in NODES.into_iter().zip(addresses) {
         simulation.set_dns(&address, &[name]);
         let replicas = Rc::clone(&replicas.0);
+
         let is_wiped = Rc::clone(is_wiped);
         let config = config.clone();
         let disk = MemoryDisk::default();
@@ -208,6 +218,7 @@ async fn start_with_learners(
             };
             let builder = Cluster::builder().toml(&config).node_name(name);
             let builder = builder.listen(&address);
+
             let builder = builder.storage(storage, MemoryStorage::default());
             let builder = builder.configure_node(|_| node.down_after(Duration::MAX));
             let cluster = builder.start(&system).await.expect("start the node");
@@ -215,12 +226,15 @@ async fn start_with_learners(
             let replicator = replicator.await.expect("start the replicator");
             replicas.borrow_mut().insert(name, replicator);
         };
+
         simulation.start(name, setup).await;
     }
+
     for node in NODES {
         let is_connected = async || replicas.on(node).keys(All).await.is_ok();
         eventually("all nodes respond", is_connected).await;
     }
+
     replicas
 }
 
@@ -243,6 +257,7 @@ fn only_the_side_with_most_voters_has_a_majority_after_restarts() {
                 );
                 write.is_ok() || read.is_ok() || all.is_ok()
             };
+
             // After the restarts, neither side knows the learners or the members of the other.
             simulation.isolate(&NODES[2..]);
             join_all(NODES.map(|node| simulation.restart(node))).await;
@@ -252,10 +267,12 @@ fn only_the_side_with_most_voters_has_a_majority_after_restarts() {
             is_wiped.set(true);
             simulation.isolate(&["n3"]);
             simulation.restart("n3").await;
+
             let n3 = counters.on("n3");
             let error = n3.update(KEY, 1, Majority).await.unwrap_err();
             let is_refused = matches!(error, ReplicatorError::VotersUnknown(_));
             assert_eq!(is_refused, voters.contains("expected"), "{voters}: {error}");
+
             n3.update(KEY, 1, Local).await.unwrap();
         });
     }
@@ -268,8 +285,10 @@ fn node_that_lost_its_state_does_not_reuse_its_slot() {
         sim.node(0).await.update(KEY, 5, All).await.unwrap();
         sim.inject(Partition(vec![0]));
         sim.inject_for(Crash(0), Duration::ZERO).await;
+
         let n0 = sim.node(0).await;
         assert_eq!(n0.get(KEY, Local).await.unwrap().value(), 0);
+
         n0.update(KEY, 2, Local).await.unwrap();
         sim.heal(&Partition(vec![0]));
         wait_until_connected(sim).await;
@@ -296,6 +315,7 @@ fn absent_node_is_pruned_only_after_removal_and_can_still_return() {
         let absent = n0.unreachable_nodes().await.unwrap().remove(0);
         n0.remove_node(absent).await.unwrap();
         n0.update(KEY, 10, All).await.unwrap();
+
         let has_pruned = async || metric(&n0, "pruned_total").await == 1;
         eventually("the removed node is pruned", has_pruned).await;
         sim.heal(&Partition(vec![2]));
@@ -313,12 +333,14 @@ fn value_larger_than_a_message_reaches_a_restarted_node() {
             let element = letter.repeat(900_000);
             sim.node(0).await.update(KEY, element, All).await.unwrap();
         }
+
         let oversized = sim
             .node(0)
             .await
             .update(KEY, "g".repeat(1 << 20), Local)
             .await;
         assert!(matches!(oversized, Err(ReplicatorError::TooLarge { .. })));
+
         sim.inject_for(Crash(1), Duration::ZERO).await;
         wait_until_connected(sim).await;
         assert_eq!(
@@ -332,6 +354,7 @@ fn value_larger_than_a_message_reaches_a_restarted_node() {
 async fn durable_values_survive_a_restart_and_refuse_another_type() {
     let mut deployment = Deployment::default();
     let config = ReplicatorConfig::durable;
+
     // One of three voters, so there is no Raft quorum.
     let node = deployment.start("n1").await;
     let frequent_checkpoints = config().chunk_bytes(100);
@@ -341,11 +364,13 @@ async fn durable_values_survive_a_restart_and_refuse_another_type() {
         let add = SetOp::Add(index.to_string());
         names.update(KEY, add, Local).await.unwrap();
     }
+
     let remove = SetOp::Remove("3".to_owned());
     names.update(KEY, remove, Local).await.unwrap();
     let stored = names.get(KEY, Local).await.unwrap();
     let mut changes = names.subscribe(KEY).await.unwrap();
     assert!(node.inspect().await.statistics["replicators"].contains_key("names"));
+
     stop(&node).await;
     assert_eq!(changes.changed().await, Err(ReplicatorError::Unavailable));
     assert_eq!(names.keys(Local).await, Err(ReplicatorError::Unavailable));
@@ -353,8 +378,10 @@ async fn durable_values_survive_a_restart_and_refuse_another_type() {
     let node = deployment.start("n1").await;
     let other = node.replicator::<u8, GCounter>("names", config()).await;
     assert_contains(&other.unwrap_err().to_string(), &["OrSet", "GCounter"]);
+
     let other = node.replicator::<u8, OrSet<u64>>("names", config()).await;
     assert_contains(&other.unwrap_err().to_string(), &["cannot read record"]);
+
     let names = node
         .replicator::<u8, OrSet<String>>("names", config())
         .await;
@@ -371,6 +398,7 @@ async fn nodes_with_other_types_or_limits_reject_the_data() {
     let other_element = nodes[2].replicator::<u8, GSet<u64>>("a", config()).await;
     let other_kind = other_kind.unwrap();
     let other_element = other_element.unwrap();
+
     let small = config()
         .max_update_bytes(100)
         .max_log_bytes(100)
@@ -379,10 +407,12 @@ async fn nodes_with_other_types_or_limits_reject_the_data() {
     let small = nodes[1].replicator::<u8, GSet<String>>("b", small).await;
     let large = nodes[0].replicator::<u8, GSet<String>>("b", config()).await;
     let small = small.unwrap();
+
     for writer in [writer.unwrap(), large.unwrap()] {
         let result = writer.update(KEY, "x".repeat(1000), Majority).await;
         assert!(matches!(result, Err(ReplicatorError::Timeout { .. })));
     }
+
     let have_rejected = async || {
         metric(&other_kind, "errors_total").await > 0
             && metric(&other_element, "errors_total").await > 0
@@ -401,6 +431,7 @@ async fn start_members() -> Vec<Cluster> {
         let members = async || node.membership().members().await.expect("a member");
         eventually("all have joined", async || members().await.len() == 3).await;
     }
+
     nodes
 }
 
@@ -432,6 +463,7 @@ async fn graceful_leave_removes_a_node_unless_it_is_an_initial_node() {
     for node in &nodes {
         counters.push(node.replicator("data", config.clone()).await.unwrap());
     }
+
     counters[2].update(KEY, 5, All).await.unwrap();
     stop(&nodes[2]).await;
     let n1 = &counters[0];
@@ -450,6 +482,7 @@ async fn excess_quorum_requests_are_refused_while_local_ones_succeed() {
     let counters = node.replicator::<u8, GCounter>("data", ReplicatorConfig::default());
     let counters = counters.await.unwrap();
     let writes = join_all((0..4100).map(|_| counters.update(KEY, 1, Majority)));
+
     let while_full = async {
         sleep(Duration::from_secs(2)).await;
         assert_eq!(counters.keys(All).await, Err(ReplicatorError::Overloaded));
@@ -459,6 +492,7 @@ async fn excess_quorum_requests_are_refused_while_local_ones_succeed() {
     results.retain(|result| *result == Err(ReplicatorError::Overloaded));
     assert_eq!(results.len(), 4);
     assert_eq!(counters.get(KEY, Local).await.unwrap().value(), 4097);
+
     let result = counters.keys(All).await;
     assert!(matches!(result, Err(ReplicatorError::Timeout { .. })));
 }
@@ -483,13 +517,16 @@ async fn malformed_packets_are_counted_and_change_nothing() {
     let member = members
         .iter()
         .find(|member| member.id.name.as_str() == "n1");
+
     let inbox = ReconnectingRef::<Packet>::new(nodes[2].node(), "n1", "greenroom/replicator/data");
     let inbox = inbox.address(&member.unwrap().address);
     let inbox = inbox.resolve().await.unwrap();
+
     // Empty, an overlong integer, a truncated message, and an unknown kind of message.
     for bytes in [&b""[..], &[0xff; 64], b"\x02n2\x01", b"\x02n2\x01\x00\x7f"] {
         assert!(inbox.tell(Packet(bytes.to_vec())).await.is_ok());
     }
+
     let are_counted = async || metric(&target, "errors_total").await == 4;
     eventually("the packets are counted", are_counted).await;
     peer.update(KEY, 1, Majority).await.unwrap();
@@ -515,8 +552,10 @@ async fn mistakes_are_refused_and_change_nothing() {
     let registers = registers.await.unwrap();
     let duplicate = node.replicator::<u8, GCounter>("data", config()).await;
     assert_contains(&duplicate.unwrap_err().to_string(), &["already started"]);
+
     let result = registers.update(KEY, Unreadable { field: 1 }, Local).await;
     assert!(matches!(result, Err(ReplicatorError::Invalid(_))));
+
     let read = registers.read(KEY, Local, |register| register.value().unwrap().field);
     assert!(AssertUnwindSafe(read).catch_unwind().await.is_err());
     assert_eq!(registers.keys(Local).await, Ok(Vec::<u8>::new()));
@@ -528,6 +567,7 @@ fn check_json<T: Crdt + PartialEq + Debug>(ops: [T::Op; 2]) {
         replica: serde_json::from_str(r#"["n1",1,0]"#).expect("a replica ID"),
         unix_millis: 1,
     };
+
     let mut state = T::default();
     for op in ops {
         let delta = state.apply(op, &writer).expect("no overflow");
@@ -549,6 +589,7 @@ fn all_types_serialize_to_json_even_if_a_remove_precedes_its_add() {
     check_json::<OrSet<_>>([SetOp::Add(pair), SetOp::Remove(pair)]);
     check_json::<LwwRegister<_>>([pair, (3, 4)]);
     check_json::<MvRegister<_>>([pair, (3, 4)]);
+
     let ops = [MapOp::Update(pair, SetOp::Add(pair)), MapOp::Remove(pair)];
     check_json::<OrMap<(u8, u8), OrSet<(u8, u8)>>>(ops);
 }

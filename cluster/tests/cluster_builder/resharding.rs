@@ -78,6 +78,7 @@ impl Worker {
         ctx.send::<Self>(&((job + 1) % KEYS))
             .note(job, Step::Received);
         ctx.send::<Self>(&KEYS).erase(job);
+
         let delay = Duration::from_millis(job % 5 * 700);
         ctx.set_timer(&name, Schedule::after(delay))
             .note(job, Step::Rung);
@@ -161,6 +162,7 @@ impl Stored {
         let system = System::builder("node").seed([seed as u8 ^ self.cluster_id; 32]);
         let system = system.wall_clock(move || time + started.elapsed()).build();
         self.disk.set_latency(Duration::from_millis(10));
+
         let cluster = Cluster::builder()
             .cluster_id(self.cluster_id)
             .toml(&format!("sharding.shard_count = {}", self.shard_count))
@@ -168,6 +170,7 @@ impl Stored {
                 MemoryStorage::with_disk(&self.disk),
                 MemoryStorage::default(),
             );
+
         let cluster = cluster.start(&system).await.expect("the node starts");
         let order = SagaDefinition::builder("order").wait_for(PAID, [], 10 * LONG);
         let orders = cluster
@@ -177,29 +180,35 @@ impl Stored {
             .snapshot_interval(3)
             .event_retention(self.retention)
             .max_attempts(3);
+
         let [first, second] = [world.clone(), world.clone()];
         let mirrors = cluster.durable(move |_| Mirror(first.clone())).await;
         let workers = cluster
             .durable_with(config, move |_| Worker(second.clone()))
             .await;
+
         for name in PROJECTIONS {
             let world = world.clone();
             let projection = Projection::to_entities(name, move |it: FeedItem<Worker>, outbox| {
                 if name == "failing" && it.key % 3 == 1 {
                     world.check(it.number)?;
                 }
+
                 let event = match it.change {
                     Change::Event(event) => Some(event),
                     Change::Deleted => None,
                 };
                 outbox.send::<Mirror>(name).add(it.key, it.number, event);
+
                 Ok(())
             });
+
             cluster
                 .project(projection)
                 .await
                 .expect("the projection starts");
         }
+
         Service {
             cluster,
             workers: workers.expect("the workers start"),
@@ -212,6 +221,7 @@ impl Stored {
     fn reshard(&mut self, shard_count: u32) {
         let entity_log = "greenroom.events";
         let mut file = Vec::new();
+
         let export = Export {
             cluster_id: self.cluster_id,
             entity_log,
@@ -224,12 +234,14 @@ impl Stored {
             scratch: std::env::temp_dir(),
             ..Export::default()
         };
+
         let source = MemoryStorage::with_disk(&std::mem::take(&mut self.disk));
         export
             .run(&mut [source], &mut file, &|_| {})
             .expect("the export succeeds");
         self.cluster_id = self.cluster_id + 1;
         self.shard_count = shard_count;
+
         let import = Import {
             cluster_id: self.cluster_id,
             shard_count,
@@ -238,6 +250,7 @@ impl Stored {
             scratch: std::env::temp_dir(),
             ..Import::default()
         };
+
         let node = "local".parse().expect("a valid name");
         let mut storage = MemoryStorage::with_disk(&self.disk);
         import
@@ -270,6 +283,7 @@ impl Service {
             .entity_runtime()
             .await
             .expect("the runtime runs");
+
         let read = async || {
             self.mirrors
                 .get(name)
@@ -278,6 +292,7 @@ impl Service {
                 .await
                 .expect("a reply")
         };
+
         let deadline = Instant::now() + LONG;
         while read().await.iter().filter(|it| it.0 < KEYS).count() < len
             && Instant::now() < deadline
@@ -287,6 +302,7 @@ impl Service {
                 runtime.retry_parked(&parked.id).await.expect("a retry");
             }
         }
+
         // A duplicate would follow.
         sleep(Duration::from_secs(2)).await;
         read().await
@@ -304,14 +320,17 @@ fn check(items: &[(u64, u64, Option<Event>)], jobs: u64) {
             previous + 1,
             "the items of {key} must be consecutive"
         );
+
         events.extend(event);
     }
+
     assert_eq!(events.len() as u64, 6 * jobs, "each step must happen");
     assert_eq!(
         BTreeSet::from_iter(&events).len(),
         events.len(),
         "no step may repeat"
     );
+
     for key in 0..KEYS {
         let jobs = |step| {
             events
@@ -332,6 +351,7 @@ async fn crash(stored: &mut Stored, world: &World, random: impl Fn(u64) -> u64) 
         faults: Some(random(9)),
         ..world.clone()
     };
+
     let service = stored.start(&world, random(256)).await;
     service
         .workers
@@ -340,17 +360,20 @@ async fn crash(stored: &mut Stored, world: &World, random: impl Fn(u64) -> u64) 
         .timeout(LONG)
         .await
         .expect("a reply");
+
     let first = u64::from(stored.cluster_id) * JOBS_PER_RUN;
     let jobs = join_all((first..first + JOBS_PER_RUN).map(async |job| {
         sleep(Duration::from_millis(random(1_500))).await;
         service.begin(job).await;
     }));
+
     let operator = async {
         service.control(ProjectionAction::Resume).await;
         sleep(Duration::from_millis(random(2_000))).await;
         service.control(ProjectionAction::Pause).await;
         sleep(LONG).await;
     };
+
     let work = futures::future::join(jobs, operator);
     drop(timeout(Duration::from_millis(random(2_500)), work).await);
     stored.time = service.cluster.system().wall_time();
@@ -361,6 +384,7 @@ async fn finish(service: Service, has_all_events: bool) {
     let jobs = u64::from(MOVES) * JOBS_PER_RUN;
     let len = 6 * jobs as usize;
     assert!(service.control(ProjectionAction::Resume).await);
+
     for job in 0..jobs {
         service.begin(job).await;
         service
@@ -369,6 +393,7 @@ async fn finish(service: Service, has_all_events: bool) {
             .await
             .expect("the order waits");
     }
+
     let mut handled = 0;
     for name in PROJECTIONS.into_iter().rev() {
         let items = service.items(name, len).await;
@@ -381,8 +406,10 @@ async fn finish(service: Service, has_all_events: bool) {
             erased.eq(1..=2 * (jobs + u64::from(MOVES))),
             "each deletion must arrive once"
         );
+
         handled = items.len();
     }
+
     if has_all_events {
         assert!(service.control(ProjectionAction::Rebuild).await);
         check(&service.items("paused", 2 * len).await[handled..], jobs);
@@ -400,14 +427,17 @@ fn work_continues_exactly_once_with_other_shard_counts() {
             time: UNIX_EPOCH + LONG,
             retention: (seed % 2 == 1).then_some(Duration::from_millis(300)),
         };
+
         for run in 0..MOVES {
             testkit::run(seed << 2 | u64::from(run), async |dice: System| {
                 crash(&mut stored, &world, |bound| dice.random() % bound).await;
             });
         }
+
         testkit::run(seed, async |_| {
             finish(stored.start(&world, seed).await, stored.retention.is_none()).await
         });
+
         let keys = world.attempts.lock().len() as u64;
         assert_eq!(
             keys,

@@ -39,9 +39,11 @@ impl Service {
         let refill = at.elapsed().as_secs_f64() * CALLS_PER_SECOND;
         *tokens = CALLS_PER_SECOND.min(*tokens + refill);
         *at = Instant::now();
+
         if *tokens < 1.0 {
             return Err("429 Too Many Requests".to_owned());
         }
+
         *tokens -= 1.0;
         Ok(())
     }
@@ -88,6 +90,7 @@ async fn sign_up_all(cluster: &Cluster, config: DurableConfig) -> DurableEntitie
     let customers = customers.await.expect("start the customers");
     let calls = (0..BURST).map(|key| customers.get(&key).sign_up());
     try_join_all(calls).await.expect("all sign up");
+
     customers
 }
 
@@ -98,6 +101,7 @@ async fn run_all(cluster: &Cluster, orders: &Sagas<()>, count: usize) -> Vec<Res
     let calls = (0..count).map(|key| customers.get(&key).order());
     try_join_all(calls).await.expect("all order");
     sleep(5 * SECOND).await;
+
     let results = (0..count).map(|id| orders.result(id.to_string()));
     try_join_all(results).await.expect("all sagas finish")
 }
@@ -120,10 +124,12 @@ fn pages_of_parked_timers_have_each_one_once() {
         let config = DurableConfig::default().max_attempts(1);
         let _customers = sign_up_all(&cluster, config).await;
         sleep(10 * SECOND).await;
+
         let runtime = cluster.entity_runtime().await.unwrap();
         let all = runtime.parked(BURST).await.unwrap();
         let mut paged = Vec::new();
         assert!(all.len() > BURST / 2, "{} are parked", all.len());
+
         let mut page = runtime.parked(7).await.unwrap();
         while let Some(last) = page.last().map(|it| it.id.clone()) {
             paged.append(&mut page);
@@ -132,6 +138,7 @@ fn pages_of_parked_timers_have_each_one_once() {
             }
             page = runtime.parked_after(Some(&last), 7).await.unwrap();
         }
+
         assert_eq!(paged, all);
         let discards = all.iter().map(|it| runtime.discard_parked(&it.id));
         try_join_all(discards).await.unwrap();
@@ -150,6 +157,7 @@ fn burst_of_sagas_compensates_at_most_a_tenth() {
             .await
             .unwrap()
     };
+
     one_node(setup).run(0..1, async |sim| {
         let orders = sim.node(0).await;
         let cluster = sim.cluster(0).await;
@@ -167,6 +175,7 @@ fn throttle(calls: &Calls, step: &StepContext<()>, delay: Duration) -> Result<()
     let mut calls = calls.lock().expect("no handler panics");
     let times = calls.entry(step.id().to_owned()).or_default();
     times.push(Instant::now());
+
     match times.len() {
         1 => Err(StepError::retry_after(delay, "429 Too Many Requests")),
         _ => Ok(()),
@@ -180,6 +189,7 @@ fn steps_and_compensations_wait_for_retry_after_and_return_spread_out() {
         let [reserve, release] = calls
             .clone()
             .map(|calls| move |step: StepContext<()>| ready(throttle(&calls, &step, 10 * SECOND)));
+
         let decline = async |_| Err::<(), _>(StepError::refused("declined"));
         let order = SagaDefinition::builder("order")
             .compensatable("reserve", [], reserve, release)
@@ -187,9 +197,11 @@ fn steps_and_compensations_wait_for_retry_after_and_return_spread_out() {
         let orders = cluster.sagas("orders", order.build().unwrap()).await;
         (orders.unwrap(), calls)
     };
+
     one_node(setup).run(0..1, async |sim| {
         let (orders, calls) = &*sim.node(0).await;
         run_all(&sim.cluster(0).await, orders, 50).await;
+
         for calls in calls {
             let calls = calls.lock().unwrap();
             let pauses = calls.values().map(|call| (call[1] - call[0]).as_secs());
@@ -211,6 +223,7 @@ fn endless_retry_after_holds_up_neither_the_deadline_nor_a_cancellation() {
         let orders = cluster.sagas("orders", order.build().unwrap()).await;
         (orders.unwrap(), calls)
     };
+
     one_node(setup).run(0..1, async |sim| {
         let (orders, calls) = &*sim.node(0).await;
         let cancel = async {
@@ -220,6 +233,7 @@ fn endless_retry_after_holds_up_neither_the_deadline_nor_a_cancellation() {
             .await;
             orders.cancel("0").await.unwrap();
         };
+
         let cluster = sim.cluster(0).await;
         let (results, ()) = tokio::join!(biased; run_all(&cluster, orders, 2), cancel);
         assert_eq!(results, [Err(Aborted::Cancelled), Err(Aborted::Deadline)]);

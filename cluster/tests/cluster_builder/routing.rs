@@ -47,9 +47,11 @@ impl Worker {
         if !work.is_zero() {
             sleep(work).await;
         }
+
         let mut ledger = self.ledger.lock();
         let steps = ledger.steps.entry((self.key, sender)).or_default();
         assert_eq!(seq, *steps, "worker {} from sender {sender}", self.key);
+
         *steps += 1;
     }
 
@@ -123,6 +125,7 @@ fn setup(
             calls: 0,
             ledger: Arc::clone(&shared),
         };
+
         let workers = match hosts(number(&node)) {
             true => {
                 cluster
@@ -131,8 +134,10 @@ fn setup(
             }
             false => cluster.sharded_client("workers").await,
         };
+
         let workers = workers.expect("the workers start");
         ledger.lock().workers.insert(node, workers.clone());
+
         let ledger = Arc::clone(&ledger);
         Member {
             cluster,
@@ -179,6 +184,7 @@ fn actors_that_ask_each_other_keep_working_during_a_handoff() {
                     assert!(started_at.elapsed() < ms(500), "{:?}", started_at.elapsed());
                 }
             }));
+
             let leave = async {
                 sleep(ms(100)).await;
                 shut_down(sim, 1).await
@@ -194,6 +200,7 @@ fn backlog_moves_with_its_actor_and_a_slow_handler_delays_no_other() {
     workers(3, 3, |it| it).run(0..2, async |sim| {
         let client = settled(sim).await;
         let slow = client.key_on(1).await;
+
         // The backlog would outlast the shutdown, and its first step the stop grace period.
         for seq in 0..500 {
             let work = if seq == 0 { ms(6_000) } else { ms(100) };
@@ -203,6 +210,7 @@ fn backlog_moves_with_its_actor_and_a_slow_handler_delays_no_other() {
                 .await
                 .expect("the step is accepted");
         }
+
         let others = async {
             for key in (0..350).map(|turn| 1_000 + turn % 20) {
                 let started_at = Instant::now();
@@ -211,8 +219,10 @@ fn backlog_moves_with_its_actor_and_a_slow_handler_delays_no_other() {
                 sleep(ms(20)).await;
             }
         };
+
         let (elapsed, ()) = join(shut_down(sim, 1), others).await;
         assert!(elapsed < ms(7_000), "{elapsed:?}");
+
         let last = client.worker(slow);
         last.locate().timeout(ms(80_000)).await.expect("an answer");
         assert_eq!(client.ledger.lock().steps[&(slow, 0)], 500);
@@ -227,6 +237,7 @@ fn ask_that_is_forwarded_gets_its_reply_before_the_old_owner_stops() {
         workers(3, 4, options).run(0..1, async |sim| {
             let client = settled(sim).await;
             let worker = client.worker(client.key_on(1).await);
+
             // The reply takes longer than the 10 s that peers wait for a member that has left.
             for seq in 0..130 {
                 worker
@@ -234,6 +245,7 @@ fn ask_that_is_forwarded_gets_its_reply_before_the_old_owner_stops() {
                     .await
                     .expect("the step is accepted");
             }
+
             let (answer, _) = join(worker.locate().timeout(ms(60_000)), shut_down(sim, 1)).await;
             assert_ne!(answer.expect("an answer").0, "n1");
         });
@@ -245,6 +257,7 @@ fn order_is_kept_while_backlogs_move_again_and_again() {
     workers(5, 8, |it| it.mailbox(|it| it.capacity(4))).run(0..3, async |sim| {
         let client = settled(sim).await;
         sim.inject(Delay(sim.seed() as usize % 5, ms(40)));
+
         let senders = join_all((0..2).map(async |sender| {
             let member = sim.node(sender).await;
             for seq in 0..400 {
@@ -258,10 +271,12 @@ fn order_is_kept_while_backlogs_move_again_and_again() {
                 sleep(ms(20)).await;
             }
         }));
+
         let restarts = async {
             for node in [2, 3, 4, 2] {
                 shut_down(sim, node).await;
                 sim.heal(&Stop(node));
+
                 let cluster = sim.cluster(node).await;
                 while cluster.readiness().await.is_err() {
                     sleep(ms(50)).await;
@@ -269,6 +284,7 @@ fn order_is_kept_while_backlogs_move_again_and_again() {
                 sleep(ms(100 + sim.seed() % 10 * 150)).await;
             }
         };
+
         join(senders, restarts).await;
         sleep(ms(6_000)).await;
         let steps = client.ledger.lock().steps.clone();
@@ -289,6 +305,7 @@ fn type_runs_only_on_the_nodes_that_host_it() {
             BTreeSet::from_iter(nodes)
         };
         assert_eq!(nodes().await, BTreeSet::from([2]));
+
         let release = setup(|node| node < 2, |it| it, Arc::clone(&ledger));
         sim.rolling_restart(async move |it| Ok::<_, Infallible>(release(it).await))
             .await;
@@ -325,15 +342,20 @@ fn options_apply_and_references_outlive_their_actor() {
             let worker = client.worker(client.key_on(node).await);
             let calls = async || worker.locate().await.expect("an answer").1;
             assert!(calls().await > 1);
+
             sleep(ms(2_000)).await;
             assert_eq!((calls().await, calls().await), (1, 2));
+
             worker.kill();
             assert_eq!(calls().await, 1);
         }
+
         for key in 0..3_000 {
             client.node_of(key).await;
         }
+
         assert!(client.workers.active_count() <= 12);
+
         // No node keeps anything for a key that it has only sent to, or has evicted.
         let actors = client.cluster.system().inspect().actors;
         let workers = actors
@@ -359,21 +381,25 @@ fn flooded_actor_applies_backpressure_and_leaves_room_for_the_others() {
         {
             accepted += 1;
         }
+
         assert_eq!(accepted, 4 + 10);
         assert_eq!(
             client.statistic("greenroom_shard_buffer_full_total").await,
             1
         );
         assert!(client.statistic("greenroom_shard_buffered_messages").await >= 9);
+
         let started_at = Instant::now();
         client.node_of(1).await;
         assert!(started_at.elapsed() < ms(10));
+
         for seq in accepted..50 {
             worker
                 .step(0, seq, ms(100))
                 .await
                 .expect("the sender waits for room");
         }
+
         worker.locate().await.expect("an answer");
         assert_eq!(client.ledger.lock().steps[&(0, 0)], 50);
     });
@@ -384,18 +410,22 @@ fn queued_messages_outlive_a_lapse_of_the_lease() {
     workers(3, 3, |it| it).run(0..1, async |sim| {
         let client = settled(sim).await;
         let worker = client.worker(client.key_on(0).await);
+
         // Only the message that is being handled is lost with the actor.
         let endless = worker.step(0, 0, ms(60_000));
         endless.await.expect("the step is accepted");
+
         for seq in 0..10 {
             worker
                 .step(0, seq, ms(0))
                 .await
                 .expect("the step is accepted");
         }
+
         // Without a quorum, no shard can move.
         let isolate = |node| sim.inject_for(Partition(vec![node]), ms(3_000));
         join(isolate(0), isolate(1)).await;
+
         worker
             .locate()
             .timeout(ms(20_000))
@@ -415,6 +445,7 @@ fn overlapping_slow_handlers_do_not_delay_a_fast_actor() {
                 keys.push(key);
             }
         }
+
         for (index, key) in (0..).zip(&keys[1..7]) {
             for seq in 0..10 {
                 let step = client
@@ -424,6 +455,7 @@ fn overlapping_slow_handlers_do_not_delay_a_fast_actor() {
                 step.expect("the step is accepted");
             }
         }
+
         let fast = async {
             for _ in 0..150 {
                 let started_at = Instant::now();
@@ -432,6 +464,7 @@ fn overlapping_slow_handlers_do_not_delay_a_fast_actor() {
                 sleep(ms(20)).await;
             }
         };
+
         let (elapsed, ()) = join(shut_down(sim, 1), fast).await;
         assert!(elapsed < ms(3_000), "{elapsed:?}");
     });
@@ -486,14 +519,17 @@ fn releases_with_different_message_versions_share_a_type() {
             let meters = cluster.sharded_actors("meters", |_: &u32, _| Meter).await;
             return Either::Right(meters.expect("the meters start"));
         }
+
         let meters = cluster
             .sharded_actors("meters", |_: &u32, _| old::Meter)
             .await;
         Either::Left(meters.expect("the meters start"))
     };
+
     simulation(3, setup).run(0..1, async |sim| {
         sim.node(0).await;
         sleep(ms(3_000)).await;
+
         for node in 0..2 {
             let meters = sim.node(node).await;
             let add = async |key| match &*meters {
@@ -502,6 +538,7 @@ fn releases_with_different_message_versions_share_a_type() {
                 }
                 Either::Right(new) => new.get(&key).expect("a valid key").add(7).await,
             };
+
             let answers = join_all((0..30).map(add)).await.into_iter();
             let answers: BTreeSet<_> = answers.map(|it| it.expect("an answer")).collect();
             assert_eq!(answers, BTreeSet::from([(1, 7), (2, 7)]));
@@ -520,6 +557,7 @@ fn nodes_that_stop_together_do_not_wait_for_each_other() {
                 step.expect("the step is accepted");
             }
         }
+
         // The later nodes stop while shards are moving to them.
         let stops = (0..3).map(async |node| {
             sleep(ms(node as u64 * (100 + sim.seed() % 3 * 60))).await;
@@ -527,6 +565,7 @@ fn nodes_that_stop_together_do_not_wait_for_each_other() {
         });
         let longest = join_all(stops).await.into_iter().max();
         assert!(longest < Some(ms(6_000)), "{longest:?}");
+
         (0..3).for_each(|node| sim.heal(&Stop(node)));
     });
 }

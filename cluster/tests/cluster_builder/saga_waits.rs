@@ -39,6 +39,7 @@ fn order(calls: &Calls, config: SagaConfig, timeout: Duration) -> SagaDefinition
             calls.entry(step.id().to_owned()).or_default().push(action);
         }
     };
+
     let [reserve, release, ship] = ["reserve", "release", "ship"].map(note);
     let reserve = move |step: StepContext<u32>| {
         let reserve = reserve.clone();
@@ -48,6 +49,7 @@ fn order(calls: &Calls, config: SagaConfig, timeout: Duration) -> SagaDefinition
             Ok(())
         }
     };
+
     let release = move |step| {
         release(&step);
         async { Ok(()) }
@@ -56,6 +58,7 @@ fn order(calls: &Calls, config: SagaConfig, timeout: Duration) -> SagaDefinition
         ship(&step);
         async move { Ok(step.signal(PAID)?.expect("the signal has arrived")) }
     };
+
     let order = SagaDefinition::builder("order")
         .config(config)
         .compensatable("reserve", [], reserve, release)
@@ -84,6 +87,7 @@ fn simulate(
         }
     })
     .repeat_every(0);
+
     let simulation = match nodes {
         1 => simulation,
         _ => simulation.configure(three_slow_voters),
@@ -105,23 +109,28 @@ fn sender_of_a_signal_learns_what_has_become_of_it() {
         let orders = sim.node(0).await;
         let pay = async |id, cents| orders.signal(id, PAID, cents).await;
         assert!(matches!(pay("early", 5).await, Err(SagaError::NotFound(_))));
+
         for id in ["early", "on time", "late", "cancelled"] {
             orders.start(id, 2).await.unwrap();
         }
+
         pay("early", 5).await.unwrap();
         sleep(3 * SECOND).await;
         let waiting = orders.waiting("cancelled", 10).await.unwrap();
         let ids: Vec<_> = waiting.iter().map(|saga| &*saga.id).collect();
         assert_eq!(ids, ["late", "on time"]);
+
         let status = orders.status("late").await.unwrap();
         assert_eq!(status, Some(SagaState::Active(waiting[0].clone())));
         assert_eq!(waiting[0].waiting[0].step, "paid");
 
         let unknown = orders.signal("on time", REVIEWED, String::new()).await;
         assert!(matches!(unknown, Err(SagaError::UnknownStep { .. })));
+
         let mistyped = orders.signal("on time", SagaSignal::new("paid"), "7".to_owned());
         assert!(matches!(mistyped.await, Err(SagaError::Input(_))));
         assert!(orders.cancel("cancelled").await.unwrap());
+
         join_all((1..3).map(|node| sim.inject_for(Crash(node), SECOND))).await;
         pay("on time", 7).await.unwrap();
         sim.fast_forward(DAY - 60 * SECOND).await;
@@ -132,10 +141,12 @@ fn sender_of_a_signal_learns_what_has_become_of_it() {
             pay(id, cents).await.unwrap();
             assert!(matches!(pay(id, 9).await, Err(SagaError::SignalConflict)));
         }
+
         assert!(matches!(
             pay("cancelled", 9).await,
             Err(SagaError::Finished)
         ));
+
         let timed_out = Aborted::TimedOut("paid".to_owned());
         assert_eq!(orders.result("late").await.unwrap(), Err(timed_out));
         assert!(matches!(
@@ -158,6 +169,7 @@ fn signal_or_its_timeout_wins_under_random_faults() {
                 sleep(SECOND / 3 * number).await;
                 sim.retry(async |orders| orders.start(&id, 0).await).await;
                 sleep(3 * SECOND + SECOND / 4 * (number % 8)).await;
+
                 let pay = async |orders: &Orders| match orders.signal(&id, PAID, 5).await {
                     Ok(()) => Ok(true),
                     Err(SagaError::SignalTimedOut) => Ok(false),
@@ -166,9 +178,11 @@ fn signal_or_its_timeout_wins_under_random_faults() {
                 };
                 sim.retry(pay).await
             };
+
             let customers = join_all((0..48).map(customer));
             let (accepted, _) = join(customers, sim.inject_random_faults(20 * SECOND)).await;
             sim.settle().await;
+
             for (number, is_accepted) in accepted.iter().enumerate() {
                 let id = number.to_string();
                 let result = sim.retry(async |orders| orders.result(&id).await).await;
@@ -176,6 +190,7 @@ fn signal_or_its_timeout_wins_under_random_faults() {
                 let other = if *is_accepted { "release" } else { "ship" };
                 assert!(!calls.lock()[&id].contains(&other), "{id}");
             }
+
             let is_race = accepted.contains(&true) && accepted.contains(&false);
             assert!(is_race || sim.seed() > 0, "{accepted:?}");
         },
@@ -191,12 +206,14 @@ fn waiting_sagas_leave_memory_and_wake_up_within_the_limit() {
             orders.start(number.to_string(), 0).await.unwrap();
             sleep(SECOND / 100).await;
         }
+
         assert_eq!(waiting(sim, 0).await, (0, 200));
         let commits =
             async || sim.cluster(0).await.inspect().await.replicas["greenroom.events"].commit_index;
         let before = commits().await;
         sleep(60 * SECOND).await;
         assert_eq!(commits().await, before);
+
         sim.inject_for(Crash(0), SECOND).await;
         let orders = sim.node(0).await;
         assert_eq!(orders.in_flight().await.unwrap(), []);
@@ -209,14 +226,17 @@ fn waiting_sagas_leave_memory_and_wake_up_within_the_limit() {
                 started => started.unwrap(),
             }
         }
+
         let (running, _) = waiting(sim, 0).await;
         assert!(
             running <= 16 && running + refused == 40,
             "{running}, {refused}"
         );
+
         sim.inject(ClockAhead(0, DAY));
         eventually("all have timed out", async || waiting(sim, 0).await.1 == 0).await;
         sleep(SECOND).await;
+
         let calls = calls.lock().clone();
         assert!((0..200).all(|it| calls[&it.to_string()] == ["reserve", "release"]));
         assert!(sim.cluster(0).await.inspect().await.sagas["orders"].throttled > 40);
@@ -243,6 +263,7 @@ fn saga_sleeps_continues_without_an_optional_signal_and_has_settings_per_step() 
         let impatient = StepConfig::default()
             .attempt_timeout(SECOND)
             .max_attempts(2);
+
         let call = move |step: StepContext<bool>| async move {
             if *step.input() {
                 hang(step).await
@@ -250,6 +271,7 @@ fn saga_sleeps_continues_without_an_optional_signal_and_has_settings_per_step() 
                 Ok(())
             }
         };
+
         let survey = SagaDefinition::builder("survey")
             .sleep("delay", [], 10 * SECOND)
             .compensatable("call", ["delay"], call, async |_| Ok(()))
@@ -259,11 +281,13 @@ fn saga_sleeps_continues_without_an_optional_signal_and_has_settings_per_step() 
             .retriable("publish", ["reviewed"], async |step| {
                 Ok(step.signal(REVIEWED)?)
             });
+
         cluster
             .sagas("surveys", survey.build().unwrap())
             .await
             .unwrap()
     };
+
     simulation(1, setup).run(0..1, async |sim| {
         let surveys = sim.node(0).await;
         surveys.start("answered", false).await.unwrap();
@@ -271,6 +295,7 @@ fn saga_sleeps_continues_without_an_optional_signal_and_has_settings_per_step() 
             .signal("answered", REVIEWED, "good".to_owned())
             .await
             .unwrap();
+
         let started_at = Instant::now();
         let run = async |id, hangs| {
             let result = surveys.run(id, hangs).await.unwrap();
@@ -282,6 +307,7 @@ fn saga_sleeps_continues_without_an_optional_signal_and_has_settings_per_step() 
             ends[..2],
             [(Ok(Some("good".to_owned())), 10), (Ok(None), 30)]
         );
+
         let (aborted, seconds) = ends[2].clone();
         assert_contains(
             &aborted.unwrap_err().to_string(),
@@ -295,6 +321,7 @@ fn saga_sleeps_continues_without_an_optional_signal_and_has_settings_per_step() 
 fn saga_that_wakes_without_its_definition_is_suspended_until_that_returns() {
     let calls = Calls::default();
     let timeout = 20 * SECOND;
+
     let is_rolled_back = Arc::new(Mutex::new(false));
     let noted = Arc::clone(&calls);
     let is_old = Arc::clone(&is_rolled_back);
@@ -309,27 +336,33 @@ fn saga_that_wakes_without_its_definition_is_suspended_until_that_returns() {
         };
         cluster.sagas("orders", order).await.unwrap()
     };
+
     simulation(1, setup).run(0..1, async |sim| {
         for id in ["a", "b"] {
             sim.node(0).await.start(id, 0).await.unwrap();
             sleep(SECOND).await;
         }
+
         for is_old in [true, false] {
             *is_rolled_back.lock() = is_old;
             sim.inject_for(Crash(0), SECOND).await;
+
             if is_old {
                 sim.node(0).await.signal("b", PAID, 1).await.unwrap();
                 let info = sim.cluster(0).await.inspect().await;
                 assert_eq!(info.sagas["orders"].stuck, ["b"]);
             }
+
             sleep(timeout).await;
             let info = sim.cluster(0).await.inspect().await;
             assert_eq!(info.sagas["orders"].stuck.len(), 2 * usize::from(is_old));
+
             for number in (0..100).filter(|_| is_old) {
                 let result = sim.node(0).await.run(number.to_string(), 0).await;
                 assert_eq!(result.unwrap(), Ok(0));
             }
         }
+
         let result = sim.node(0).await.result("a").await.unwrap();
         assert_eq!(result, Err(Aborted::TimedOut("paid".to_owned())));
     });
@@ -348,11 +381,13 @@ fn saga_keeps_the_deadline_with_which_it_started() {
             .await
             .unwrap()
     };
+
     simulation(1, setup).run(0..1, async |sim| {
         *deadline.lock() = None;
         sim.node(0).await.start("a", 0).await.unwrap();
         *deadline.lock() = Some(5 * SECOND);
         sim.inject_for(Crash(0), 10 * SECOND).await;
+
         let orders = sim.node(0).await;
         orders.signal("a", PAID, 5).await.unwrap();
         assert_eq!(orders.result("a").await.unwrap(), Ok(5));
@@ -367,6 +402,7 @@ fn compensation_cancels_the_attempt_in_flight() {
         orders.start("a", 10).await.unwrap();
         sleep(SECOND).await;
         assert!(orders.cancel("a").await.unwrap());
+
         sleep(20 * SECOND).await;
         assert_eq!(calls.lock()["a"], ["release"]);
     });
@@ -382,6 +418,7 @@ fn result_that_could_not_be_stored_is_not_taken_for_none() {
             .await
             .unwrap()
     };
+
     simulation(1, setup).run(0..1, async |sim| {
         let error = sim.node(0).await.run("a", ()).await.unwrap_err();
         assert_contains(&error.to_string(), &["could not be stored"]);
@@ -395,6 +432,7 @@ fn callers_that_have_given_up_leave_room_for_other_asks() {
     simulate(3, (SagaConfig::default(), DAY), async |sim, _| {
         let orders = sim.node(0).await;
         orders.start("a", 0).await.unwrap();
+
         for _ in 0..110 {
             let calls = join_all((0..1_000).map(|_| orders.result("a")));
             assert!(timeout(SECOND, calls).await.is_err());
@@ -410,7 +448,9 @@ fn operator_is_told_of_the_effect_of_a_request_that_had_to_be_repeated() {
         for id in ["forced", "late"] {
             orders.start(id, 0).await.unwrap();
         }
+
         sleep(SECOND).await;
+
         // The write outlasts an attempt, so the next one finds a saga that has finished.
         sim.inject(SlowDisk(0, 3 * SECOND));
         let force = || orders.force_finish("forced", SagaOutcome::Completed);
@@ -420,13 +460,16 @@ fn operator_is_told_of_the_effect_of_a_request_that_had_to_be_repeated() {
         };
         let (forced, listed) = join(force(), list).await;
         assert!(forced.unwrap() && listed.len() == 1, "{listed:?}");
+
         orders.set_timeout(SECOND);
         let started = Instant::now();
         let late = orders.signal("late", PAID, 1).await;
         assert!(matches!(late, Err(SagaError::Unavailable(_))), "{late:?}");
         assert!(started.elapsed() < 3 * SECOND);
+
         sim.settle().await;
         assert!(!force().await.unwrap());
+
         let error = orders.result("forced").await.unwrap_err();
         assert_contains(&error.to_string(), &["`force_finish` skipped"]);
     });

@@ -32,12 +32,15 @@ async fn stopped_learner_leaves_the_logs_and_rejoins_with_its_data() {
     let mut nodes = deployment.start_all(&["n1", "n2", "n3", "n4", "n5"]).await;
     let logs = futures::future::join_all(nodes.iter().map(open_log)).await;
     wait_until_ready(&nodes).await;
+
     // A voter stays a member however long it is away, and so does a learner that runs.
     for node in [nodes.remove(4), nodes.remove(2)] {
         stop(&node).await;
     }
+
     sleep(Duration::from_secs(15)).await;
     assert_eq!(members(&logs[0]).await, ["n1", "n2", "n3", "n4"]);
+
     let put = KvCommand::Put("tea".to_owned(), vec![1]);
     logs[0].propose(&put).await.unwrap().unwrap();
 
@@ -53,6 +56,7 @@ async fn rollout_that_adds_a_log_in_the_background_gets_every_node_ready() {
     let mut deployment = Deployment::default();
     let mut nodes = deployment.start_all(&VOTERS).await;
     wait_until_ready(&nodes).await;
+
     let mut logs = Vec::new();
     for (index, name) in VOTERS.into_iter().enumerate() {
         assert!(
@@ -60,12 +64,14 @@ async fn rollout_that_adds_a_log_in_the_background_gets_every_node_ready() {
                 .cloned()
                 .all(|log| FutureExt::now_or_never(log).is_none())
         );
+
         stop(&nodes[index]).await;
         nodes[index] = deployment.start(name).await;
         logs.push(nodes[index].log_in_background::<KeyValue>("kv"));
         sleep(Duration::from_secs(1)).await;
         wait_until_ready(&nodes).await;
     }
+
     let has_started = async || logs.iter().all(|log| log.clone().now_or_never().is_some());
     eventually("the log has started", has_started).await;
     let log = logs.remove(0).await.unwrap();

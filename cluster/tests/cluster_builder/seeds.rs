@@ -24,6 +24,7 @@ async fn a_new_seed_merges_two_groups_and_no_seeds_remove_no_member() {
     for (name, seed) in [("a", "a"), ("b", "a"), ("c", "c"), ("d", "c")] {
         nodes.push(member(&network, name, seed).await);
     }
+
     sleep(Duration::from_secs(5)).await;
     assert_eq!(nodes[1].members().await.unwrap().len(), 2);
 

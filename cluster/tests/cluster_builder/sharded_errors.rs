@@ -23,6 +23,7 @@ async fn dead_letters<T: 'static>(sim: &SimulatedCluster<T>) -> u64 {
         let cluster = sim.cluster(node).await;
         total += cluster.system().dead_letter_counts().total();
     }
+
     total
 }
 
@@ -50,6 +51,7 @@ fn actor_that_fails_to_start_does_not_block_others() {
         let actors = cluster.sharded_actors("cursed", |id: &u32, _| FailsIfOdd(*id));
         actors.await.expect("the name is free")
     };
+
     let nodes = simulation(3, setup);
     nodes.run(0..1, async |sim| {
         let before = dead_letters(sim).await;
@@ -63,6 +65,7 @@ fn actor_that_fails_to_start_does_not_block_others() {
                 }
             }
         }
+
         let added = dead_letters(sim).await - before;
         assert_eq!(added, 30, "expected one dead letter per failed ask");
     });
@@ -92,9 +95,11 @@ fn oversized_message_does_not_block_later_messages() {
                     .await
             }
         };
+
         let actors: KeyedActors<u32, ByteCounterMsg> = actors.expect("the name is free");
         actors
     };
+
     let nodes = simulation(3, setup);
     nodes.run(0..1, async |sim| {
         let before = dead_letters(sim).await;
@@ -106,6 +111,7 @@ fn oversized_message_does_not_block_later_messages() {
             refused += u64::from(matches!(result, Err(SendError::Unprocessable(_))));
             assert_eq!(actor.measure(vec![0; 7]).await.unwrap(), 7);
         }
+
         let reported = refused + dead_letters(sim).await - before;
         assert!(reported >= 2, "expected both losses to be reported");
     });
@@ -121,11 +127,13 @@ fn message_type_mismatch_between_nodes_is_reported() {
             others.expect("the name is free");
             return None;
         }
+
         let greeters = cluster
             .sharded_actors("staff", |_: &u32, _| FailsIfOdd(0))
             .await;
         Some(greeters.expect("the name is free"))
     };
+
     let nodes = simulation(3, setup);
     nodes.run(0..1, async |sim| {
         sleep(2 * SECOND).await;
@@ -135,6 +143,7 @@ fn message_type_mismatch_between_nodes_is_reported() {
             let result = greeters.get(&id).unwrap().greet().await;
             errors.extend(result.err().map(|error| error.to_string()));
         }
+
         assert!((1..20).contains(&errors.len()), "some should be local");
         for error in &errors {
             assert_contains(error, &["test/scale@1"]);
@@ -198,6 +207,7 @@ fn key_with_the_text_of_another_key_is_refused() {
         let actors = cluster.sharded_actors("pairs", |_: &PairKey, _| ByteCounter);
         actors.await.expect("the name is free")
     };
+
     let nodes = simulation(1, setup);
     nodes.run(0..1, async |sim| {
         let actors = sim.node(0).await;
@@ -207,6 +217,7 @@ fn key_with_the_text_of_another_key_is_refused() {
             let Err(KeyedActorError::KeyRejected(error)) = result else {
                 panic!("the key was not refused: {result:?}");
             };
+
             let parts = ["PairKey", r#""a-b-c""#, "make `FromStr` the inverse"];
             assert_contains(&error, &parts);
 

@@ -104,6 +104,7 @@ pub(crate) fn network_faults(within: Duration) -> FaultMix<ClusterFault> {
             fault(from, (from + sampler.integer(1..3) as usize) % 3)
         }
     };
+
     let delay = Duration::from_millis(300);
     FaultMix::new(3, within)
         .with(4, link(ClusterFault::ConnectionReset))
@@ -166,6 +167,7 @@ pub(crate) async fn refusal(builder: ClusterBuilder) -> String {
         .await
         .expect_err("the node is refused");
     system.shutdown().await.expect("a clean shutdown");
+
     error.to_string()
 }
 

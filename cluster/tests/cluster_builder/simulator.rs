@@ -48,6 +48,7 @@ fn disk_faults_delay_lose_and_refuse_writes() {
         let start = Instant::now();
         assert_eq!(sim.call(0, async |it| write(it, 0).await).await, Some(true));
         assert!((SECOND..2 * SECOND).contains(&start.elapsed()));
+
         // The first crash precedes the sync, and the second only its acknowledgment.
         for (index, delay) in [(1, SECOND / 4), (2, SECOND * 3 / 4)] {
             sim.settle().await;
@@ -59,9 +60,11 @@ fn disk_faults_delay_lose_and_refuse_writes() {
             let written = sim.call(0, async |it| write(it, index).await);
             assert_eq!(join(written, crash).await.0, None);
         }
+
         sim.settle().await;
         sim.inject(FullDisk(0));
         assert_ne!(sim.call(0, async |it| write(it, 3).await).await, Some(true));
+
         sleep(3 * SECOND).await;
         sim.settle().await;
         let records = sim.node(0).await.journal("test").read_all(0).await.unwrap();
@@ -82,6 +85,7 @@ fn overlapping_faults_last_until_each_is_healed() {
         sim.inject(ClockAhead(0, 3 * SECOND));
         sim.inject(ClockBehind(1, SECOND));
         assert_eq!(skew().unwrap(), 4 * SECOND);
+
         sim.heal(&ClockAhead(0, 3 * SECOND));
         assert_eq!(skew().unwrap(), SECOND);
 
@@ -90,6 +94,7 @@ fn overlapping_faults_last_until_each_is_healed() {
             let readiness = sim.call(0, async |node| node.readiness().await.is_ok());
             timeout(SECOND, readiness).await == Ok(Some(true))
         };
+
         let faults = [
             Partition(vec![0]),
             PartialPartition(0, 1),
@@ -98,11 +103,13 @@ fn overlapping_faults_last_until_each_is_healed() {
             Crash(0),
         ];
         faults.iter().for_each(|fault| sim.inject(fault.clone()));
+
         // Each heal leaves the node without a quorum.
         for healed in [&faults[4..], &faults[3..4], &faults[..1]] {
             healed.iter().for_each(|fault| sim.heal(fault));
             assert!(!is_ready().await, "{healed:?}");
         }
+
         sim.settle().await;
         assert!(is_ready().await);
     });
@@ -122,12 +129,14 @@ fn service_faults_have_their_effects() {
                 1_005,
             ),
         ];
+
         for (fault, result, count, millis) in cases {
             sim.inject(fault.clone());
             let start = Instant::now();
             assert_eq!(counter.call(|count| *count += 1).await, result);
             assert_eq!(start.elapsed().as_millis(), millis);
             assert_eq!(counter.inspect(|count| *count), count);
+
             sim.heal(&fault);
         }
     });
@@ -145,6 +154,7 @@ fn slow_request_arrives_after_its_node_has_crashed() {
         };
         assert_eq!(join(call, crash).await.0, None);
         assert_eq!(counter.inspect(|count| *count), 0);
+
         sim.settle().await;
         assert_eq!(counter.inspect(|count| *count), 1);
     });
@@ -159,15 +169,18 @@ fn late_request_is_executed_after_its_retry() {
         sim.inject(fault.clone());
         assert_eq!(call(1).await, Err(ServiceError::TimedOut));
         assert_eq!(call(2).await, Ok(()));
+
         sim.heal(&fault);
         sleep(2 * SECOND).await;
         assert_eq!(service.inspect(Vec::clone), [2]);
+
         sleep(SECOND).await;
         assert_eq!(service.inspect(Vec::clone), [2, 1]);
 
         // This delay exceeds the settle timeout.
         sim.inject(ServiceLateRequests("service", 3_600 * SECOND));
         assert_eq!(call(3).await, Err(ServiceError::TimedOut));
+
         sim.settle().await;
         assert_eq!(service.inspect(Vec::clone), [2, 1, 3]);
     });
@@ -178,6 +191,7 @@ fn commands_and_steps(report: &str) -> Vec<(f64, &str)> {
     let section = report.split_once("last commands and saga steps:\n");
     let (before, section) = section.expect("the report has the section");
     assert!(!before.contains("last events of"), "{report}");
+
     let lines = section.lines().map_while(|line| line.strip_prefix("  "));
     let lines = lines.map(|line| line.trim().split_once("s n").expect("a time and a node"));
     Vec::from_iter(lines.map(|(time, text)| (time.parse().expect("seconds"), &text[2..])))
@@ -196,6 +210,7 @@ fn late_attempts_arrive_after_their_retries_although_their_nodes_have_crashed() 
         panic!("b has {}", add(&*sim.node(0).await, "b", 0).await);
     });
     assert_contains(&report, &["b has 1"]);
+
     let lines = commands_and_steps(&report);
     let time = |text| {
         let line = lines.iter().find(|line| line.1.contains(text));
@@ -216,9 +231,11 @@ fn late_attempt_arrives_after_its_delay() {
         sleep(3 * SECOND).await;
         panic!("the end");
     });
+
     let [retry, late] = commands_and_steps(&report)[..] else {
         panic!("expected two attempts in {report}");
     };
+
     assert!(late.1.ends_with("is answered as a repeat"), "{report}");
     assert!((1.5..2.1).contains(&(late.0 - retry.0)), "{report}");
 }
@@ -227,12 +244,14 @@ fn late_attempt_arrives_after_its_delay() {
 fn random_faults_include_late_attempts_and_requests() {
     let service = ExternalService::<Vec<u32>>::new("service");
     let has_late_attempt = Cell::new(false);
+
     let has_late_request = Cell::new(false);
     let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
     let simulation = Simulation::new(1, setup).service(&service).repeat_every(0);
     simulation.run(0..5, async |sim| {
         let probe = async |number: u32| {
             sleep(SECOND / 50 * number).await;
+
             // Too short for a retry, so the error is that of the first attempt.
             let add = sim.call(0, async |it| {
                 it.get("a").add(1).timeout(SECOND / 1_000).await
@@ -240,11 +259,13 @@ fn random_faults_include_late_attempts_and_requests() {
             if let Some(Err(error)) = add.await {
                 has_late_attempt.update(|it| it || error.to_string().contains("is delayed"));
             }
+
             let result = service.call(move |calls| calls.push(number)).await;
             let is_executed = service.inspect(|calls| calls.contains(&number));
             has_late_request
                 .update(|it| it || (result == Err(ServiceError::TimedOut) && !is_executed));
         };
+
         join(
             sim.inject_random_faults(2 * SECOND),
             join_all((0..100).map(probe)),
@@ -288,24 +309,29 @@ fn report_starts_with_the_last_commands_and_steps() {
         let tills = cluster.durable::<Till>(|_| Till).await?;
         Ok::<_, greenroom::cluster::ClusterError>((orders, tills))
     };
+
     let report = report(Simulation::new(3, setup), async |sim| {
         let (orders, tills) = &*sim.node(0).await;
         for _ in 0..20 {
             tills.get("b").close().await.unwrap();
         }
+
         let till = tills.get("a");
         for _ in 0..2 {
             let take = till.take(String::new()).request_id("7");
             take.await.unwrap().unwrap();
             sleep(SECOND).await;
         }
+
         till.take("hunter2".to_owned()).await.unwrap().unwrap_err();
         till.jam().await.unwrap_err();
         orders.run("9", ()).await.unwrap().unwrap_err();
         panic!("the end");
     });
+
     let lines = commands_and_steps(&report);
     assert!(lines.is_sorted_by_key(|line| line.0), "{report}");
+
     let mut expected = vec!["entity tills/b: call Close replies"; 12];
     expected.extend([
         "entity tills/a: call Take with request ID \"7\" replies",
@@ -345,6 +371,7 @@ fn only_a_disk_that_has_failed_excuses_a_fatal_error() {
         assert!(counter.add(1).await.is_err());
         assert!(system.terminated().await.failure().is_some());
     });
+
     let report = report(bare(1), async |sim| {
         sim.inject_for(FullDisk(0), Duration::ZERO).await;
         let failure = Failure::message("no license");
@@ -362,6 +389,7 @@ fn caught_panic_fails_the_run_unless_it_is_allowed() {
     };
     let parts = ["the code at ", "simulator.rs:", "panicked: paid twice"];
     assert_contains(&report(bare(1), test), &parts);
+
     bare(1).allow_panics().run(0..1, test);
 }
 
@@ -390,6 +418,7 @@ fn rolling_restart_runs_the_new_release_on_the_old_data() {
         add(&sim.node(0).await.1, "a", 5).await;
         sim.rolling_restart(release(2)).await;
         sim.inject_for(Crash(1), SECOND).await;
+
         for node in 0..3 {
             let (number, counters) = &*sim.node(node).await;
             assert_eq!((*number, add(counters, "a", 0).await), (2, 5));
@@ -405,6 +434,7 @@ fn request_that_outlasts_the_attempt_timeout_needs_a_longer_one() {
     };
     let report = report(bare(1).time_limit(15 * SECOND), slow);
     assert_contains(&report, &["no response within 5s; see `attempt_timeout`"]);
+
     bare(1).attempt_timeout(7 * SECOND).run(0..1, slow);
 }
 
@@ -418,6 +448,7 @@ fn failure_is_shrunk_to_the_fault_that_causes_it() {
                 .with(1, |_| Pause(0))
                 .with(1, |_| ServiceDown("counter"));
         }
+
         let calls = async {
             for call in 0..200 {
                 assert!(counter.call(|_| ()).await.is_ok(), "call {call} failed");
@@ -426,6 +457,7 @@ fn failure_is_shrunk_to_the_fault_that_causes_it() {
         join(sim.inject_mix(&mix), calls).await;
         panic!("another failure");
     });
+
     let parts = [
         "seed 0 fails: call ",
         "it needs 1 of the ",
@@ -480,6 +512,7 @@ fn nondeterminism_is_reported_with_the_first_difference() {
         let read = async |log: &ReplicatedLog<KeyValue>| log.read(|_| ()).await;
         sim.retry(read).await;
     });
+
     let parts = [
         "two runs of seed 0 differ",
         "first run:",
@@ -516,10 +549,12 @@ fn unfinished_work_is_listed() {
         let saga = SagaDefinition::<()>::builder("order").retriable("ship", [], fail);
         let orders = node.sagas("orders", saga.build().unwrap()).await.unwrap();
         orders.start("7", ()).await.unwrap();
+
         let stuck = node.durable::<Stuck>(|_| Stuck).await.unwrap();
         stuck.get("a").begin().await.unwrap();
         sleep(SECOND).await;
     });
+
     let parts = [
         "has not settled 5s after the last fault",
         "saga orders/7 is running",
@@ -539,6 +574,7 @@ fn settle_waits_for_the_timers_of_shards_between_two_owners() {
             let counters = sim.node(0).await;
             let timers = keys.map(async |key| counters.get(key).add_after(SECOND / 10, 1).await);
             assert!(join_all(timers).await.iter().all(Result::is_ok));
+
             sim.inject_for(fault.clone(), SECOND / 10).await;
             sim.settle().await;
             let counts = join_all(keys.map(|key| add(&counters, key, 0)));
@@ -587,6 +623,7 @@ fn failed_node_and_stuck_test_are_reported() {
         sleep(SECOND).await;
     });
     assert_contains(&failed, &["n0 fails", "no license"]);
+
     let stuck = report(bare(1).time_limit(5 * SECOND), async |sim| {
         sim.inject(Crash(0));
         sim.node(0).await;

@@ -15,17 +15,20 @@ async fn nodes_with_only_a_spiffe_id_form_a_cluster() {
     let dir = TempDir::new().unwrap();
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+
     let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let builder = |name: &str| {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         let id = format!("spiffe://example.org/shop/{name}");
         params.subject_alt_names = vec![SanType::URI(id.try_into().unwrap())];
+
         let pems = [
             ("CERTIFICATE", params.signed_by(&key, &ca).unwrap().pem()),
             ("KEY", key.serialize_pem()),
             ("CA", ca.pem()),
         ];
+
         let env = pems.map(|(key, pem)| {
             let path = dir.path().join(format!("{name}.{key}"));
             fs::write(&path, pem).unwrap();
@@ -34,6 +37,7 @@ async fn nodes_with_only_a_spiffe_id_form_a_cluster() {
         let builder = Cluster::builder().node_name(name).env(env);
         builder.storage(MemoryStorage::default(), MemoryStorage::default())
     };
+
     for (toml, key) in [
         ("", "`tls.certificate`"),
         (

@@ -106,6 +106,7 @@ async fn stop_promptly<T: 'static>(sim: &SimulatedCluster<T>, node: usize) {
     let began = Instant::now();
     sim.inject(Stop(node));
     cluster.system().terminated().await;
+
     let elapsed = began.elapsed();
     assert!(elapsed < PROMPTLY, "the stop took {elapsed:?}");
 }
@@ -115,12 +116,14 @@ fn idle_subscriber_does_not_delay_a_stop_and_continues_on_the_next_owner() {
     auctions().run(0..2, async |sim| {
         let (home, vase) = vase(sim).await;
         let mut updates = subscribe(&vase, 0).await;
+
         let operate = async {
             sleep(ms(1_000)).await;
             stop_promptly(sim, home).await;
             assert_ne!(vase.bid(1).await.unwrap(), home);
             Instant::now()
         };
+
         let (bid_at, ()) = join(operate, expect_bids(&mut updates, 1..=1)).await;
         assert!(bid_at.elapsed() < ms(200), "{:?}", bid_at.elapsed());
     });
@@ -147,26 +150,31 @@ fn waits_for_a_projection_or_a_saga_do_not_delay_a_stop() {
         let handler = |_: FeedItem<Auction>| sleep(ms(25_000)).map(Ok);
         let slow = Projection::at_least_once("slow", handler);
         cluster.project(slow).await.expect("start the projection");
+
         let order = SagaDefinition::builder("order").wait_for(PAID, [], ms(600_000));
         let order = order.retriable("ship", ["paid"], |_| async { Ok(()) });
         let orders = cluster.sagas("orders", order.build().expect("a valid saga"));
         (auctions, orders.await.expect("start the sagas"))
     };
+
     simulation(3, setup).run(0..1, async |sim| {
         sleep(ms(3_000)).await;
         let home = sim.node(0).await.0.get("vase").bid(0).await.unwrap();
         let (auctions, orders) = &*sim.node((home + 1) % 3).await;
         let slow = auctions.projection("slow");
+
         // Enough for every node to run some.
         let results = join_all((0..20).map(async |id| {
             orders.start(id.to_string(), 0).await.unwrap();
             orders.result(id.to_string()).await
         }));
+
         let stop = async {
             // A wait for a saga begins with short timeouts.
             sleep(ms(16_000)).await;
             stop_promptly(sim, home).await;
         };
+
         tokio::select! {
             biased;
             () = stop => {}
@@ -181,12 +189,14 @@ fn thousands_of_subscribers_displace_no_command() {
     auctions().run(0..1, async |sim| {
         let (home, vase) = vase(sim).await;
         let local = sim.node(home).await.get("vase");
+
         // Half of them start together.
         let subscribers = (0..6_000_u64).map(async |index| {
             sleep(ms(index.saturating_sub(3_000) / 10)).await;
             let auction = if index % 4 == 0 { &local } else { &vase };
             expect_bids(&mut subscribe(auction, 0).await, 1..=5).await;
         });
+
         let bid = async {
             sleep(ms(1_000)).await;
             for price in 1..=5 {
@@ -209,12 +219,14 @@ fn subscribers_at_different_positions_leave_room_in_the_mailbox() {
             subscribers.push((subscribe(&vase, price - 1).await, price));
             vase.bid(price).await.unwrap();
         }
+
         let follow = subscribers.iter_mut().map(async |(updates, first)| {
             sleep(ms(50)).await;
             // The request of a cancelled call still counts.
             assert!(timeout(ms(*first), updates.next()).await.is_err());
             expect_bids(updates, *first..=101).await;
         });
+
         let bid = async {
             sleep(ms(300)).await;
             assert_eq!(vase.bid(101).await, Ok(home));
@@ -238,18 +250,22 @@ fn subscribers_of_many_entities_displace_no_command_during_a_stop() {
             started.set(started.get() + 1);
             expect_bids(&mut updates, 1..=1).await;
         });
+
         let operate = async {
             while started.get() < lots.len() {
                 vase.bid(0).await.unwrap();
             }
+
             let mut stop = pin!(stop_promptly(sim, home));
             while stop.as_mut().now_or_never().is_none() {
                 vase.bid(0).await.unwrap();
             }
+
             for lots in lots.chunks(20) {
                 run_all(lots.iter().map(async |it| _ = it.bid(1).await.unwrap())).await;
             }
         };
+
         join(run_all(follow), operate).await;
     });
 }
@@ -261,19 +277,23 @@ fn subscriber_depends_neither_on_the_deadline_nor_on_the_progress_of_another() {
         let mut hasty = subscribe(&vase, 0).await;
         let mut idle = subscribe(&vase, 0).await;
         let mut patient = subscribe(&vase, 0).await;
+
         let hurry = async {
             let late = Deadline::after(ms(100)).scope(hasty.next()).await;
             assert!(
                 matches!(late, Err(CommandError::Unavailable(_))),
                 "{late:?}"
             );
+
             vase.bid(1).await.unwrap();
         };
         join(hurry, expect_bids(&mut patient, 1..=1)).await;
+
         expect_bids(&mut idle, 1..=1).await;
 
         let mut unpolled = pin!(idle.next());
         assert!(unpolled.as_mut().now_or_never().is_none());
+
         let bid = async {
             // Outlasts a poll.
             sleep(ms(31_000)).await;
@@ -281,6 +301,7 @@ fn subscriber_depends_neither_on_the_deadline_nor_on_the_progress_of_another() {
         };
         join(bid, expect_bids(&mut patient, 2..=2)).await;
         assert_eq!(unpolled.await, Ok(Update::Event(2)));
+
         expect_bids(&mut hasty, 1..=2).await;
     });
 }
@@ -291,6 +312,7 @@ fn first_state_includes_the_commands_that_have_replied() {
         let (home, vase) = vase(sim).await;
         let local = sim.node(home).await.get("vase");
         let price = Cell::new(0);
+
         // Commands reply while a state is on its way to the subscribers.
         sim.inject(Delay((home + 1) % 3, ms(80)));
         let bid = async {
@@ -300,6 +322,7 @@ fn first_state_includes_the_commands_that_have_replied() {
                 sleep(ms(5)).await;
             }
         };
+
         let subscribers = (0..100).map(async |index| {
             sleep(ms(5 * index)).await;
             let replied = price.get();
@@ -318,14 +341,17 @@ fn state_that_is_too_large_is_the_same_error_on_every_node() {
         let mut subscribers = Vec::new();
         let banner = sim.node(0).await.get("a");
         banner.resize(5_000_000).await.unwrap();
+
         for node in 0..3 {
             let mut updates = sim.node(node).await.get("a").subscribe();
             let Err(CommandError::Failed(text)) = updates.next().await else {
                 panic!("expected a failure on n{node}");
             };
+
             assert_contains(&text, &["banners/a takes 50000", "is 4000000", "split"]);
             subscribers.push(updates);
         }
+
         banner.resize(3_999_900).await.unwrap();
         for mut updates in subscribers {
             let first = updates.next().await;

@@ -53,6 +53,7 @@ async fn panic_in_a_background_task_fails_the_node() {
     let failure = timeout(MINUTE, cluster.system().failed()).await.unwrap();
     let is_task = matches!(failure.downcast_ref(), Some(ClusterError::Task { .. }));
     assert!(is_task, "expected the error of a task, got {failure}");
+
     let parts = ["task `singleton`", "the factory is broken"];
     assert_contains(&failure.to_string(), &parts);
     assert!(cluster.system().shutdown().await.is_err());
@@ -61,15 +62,18 @@ async fn panic_in_a_background_task_fails_the_node() {
 #[tokio::test(start_paused = true)]
 async fn panic_in_a_task_of_durable_entities_fails_the_node() {
     static IS_BROKEN: AtomicBool = AtomicBool::new(false);
+
     let clock = || {
         assert!(!IS_BROKEN.load(Ordering::Relaxed), "the clock is broken");
         UNIX_EPOCH
     };
     let cluster = only_voter(System::builder("shop").wall_clock(clock).build()).await;
+
     // While a timer is set, a task watches the clock.
     let call = counters(&cluster).await.get("a").add_after(MINUTE, 1);
     call.timeout(MINUTE).await.unwrap();
     IS_BROKEN.store(true, Ordering::Relaxed);
+
     let failure = timeout(MINUTE, cluster.system().failed()).await.unwrap();
     assert_contains(&failure.to_string(), &["task of the entities \"counters\""]);
     assert!(cluster.system().shutdown().await.is_err());
@@ -82,8 +86,10 @@ async fn background_tasks_have_ended_when_the_shutdown_returns() {
     for (node, owned) in nodes.iter().zip(&owned) {
         start_singleton(node, Arc::clone(owned)).await;
     }
+
     wait_until_ready(&nodes).await;
     sleep(Duration::from_secs(3)).await;
+
     // On the leader, the actor has a copy too.
     let follower = owned.iter().position(|it| Arc::strong_count(it) == 2);
     let follower = follower.unwrap();

@@ -46,6 +46,7 @@ impl Alarm {
     async fn ring(&self, action: Action, ctx: &mut EntityContext<Self>) -> ActorResult {
         let tick = ctx.tick().expect("only timers ring").clone();
         ctx.state_mut().push(tick.missed);
+
         match action {
             Action::SnoozeTwice if ctx.state().len() <= 2 => self.once(SECOND, action, ctx),
             Action::Cancel => assert!(ctx.cancel_timer("alarm")),
@@ -55,6 +56,7 @@ impl Alarm {
             Action::Take(duration) => sleep(duration).await,
             _ => {}
         }
+
         Ok(())
     }
 
@@ -102,6 +104,7 @@ fn timers_fire_although_no_voter_uses_entities() {
         "n0" => None,
         _ => Some(host(cluster.clone()).await),
     };
+
     let one_voter = |_, builder: ClusterBuilder| builder.voters([("n0", "n0:7000")]);
     let nodes = simulation(2, setup).configure(few_shards);
     nodes.configure(one_voter).run(0..1, async |sim| {
@@ -125,9 +128,11 @@ fn failing_tick_is_retried_with_backoff_and_shows_in_the_metrics() {
                 .unwrap()
                 .value
         };
+
         let action = Action::FailFor(8 * SECOND);
         alarms.get(&1).once(Duration::ZERO, action).await.unwrap();
         sleep(SECOND * 15 / 2).await;
+
         let failures = statistic("greenroom_entity_delivery_failures_total").await;
         assert!((6..15).contains(&failures), "{failures} failures");
         assert_eq!(statistic("greenroom_entity_backlog_age_seconds").await, 7);
@@ -165,6 +170,7 @@ fn clock_steps_neither_repeat_ticks_nor_cause_bursts() {
         sim.inject(ClockBehind(0, 20 * SECOND));
         sleep(23 * SECOND).await;
         assert_eq!(ticks(&alarms, 1).await, [359]);
+
         sleep(2 * SECOND).await;
         assert_eq!(ticks(&alarms, 1).await, [359, 0]);
     });
@@ -181,6 +187,7 @@ fn invalid_schedule_fails_its_command_and_an_endless_period_fires_once() {
         ] {
             assert_contains(&call.await.unwrap_err().to_string(), &[reason]);
         }
+
         alarm.every(Duration::MAX, Action::Nothing).await.unwrap();
         sleep(3 * SECOND).await;
         assert_eq!(ticks(&alarms, 1).await, [0]);

@@ -83,21 +83,26 @@ fn transactions_of_a_lost_coordinator_are_finished() {
             let wallets = join_all(["north", "south"].map(|it| Wallet::open(&nodes[4], it))).await;
             let coordinator = nodes[3].coordinator().await.unwrap();
             transfer(coordinator.clone(), "south").await.unwrap();
+
             // Either the votes or the decision are never delivered.
             if !is_decided {
                 sim.inject(OneWayPartition(4, 3));
             }
+
             prepare(&coordinator, &wallets[1]).await;
             sim.inject(OneWayPartition(3, 4));
             sleep(Duration::from_secs(1)).await;
             sim.inject(Crash(3));
+
             for wallet in &wallets {
                 assert!(wallet.is_in_doubt().await);
             }
+
             for (wallet, sign) in wallets.iter().zip([-1, 1]) {
                 eventually("it is finished", async || !wallet.is_in_doubt().await).await;
                 assert_eq!(wallet.cents().await, sign * if is_decided { 10 } else { 5 });
             }
+
             let coordinator = nodes[0].coordinator().await.unwrap();
             transfer(coordinator, "south").await.unwrap();
         });
@@ -110,12 +115,14 @@ fn lost_participant_blocks_only_its_own_part() {
         let north = Wallet::open(&nodes[0], "north").await;
         let south = Wallet::open(&nodes[4], "south").await;
         Wallet::open(&nodes[1], "east").await;
+
         let coordinator = nodes[3].coordinator().await.unwrap();
         transfer(coordinator.clone(), "south").await.unwrap();
         prepare(&coordinator, &south).await;
         sim.inject(OneWayPartition(3, 4));
         sleep(Duration::from_millis(50)).await;
         assert!(south.is_in_doubt().await);
+
         sim.inject(Crash(4));
 
         let error = transfer(coordinator.clone(), "south").await.unwrap_err();
@@ -123,6 +130,7 @@ fn lost_participant_blocks_only_its_own_part() {
             error,
             TransactionError::PrepareTimeout(vec!["south".to_owned()])
         );
+
         transfer(coordinator, "east").await.unwrap();
         assert_eq!(north.cents().await, -15);
     });

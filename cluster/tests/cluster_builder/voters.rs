@@ -46,6 +46,7 @@ pub(crate) async fn change_voter(endpoint: &Cluster, method: &str, node: &str) {
         "{method} /v1/voters/{node} HTTP/1.1\r\nhost: {api}\r\nconnection: close\r\n\
          authorization: Bearer {TOKEN}\r\ncontent-length: 0\r\n\r\n"
     );
+
     let succeeds = async || {
         let mut stream = TcpStream::connect(api).await.expect("connect");
         stream.write_all(request.as_bytes()).await.expect("send");
@@ -85,19 +86,23 @@ fn other_nodes_run_entities_sagas_and_projections_without_storing_them() {
             ready(Ok(()))
         });
         cluster.project(projection).await.unwrap();
+
         let orders = Services::default().orders(&cluster, 1).await;
         (counters, orders, projected)
     };
+
     let nodes = simulation(4, setup).configure(idle_voters).repeat_every(1);
     nodes.run(0..1, async |sim| {
         let (counters, orders, projected) = &*sim.node(3).await;
         add(counters, "a", 1).await;
         counters.get("a").add_after(SECOND, 2).await.unwrap();
         counters.get("b").forward("a".to_owned(), 4).await.unwrap();
+
         for order in 0..4 {
             let outcome = run_order(orders, order).await;
             assert_eq!(outcome.unwrap(), expected_outcome(order));
         }
+
         check_shipments(orders, 0..4).await;
         let has_all = async || projected.load(Ordering::Relaxed) >= 3;
         eventually("the events are projected", has_all).await;
@@ -110,6 +115,7 @@ fn other_nodes_run_entities_sagas_and_projections_without_storing_them() {
             let is_voter = node < 3;
             assert_eq!(has_data_logs(&cluster).await, is_voter);
             assert_eq!(stores_data_logs(&sim.disks(node)[0]), is_voter);
+
             match cluster.backup(Store::Replicated, Vec::new()).await {
                 Err(error) if !is_voter => assert_contains(&error.to_string(), &["use a voter"]),
                 result => assert!(result.is_ok() && is_voter, "n{node}: {result:?}"),
@@ -124,6 +130,7 @@ fn other_nodes_keep_writing_while_the_leader_is_lost() {
     nodes.configure(idle_voters).run(0..1, async |sim| {
         let counters = sim.node(3).await;
         let mut count = 0;
+
         // The shards must have spread, because a handoff would delay the calls too.
         sleep(6 * SECOND).await;
         for fault in [Crash, Pause, |node| Partition(vec![node])] {
@@ -138,6 +145,7 @@ fn other_nodes_keep_writing_while_the_leader_is_lost() {
                     assert!(started_at.elapsed() < 5 * SECOND, "{}", fault(leader));
                 }
             };
+
             let inject = async {
                 sleep(SECOND / 20).await;
                 sim.inject(fault(leader));
@@ -151,10 +159,12 @@ fn other_nodes_keep_writing_while_the_leader_is_lost() {
 #[tokio::test(start_paused = true)]
 async fn saga_records_larger_than_a_message_are_read_through_a_voter() {
     const SIZE: usize = 400_000;
+
     let mut deployment = Deployment::default();
     let mut builder = |name| deployment.builder(name).voters([("n1", "n1:7000")]);
     let voter = start(builder("n1")).await;
     let other = start(builder("n2")).await;
+
     let report =
         SagaDefinition::builder("report").retriable("write", [], |step: StepContext<u8>| {
             step.persist_with_step(16, (*step.input()).into(), vec![7; SIZE]);
@@ -162,16 +172,19 @@ async fn saga_records_larger_than_a_message_are_read_through_a_voter() {
         });
     let reports = other.sagas("reports", report.build().unwrap()).await;
     let reports = reports.unwrap();
+
     // These IDs hash to the first partition.
     let is_first = |number: &u8| RecordKey::new(&number.to_string(), 0, 0).journal >> 60 == 0;
     let numbers: Vec<_> = (0..=u8::MAX).filter(is_first).collect();
     assert!(numbers.len() * SIZE > 4 << 20);
+
     for &number in &numbers {
         assert_eq!(
             reports.run(number.to_string(), number).await.unwrap(),
             Ok(())
         );
     }
+
     let expected = numbers
         .iter()
         .map(|number| (u64::from(*number), vec![7; SIZE]));
@@ -197,6 +210,7 @@ async fn voters_that_lose_their_disks_in_turn_copy_the_entities_before_they_are_
         deployment.disks.remove(name);
         nodes[index] = deployment.start(name).await;
     }
+
     wait_until_ready(&nodes).await;
     let on_voter = counters(&nodes[0]).await;
     stop(&nodes[3]).await;
@@ -215,6 +229,7 @@ async fn data_logs_follow_promotion_demotion_and_a_second_promotion() {
         let builder = builder.data_dir(dir.path().join(name));
         start(builder.configure_node(move |node| node.with_network(&network)))
     };
+
     let demote = async |node: &Cluster| {
         change_voter(node, "DELETE", node.node().name()).await;
         let has_left = async || {
@@ -223,6 +238,7 @@ async fn data_logs_follow_promotion_demotion_and_a_second_promotion() {
         };
         eventually("the replicas are deleted", has_left).await;
     };
+
     let [mut first, second] = [start_node("n1").await, start_node("n2").await];
     wait_until_ready(&[first.clone(), second.clone()]).await;
     let on_second = counters(&second).await;
@@ -232,6 +248,7 @@ async fn data_logs_follow_promotion_demotion_and_a_second_promotion() {
     // The command returns only once the new voter has the data.
     change_voter(&first, "PUT", "n2").await;
     assert!(has_data_logs(&second).await);
+
     demote(&first).await;
     assert_eq!(add(&on_second, "a", 1).await, 2);
 
@@ -247,10 +264,13 @@ async fn data_logs_follow_promotion_demotion_and_a_second_promotion() {
         demote(from).await;
         assert_eq!(add(&on_second, "a", 1).await, count);
     }
+
     wait_until_ready(&[first.clone(), second.clone()]).await;
     stop(&first).await;
     stop(&second).await;
+
     let refused = force_new_cluster(dir.path().join("n1"), 1).await;
     assert_contains(&refused.unwrap_err().to_string(), &["use a voter"]);
+
     force_new_cluster(dir.path().join("n2"), 1).await.unwrap();
 }

@@ -78,6 +78,7 @@ impl Client {
             self.generation.fetch_max(generation + 1, Ordering::Relaxed);
             format!("etcd at {endpoint}: {reason}")
         };
+
         let connection = timeout(TIMEOUT, self.connect(generation, endpoint)).await;
         let connection = connection
             .unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")))
@@ -98,11 +99,13 @@ impl Client {
         if let Some((_, client)) = connection.as_ref().filter(|it| it.0 >= generation) {
             return Ok(client.clone());
         }
+
         // The files are read again, so that a renewed certificate is used.
         let options = connect_options(&self.config).map_err(|error| error.to_string())?;
         let client = etcd_client::Client::connect([endpoint], Some(options)).await;
         let client = client.map_err(|error| describe(&error))?;
         *connection = Some((generation, client.clone()));
+
         Ok(client)
     }
 
@@ -115,6 +118,7 @@ impl Client {
             let reason = format!("etcd is at revision {revision}, but was at {known}");
             return Err(StoreError::DataLost(reason));
         }
+
         self.highest_revision.fetch_max(revision, Ordering::Relaxed);
         Ok(response)
     }
@@ -135,6 +139,7 @@ impl Client {
             TxnOpResponse::Get(mut range) => Some(range.take_kvs()),
             _ => None,
         });
+
         Ok(Response {
             succeeded: response.succeeded(),
             revision: response.header().map_or(0, |header| header.revision()),
@@ -172,6 +177,7 @@ fn connect_options(config: &EtcdConfig) -> Result<ConnectOptions, ClusterError> 
             Err(ClusterError::config(key, reason))
         }
     };
+
     // A member that is cut off from its quorum then fails requests instead of holding them.
     let mut options = ConnectOptions::new().with_require_leader(true);
     if let (Some(user), Some(password)) = (&config.user, &config.password) {
@@ -179,6 +185,7 @@ fn connect_options(config: &EtcdConfig) -> Result<ConnectOptions, ClusterError> 
             .with_user(user, &password.0)
             .with_auto_token_refresh(true);
     }
+
     if let Some(ca) = &config.ca {
         let mut tls = TlsOptions::new().ca_certificate(Certificate::from_pem(read("etcd.ca", ca)?));
         if let (Some(certificate), Some(key)) = (&config.certificate, &config.key) {
@@ -187,6 +194,7 @@ fn connect_options(config: &EtcdConfig) -> Result<ConnectOptions, ClusterError> 
         }
         options = options.with_tls(tls);
     }
+
     Ok(options)
 }
 
@@ -197,11 +205,13 @@ fn describe(error: &Error) -> String {
         Error::TransportError(error) => (error.to_string(), error.source()),
         error => (error.to_string(), None),
     };
+
     while let Some(cause) = source {
         if !text.contains(&cause.to_string()) {
             let _ = write!(text, ": {cause}");
         }
         source = cause.source();
     }
+
     text
 }

@@ -59,6 +59,7 @@ impl Candidate {
             let term = leader.term;
             tracing::info!(log, leader = leader.node, term, "etcd has elected a leader");
         }
+
         let own_term = is_own.then_some(leader.term);
         if view.own_term != own_term {
             self.lease.revoke();
@@ -66,10 +67,12 @@ impl Candidate {
                 self.lease.on_elected(Epoch::new(self.scope, term));
             }
         }
+
         if is_own {
             let expires_at = valid_until.saturating_duration_since(self.clock_origin);
             self.lease.extend(expires_at);
         }
+
         let leader = Some((leader, valid_until));
         *view = View { leader, own_term };
     }

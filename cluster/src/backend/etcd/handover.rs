@@ -33,6 +33,7 @@ impl Candidate {
         if !health.yields_to(Health::Healthy) {
             return Ok(false);
         }
+
         let prefix = self.prefix();
         let options = GetOptions::new().with_prefix().with_limit(2);
         let best = options.with_sort(SortTarget::Value, SortOrder::Descend);
@@ -58,6 +59,7 @@ pub(super) async fn split_by_yielding(
     for (key, yields) in keys.into_iter().zip(yields) {
         parts[usize::from(!yields)].push(key);
     }
+
     Ok(parts)
 }
 
@@ -71,12 +73,14 @@ impl Session {
                 candidate.lease().health(),
             )
         });
+
         let is_new =
             |(key, health): &(String, Health)| self.advertised.get(key) != Some(&(lease, *health));
         let changes: Vec<_> = changes.filter(is_new).take(MAX_CLAIMS).collect();
         if changes.is_empty() {
             return Ok(());
         }
+
         let mut puts = Vec::new();
         for (key, health) in &changes {
             // The value is unknown if the transaction fails.
@@ -88,9 +92,11 @@ impl Session {
                 Some(PutOptions::new().with_lease(lease)),
             ));
         }
+
         let client = &self.shared.client;
         let txn = Txn::new().when([self.shared.joined.is_current(client)]);
         client.txn(self.ttl / 2, txn.and_then(puts)).await?;
+
         let changes = changes.into_iter();
         (self.advertised).extend(changes.map(|(key, health)| (key, (lease, health))));
         Ok(())
@@ -110,6 +116,7 @@ impl Session {
             candidate.reset();
             self.resigned.insert(key);
         }
+
         while let Some((key, revision)) = self.resigned.first() {
             let txn = Txn::new()
                 .when([Compare::mod_revision(&**key, CompareOp::Equal, *revision)])
@@ -117,6 +124,7 @@ impl Session {
             self.shared.client.txn(self.ttl / 2, txn).await?;
             self.resigned.pop_first();
         }
+
         Ok(())
     }
 }

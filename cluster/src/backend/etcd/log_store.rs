@@ -73,6 +73,7 @@ impl EtcdLogStore {
         let Some(stored) = stored else {
             return Ok(Manifest::default());
         };
+
         let fields = stored.value_str().unwrap_or_default().split(' ');
         match fields.map(str::parse).collect::<Vec<_>>()[..] {
             [Ok(index), Ok(trimmed_index), Ok(chunks)] if trimmed_index < index => Ok(Manifest {
@@ -101,6 +102,7 @@ impl EtcdLogStore {
             .with_min_mod_revision(from.revision.cast_signed())
             .with_sort(SortTarget::Mod, SortOrder::Ascend)
             .with_limit(Page::LEN.cast_signed());
+
         let start = self.indexed("entries", first.saturating_sub(WINDOW));
         vec![
             Joined::get(&self.client),
@@ -121,6 +123,7 @@ impl EtcdLogStore {
             Compare::version(&*head, Less, known + WINDOW.cast_signed()),
             Compare::version(&*key, Equal, 0),
         ];
+
         let mut operations = vec![TxnOp::put(key, entry, None), TxnOp::put(head, "", None)];
         operations.extend(self.read_page(from));
         Txn::new()
@@ -160,6 +163,7 @@ impl LogStore for EtcdLogStore {
             };
             let mut response = self.client.txn(TIMEOUT, txn).await?;
             self.joined.check(&self.client, response.next_key())?;
+
             let head = response.next_key();
             let last_index = head.map_or(0, |head| head.version().cast_unsigned());
             let manifest = self.manifest(response.next_key())?;
@@ -167,6 +171,7 @@ impl LogStore for EtcdLogStore {
                 let revision = entry.mod_revision().cast_unsigned();
                 (revision, entry.into_key_value().1.into())
             });
+
             Ok(Page {
                 appended_index: (is_append && response.succeeded).then_some(last_index),
                 last_index,
@@ -189,9 +194,11 @@ impl LogStore for EtcdLogStore {
                     let reason = "the snapshot was replaced while it was read";
                     return Err(StoreError::Unavailable(reason.to_owned()));
                 }
+
                 let chunk = response.next_key().ok_or_else(|| self.damaged())?;
                 snapshot.extend_from_slice(chunk.value());
             }
+
             Ok(snapshot.into())
         })
     }
@@ -202,11 +209,13 @@ impl LogStore for EtcdLogStore {
             if previous.index >= index {
                 return Ok(());
             }
+
             let begin = vec![
                 TxnOp::put(self.key("upload"), "", None),
                 // The chunks of uploads that did not finish.
                 self.delete("chunks", previous.index + 1, u64::MAX),
             ];
+
             let begun = self.write_if(("snapshot", previous.revision), begin);
             let upload = ("upload", begun.await?.revision);
             let mut chunks = 0;
@@ -215,6 +224,7 @@ impl LogStore for EtcdLogStore {
                 self.write_if(upload, vec![put]).await?;
                 chunks += 1;
             }
+
             let manifest = format!("{index} {} {chunks}", previous.index);
             let commit = vec![
                 TxnOp::put(self.key("snapshot"), manifest, None),

@@ -64,11 +64,13 @@ impl Etcd {
         let node = &local.node;
         let advertise = local.topology.advertise.as_deref();
         let client = Arc::new(Client::new(&config.etcd, &config.cluster_name)?);
+
         let settings = Settings {
             shard_count: config.sharding.values().shard_count,
             cluster_id: config.cluster_id,
             has_lost_data: false,
         };
+
         let mut outage = None;
         let joined = loop {
             match settings.join(&client).await {
@@ -76,6 +78,7 @@ impl Etcd {
                 Err(error) => delay_start(local, error, &mut outage).await?,
             }
         };
+
         let shared = Arc::new(Shared {
             client,
             joined,
@@ -84,6 +87,7 @@ impl Etcd {
             peers: Mutex::default(),
             problem: Mutex::default(),
         });
+
         let mut session = Session {
             shared: Arc::clone(&shared),
             node: node.name().to_owned(),
@@ -95,12 +99,14 @@ impl Etcd {
             advertised: BTreeMap::new(),
             resigned: BTreeSet::new(),
         };
+
         let etcd = Arc::new(Self {
             local: local.clone(),
             shared,
             membership: OnceLock::new(),
         });
         etcd.register(&mut session).await?;
+
         let run = Arc::clone(&etcd).run(session);
         local.tasks.spawn_with_cleanup("etcd", TIMEOUT * 6, run);
         Ok(etcd)
@@ -122,6 +128,7 @@ impl Etcd {
                 Err(error) => delay_start(&self.local, error, &mut outage).await?,
             }
         }
+
         self.report(None);
         Ok(())
     }
@@ -138,6 +145,7 @@ impl Etcd {
             )
             .await;
         }
+
         session.resign();
         let failure = self.local.system.failed().now_or_never();
         if failure.as_ref().is_some_and(is_data_loss)
@@ -149,6 +157,7 @@ impl Etcd {
         {
             tracing::error!(%error, "failed to record the data loss in etcd");
         }
+
         *self.shared.problem.lock() = Some("the node has left etcd".to_owned());
         session.revoke().await;
     }
@@ -177,6 +186,7 @@ impl Etcd {
                     delay = retry.next_delay();
                 }
             }
+
             let _ = timeout(delay, self.shared.wake.notified()).await;
         }
     }
@@ -244,6 +254,7 @@ impl Etcd {
         );
         self.shared.candidates.lock().push(candidate.clone());
         self.shared.wake.notify_one();
+
         let token_floor = self.shared.joined.token_floor();
         ReplicatedLog::from_store(&self.local.system, name, store, candidate, token_floor)
     }
@@ -259,6 +270,7 @@ async fn delay_start(
     if matches!(error, StoreError::DataLost(_)) {
         return Err(ClusterError::config("cluster.id", text));
     }
+
     if ACCESS_ERRORS.iter().any(|part| text.contains(part)) {
         let remedy = "if etcd has authentication enabled, give the name and the password of a user \
                       that may read and write the keys under `etcd.prefix`";
@@ -267,10 +279,12 @@ async fn delay_start(
             format!("{text}; {remedy}"),
         ));
     }
+
     let retry = outage.get_or_insert_with(|| {
         tracing::warn!(%error, "waiting for etcd");
         Retry::fixed(RETRY_DELAY, &local.system).limit(START_TIMEOUT)
     });
+
     if retry.is_expired() {
         let remedy = match text.contains("database space exceeded") {
             true => "free space or raise etcd's quota, and run `etcdctl alarm disarm`",
@@ -281,6 +295,7 @@ async fn delay_start(
             format!("{text}; {remedy}"),
         ));
     }
+
     retry.wait().await;
     Ok(())
 }

@@ -69,6 +69,7 @@ impl ReplicatorVoters {
             stay_voter.await;
             drop(running);
         });
+
         let leave = async move || {
             // The task would add this node again.
             let _ = ended.await;
@@ -81,6 +82,7 @@ impl ReplicatorVoters {
                 );
             }
         };
+
         let system = &local.system;
         system.on_shutdown(ShutdownPhase::Close, "replicator", TIMEOUT * 2, leave);
     }
@@ -121,9 +123,11 @@ impl ReplicatorVoters {
         if !voters.insert(self.node.clone()) {
             return Ok(true);
         }
+
         if voters.len() > 1 {
             replicator.keys(CrdtConsistency::Majority).await?;
         }
+
         Ok(self.replace(&voters, revision).await?)
     }
 
@@ -143,9 +147,11 @@ impl ReplicatorVoters {
         let txn = Txn::new().and_then([Joined::get(&self.client), TxnOp::get(&*self.key, None)]);
         let mut response = self.client.txn(TIMEOUT, txn).await?;
         self.joined.check(&self.client, response.next_key())?;
+
         let Some(stored) = response.next_key() else {
             return Ok((Voters::new(), 0));
         };
+
         let text = String::from_utf8_lossy(stored.value());
         let voters: Result<_, _> = text
             .split_whitespace()
@@ -179,9 +185,11 @@ impl VoterSource for ReplicatorVoters {
                 if !voters.contains(&self.node) {
                     self.is_missing.notify_one();
                 }
+
                 if !voters.is_empty() {
                     return Ok(voters);
                 }
+
                 has_joined.await;
             }
         })

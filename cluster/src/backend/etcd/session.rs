@@ -82,6 +82,7 @@ impl Session {
         let name_taken_since = self.name_taken_since.take();
         let (lease, valid_until) = self.renew().await?;
         let shared = Arc::clone(&self.shared);
+
         let client = &shared.client;
         let own_key = client.key(format_args!("members/{}", self.node));
         let prefix = || GetOptions::new().with_prefix();
@@ -91,10 +92,12 @@ impl Session {
             TxnOp::get(client.key("members/"), Some(prefix().with_limit(MAX_SEEDS))),
             TxnOp::get(client.key("leaders/"), Some(prefix())),
         ]);
+
         let mut response = client.txn(self.ttl / 2, txn).await?;
         shared.joined.check(client, response.next_key())?;
         let own = response.next_key();
         let members = response.next_range();
+
         let leaders = response.next_range();
         let [held, vacant] = self.observe_leaders(&leaders, lease, valid_until);
         match own {
@@ -112,17 +115,20 @@ impl Session {
                 if let Err(error) = self.share_settings(lease).await? {
                     return Ok(Round::Refused(error));
                 }
+
                 let key = (own_key, stored.as_ref().map_or(0, KeyValue::mod_revision));
                 self.claim(vec![key], &self.address, lease).await?;
                 return Ok(Round::Registering);
             }
         }
+
         let others = members.iter().filter(|member| member.lease() != lease);
         let prefix_len = client.key("members/").len();
         let names = (others.clone()).map(|it| String::from_utf8_lossy(&it.key()[prefix_len..]));
         let mut peers = shared.peers.lock();
         let since = |name: &str| peers.get(name).copied().unwrap_or_else(Instant::now);
         *peers = names.map(|name| (name.to_string(), since(&name))).collect();
+
         Ok(Round::Member(others.map(text).collect()))
     }
 
@@ -141,6 +147,7 @@ impl Session {
             ),
             TxnOp::get(client.key("shared-settings/"), Some(oldest)),
         ]);
+
         let others = client.txn(self.ttl / 2, txn).await?.next_key();
         let others = others.as_ref().map(text).unwrap_or_default();
         let place = "on a running node";
@@ -183,6 +190,7 @@ impl Session {
                 }
             }
         }
+
         [held, vacant]
     }
 
@@ -191,6 +199,7 @@ impl Session {
             .name_taken_since
             .insert(since.unwrap_or_else(Instant::now));
         let taken = format!("the node at {address} has the name {} in etcd", self.node);
+
         // The lease of a crashed predecessor expires sooner, even if an election in etcd resets it.
         match since.elapsed() < self.ttl * 3 {
             true => Round::NameTaken(format!("{taken}; waiting for its lease to expire")),
@@ -215,21 +224,25 @@ impl Session {
                     Err(error) => Err(error),
                 }
             };
+
             // The short timeout leaves time to try another endpoint.
             if client.call(ttl / 2, keep_alive).await? {
                 return Ok((lease, valid_until));
             }
+
             tracing::warn!(
                 node = self.node,
                 "the node's lease in etcd has expired or was revoked"
             );
             self.lease = None;
+
             self.shared
                 .candidates
                 .lock()
                 .iter()
                 .for_each(Candidate::reset);
         }
+
         let grant = |mut client: etcd_client::Client| async move {
             client.lease_grant(ttl.as_secs().cast_signed(), None).await
         };
@@ -247,6 +260,7 @@ impl Session {
         if keys.is_empty() {
             return Ok(());
         }
+
         let client = &self.shared.client;
         let mut conditions = vec![self.shared.joined.is_current(client)];
         let mut puts = Vec::new();
@@ -258,6 +272,7 @@ impl Session {
                 Some(PutOptions::new().with_lease(lease)),
             ));
         }
+
         let txn = Txn::new().when(conditions).and_then(puts);
         client.txn(self.ttl / 2, txn).await?;
         self.shared.wake.notify_one();
@@ -277,6 +292,7 @@ impl Session {
         let Some(lease) = self.lease.take() else {
             return;
         };
+
         let revoke =
             |mut client: etcd_client::Client| async move { client.lease_revoke(lease).await };
         if let Err(error) = self.shared.client.call(self.ttl.min(TIMEOUT), revoke).await {

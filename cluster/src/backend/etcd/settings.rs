@@ -60,11 +60,13 @@ impl Settings {
                 )),
                 Some(stored) => self.merge(stored),
             };
+
             let (settings, revision) = match settings {
                 Err(error) => return Ok(Err(error)),
                 Ok(settings) if Some(settings) == stored => (settings, Some(revision)),
                 Ok(settings) => (settings, settings.replace(client, revision).await?),
             };
+
             if let Some(revision) = revision {
                 if stored.is_none() {
                     let keys = client.key("");
@@ -84,6 +86,7 @@ impl Settings {
             let reason = format!("cannot change after the first start; set it back to {count}");
             return Err(ClusterError::config("sharding.shard_count", reason));
         }
+
         match self.cluster_id > stored.cluster_id {
             true => Ok(self),
             false if stored.has_lost_data => Err(ClusterError::config(
@@ -156,9 +159,11 @@ impl Joined {
             has_lost_data: true,
             ..self.settings
         };
+
         loop {
             let (stored, revision) = read(client).await?;
             let is_recovered = stored.is_some_and(|stored| stored.cluster_id > lost.cluster_id);
+
             // A value of another format already keeps this release from starting.
             let is_foreign = stored.is_none() && revision != 0;
             if is_recovered || is_foreign || lost.replace(client, revision).await?.is_some() {

@@ -86,15 +86,18 @@ impl Raft {
     ) -> Result<(), ClusterError> {
         let local = &self.local;
         let store = &self.store;
+
         let Some(discovery) = Discovery::new(local, config)? else {
             return Ok(());
         };
+
         // The tracker goes first, so that the seeds from its record do not replace newer ones.
         if let Some(expected) = &config.expected_voters {
             let start = VoterTracker::start(local, store, config, membership, &discovery, expected);
             let failed = |error| ClusterError::start("bootstrap", error);
             self.voter_tracker = Some(start.await.map_err(failed)?);
         }
+
         self.discovery = Some(Arc::clone(&discovery));
         discovery.start(local, membership).await
     }
@@ -109,6 +112,7 @@ impl Raft {
         if let Some(monitor) = &self.monitor {
             return builder.on_apply(monitor.log(id.name()));
         }
+
         builder
     }
 
@@ -121,17 +125,21 @@ impl Raft {
         let topology = &self.local.topology;
         let mut builder = self.builder(id);
         voters.insert(topology.name.clone());
+
         for voter in voters {
             let address = topology.voters.get(&voter).cloned().unwrap_or_default();
             builder = builder.initial_member(voter, MemberKind::Voter, address);
         }
+
         if let Some(tracker) = &self.voter_tracker {
             builder = tracker.with_addresses(builder);
         }
+
         // Every backup has the log, and an empty one in its place would show empty entities.
         if self.is_recovered {
             builder = builder.join_only();
         }
+
         let journal = self.store.journal(id.name());
         Ok(builder.start(&self.local.system, journal).await?)
     }
@@ -144,6 +152,7 @@ impl Raft {
         for member in self.initial_members(id).await? {
             builder = builder.initial_member(member.node, member.kind, member.address);
         }
+
         if let Some(tracker) = &self.voter_tracker {
             builder = tracker.with_addresses(builder);
         } else if self.is_recovered && id == LogId::Shards {
@@ -152,10 +161,12 @@ impl Raft {
         } else if self.must_exist && id == LogId::Shards {
             builder = builder.must_exist();
         }
+
         let journal = self.store.journal(id.name());
         let log = builder.start(&self.local.system, journal).await;
         let log = log.map_err(explain)?;
         self.on_started(id, Arc::new(log.clone())).await?;
+
         Ok(log)
     }
 
@@ -192,6 +203,7 @@ impl Raft {
                 kind: MemberKind::Learner,
                 address: String::new(),
             };
+
             let voters = if let Some(tracker) = &self.voter_tracker {
                 let journal = self.store.journal(id.name());
                 let voters = tracker.initial_voters(id, &journal).await?;
@@ -204,12 +216,15 @@ impl Raft {
                 if (self.is_recovered || self.must_exist) && id != LogId::Shards {
                     self.has_joined.wait().await;
                 }
+
                 if topology.is_voter() {
                     own.kind = MemberKind::Voter;
                 }
+
                 own.address.clone_from(&topology.listen);
                 topology.voters.clone()
             };
+
             let own = (!voters.contains_key(&own.node)).then_some(own);
             let kind = MemberKind::Voter;
             let voter = |(node, address)| InitialMember {
@@ -231,9 +246,11 @@ impl Raft {
                 tracker.on_log_started(id, log);
                 return Ok(());
             }
+
             if id == LogId::Shards {
                 let _ = self.has_joined.set(());
             }
+
             self.check_members(id.name(), &*log).await
         })
     }
@@ -247,11 +264,13 @@ impl Raft {
         let Ok(status) = raft.status().await else {
             return Ok(());
         };
+
         let topology = &self.local.topology;
         let voters = status
             .members
             .members()
             .filter(|member| member.1.is_voting());
+
         let voters: BTreeSet<_> = voters.map(|(replica, _)| replica.node.as_str()).collect();
         if topology.is_lone && voters.iter().any(|voter| *voter != topology.name.as_str()) {
             let reason = format!(
@@ -262,6 +281,7 @@ impl Raft {
             );
             return Err(ClusterError::config("cluster.voters", reason));
         }
+
         let mut members = status.members.members();
         if let Some((_, kind)) = members.find(|(replica, _)| replica.node == topology.name)
             && (kind == MemberKind::Learner) == topology.is_voter()
@@ -272,6 +292,7 @@ impl Raft {
                  change the role with `greenroom voter`"
             );
         }
+
         Ok(())
     }
 }

@@ -67,6 +67,7 @@ pub(crate) async fn start(
     let Some(raft) = shards.raft_handle() else {
         return Ok(());
     };
+
     let detector = SplitDetector {
         system: local.system.clone(),
         node: local.node.clone(),
@@ -75,6 +76,7 @@ pub(crate) async fn start(
         shards: shards.clone(),
         group: raft.group(),
     };
+
     let system = &local.system;
     let spawned = system.spawn("cluster-split-detector", move || detector.clone());
     let failed = |error| ClusterError::start("the split detector", error);
@@ -90,11 +92,13 @@ impl SplitDetector {
             let Some(mut groups) = self.members_by_group().await else {
                 continue;
             };
+
             let own = groups.remove(&self.group).unwrap_or_default();
             let other = groups.into_values().max_by_key(BTreeSet::len);
             let other = other.unwrap_or_default();
             let has_failed = !other.is_empty() && other.len() >= own.len();
             failed_checks = if has_failed { failed_checks + 1 } else { 0 };
+
             if failed_checks >= MAX_FAILED_CHECKS {
                 let reason = format!(
                     "the data of {own:?} and that of {other:?} are from separate clusters with \
@@ -104,9 +108,11 @@ impl SplitDetector {
                 let error = ClusterError::config("node.data_dir", reason);
                 return self.system.fail(error);
             }
+
             if !other.is_empty() && other != reported {
                 tracing::error!(nodes = ?other, "members belong to another cluster of this name");
             }
+
             reported = other;
         }
     }
@@ -117,10 +123,12 @@ impl SplitDetector {
         let listed = replicas.members().map(|(id, _)| id.node.as_str());
         let listed: BTreeSet<_> = listed.collect();
         let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
+
         // A replica that is joining has not received the list yet.
         if listed.is_empty() {
             return Some(groups);
         }
+
         let members = self.membership.members().await.ok()?;
         let mut queries = Vec::new();
         for member in &members {
@@ -133,9 +141,11 @@ impl SplitDetector {
                 }
             });
         }
+
         for (group, name) in join_all(queries).await.into_iter().flatten() {
             groups.entry(group).or_default().insert(name.to_owned());
         }
+
         Some(groups)
     }
 

@@ -77,18 +77,21 @@ fn show_next(cbor: &mut Decoder<'_>) -> Result<String, minicbor::decode::Error> 
         Type::Bytes => return Ok(format!("{:?}", cbor.bytes()?)),
         _ => return Ok(cbor.int()?.to_string()),
     };
+
     let mut items = Vec::new();
     while len != Some(items.len() as u64) {
         if cbor.datatype()? == Type::Break {
             cbor.set_position(cbor.position() + 1);
             break;
         }
+
         let first = show_next(cbor)?;
         items.push(match is_map {
             true => format!("{first}: {}", show_next(cbor)?),
             false => first,
         });
     }
+
     let (open, close) = if is_map { ('{', '}') } else { ('[', ']') };
     Ok(format!("{open}{}{close}", items.join(", ")))
 }

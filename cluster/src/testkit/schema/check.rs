@@ -100,6 +100,7 @@ impl Schema {
             .entry(type_name::<T>())
             .or_default()
             .insert(sample);
+
         self
     }
 
@@ -143,6 +144,7 @@ impl SchemaExt for Schema {
             mut messages,
         } = self.runner.application()?;
         messages.extend(self.messages);
+
         let mut release = without_panic_output(|| Release::new(self.prober, components, &messages));
         if !release.undescribed.is_empty() {
             return Err(format!(
@@ -152,10 +154,12 @@ impl SchemaExt for Schema {
                 release.undescribed.join("\n  ")
             ));
         }
+
         let mut warnings = check_file(&self.path, mode, &mut release)?;
         for variant in &release.tracer.unsampled {
             warnings += &format!("warning: the schema test has no sample of {variant}\n");
         }
+
         Ok(warnings)
     }
 }
@@ -166,6 +170,7 @@ fn check_file(path: &Path, mode: &str, release: &mut Release) -> Result<String, 
     let findings = without_panic_output(|| compare(&recorded, release));
     let report = Vec::from_iter(findings.iter().map(ToString::to_string)).join("\n");
     let text = file::print(&release.description);
+
     // It accepts only what the user has seen, so it is of no use in a script.
     let checksum = crc32c::crc32c((file::print(&recorded) + &text).as_bytes());
     let accept = format!("accept-{checksum:08x}");
@@ -176,6 +181,7 @@ fn check_file(path: &Path, mode: &str, release: &mut Release) -> Result<String, 
              {MODE}={accept}"
         ));
     }
+
     if mode == "write" || mode == accept {
         let created = path.parent().map_or(Ok(()), fs::create_dir_all);
         let written = created.and_then(|()| fs::write(path, text));
@@ -186,12 +192,14 @@ fn check_file(path: &Path, mode: &str, release: &mut Release) -> Result<String, 
              until you run this test with {MODE}=write. Use a new handler or `Option` field only \
              once all nodes have it"
         );
+
         return if mode == "exact" {
             Err(outdated)
         } else {
             Ok(format!("warning: {outdated}\n"))
         };
     }
+
     Ok(String::new())
 }
 

@@ -22,12 +22,14 @@ pub(super) fn compare(recorded: &Description, release: &mut Release) -> Vec<Find
             release.forbid_rebuild(name);
         }
     }
+
     let mut comparison = Comparison {
         recorded,
         release,
         findings: Vec::new(),
         migrated: Vec::new(),
     };
+
     let components = &release.description.components;
     for (name, old) in &recorded.components {
         match components.get(name) {
@@ -38,17 +40,20 @@ pub(super) fn compare(recorded: &Description, release: &mut Release) -> Vec<Find
             None => comparison.missing(name, old),
         }
     }
+
     for (name, new) in components
         .iter()
         .filter(|component| !recorded.components.contains_key(component.0))
     {
         comparison.added(name, new);
     }
+
     let Comparison {
         mut findings,
         migrated,
         ..
     } = comparison;
+
     for it in migrated {
         let Description { components, types } = &mut release.description;
         let role = format!("v{} {}", it.version, it.role);
@@ -59,6 +64,7 @@ pub(super) fn compare(recorded: &Description, release: &mut Release) -> Vec<Find
         let records = &mut components.entry(it.component).or_default().records;
         records.insert(role, Record::new(Format::TypeName(name), it.version));
     }
+
     findings.sort_by_key(|finding| finding.direction);
     findings
 }
@@ -108,6 +114,7 @@ impl Comparison<'_> {
                 steps(old),
                 steps(&components[current])
             );
+
             let remedy = "keep it with `with_previous_version`, or the name of a renamed step with \
                           `stored_as`; accept the change once all its sagas have finished";
             self.report(
@@ -129,11 +136,13 @@ impl Comparison<'_> {
                     .contains_key(&format!("remote {it}"))
             })
         };
+
         if let (Some(old), None) = (recorded("accepts "), recorded("sends ")) {
             let advice = Advice::new(
                 "messages from new nodes",
                 "declare the old type in `downgrade_to`",
             );
+
             self.report(
                 Rollback,
                 name,
@@ -146,6 +155,7 @@ impl Comparison<'_> {
     fn records(&mut self, component: &str, old: &Component, new: &Component) {
         let release = self.release;
         let start = self.findings.len();
+
         for (key, record) in &old.records {
             let earlier = key.strip_prefix(&format!("v{} ", record.version));
             let role = earlier.unwrap_or(key);
@@ -153,6 +163,7 @@ impl Comparison<'_> {
                 self.missing_record(component, role, new);
                 continue;
             };
+
             let check = RecordCheck {
                 release,
                 code: &release.code[component],
@@ -162,11 +173,13 @@ impl Comparison<'_> {
                 old: record,
                 new: current,
             };
+
             let mut samples = BTreeSet::new();
             match check.upgrade(&mut samples) {
                 None if earlier.is_none() => self.findings.extend(check.rollback()),
                 finding => self.findings.extend(finding),
             }
+
             if !samples.is_empty() {
                 self.migrated.push(Migrated {
                     component: component.to_owned(),
@@ -176,11 +189,13 @@ impl Comparison<'_> {
                 });
             }
         }
+
         // Another type of state or an unreadable event would be reported twice.
         let is_cause = |it: &Finding| {
             it.direction == Upgrade
                 && (it.subject.ends_with(", state") || it.subject.ends_with(", events"))
         };
+
         if !self.findings[start..].iter().any(is_cause) {
             self.apply(component, old, new);
             self.outdated_migration(component, old, new);
@@ -211,6 +226,7 @@ impl Comparison<'_> {
                 {
                     return;
                 }
+
                 (
                     format!("`{method}` has changed between `#[message]` and `#[task]`"),
                     "commands",
@@ -218,6 +234,7 @@ impl Comparison<'_> {
             }
             _ => (format!("it no longer has `{role}`"), role),
         };
+
         let advice = Advice::new(
             Advice::migration(data, false).data,
             "restore it, and add the new form under another name",
@@ -252,6 +269,7 @@ impl Comparison<'_> {
             let Some(now) = new.facts.get(fact).filter(|fact| *fact != before) else {
                 continue;
             };
+
             let components = &self.release.description.components;
             if fact == "key" {
                 self.key(name, before, now);
@@ -263,6 +281,7 @@ impl Comparison<'_> {
                     "the recorded release lacks the definition with the steps [{}]",
                     steps(&components[now])
                 );
+
                 let remedy = "first deploy `old.with_previous_version(new)`, and swap the two in \
                               the next release; or accept the change, and do not roll back";
                 self.report(
@@ -285,12 +304,14 @@ impl Comparison<'_> {
         } else {
             Upgrade
         };
+
         let remedy =
             "restore the type, or accept the change if both write the same text for each key";
         let advice = Advice::new(
             "the entities whose key only one of the types can parse",
             remedy,
         );
+
         self.report(
             direction,
             name,

@@ -126,12 +126,14 @@ impl Types {
             Some(other) => !is_shared || *other != definition,
             None => scalar(name).is_some(),
         };
+
         let mut name = label.to_owned();
         let mut number = 1;
         while is_taken(&name) {
             number += 1;
             name = format!("{label}#{number}");
         }
+
         self.0.insert(name.clone(), definition);
         name
     }

@@ -55,10 +55,12 @@ pub(super) fn print(description: &Description) -> String {
             records.chain(component.facts.clone()).collect(),
         )
     });
+
     let types = description.types.0.iter().map(|(name, definition)| {
         let (kind, lines) = print_definition(definition);
         (format!("{kind} {name}"), lines)
     });
+
     let mut text = format!("{HEADER}format = {FORMAT}\n");
     for (title, lines) in components.chain(types) {
         text += &format!("\n[{}]\n", quote(&title));
@@ -74,6 +76,7 @@ pub(super) fn print(description: &Description) -> String {
             text += &format!("{key} = {}\n", quote(&value));
         }
     }
+
     text
 }
 
@@ -81,6 +84,7 @@ fn quote(text: &str) -> String {
     if !text.contains(|it: char| it == '\'' || it.is_control()) {
         return format!("'{text}'");
     }
+
     let escaped = text.chars().map(|it| match it {
         '"' | '\\' => format!("\\{it}"),
         _ if it.is_control() => format!("\\u{:04x}", u32::from(it)),
@@ -99,6 +103,7 @@ fn print_record(record: &Record) -> String {
         .find(|next_version| next_version.1 == record.next_version);
     parts.extend(next.map(|it| it.0.to_owned()));
     parts.extend(record.rejected.iter().map(|it| format!("rejects {it}")));
+
     parts.join(SEPARATOR)
 }
 
@@ -115,6 +120,7 @@ fn print_definition(definition: &Definition) -> (&'static str, Lines) {
                 parts.extend(field.aliases.iter().map(|aliase| format!("alias {aliase}")));
                 (name.clone(), parts.join(SEPARATOR))
             });
+
             let kind = if *denies_unknown {
                 "closed-struct"
             } else {
@@ -135,8 +141,10 @@ fn print_definition(definition: &Definition) -> (&'static str, Lines) {
                         .unwrap_or_default(),
                 ];
                 parts.extend(variant.is_read_only.then(|| "read only".to_owned()));
+
                 (name.clone(), parts.join(SEPARATOR))
             });
+
             let kind = if *has_fallback { "open-enum" } else { "enum" };
             (kind, lines.collect())
         }
@@ -183,16 +191,19 @@ pub(super) fn parse(text: &str) -> Result<Description, String> {
             "it has format {format}, but this release of Greenroom reads format {FORMAT}"
         ));
     }
+
     let names = tables.keys().filter_map(|it| Some(it.split_once(' ')?.1));
     let mut parser = Parser {
         names: names.collect(),
         description: Description::default(),
     };
+
     for (title, lines) in &tables {
         parser
             .table(title, lines)
             .ok_or_else(|| format!("the table {title:?} is invalid"))?;
     }
+
     Ok(parser.description)
 }
 
@@ -228,6 +239,7 @@ impl Parser<'_> {
                 return Some(());
             }
         };
+
         self.description.types.0.insert(name.to_owned(), definition);
         Some(())
     }
@@ -272,11 +284,13 @@ impl Parser<'_> {
         } else if self.names.contains(text) {
             return Some(Format::TypeName(text.to_owned()));
         }
+
         let (kind, list) = text.strip_suffix('>')?.split_once('<')?;
         let list = split_outside_brackets(list, ',')
             .into_iter()
             .filter(|bracket| !bracket.is_empty());
         let mut list = list.map(|it| self.format(it));
+
         Some(match kind {
             "option" => Format::Option(list.next()??.into()),
             "seq" => Format::Seq(list.next()??.into()),

@@ -77,6 +77,7 @@ impl Advice {
                  old type",
             ),
         };
+
         Self::new(data, remedy)
     }
 
@@ -110,6 +111,7 @@ impl Advice {
                  node uses it",
             ),
         };
+
         Self::new(data, remedy)
     }
 }
@@ -122,6 +124,7 @@ impl fmt::Display for Finding {
         };
         writeln!(f, "{}: {}", self.subject, self.change)?;
         writeln!(f, "  breaks {when}: {}", self.advice.data)?;
+
         writeln!(f, "  remedy: {}", self.advice.remedy)
     }
 }

@@ -39,6 +39,7 @@ pub(super) fn find(writer: Side<'_>, reader: Side<'_>) -> Vec<Gap> {
         gaps: Vec::new(),
     };
     search.compare("the value", writer.1, reader.1);
+
     search.gaps
 }
 
@@ -70,6 +71,7 @@ impl Search<'_> {
         {
             return;
         }
+
         match definitions {
             (Some(Newtype(written)), _) => self.compare(member, written, read),
             (_, Some(Newtype(read))) => self.compare(member, written, read),
@@ -173,6 +175,7 @@ impl Search<'_> {
                 );
             }
         }
+
         for (name, field) in unread {
             self.add(
                 &format!("`{owner}.{name}`"),
@@ -201,8 +204,10 @@ impl Search<'_> {
                     },
                     is_tolerated,
                 );
+
                 continue;
             };
+
             let target = target.content.as_ref();
             if let Some((written, read)) = content.zip(target) {
                 self.compare(&member, written, read);

@@ -23,6 +23,7 @@ impl Histories {
             types.definition(&events.format),
             Some(Definition::Enum { .. })
         );
+
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for sample in samples::of_record(types, events)
             .iter()
@@ -34,6 +35,7 @@ impl Histories {
                 .or_default()
                 .push(reflection::record(events.version, &sample.value));
         }
+
         Self(groups)
     }
 
@@ -43,6 +45,7 @@ impl Histories {
             1 => group.iter().map(|it| &**it).collect(),
             _ => self.0.values().map(|it| &*it[0]).collect(),
         };
+
         let mut histories = Vec::new();
         for event in group {
             histories.extend([
@@ -51,6 +54,7 @@ impl Histories {
                 [&earlier[..], &[event]].concat(),
             ]);
         }
+
         histories.extend(earlier.iter().map(|it| vec![*it, &group[0]]));
         histories.push(earlier.into_iter().rev().chain([&*group[0]]).collect());
         histories
@@ -67,11 +71,13 @@ impl Histories {
                     first.is_some() && (1..REPLAYS).all(|_| state(replay, events) == first);
                 if is_repeatable { '+' } else { '-' }
             });
+
             (
                 name.clone(),
                 summarize(replay, &histories, &marks.collect::<String>()),
             )
         });
+
         facts.collect()
     }
 
@@ -84,6 +90,7 @@ impl Histories {
         let mut difference = None;
         for (name, group) in &self.0 {
             let Some(old) = facts.get(name) else { continue };
+
             let marks = old.rsplit(SEPARATOR).nth(1).unwrap_or_default();
             let new = summarize(replay, &self.ending_with(group), marks);
             let [before, now] =
@@ -97,6 +104,7 @@ impl Histories {
                 difference = Some("`apply` computes another state from the same events".to_owned());
             }
         }
+
         difference
     }
 }

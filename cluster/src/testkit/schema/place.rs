@@ -68,6 +68,7 @@ impl Prober {
         self.peer.receive(record.len(), &mut || {
             result = run_user_code(|| (root.read)(&record))
         });
+
         result
     }
 }
@@ -131,11 +132,13 @@ impl<'a> Place<'a> {
     fn enter(&self, step: &str, input: &[u8], declared: Option<&'static str>) -> Self {
         let prefix = [&self.prefix, input].concat();
         let probed = self.prober.probe(self.root, &prefix);
+
         let is_generated = |name: &str| {
             name.starts_with("serde::")
                 || name.starts_with("serde_core::")
                 || short_name(name).starts_with("__")
         };
+
         let declared = declared
             .or(probed.expectation.declared)
             .filter(|it| !is_generated(it));
@@ -225,6 +228,7 @@ impl<'a> Place<'a> {
                 if (0..SALTS).all(|salt| self.accepts(&typical_scalar(&format, salt))) {
                     return Ok(Some(Leaf::Scalar(format)));
                 }
+
                 match integer_range(&format) {
                     Some(_) => (0..=u8::MAX)
                         .map(item)
@@ -238,6 +242,7 @@ impl<'a> Place<'a> {
             (.., Some(Wanted::Any(_)) | None) => BTreeSet::new(),
             _ => return Ok(None),
         };
+
         match values.is_empty() {
             true => Err(self.undescribed()),
             false => Ok(Some(Leaf::Sampled(values))),
@@ -259,6 +264,7 @@ impl<'a> Place<'a> {
         if container.is_some_and(|container| enclosing.contains(&container)) {
             return Err(self.undescribed());
         }
+
         let enclosing = &[enclosing, container.as_slice()].concat();
         let value = match (self.leaf()?, self.expectation.wanted) {
             (Some(Leaf::Scalar(format)), _) => typical_scalar(&format, 0),
@@ -279,6 +285,7 @@ impl<'a> Place<'a> {
             (_, Some(Wanted::Enum(names))) => self.variant_value(names, enclosing)?,
             _ => vec![NULL],
         };
+
         self.accepts(&value)
             .then_some(value)
             .ok_or_else(|| self.undescribed())
@@ -297,6 +304,7 @@ impl<'a> Place<'a> {
                 Some(Err(cause)) => failure = cause,
             }
         }
+
         Err(failure)
     }
 
@@ -321,18 +329,21 @@ impl<'a> Place<'a> {
         for &name in names {
             let place = self.field(name);
             let value = place.value(enclosing)?;
+
             // Only the error about a repeated field tells its name from its aliases.
             let error = place
                 .rejection(&[&*value, &item(name)].concat())
                 .unwrap_or_default();
             let mut others = names.iter().copied().filter(|it| *it != name);
             let alias_of = others.find(|it| error.ends_with(&format!("duplicate field `{it}`")));
+
             fields.push(FieldValue {
                 name,
                 value,
                 alias_of,
             });
         }
+
         Ok(fields)
     }
 }

@@ -61,23 +61,27 @@ impl RecordCheck<'_> {
     pub(super) fn upgrade(&self, migrated: &mut BTreeSet<Vec<u8>>) -> Option<Finding> {
         let version = self.old.version;
         let reader = &self.code.readers[self.role];
+
         if self.new.version < version {
             let change = format!(
                 "the version was lowered from {version} to {}",
                 self.new.version
             );
+
             return Some(self.finding(
                 Direction::Upgrade,
                 change,
                 "use a version that is higher than all earlier ones",
             ));
         }
+
         let is_raised = self.new.version > version;
         let mut errors = Vec::new();
         for sample in samples::of_record(self.old_types, self.old) {
             if is_raised && sample.is_extreme || self.is_retired(&sample.value) {
                 continue;
             }
+
             match self.release.prober.read(reader, version, &sample.value) {
                 Ok(()) => migrated.extend(is_raised.then_some(sample.value)),
                 Err(error) if self.is_rebuilt() && is_unsupported(&error) => {}
@@ -90,6 +94,7 @@ impl RecordCheck<'_> {
                 }
             }
         }
+
         if errors.is_empty() {
             return if is_raised {
                 None
@@ -97,10 +102,12 @@ impl RecordCheck<'_> {
                 self.silent_change()
             };
         }
+
         if errors.len() > MAX_ERRORS {
             let rest = format!("{} more errors", errors.len() - MAX_ERRORS);
             errors.splice(MAX_ERRORS.., [rest]);
         }
+
         // The codec suggests an alias, which a rollback would not survive.
         let change = errors
             .join(NEXT_LINE)
@@ -117,6 +124,7 @@ impl RecordCheck<'_> {
                 .iter()
                 .any(|gap| is_variant_of(gap, &root))
         };
+
         let simplest = if self.new.version != self.old.version {
             return format!(
                 "{migration}; the migration must handle version {}",
@@ -134,6 +142,7 @@ impl RecordCheck<'_> {
         } else {
             "restore the type"
         };
+
         format!("{simplest}; or {migration}")
     }
 
@@ -154,6 +163,7 @@ impl RecordCheck<'_> {
                 )),
                 _ => None,
             });
+
         let changes: Vec<_> = changes.collect();
         (!changes.is_empty()).then(|| {
             self.finding(
@@ -182,11 +192,13 @@ impl RecordCheck<'_> {
                 return Some(self.finding(Direction::Rollback, change, &remedy));
             }
         }
+
         // A new handler is harmless until it is called, and the call then fails visibly.
         let has_handlers = matches!(self.role, "commands" | "message");
         let root = print_format(&self.new.format);
         let mut gaps = self.gaps(Direction::Rollback);
         gaps.retain(|gap| !(gap.is_tolerated || has_handlers && is_variant_of(gap, &root)));
+
         let remedy = self.rollback_remedy(&gaps.first()?.kind);
         let changes = gaps.iter().map(|Gap { kind, member, .. }| match kind {
             GapKind::UnknownVariant { .. } | GapKind::UnknownField => format!("{member} is new"),
@@ -196,6 +208,7 @@ impl RecordCheck<'_> {
             }
             GapKind::UnknownSample(sample) => format!("{member} has the new sample {sample}"),
         });
+
         Some(self.finding(
             Direction::Rollback,
             Vec::from_iter(changes).join(NEXT_LINE),
@@ -216,6 +229,7 @@ impl RecordCheck<'_> {
             }
             _ => "",
         };
+
         format!(
             "{simplest}accept the change if this release writes no such value yet, or will not be \
              rolled back"

@@ -61,18 +61,22 @@ impl Release {
             prober,
             ..Self::default()
         };
+
         // The names of types must not depend on the order in which the components start.
         components.sort_by(|a, b| a.0.cmp(&b.0));
         for (name, component) in components {
             release.add(&name, component);
         }
+
         messages
             .iter()
             .for_each(|message| release.add_message(message));
         release.description.types = take(&mut release.tracer.types);
+
         if release.undescribed.is_empty() {
             release.run_samples();
         }
+
         release
     }
 
@@ -133,6 +137,7 @@ impl Release {
                 .undescribed
                 .push(format!("{component}, {role}: {cause}")),
         }
+
         self.code(component).readers.insert(role.to_owned(), root);
         for (path, embedded) in take(&mut self.tracer.embedded) {
             let root = match embedded {
@@ -149,6 +154,7 @@ impl Release {
                     continue;
                 }
             };
+
             self.add_record(component, &format!("{role}{path}"), root);
         }
     }
@@ -159,10 +165,12 @@ impl Release {
             .filter(|it| run_user_code(|| Ok((key.is_key)(it.1))) == Ok(true));
         let mut parts = vec![short_name(key.name)];
         parts.extend(accepted.map(|it| it.0.to_owned()));
+
         // Such a type takes the others too.
         if parts.len() > KEYS.len() {
             parts.splice(1.., ["any text".to_owned()]);
         }
+
         self.component(component)
             .facts
             .insert("key".to_owned(), parts.join(SEPARATOR));
@@ -178,19 +186,23 @@ impl Release {
     fn add_entity(&mut self, name: &str, entity: EntityTypes) {
         self.add_key(name, entity.key);
         self.add_record(name, "state", entity.state);
+
         if entity.has_events {
             self.add_record(name, "events", entity.events);
             let code = self.code(name);
             code.replay = Some(entity.replay);
             code.can_rebuild = true;
+
             if !entity.keeps_events {
                 self.forbid_rebuild(name);
             }
         }
+
         let command_version = entity.commands.version;
         let version = entity.reply_version;
         let migrate = entity.migrate_reply;
         self.add_record(name, "commands", entity.commands);
+
         let commands = self.description.components[name].records.get("commands");
         let commands = commands.map(|command| samples::of_record(&self.tracer.types, command));
         for (variant, reply) in entity.replies.by_variant {
@@ -202,6 +214,7 @@ impl Release {
                 command_version,
                 command.map_or(&[], |command| &command.value),
             );
+
             let decode = reply.read;
             let read = Arc::new(move |record: &[u8]| match Stored::parse(record)? {
                 stored if stored.version() == version => decode(record),
@@ -211,6 +224,7 @@ impl Release {
                 .tasks
                 .iter()
                 .any(|task| without_case(task.name) == without_case(variant));
+
             let role = format!("{} {variant}", if is_task { "task" } else { "reply" });
             self.add_record(
                 name,
@@ -233,6 +247,7 @@ impl Release {
                     format!("{}: {}", it.name, it.description),
                 )
             });
+
             let steps: BTreeMap<_, _> = steps.collect();
             let checksum = crc32c::crc32c(&cbor::item(&steps));
             let name = format!("{sagas}/{} {checksum:08x}", definition.name);
@@ -245,8 +260,10 @@ impl Release {
             } else if self.description.components.contains_key(&name) {
                 continue;
             }
+
             self.component(&name).facts = steps;
             self.add_record(&name, "input", definition.input);
+
             for step in definition.steps {
                 let role = if step.is_wait { "signal" } else { "result" };
                 if let Some(root) = step.value_type {
@@ -261,8 +278,10 @@ impl Release {
         if self.description.components.contains_key(&name) {
             return;
         }
+
         self.component(&name);
         self.add_record(&name, "message", message.body.clone());
+
         for (verb, others) in [("accepts", &message.accepted), ("sends", &message.sent)] {
             for other in others.iter().map(|it| it()) {
                 self.component(&name)
@@ -284,6 +303,7 @@ impl Release {
                     self.undescribed.push(format!("{name}, {role}: {cause}"));
                 }
             }
+
             if let Some((replay, events)) = code.replay.zip(component.records.get("events")) {
                 component
                     .facts

@@ -49,6 +49,7 @@ pub(super) fn of_record(types: &Types, record: &Record) -> Vec<Sample> {
     let mut samples = Vec::from_iter(typical.map(|it| Sample::new("", it)));
     samples.extend(sampler.variations(&record.format, 0));
     samples.retain(|sample| !record.rejected.contains(&sample.path));
+
     samples
 }
 
@@ -75,6 +76,7 @@ pub(super) fn integer_range(format: &Format) -> Option<(i128, u128)> {
         Format::I64,
         Format::I128,
     ];
+
     let unsigned = [
         Format::U8,
         Format::U16,
@@ -82,6 +84,7 @@ pub(super) fn integer_range(format: &Format) -> Option<(i128, u128)> {
         Format::U64,
         Format::U128,
     ];
+
     let unused_bits = |all: &[Format]| Some(128 - (8 << all.iter().position(|it| it == format)?));
     match unused_bits(&signed) {
         Some(bits) => Some((i128::MIN >> bits, u128::MAX >> (bits + 1))),
@@ -99,6 +102,7 @@ fn extremes(format: &Format) -> Vec<Sample> {
         is_extreme: true,
         ..Sample::new(path, value)
     };
+
     values.into_iter().map(extreme).collect()
 }
 
@@ -216,6 +220,7 @@ impl<'a> Sampler<'a> {
             Format::Bool => (Vec::new(), item(false)),
             _ => return extremes(format),
         };
+
         samples.push(Sample::new("=unset", empty));
         samples
     }
@@ -230,12 +235,14 @@ impl<'a> Sampler<'a> {
             let variations = self.variations(formats[index], salt);
             samples.extend(within(&format!("[{index}]"), variations, &enclose));
         }
+
         samples
     }
 
     fn vary_named(&mut self, name: &'a str, salt: u32) -> Vec<Sample> {
         let expansions = self.expansions.entry(name).or_default();
         *expansions += 1;
+
         match self
             .types
             .0
@@ -263,19 +270,23 @@ impl<'a> Sampler<'a> {
             let others: Vec<_> = others.filter(|it| it.0 != name).collect();
             let with =
                 |name: &str, value: &[u8]| cbor::fields([&others[..], &[(name, value)]].concat());
+
             let mut variations = self.variations(&field.format, salt_of(name));
             for sample in &mut variations {
                 sample
                     .field
                     .get_or_insert_with(|| (owner.to_owned(), name.clone()));
             }
+
             samples.extend(within(&format!(".{name}"), variations, &|it| {
                 with(name, it)
             }));
+
             // A still earlier release may have written these.
             for alias in &field.aliases {
                 samples.push(Sample::new(&format!(".{alias}"), with(alias, typical)));
             }
+
             if field.is_optional {
                 samples.push(Sample::new(
                     &format!(".{name}=absent"),
@@ -283,6 +294,7 @@ impl<'a> Sampler<'a> {
                 ));
             }
         }
+
         samples
     }
 
@@ -298,11 +310,13 @@ impl<'a> Sampler<'a> {
                 variant: Some((owner.to_owned(), name.clone())),
                 ..Sample::new(&step, value)
             }));
+
             if let Some(content) = &variant.content {
                 let enclose = |content: &[u8]| cbor::fields([(&**name, content)]);
                 samples.extend(within(&step, self.variations(content, 0), &enclose));
             }
         }
+
         samples
     }
 }

@@ -54,31 +54,37 @@ impl Tracer {
             Some(Leaf::Sampled(values)) => return Ok(self.sampled(place, values)),
             None => {}
         }
+
         let wanted = place.expectation.wanted;
         let (identity, label) = match (place.expectation.container, wanted) {
             (Some(container), _) => (container, short_name(container)),
             (None, Some(Wanted::Struct(_))) => (label, label.to_owned()),
             _ => return self.collection(place),
         };
+
         // Types in different blocks of one function can have the same path.
         let identity = format!("{identity} {wanted:?}");
         if let Some(name) = self.names.get(&identity) {
             return Ok(Format::TypeName(name.clone()));
         }
+
         let label = if label.starts_with("__") {
             short_name(place.type_name)
         } else {
             label
         };
+
         // The name comes first, because the type may contain itself.
         let name = self.types.add(&label, Definition::Newtype(Format::Unit));
         self.names.insert(identity, name.clone());
+
         let definition = match wanted {
             Some(Wanted::Struct(fields)) => self.fields(place, fields)?,
             Some(Wanted::Enum(variants)) => self.variants(place, &name, variants)?,
             _ => Definition::Newtype(self.collection(place)?),
         };
         self.types.0.insert(name.clone(), definition);
+
         Ok(Format::TypeName(name))
     }
 
@@ -93,15 +99,18 @@ impl Tracer {
                     .iter()
                     .all(|value| cbor::occurrences(value, name) == 0)
             });
+
             self.unsampled.extend(
                 variants
                     .iter()
                     .map(|variant| format!("`{label}::{variant}`")),
             );
         }
+
         if let Some(Embedded::Reply(_)) = place.embedded {
             label = "Reply".to_owned();
         }
+
         Format::TypeName(self.types.add(&label, Definition::Sampled(values)))
     }
 
@@ -141,6 +150,7 @@ impl Tracer {
         if !place.accepts(&cbor::fields(entries.clone())) {
             return Err(place.undescribed());
         }
+
         let mut fields = BTreeMap::new();
         for (name, _) in entries.clone() {
             let aliases = values.iter().filter(|value| value.alias_of == Some(name));
@@ -152,8 +162,10 @@ impl Tracer {
                 is_omitted: false,
                 aliases: aliases.map(|aliase| aliase.name.to_owned()).collect(),
             };
+
             fields.insert(name.to_owned(), field);
         }
+
         let denies_unknown = !place.accepts(&cbor::fields(entries.chain([(UNKNOWN, &[NULL][..])])));
         Ok(Definition::Struct {
             fields,
@@ -174,6 +186,7 @@ impl Tracer {
                 .variant(name)
                 .map(|it| self.format(&it, &label))
                 .transpose()?;
+
             variants.insert(
                 name.to_owned(),
                 Variant {
@@ -182,6 +195,7 @@ impl Tracer {
                 },
             );
         }
+
         Ok(Definition::Enum {
             variants,
             has_fallback: place.accepts(&item(UNKNOWN)),
@@ -195,8 +209,10 @@ fn variant_names(place: &Place<'_>, samples: &BTreeSet<Vec<u8>>) -> Option<Vec<S
     if let Some(Wanted::Enum(names)) = place.expectation.wanted {
         return Some(names.iter().map(ToString::to_string).collect());
     }
+
     let mut sample = Decoder::new(samples.first()?);
     sample.map().ok()?;
+
     loop {
         let error = place.field(sample.str().ok()?).rejection(&item(UNKNOWN));
         if let Some((_, list)) = error
@@ -211,6 +227,7 @@ fn variant_names(place: &Place<'_>, samples: &BTreeSet<Vec<u8>>) -> Option<Vec<S
                     .collect(),
             );
         }
+
         sample.skip().ok()?;
     }
 }
@@ -239,6 +256,7 @@ pub(super) fn verify(
                 {
                     variant.is_read_only |= is_unwritten(prober, root, &sample.value, name);
                 }
+
                 if let Some((owner, name)) = &sample.field
                     && let Some(Definition::Struct { fields, .. }) = types.0.get_mut(owner)
                     && let Some(field) = fields.get_mut(name)
@@ -248,6 +266,7 @@ pub(super) fn verify(
             }
         }
     }
+
     Ok(())
 }
 

@@ -77,6 +77,7 @@ impl Peer {
     fn post(&self, id: u32, recipients: Vec<u32>, ctx: &mut EntityContext<Self>) {
         let sender = *ctx.key();
         ctx.state_mut().commands.push(id);
+
         for to in recipients {
             let next = ctx.state_mut().sent.entry(to).or_default();
             let number = *next;
@@ -98,15 +99,18 @@ impl Peer {
             let message = (sender, *ctx.key(), number);
             (world.work, world.broken.contains(&message))
         };
+
         if !work.is_zero() {
             sleep(work).await;
         }
+
         // Before the failure, so that a change that is not discarded shows as a repeat.
         let book = ctx.state_mut();
         let expected = book.received.insert(sender, number + 1).unwrap_or(0);
         if number != expected {
             book.anomalies.push((sender, expected, number));
         }
+
         match is_broken {
             true => Err(Failure::message("the message is poison")),
             false => Ok(()),
@@ -175,6 +179,7 @@ impl Peer {
         if tick.name == "poison" {
             return Err(Failure::message("the timer is poison"));
         }
+
         let tick = (tick.name, tick.due, tick.missed);
         ctx.state_mut().ticks.push(tick);
         Ok(())
@@ -239,6 +244,7 @@ impl Member {
             node: node.clone(),
             world: Arc::clone(&shared),
         };
+
         let peers: DurableEntities<Peer> = cluster.durable_with(config, factory).await?;
         let runtime = cluster.entity_runtime().await?;
         Ok(Self {
@@ -330,6 +336,7 @@ async fn parked(sim: &Sim, count: usize) -> Vec<ParkedMessage> {
     eventually(async || {
         let mut list = sim.retry(async |it| it.runtime.parked(100).await).await;
         list.sort_by(|a, b| a.from.cmp(&b.from));
+
         match list.len() == count {
             true => Ok(list),
             false => Err(format!("expected {count} parked messages: {list:?}")),
@@ -345,6 +352,7 @@ fn slow_recipient_handles_each_message_of_a_burst_once_and_catches_up() {
     peers(1, config).run(0..1, async |sim| {
         let node = begin(sim).await;
         node.world.lock().work = ms(20);
+
         for step in 0..60 {
             if step == 5 {
                 join_all((2..8).map(|sender| node.publish(sender, &[9; 10]))).await;
@@ -352,10 +360,12 @@ fn slow_recipient_handles_each_message_of_a_burst_once_and_catches_up() {
             node.publish(1, &[9]).await;
             sleep(ms(50)).await;
         }
+
         let start = Instant::now();
         let book = book_when(sim, 9, |it| it.received.values().sum::<u64>() == 120).await;
         assert!(start.elapsed() < ms(300), "{:?} behind", start.elapsed());
         assert!(book.anomalies.is_empty(), "{book:?}");
+
         sim.settle().await;
         assert_eq!(node.world.lock().runs.len(), 120);
         assert_eq!(node.statistic("greenroom_entity_backlog").await, 0);
@@ -368,9 +378,11 @@ fn poison_messages_hold_up_only_their_own_sender_and_recipient() {
         let node = begin(sim).await;
         node.world.lock().broken.insert((1, 9, 0));
         node.publish(1, &[9, 9, 8]).await;
+
         for _ in 0..6 {
             node.peer(2).post_undecodable(9).await.unwrap();
         }
+
         node.publish(2, &[9, 8]).await;
         node.publish(3, &[9]).await;
         let list = parked(sim, 2).await;
@@ -386,10 +398,12 @@ fn poison_messages_hold_up_only_their_own_sender_and_recipient() {
 
         node.world.lock().broken.clear();
         assert!(node.runtime.retry_parked(&list[0].id).await.unwrap());
+
         for _ in 0..6 {
             let next = parked(sim, 1).await;
             assert!(node.runtime.discard_parked(&next[0].id).await.unwrap());
         }
+
         sim.settle().await;
         let book = book(sim, 9).await;
         assert_eq!(book.received, BTreeMap::from([(1, 2), (2, 1), (3, 2)]));
@@ -422,9 +436,11 @@ fn parked_messages_survive_a_restart_and_are_resolved_from_another_node() {
     peers(3, quick()).run(0..1, async |sim| {
         let world = Arc::clone(&begin(sim).await.world);
         world.lock().broken.extend([(1, 9, 0), (2, 9, 0)]);
+
         for sender in [1, 2] {
             sim.node(0).await.publish(sender, &[9; 4]).await;
         }
+
         let list = parked(sim, 2).await;
         *world.lock() = World::default();
 
@@ -432,6 +448,7 @@ fn parked_messages_survive_a_restart_and_are_resolved_from_another_node() {
         for key in [1, 2, 9] {
             book(sim, key).await;
         }
+
         sleep(ms(300)).await;
         assert!(world.lock().runs.is_empty(), "a parked message was sent");
         assert_eq!(parked(sim, 2).await, list);
@@ -439,9 +456,11 @@ fn parked_messages_survive_a_restart_and_are_resolved_from_another_node() {
         let node = other_node(sim, 1).await;
         assert!(node.runtime.parked(100).await.unwrap().contains(&list[0]));
         assert!(node.runtime.retry_parked(&list[0].id).await.unwrap());
+
         let node = other_node(sim, 2).await;
         assert!(node.runtime.discard_parked(&list[1].id).await.unwrap());
         assert!(!node.runtime.retry_parked(&list[1].id).await.unwrap());
+
         sim.settle().await;
         let book = book(sim, 9).await;
         assert_eq!(book.received, BTreeMap::from([(1, 4), (2, 4)]));
@@ -450,6 +469,7 @@ fn parked_messages_survive_a_restart_and_are_resolved_from_another_node() {
             [(2, 0, 1)],
             "only the discarded one is missing"
         );
+
         parked(sim, 0).await;
     });
 }
@@ -460,9 +480,11 @@ fn full_backlog_refuses_only_the_channel_or_sender_that_has_filled_it() {
     peers(1, config).run(0..1, async |sim| {
         let node = begin(sim).await;
         node.world.lock().broken.insert((1, 9, 0));
+
         for _ in 0..10 {
             node.publish(1, &[9]).await;
         }
+
         let refused = node.peer(1).post(7, vec![9]).await;
         assert!(
             matches!(refused, Err(CommandError::Overloaded(_))),
@@ -483,6 +505,7 @@ fn full_backlog_refuses_only_the_channel_or_sender_that_has_filled_it() {
         for _ in 0..10 {
             node.publish(1, &[7]).await;
         }
+
         let refused = node.peer(1).post(7, vec![8]).await;
         assert!(
             matches!(refused, Err(CommandError::Overloaded(_))),
@@ -491,9 +514,11 @@ fn full_backlog_refuses_only_the_channel_or_sender_that_has_filled_it() {
 
         let messages = parked(sim, 2).await;
         node.world.lock().broken.clear();
+
         for message in messages {
             assert!(node.runtime.retry_parked(&message.id).await.unwrap());
         }
+
         sim.settle().await;
         node.publish(1, &[9]).await;
         let book = book_when(sim, 9, |it| it.received_from(1) == 11).await;
@@ -508,9 +533,11 @@ fn message_whose_handler_hangs_is_parked_and_lets_other_senders_through() {
         let node = begin(sim).await;
         node.world.lock().work = MINUTE;
         node.publish(1, &[9]).await;
+
         let message = parked(sim, 1).await.remove(0);
         assert!(message.error.contains("delivery_timeout"), "{message:?}");
         assert_eq!(node.world.lock().runs, [1; 3]);
+
         node.world.lock().work = Duration::ZERO;
         node.publish(2, &[9]).await;
         let book = book_when(sim, 9, |it| it.received_from(2) == 1).await;
@@ -542,11 +569,13 @@ fn parked_messages_and_timers_leave_room_for_the_others() {
             node.set(sender, &["poison"], node.now()).await.unwrap();
             sleep(ms(20)).await;
         }
+
         let messages = parked(sim, 60).await;
         node.publish(1, &[8]).await;
         node.set(8, &["healthy"], node.now()).await.unwrap();
         book_when(sim, 8, |it| it.received_from(1) == 1 && it.ticks.len() == 1).await;
         node.world.lock().broken.clear();
+
         for message in messages {
             let resolved = match message.timer {
                 Some(_) => node.runtime.discard_parked(&message.id).await,
@@ -554,6 +583,7 @@ fn parked_messages_and_timers_leave_room_for_the_others() {
             };
             assert_eq!(resolved, Ok(true));
         }
+
         sim.settle().await;
         assert_eq!(book(sim, 9).await.received.len(), 30);
     });
@@ -574,6 +604,7 @@ fn rejected_command_changes_no_timer_and_sends_nothing() {
         node.set(1, &["kept"], node.now() + ms(300)).await.unwrap();
         let reply = node.peer(1).change_and_reject().await.unwrap();
         assert_eq!(reply, Err("rejected".to_owned()));
+
         // The next commit must not include what the rejected command has left.
         node.publish(1, &[]).await;
         sleep(ms(500)).await;
@@ -593,9 +624,11 @@ fn entity_starts_a_saga_whose_step_calls_that_entity() {
             |step| *step.input(),
             |peer, _| peer.post(42, Vec::new()),
         );
+
         let order = order.build().expect("the saga is valid");
         cluster.sagas("orders", order).await.map(|_| member)
     };
+
     let simulation = Simulation::new(1, setup).repeat_every(0);
     simulation.run(0..1, async |sim| {
         let node = begin(sim).await;
@@ -606,9 +639,11 @@ fn entity_starts_a_saga_whose_step_calls_that_entity() {
                 "{error}"
             );
         }
+
         for id in ["first", "second"] {
             node.peer(1).place_order(id.to_owned()).await.unwrap();
         }
+
         book_when(sim, 1, |it| it.commands.len() >= 2).await;
         sim.settle().await;
         assert_eq!(book(sim, 1).await.commands, [42, 42]);
@@ -653,6 +688,7 @@ async fn delivered(sim: &Sim) -> Vec<Book> {
                 "peer {sender}: {:?}",
                 book.anomalies
             );
+
             for (to, sent) in &book.sent {
                 let received = books[*to as usize].received_from(sender);
                 if received != *sent {
@@ -660,6 +696,7 @@ async fn delivered(sim: &Sim) -> Vec<Book> {
                 }
             }
         }
+
         Ok(books)
     })
     .await
@@ -671,12 +708,14 @@ async fn timed_load(sim: &Sim, first: u32) -> Duration {
     sleep(ms(3_000)).await;
     load(sim, first..first + PEERS, Duration::ZERO, 1).await;
     delivered(sim).await;
+
     let start = Instant::now();
     for round in 1..6 {
         let first = first + round * PEERS;
         load(sim, first..first + PEERS, Duration::ZERO, 1).await;
         delivered(sim).await;
     }
+
     start.elapsed()
 }
 
@@ -691,6 +730,7 @@ async fn check_ticks(sim: &Sim, key: u32, earlier: usize) {
             "peer {key}: {pair:?}"
         );
     }
+
     sim.retry(async |it| it.peer(key).disarm("beat".to_owned()).await)
         .await;
 }
@@ -701,15 +741,18 @@ fn durable_entities_lose_repeat_and_reorder_nothing_under_random_faults() {
         .delivery_timeout(ms(2_000))
         .max_attempts(8)
         .retry_delays(ms(50)..=ms(1_000));
+
     peers(3, config).run(0..2, async |sim| {
         let node = begin(sim).await;
         let world = Arc::clone(&node.world);
+
         for key in 0..2 {
             let call = node
                 .peer(key)
                 .arm(vec!["beat".to_owned()], node.now(), Some(PERIOD));
             call.await.unwrap();
         }
+
         drop(node);
         let before = timed_load(sim, 0).await;
 
@@ -719,6 +762,7 @@ fn durable_entities_lose_repeat_and_reorder_nothing_under_random_faults() {
             sleep(ms(1_500)).await;
             load(sim, 76..88, Duration::ZERO, 6).await;
         };
+
         let restart = async {
             sleep(ms(500 + sim.seed() % 7 * 500)).await;
             sim.inject_for(Stop((sim.seed() % 3) as usize), ms(500))
@@ -731,10 +775,12 @@ fn durable_entities_lose_repeat_and_reorder_nothing_under_random_faults() {
         let poison = parked(sim, 1).await.remove(0);
         assert_eq!(poison.from, format!("peers/{POISONER}"), "{poison:?}");
         assert_eq!(book(sim, 0).await.received_from(POISONER), 1);
+
         world.lock().broken.clear();
         sim.retry(async |it| it.runtime.retry_parked(&poison.id).await)
             .await;
         sim.settle().await;
+
         let after = timed_load(sim, 88).await;
         assert!(
             after <= 2 * before,
@@ -743,12 +789,14 @@ fn durable_entities_lose_repeat_and_reorder_nothing_under_random_faults() {
 
         let books = delivered(sim).await;
         assert_eq!(books[0].received_from(POISONER), 4);
+
         let mut commands: Vec<u32> = books
             .iter()
             .flat_map(|book| book.commands.clone())
             .collect();
         commands.sort_unstable();
         assert_eq!(commands, Vec::from_iter(0..124_u32));
+
         let sent: u64 = books.iter().flat_map(|book| book.sent.values()).sum();
         assert_eq!(sent, 2 * (112 + 12 * 6));
 

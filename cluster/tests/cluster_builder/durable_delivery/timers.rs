@@ -15,6 +15,7 @@ fn replaced_timer_fires_only_at_its_new_time_and_a_cancelled_one_never() {
         node.set(1, &["later"], now + ms(900)).await.unwrap();
         node.set(1, &["earlier"], now + ms(300)).await.unwrap();
         assert!(node.cancel(1, "cancelled").await);
+
         book_when(sim, 1, |it| it.tick_names().contains(&"later")).await;
         assert!(node.now() >= now + ms(899), "the timer fired early");
         assert!(node.now() < now + ms(1_200), "the timer fired late");
@@ -36,6 +37,7 @@ fn timers_survive_a_crash_and_fire_once() {
             .await
             .unwrap();
         assert!(node.cancel(1, "cancelled").await);
+
         book_when(sim, 1, |it| it.ticks.len() == 1).await;
         node.set(1, &["during"], node.now() + ms(300))
             .await
@@ -45,6 +47,7 @@ fn timers_survive_a_crash_and_fire_once() {
         sim.settle().await;
         sim.fast_forward(11 * MINUTE).await;
         sim.settle().await;
+
         let book = book_when(sim, 1, |it| it.ticks.len() >= 3).await;
         assert_eq!(book.tick_names(), ["before", "during", "after"]);
     });
@@ -57,9 +60,11 @@ fn failing_timer_is_parked_and_holds_up_no_other() {
         node.set(1, &["poison", "beside"], node.now())
             .await
             .unwrap();
+
         let timer = parked(sim, 1).await.remove(0);
         assert_eq!(timer.timer.as_deref(), Some("poison"));
         assert!(timer.error.contains("the timer is poison"), "{timer:?}");
+
         node.set(1, &["after"], node.now()).await.unwrap();
         let book = book_when(sim, 1, |it| it.ticks.len() >= 2).await;
         assert_eq!(book.tick_names(), ["beside", "after"]);
@@ -80,14 +85,17 @@ fn command_that_exceeds_max_timers_fails_as_a_whole() {
         let node = begin(sim).await;
         let at = node.now() + 60 * MINUTE;
         node.set(1, &["a"], at).await.unwrap();
+
         let error = node.set(1, &["b", "c"], at).await.unwrap_err();
         let names_it = matches!(&error, CommandError::Failed(it) if it.contains("max_timers"));
         assert!(names_it, "{error}");
         assert_eq!(book(sim, 1).await.armed, 1);
         assert!(!node.cancel(1, "b").await);
+
         // Neither a replaced nor a cancelled timer counts.
         node.set(1, &["a", "b"], at).await.unwrap();
         assert!(node.cancel(1, "a").await);
+
         node.set(1, &["c"], at).await.unwrap();
     });
 }

@@ -20,6 +20,7 @@ impl World {
                     .filter(|(_, start, end)| (start..end).contains(&now))
                     .count()
             });
+
             running.max().unwrap_or(0)
         })
     }
@@ -39,8 +40,10 @@ fn tasks_keep_their_limits_and_end_once_under_random_faults() {
             rig.act(key, [0, 5, 8, 19].map(|it| (name(it), Cancel)))
                 .await;
         };
+
         tokio::join!(biased; rig.sim.inject_random_faults(6 * SECOND), join_all((0..16).map(work)));
         rig.sim.settle().await;
+
         for key in 0..16 {
             let outcomes = rig.outcomes(key).await;
             assert!(
@@ -50,6 +53,7 @@ fn tasks_keep_their_limits_and_end_once_under_random_faults() {
                     .eq((0..20).map(|it| format!("{key}/{it:02}"))),
                 "{outcomes:?}"
             );
+
             for (name, outcome) in outcomes {
                 match (outcome, rig.world.lock().attempts.get(&name)) {
                     (Err(TaskError::Cancelled { may_have_run }), attempts) => {
@@ -62,8 +66,10 @@ fn tasks_keep_their_limits_and_end_once_under_random_faults() {
                 }
             }
         }
+
         let [total, per_key] = rig.world.lock().peaks();
         assert!(total <= 3 && per_key <= 2, "{total} {per_key}");
+
         // No permit has leaked.
         rig.world.lock().spans.clear();
         rig.act(50, (0..12).map(|it| (it, RunLimited((it % 2).to_string()))))
@@ -83,6 +89,7 @@ fn quiet_key_takes_its_turn_beside_backlogs_also_after_a_takeover() {
             )
             .await;
         }
+
         for node in 0..3 {
             rig.sim.inject(Crash(node));
             sleep(5 * SECOND).await;
@@ -90,13 +97,16 @@ fn quiet_key_takes_its_turn_beside_backlogs_also_after_a_takeover() {
             rig.act(0, [(&name, RunLimited("quiet".into()))]).await;
             sleep(SECOND / 3).await;
             assert!(rig.world.lock().attempts.contains_key(&name));
+
             rig.sim.heal(&Crash(node));
             sleep(3 * SECOND).await;
         }
+
         assert!(
             rig.world.lock().spans.len() < 1_000,
             "the backlog has lasted"
         );
+
         join_all((0..8).map(|key| rig.act(key, [("", Action::Delete)]))).await;
     });
 }
@@ -111,6 +121,7 @@ fn too_many_tasks_or_keys_are_refused_and_a_full_entity_can_be_deleted() {
         )
         .await;
         sleep(SECOND / 20).await;
+
         for (key, tenant, setting) in [(0, "0", "`max_tasks`"), (1, "5", "`max_task_keys`")] {
             let result = app
                 .workers
@@ -122,6 +133,7 @@ fn too_many_tasks_or_keys_are_refused_and_a_full_entity_can_be_deleted() {
                 "{result:?}"
             );
         }
+
         rig.act(0, [("", Action::Delete)]).await;
         rig.sim.settle().await;
         assert_eq!(rig.outcomes(0).await.len(), 1_000);
@@ -133,6 +145,7 @@ fn key_of_a_blocked_entity_leaves_slots_for_other_keys() {
     run(1, 1, async |rig| {
         rig.act(0, (0..20).map(|it| (it, RunLimited("busy".into()))))
             .await;
+
         let quiet = async {
             sleep(3 * SECOND).await;
             rig.act(1, [("quiet", RunLimited("quiet".into()))]).await;

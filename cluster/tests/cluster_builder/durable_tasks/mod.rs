@@ -126,6 +126,7 @@ impl Worker {
             .lock()
             .spans
             .push((tenant.clone(), start, Instant::now()));
+
         Ok(tenant)
     }
 
@@ -148,6 +149,7 @@ impl Worker {
         ctx: &mut EntityContext<Self>,
     ) -> Result<(), String> {
         assert!(ctx.task().is_none_or(|task| task.name == name));
+
         ctx.persist((name, outcome));
         match self.0.lock().refuses_outcomes {
             true => Err("not now".to_owned()),
@@ -177,21 +179,25 @@ async fn setup(cluster: Cluster, worker: Worker) -> Result<App, Failure> {
                 .ok_or_else(|| StepError::unknown("down")),
         )
     };
+
     let steps = StepConfig::default()
         .initial_backoff(BACKOFF)
         .max_backoff(BACKOFF)
         .max_attempts(3);
+
     let order = SagaDefinition::builder("order")
         .compensatable("check", [], check, async |_| Ok(()))
         .step_config("check", steps)
         .wait_for(PAID, ["check"], |seconds: &u64| {
             Duration::from_secs(*seconds)
         });
+
     let config = DurableConfig::default()
         .max_attempts(3)
         .retry_delays(BACKOFF..=BACKOFF)
         .max_running_tasks(8)
         .max_task_keys(5);
+
     Ok(App {
         orders: cluster.sagas(ORDERS, order.build()?).await?,
         workers: cluster
@@ -225,6 +231,7 @@ impl Rig<'_> {
             .into_iter()
             .map(|(name, it)| (name.to_string(), it))
             .collect();
+
         let id = format!("{:?}", actions[0]);
         let call = async |app: &App| {
             app.workers
@@ -243,6 +250,7 @@ impl Rig<'_> {
             .retry(async |app| app.workers.get(&key).outcomes().await)
             .await;
         outcomes.sort_by(|a, b| a.0.cmp(&b.0));
+
         outcomes
     }
 
@@ -251,6 +259,7 @@ impl Rig<'_> {
         self.sim.settle().await;
         let outcomes = self.outcomes(0).await;
         assert_eq!(outcomes.len(), expected.len(), "{outcomes:?}");
+
         for ((name, outcome), expected) in outcomes.into_iter().zip(expected) {
             let text = format!("{name}: {}", outcome.unwrap_or_else(|it| it.to_string()));
             assert!(text.starts_with(expected), "{text}");

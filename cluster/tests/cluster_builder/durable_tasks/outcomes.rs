@@ -17,6 +17,7 @@ fn each_end_of_a_task_reaches_its_handler_and_is_listed() {
         )
         .await;
         sleep(SECOND).await;
+
         let app = rig.sim.node(0).await;
         let failing = app.runtime.failing_tasks(10).await.unwrap();
         let failing: Vec<_> = failing
@@ -24,6 +25,7 @@ fn each_end_of_a_task_reaches_its_handler_and_is_listed() {
             .map(|it| (&*it.name, it.attempts, it.error.as_deref()))
             .collect();
         assert_eq!(failing, [("fail", 1, Some("1"))]);
+
         rig.expect(&[
             "fail: failed too often: 3",
             "hang: failed too often: the attempt has exceeded `timeout`",
@@ -33,6 +35,7 @@ fn each_end_of_a_task_reaches_its_handler_and_is_listed() {
         ])
         .await;
         assert_eq!(app.runtime.failing_tasks(10).await, Ok(Vec::new()));
+
         let tasks = app.runtime.tasks_of("workers", "0", 10).await.unwrap();
         assert_eq!(
             (
@@ -43,6 +46,7 @@ fn each_end_of_a_task_reaches_its_handler_and_is_listed() {
             ),
             (5, "hang", TaskState::Exhausted, 3)
         );
+
         rig.sim.fast_forward(90_000 * SECOND).await;
         sleep(35 * SECOND).await;
         assert_eq!(
@@ -69,6 +73,7 @@ fn cancellation_replacement_and_deletion_say_whether_an_attempt_has_begun() {
             sleep(SECOND / 20).await;
             rig.act(0, names.map(|name| (name, action.clone()))).await;
             rig.sim.settle().await;
+
             let (results, errors): (Vec<_>, Vec<_>) = rig
                 .outcomes(0)
                 .await
@@ -103,6 +108,7 @@ fn large_replies_and_panics_of_dropped_attempts_still_have_an_outcome() {
             ],
         )
         .await;
+
         // Without a request ID, which would store the text a second time.
         let large = vec![("b".into(), Ask("x".repeat(600_000)))];
         rig.sim
@@ -113,8 +119,10 @@ fn large_replies_and_panics_of_dropped_attempts_still_have_an_outcome() {
             .act(large)
             .await
             .unwrap();
+
         sleep(SECOND).await;
         rig.act(0, [("d", Cancel)]).await;
+
         rig.expect(&[
             "a: completed, but",
             "b: xxx",
@@ -138,10 +146,12 @@ fn retries_of_tasks_messages_and_steps_survive_restarts() {
             ],
         )
         .await;
+
         for _ in 0..12 {
             sleep(3 * SECOND).await;
             rig.sim.inject_for(Crash(0), SECOND / 10).await;
         }
+
         for name in ["message", "step", "task"] {
             let attempts = &rig.world.lock().attempts[name];
             assert_eq!(attempts.len(), 3, "{name}");
@@ -150,6 +160,7 @@ fn retries_of_tasks_messages_and_steps_survive_restarts() {
                 "{name}"
             );
         }
+
         let parked = rig
             .sim
             .retry(async |app| app.runtime.parked(10).await)
@@ -159,6 +170,7 @@ fn retries_of_tasks_messages_and_steps_survive_restarts() {
                 .retry(async |app| app.runtime.discard_parked(&parked[0].id).await)
                 .await
         );
+
         rig.expect(&[
             "message: cancelled before",
             "step: refused: step `check` failed too often",
@@ -182,19 +194,23 @@ fn outcomes_wait_for_a_handler_that_fails_without_running_again() {
             ],
         )
         .await;
+
         sleep(4 * BACKOFF).await;
         rig.sim.inject_for(Crash(0), SECOND).await;
         rig.world.lock().refuses_outcomes = false;
+
         let parked = rig
             .sim
             .retry(async |app| app.runtime.parked(10).await)
             .await;
         assert_eq!(parked.len(), 4);
+
         for message in parked {
             rig.sim
                 .retry(async |app| app.runtime.retry_parked(&message.id).await)
                 .await;
         }
+
         rig.expect(&[
             "a: ok",
             "b: ok",
@@ -219,6 +235,7 @@ fn signal_finds_a_committed_start_and_its_saga_answers_once_under_random_faults(
             };
             rig.sim.retry(send).await
         };
+
         let orders = async |key: u32| {
             sleep(key * SECOND / 5).await;
             let start = || StartSaga(key.to_string(), 3_600);
@@ -226,10 +243,12 @@ fn signal_finds_a_committed_start_and_its_saga_answers_once_under_random_faults(
                 .await;
             assert!(signal(&key.to_string()).await);
         };
+
         let orders = futures::future::join_all((0..20).map(orders));
         tokio::join!(biased; rig.sim.inject_random_faults(4 * SECOND), orders);
         rig.sim.settle().await;
         assert!(!signal("unknown").await);
+
         for key in 0..20 {
             let duplicate = TaskError::Refused(format!("saga orders/{key} exists already"));
             assert_eq!(

@@ -14,10 +14,12 @@ fn leader_reaches_a_follower_whose_old_address_was_reused() {
                 let cluster = hosts.service(late).cluster;
                 cluster.system().shutdown().await.unwrap();
             }
+
             hosts.world.kill(late);
             hosts.restart_at(early, late).await;
             sleep(12 * SECOND).await;
             assert_eq!(hosts.increment(leader).await, Some(1));
+
             hosts.restart_at(late, "spare").await;
             hosts.assert_recovers(&NODES).await;
             assert_eq!(hosts.increment(late).await, Some(2));

@@ -20,11 +20,13 @@ fn duplicate_fails_and_the_original_stays_a_member() {
             if is_copy {
                 hosts.disk("twin").copy_from(&hosts.disk("cal"));
             }
+
             hosts.start("twin", "cal").await;
             for count in 1..=3 {
                 assert_eq!(hosts.increment("cal").await, Some(count));
                 sleep(SECOND).await;
             }
+
             assert_is_duplicate(hosts, "twin");
             hosts.world.kill("twin");
             hosts.assert_recovers(&NODES).await;
@@ -42,6 +44,7 @@ fn frozen_process_fails_when_it_resumes_after_being_replaced() {
         hosts.world.resume("cal");
         sleep(5 * SECOND).await;
         assert_is_duplicate(hosts, "cal");
+
         hosts.world.kill("cal");
         hosts.assert_recovers(&["ann", "bea", "twin"]).await;
     });
@@ -53,12 +56,14 @@ fn restart_on_a_new_address_is_not_a_duplicate() {
         Hosts::run(1, &NODES, async |hosts| {
             hosts.set_previous_generation("cal", NodeGeneration::new(clock_lead, 0, 0));
             hosts.start_all().await;
+
             if is_silent {
                 // The host dies without closing its connections.
                 for other in ["ann", "bea", "spare"] {
                     hosts.world.partition("cal", other);
                 }
             }
+
             hosts.world.kill("cal");
             hosts.disk("spare").copy_from(&hosts.disk("cal"));
             hosts.start("spare", "cal").await;

@@ -98,6 +98,7 @@ impl Hosts {
                 hosts: Rc::default(),
             };
             test(&hosts).await;
+
             // Nodes that have failed cannot shut down cleanly.
             let names: Vec<_> = hosts.hosts.borrow().keys().copied().collect();
             names.into_iter().for_each(|host| world.kill(host));
@@ -132,15 +133,18 @@ impl Hosts {
         let Some(listen) = state.listen else {
             return;
         };
+
         self.with_host(host, |it| {
             it.system = Some(system.clone());
             it.service = None;
         });
+
         let host_of = |voter: &'static str| if voter == node { host } else { voter };
         let voters = self
             .voters
             .iter()
             .map(|&voter| (voter, address(host_of(voter))));
+
         let network = self.world.network().clone();
         let previous = state.previous_generation;
         let replicas = MemoryStorage::with_disk(&state.disk);
@@ -155,6 +159,7 @@ impl Hosts {
                 Some(previous) => node.with_network(&network).previous_generation(previous),
                 None => node.with_network(&network),
             });
+
         match Box::pin(Service::start(builder, &system)).await {
             Ok(service) => self.with_host(host, |it| it.service = Some(service)),
             Err(error) => system.fail(error),
@@ -203,6 +208,7 @@ impl Hosts {
         let Some(Service { cluster, .. }) = self.with_host(host, |it| it.service.clone()) else {
             return false;
         };
+
         let members = cluster.membership().members().await.unwrap_or_default();
         let is_member = |host: &&str| members.iter().any(|member| member.address == address(host));
         hosts.iter().all(is_member) && cluster.readiness().await.is_ok()

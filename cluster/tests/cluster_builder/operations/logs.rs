@@ -63,9 +63,11 @@ impl Lines {
 fn bootstrap_names_the_missing_member_and_the_cause() {
     let lines = Lines::default();
     let _guard = lines.capture();
+
     Hosts::run(1, &NODES, async |hosts| {
         let starts = ["ann", "bea"].map(|name| hosts.start(name, name));
         timeout(40 * SECOND, join_all(starts)).await.unwrap_err();
+
         for node in ["node=ann", "node=bea"] {
             let parts = ["WARN", node, "counter", "waiting_for=\"cal", "refused"];
             lines.assert_count(&parts, 2);
@@ -79,13 +81,16 @@ fn bootstrap_names_the_missing_member_and_the_cause() {
 fn killed_leader_logs_the_election_the_failure_and_the_handoff_but_no_dead_letter() {
     let lines = Lines::default();
     let _guard = lines.capture();
+
     Hosts::run(1, &NODES, async |hosts| {
         hosts.start_all().await;
         sleep(3 * SECOND).await;
         lines.assert_count(&["INFO", "member joined", "node=ann", "member=bea"], 1);
+
         let [leader, first, second] = hosts.by_role();
         lines.clear();
         hosts.world.kill(leader);
+
         // The killed process drops its own mailboxes.
         sleep(SECOND / 10).await;
         let own_dead_letters = lines.count(&["WARN", "dead letter"]);
@@ -98,12 +103,15 @@ fn killed_leader_logs_the_election_the_failure_and_the_handoff_but_no_dead_lette
         let changed = ["INFO", "Raft leader changed", "group=counter", "leader="];
         lines.assert_count(&changed, 1);
         assert!(lines.count(&["INFO", "member suspected", &member]) >= 1);
+
         lines.assert_count(&down, 2);
+
         // A survivor that is suspect after the election gets its share later.
         for survivor in [first, second] {
             let to = format!("{survivor:?}: ");
             lines.assert_count(&["INFO", "shards assigned", "actor_type=idle", &to], 1);
         }
+
         lines.assert_count(&["WARN", "dead letter"], own_dead_letters);
         let dead_letters = [first, second].map(|host| {
             let cluster = hosts.service(host).cluster;
@@ -125,6 +133,7 @@ impl Bell {
 fn listing_that_a_lost_node_missed_is_no_warning() {
     let lines = Lines::default();
     let _guard = lines.capture();
+
     Hosts::run(1, &NODES, async |hosts| {
         hosts.start_all().await;
         let key = ServiceKey::new("bells");
@@ -132,11 +141,13 @@ fn listing_that_a_lost_node_missed_is_no_warning() {
         for cluster in [&ann, &bea] {
             cluster.node().share(&key).await.unwrap();
         }
+
         sleep(SECOND).await;
         hosts.world.isolate(&["bea"]);
         let mut dead_letters = ann.system().dead_letters(10_000);
         let bell = ann.system().spawn("bell", || Bell).await.unwrap();
         assert!(ann.system().receptionist().register(&key, &bell));
+
         let mut next_type = async || dead_letters.recv().await.unwrap().message_type;
         let lost = async { while !next_type().await.contains("BellMsg") {} };
         timeout(120 * SECOND, lost).await.unwrap();
@@ -148,12 +159,14 @@ fn listing_that_a_lost_node_missed_is_no_warning() {
 fn isolated_leader_logs_that_it_stepped_down() {
     let lines = Lines::default();
     let _guard = lines.capture();
+
     Hosts::run(1, &NODES, async |hosts| {
         hosts.start_all().await;
         let [leader, ..] = hosts.by_role();
         lines.clear();
         hosts.world.isolate(&[leader]);
         sleep(3 * SECOND).await;
+
         let node = format!("node={leader}");
         let parts = ["INFO", "stepped down", "group=counter", &node, "QuorumLost"];
         lines.assert_count(&parts, 1);
@@ -164,11 +177,13 @@ fn isolated_leader_logs_that_it_stepped_down() {
 fn leaving_member_is_logged_by_each_other_member() {
     let lines = Lines::default();
     let _guard = lines.capture();
+
     Hosts::run(1, &NODES, async |hosts| {
         hosts.start_all().await;
         let cluster = hosts.service("cal").cluster;
         cluster.membership().leave().await.unwrap();
         sleep(3 * SECOND).await;
+
         for node in ["node=ann", "node=bea"] {
             lines.assert_count(&["INFO", "member left", node, "member=cal"], 1);
         }
@@ -179,17 +194,20 @@ fn leaving_member_is_logged_by_each_other_member() {
 async fn restart_does_not_warn_of_messages_that_are_resent() {
     let lines = Lines::default();
     let _guard = lines.capture();
+
     let mut deployment = Deployment::default();
     let mut dead_letters = 0;
     for run in 1..=2 {
         let nodes = deployment.start_all(&VOTERS).await;
         let counters = join_all(nodes.iter().map(counters)).await;
         assert_eq!(add(&counters[0], "runs", 1).await, run);
+
         for node in &nodes {
             stop(node).await;
             dead_letters += node.system().dead_letter_counts().total();
         }
     }
+
     assert!(dead_letters > 0, "the scenario must cause dead letters");
     lines.assert_count(&["WARN", "dead letter"], 0);
 }

@@ -19,6 +19,7 @@ fn value(recorder: &PrometheusRecorder, host: &str, name: &str) -> f64 {
     let [line] = text.lines().filter(is_wanted).collect::<Vec<_>>()[..] else {
         panic!("expected one series of {name} on {host} in:\n{text}");
     };
+
     let value = line.rsplit(' ').next().and_then(|text| text.parse().ok());
     value.expect("the line ends with a number")
 }
@@ -27,6 +28,7 @@ fn value(recorder: &PrometheusRecorder, host: &str, name: &str) -> f64 {
 fn metrics_follow_a_leader_failure() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _guard = set_default_local_recorder(&recorder);
+
     let read = |host: &str, name: &str| value(&recorder, host, name);
     Hosts::run(1, &NODES, async |hosts| {
         hosts.start_all().await;
@@ -34,21 +36,25 @@ fn metrics_follow_a_leader_failure() {
             let cluster = hosts.service(name).cluster;
             cluster.system().spawn_task(cluster.report_metrics(SECOND));
         }
+
         sleep(3 * SECOND).await;
         let [old, a, b] = hosts.by_role();
         let leaders = [old, a, b].map(|host| read(host, "raft_is_leader"));
         assert_eq!(leaders, [1.0, 0.0, 0.0]);
         assert_eq!(read(old, "raft_max_follower_lag_entries"), 0.0);
         assert_eq!(read(a, "members"), 3.0);
+
         let local = NODES.map(|host| read(host, "shards_local"));
         assert_eq!(local.iter().sum::<f64>(), read(a, "shards"));
         assert!(local.iter().all(|count| *count > 0.0), "{local:?}");
+
         let term = read(a, "raft_term");
         let elections = read(a, "raft_elections_total");
 
         hosts.world.kill(old);
         sleep(6 * SECOND).await;
         eventually("two members are alive", async || read(a, "members") == 2.0).await;
+
         let [leader, follower] = match hosts.service(a).log.leadership() {
             Some(_) => [a, b],
             None => [b, a],
@@ -65,18 +71,22 @@ fn metrics_follow_a_leader_failure() {
             (follower, "raft_applied_index"),
             (follower, "raft_fsync_duration_seconds_count"),
         ];
+
         let expected = per_command.map(|(host, name)| read(host, name) + 7.0);
         for _ in 0..7 {
             hosts.increment(leader).await.unwrap();
         }
+
         sleep(2 * SECOND).await;
         assert_eq!(per_command.map(|(host, name)| read(host, name)), expected);
 
         hosts.world.kill(follower);
         sleep(5 * SECOND).await;
+
         for name in ["raft_has_leader", "raft_is_leader", "shards_local"] {
             assert_eq!(read(leader, name), 0.0, "{name}");
         }
+
         assert_eq!(read(leader, "raft_max_follower_lag_entries"), 0.0);
     });
 }

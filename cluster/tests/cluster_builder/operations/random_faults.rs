@@ -39,6 +39,7 @@ async fn roll_back(hosts: &Hosts, victim: &'static str) {
     backup.copy_from(&disk);
     sleep(SECOND).await;
     hosts.world.kill(victim);
+
     // Raft survives a rollback only if a majority still has every committed entry.
     let others: Vec<_> = NODES.into_iter().filter(|host| *host != victim).collect();
     hosts.assert_recovers(&others).await;
@@ -56,6 +57,7 @@ async fn inject(hosts: &Hosts, seed: u64) -> Vec<&'static str> {
         (Fault::DuplicateName, duplicated),
         (Fault::FullDisk, full),
     ];
+
     roll_back(hosts, restored).await;
     let sides = shuffled(&mut rng);
     let [delay, length] = [(); 2].map(|()| draw_time(&mut rng));
@@ -67,6 +69,7 @@ async fn inject(hosts: &Hosts, seed: u64) -> Vec<&'static str> {
         world.heal_all();
         world.inject_random_faults(3 * SECOND, &[]).await;
     };
+
     let operate = async |fault: Fault, victim: &'static str, jitter: Duration| {
         sleep(delay + jitter / 4).await;
         match fault {
@@ -81,11 +84,13 @@ async fn inject(hosts: &Hosts, seed: u64) -> Vec<&'static str> {
             Fault::FullDisk => hosts.disk(victim).fail_next_write(false),
         }
     };
+
     let events = victims.map(|(fault, victim)| operate(fault, victim, draw_time(&mut rng)));
     join(network, join_all(events)).await;
     let repairs = victims.map(|(fault, victim)| repair(hosts, fault, victim));
     let mut survivors = join_all(repairs).await;
     survivors.push(neighbor);
+
     survivors
 }
 
@@ -99,15 +104,18 @@ async fn repair(hosts: &Hosts, fault: Fault, victim: &'static str) -> &'static s
         if let Some(found) = suspects.find_map(|host| Some((host, hosts.failure(host)?))) {
             break found;
         }
+
         // Under a new leader, a restored follower catches up instead of halting.
         if matches!(fault, Fault::AddressReuse | Fault::OldCopy)
             && hosts.is_healthy(victim, &[victim]).await
         {
             return victim;
         }
+
         assert!(Instant::now() < deadline, "{fault:?} went unnoticed");
         sleep(SECOND / 5).await;
     };
+
     hosts.world.kill(failed);
     match fault {
         Fault::OldCopy if failure.contains("old copy") => {
@@ -122,6 +130,7 @@ async fn repair(hosts: &Hosts, fault: Fault, victim: &'static str) -> &'static s
         }
         _ => panic!("{fault:?} caused: {failure}"),
     }
+
     victim
 }
 
@@ -141,6 +150,7 @@ fn cluster_survives_all_operator_events_at_once() {
                     sleep(SECOND / 5).await;
                 }
             };
+
             let survivors = tokio::select! {
                 biased;
                 () = client => unreachable!("the client never stops"),
@@ -148,6 +158,7 @@ fn cluster_survives_all_operator_events_at_once() {
             };
             hosts.assert_recovers(&survivors).await;
             assert!(acknowledged.get() > 0, "no write succeeded");
+
             for host in survivors {
                 let count = hosts.service(host).log.read(|total| total.0).await;
                 let count = count.expect("the node has recovered");

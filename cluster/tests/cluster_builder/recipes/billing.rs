@@ -50,8 +50,10 @@ impl Subscription {
             ctx.state_mut()[invoice] = true;
             return;
         }
+
         let name = format!("reminder {round} of invoice {invoice}");
         ctx.run(&name).email(ctx.key().clone());
+
         let later = Schedule::after(3 * DAY);
         match round {
             ..3 => ctx.set_timer(&name, later).collect(invoice, round + 1),
@@ -103,6 +105,7 @@ fn billing_charges_each_invoice_once_under_random_faults() {
         let client = client.clone();
         async move { cluster.durable(move |_| Subscription(client.clone())).await }
     };
+
     Simulation::new(3, setup)
         .service(&provider)
         .run(0..1, async |sim| {
@@ -110,11 +113,13 @@ fn billing_charges_each_invoice_once_under_random_faults() {
                 sim.retry(async |plans| plans.get(customer).open().await)
                     .await;
             }
+
             for days in [32, 3, 3, 26] {
                 sim.fast_forward(days * DAY).await;
                 sim.inject_random_faults(Duration::from_secs(2)).await;
                 sim.settle().await;
             }
+
             for (customer, expected) in [
                 ("ann", (true, vec![true; 2])),
                 ("bob", (false, vec![false])),
@@ -124,6 +129,7 @@ fn billing_charges_each_invoice_once_under_random_faults() {
                     expected
                 );
             }
+
             let count =
                 |request| provider.inspect(|it| it.values().filter(|it| *it == request).count());
             assert_eq!(

@@ -25,6 +25,7 @@ impl Order {
         if std::mem::replace(&mut ctx.state_mut().is_placed, true) {
             return;
         }
+
         ctx.state_mut().open = quantities.len();
         for (line, quantity) in quantities.into_iter().enumerate() {
             ctx.run(line).reserve(quantity).then().reserved();
@@ -42,6 +43,7 @@ impl Order {
         lines.open -= 1;
         lines.is_refused |= reservation.is_err();
         lines.reservations.extend(reservation);
+
         if lines.is_refused {
             for reservation in std::mem::take(&mut lines.reservations) {
                 ctx.run(&reservation).release(reservation);
@@ -94,6 +96,7 @@ fn order_releases_exactly_its_reserved_lines_under_random_faults() {
         let client = client.clone();
         async move { cluster.durable(move |_| Order(client.clone())).await }
     };
+
     Simulation::new(3, setup)
         .service(&supplier)
         .run(0..2, async |sim| {
@@ -102,6 +105,7 @@ fn order_releases_exactly_its_reserved_lines_under_random_faults() {
                     // One line of each odd order is out of stock.
                     let mut lines = vec![1; order + 1];
                     lines[order / 2] += 9 * (order as u32 % 2);
+
                     for _repeat in 0..2 {
                         sim.retry(async |it| it.get(&order).place(lines.clone()).await)
                             .await;
@@ -109,13 +113,16 @@ fn order_releases_exactly_its_reserved_lines_under_random_faults() {
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
             };
+
             tokio::join!(biased; sim.inject_random_faults(Duration::from_secs(5)), orders);
             sim.settle().await;
+
             for order in 0..8 {
                 let lines = sim.retry(async |it| it.get(&order).lines().await).await;
                 let expected = if order % 2 == 1 { 0 } else { order + 1 };
                 assert_eq!((lines.open, lines.reservations.len()), (0, expected));
             }
+
             let count =
                 |is_held| supplier.inspect(|it| it.values().filter(|it| **it == is_held).count());
             assert_eq!([true, false].map(count), [16, 16]);
@@ -128,6 +135,7 @@ fn unit_test_sees_the_tasks_of_a_handler() {
     let ctx = &mut EntityContext::<Order>::for_test(&1);
     order.place(vec![3, 4], ctx);
     assert!(ctx.cancel_task("0"));
+
     let tasks = ctx.take_tasks();
     assert!(matches!(&tasks[..], [(name, OrderCommand::Reserve { quantity: 4 })] if name == "1"));
     assert!(ctx.has_task("1") && !ctx.has_task("0"));

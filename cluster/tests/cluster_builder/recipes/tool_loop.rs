@@ -67,6 +67,7 @@ impl Agent {
             if let Some(Turn::ToolCall { tool, .. } | Turn::Approved(tool)) = turns.last() {
                 return Turn::ToolResult(tools.entry(key).or_insert_with(|| tool.clone()).clone());
             }
+
             *calls += 1;
             match turns.len() {
                 len @ ..=5 => Turn::ToolCall {
@@ -76,6 +77,7 @@ impl Agent {
                 _ => Turn::Answer("done".into()),
             }
         });
+
         call.await.map_err(StepError::unknown)
     }
 }
@@ -88,6 +90,7 @@ fn tool_loop_runs_each_approved_tool_once_under_random_faults() {
         let client = client.clone();
         async move { cluster.durable(move |_| Chat(client.clone())).await }
     };
+
     Simulation::new(3, setup)
         .service(&agent)
         .run(0..1, async |sim| {
@@ -101,16 +104,20 @@ fn tool_loop_runs_each_approved_tool_once_under_random_faults() {
                 tokio::join!(biased; sim.inject_random_faults(Duration::from_secs(2)), call);
                 sim.settle().await;
             };
+
             for chat in ["ann", "bob"] {
                 add(chat, 0, Turn::Prompt("help".into())).await;
             }
+
             add("ann", 6, Turn::Approved("refund".into())).await;
             sim.fast_forward(DAY).await;
             sim.settle().await;
+
             for (chat, result) in [("ann", "refund"), ("bob", "denied")] {
                 let end = [Turn::ToolResult(result.into()), Turn::Answer("done".into())];
                 assert!(turns(chat).await.ends_with(&end));
             }
+
             assert_eq!(agent.inspect(|(_, tools)| tools.len()), 2 + 2 + 1);
         });
 }

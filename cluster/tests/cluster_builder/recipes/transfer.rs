@@ -52,6 +52,7 @@ fn refused_transfer_is_refunded_once_under_random_faults() {
         for name in ["ann", "bob"] {
             sim.retry(async |it| it.get(name).open(100).await).await;
         }
+
         let payments = async {
             for (id, to) in ["bob", "cy"].repeat(5).into_iter().enumerate() {
                 let pay = sim.retry(async |it| {
@@ -61,11 +62,14 @@ fn refused_transfer_is_refunded_once_under_random_faults() {
                         .await
                 });
                 assert_eq!(pay.await, Ok(()));
+
                 tokio::time::sleep(Duration::from_millis(400)).await;
             }
         };
+
         tokio::join!(biased; sim.inject_random_faults(Duration::from_secs(5)), payments);
         sim.settle().await;
+
         for (name, expected) in [("ann", Some(75)), ("bob", Some(125)), ("cy", None)] {
             assert_eq!(
                 sim.retry(async |it| it.get(name).balance().await).await,

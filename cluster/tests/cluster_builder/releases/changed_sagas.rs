@@ -39,11 +39,13 @@ fn order(steps: &'static str, undone: &Undone) -> SagaDefinition<(), u32> {
             .push(format!("{} {}", it.id(), it.idempotency_key().step));
         async { Ok(()) }
     };
+
     let order = SagaDefinition::builder("order").config(config);
     let mut order = order
         .compensatable(first, [], async |_| Ok(100), undo)
         .stored_as(stored);
     let mut previous = first;
+
     for (name, stored) in steps {
         let pass_on =
             move |it: StepContext<()>| async move { Ok(it.output_of(previous)?.unwrap_or(0)) };
@@ -54,6 +56,7 @@ fn order(steps: &'static str, undone: &Undone) -> SagaDefinition<(), u32> {
         };
         previous = name;
     }
+
     order.build().expect("the steps are valid")
 }
 
@@ -70,6 +73,7 @@ fn release(
         cluster
             .sagas("orders", order.expect("there is a version"))
             .await?;
+
         Ok(())
     }
 }
@@ -99,23 +103,28 @@ fn each_change_of_the_steps_is_reported_and_works_with_the_previous_version() {
         ] {
             start(sim, [changed]).await;
             begin(sim, release(&[changed], undone));
+
             let expected = [
                 "1 unfinished saga of \"orders\"",
                 "order(reserve, paid, pack, ship)",
                 "with_previous_version",
             ];
             assert_stranded(&sim.cluster(0).await, &expected).await;
+
             let is_suspended = async || {
                 orders(sim).await.waiting("", 9).await.unwrap()[0]
                     .suspended
                     .is_some()
             };
             assert!(is_suspended().await);
+
             sim.rolling_restart(release(&[changed, FIRST], undone))
                 .await;
             assert!(!is_suspended().await);
+
             orders(sim).await.signal(changed, PAID, 7).await.unwrap();
             assert_eq!(orders(sim).await.result(changed).await.unwrap(), Ok(7));
+
             sim.rolling_restart(release(&[FIRST], undone)).await;
         }
     });
@@ -128,17 +137,20 @@ fn signal_for_a_suspended_saga_beats_its_timeout_after_a_late_rollback() {
         // More than the 32 that can be suspended in memory.
         start(sim, 0..=40).await;
         begin(sim, release(&[ADDED], undone));
+
         let pay =
             async |id: u32, value| orders(sim).await.signal(id.to_string(), PAID, value).await;
         for id in (0..40).chain([0]) {
             pay(id, id).await.unwrap();
         }
+
         assert!(matches!(pay(0, 1).await, Err(SagaError::SignalConflict)));
         let mistyped = orders(sim)
             .await
             .signal("40", SagaSignal::new("paid"), ())
             .await;
         assert!(matches!(mistyped, Err(SagaError::Input(_))));
+
         sim.inject_random_faults(5 * SECOND).await;
         sim.fast_forward(2 * HOUR).await;
         sleep(10 * SECOND).await;
@@ -165,9 +177,11 @@ fn node_becomes_ready_once_its_suspended_sagas_are_cancelled_or_finished() {
     simulation(1, release(&[FIRST], undone)).run(0..1, async |sim| {
         undone.lock().clear();
         start(sim, ["ann", "bob", "eve", "kim"]).await;
+
         // Without the compensation, the request is only kept.
         begin(sim, release(&["hold paid ship"], undone));
         assert!(orders(sim).await.cancel("ann").await.unwrap());
+
         let result = orders(sim).await.result("ann").await;
         assert!(matches!(result, Err(SagaError::Suspended { .. })));
 
@@ -176,9 +190,11 @@ fn node_becomes_ready_once_its_suspended_sagas_are_cancelled_or_finished() {
         assert_eq!(orders.result("ann").await.unwrap(), Err(Aborted::Cancelled));
         assert!(orders.cancel("bob").await.unwrap());
         assert_eq!(orders.result("bob").await.unwrap(), Err(Aborted::Cancelled));
+
         orders.signal("eve", PAID, 1).await.unwrap();
         assert!(!orders.cancel("eve").await.unwrap());
         assert_stranded(&sim.cluster(0).await, &["2 unfinished sagas"]).await;
+
         for (id, outcome) in [
             ("eve", SagaOutcome::Completed),
             ("kim", SagaOutcome::Compensated),
@@ -187,6 +203,7 @@ fn node_becomes_ready_once_its_suspended_sagas_are_cancelled_or_finished() {
             assert!(orders.force_finish(id, outcome).await.unwrap());
             assert_eq!(orders.outcome(id).await.unwrap(), Some(outcome));
         }
+
         sim.settle().await;
         assert_eq!(*undone.lock(), ["ann reserve", "bob reserve"]);
         assert!(
@@ -209,10 +226,12 @@ fn marked_steps_keep_their_definition_and_keys_in_both_directions() {
             )
             .await;
             sim.settle().await;
+
             let orders = orders(sim).await;
             orders.signal("ann", signal, 7).await.unwrap();
             assert_eq!(orders.result("ann").await.unwrap(), Ok(7));
             assert!(orders.cancel("bob").await.unwrap());
+
             sim.settle().await;
             assert_eq!(undone.lock().pop().unwrap(), "bob reserve");
         });
@@ -232,24 +251,29 @@ fn changed_choreography_is_reported_unless_its_subsaga_is_only_renamed() {
         let trip = trip
             .subsaga(name, ["plan"], hotel.build()?, |()| ())
             .stored_as(stored);
+
         let steps = ["plan", &format!("{name}/book")];
         let trips = cluster.choreography("trips", trip.build()?, &steps).await?;
         match works {
             true => assert_eq!(trips.run("ann", ()).await?, SagaOutcome::Completed),
             false => drop(timeout(5 * SECOND, trips.run("ann", ())).await),
         }
+
         Ok(())
     }
+
     simulation(1, async |_| Ok(())).run(0..1, async |sim| {
         sim.rolling_restart(async |it| setup(it, "stay", "stay", false).await)
             .await;
         begin(sim, async |it| setup(it, "room", "room", false).await);
+
         let expected = [
             "1 unfinished saga",
             "definition trip(plan, stay/book)",
             "trips.stay-book",
         ];
         assert_stranded(&sim.cluster(0).await, &expected).await;
+
         sim.rolling_restart(async |it| setup(it, "room", "stay", true).await)
             .await;
     });

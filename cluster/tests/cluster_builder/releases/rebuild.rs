@@ -157,19 +157,23 @@ fn another_version_is_rebuilt_once_after_an_upgrade_and_after_a_rollback() {
     simulation(1).run(0..1, async |sim| {
         add(sim, "again", UNREADABLE, 150).await;
         entity::<First>(sim, "again").await.close().await.unwrap();
+
         for (key, events) in cases {
             add(sim, key, 1, events - 1).await;
             add(sim, key, 1, 1).await;
         }
+
         sim.rolling_restart(host::<Second>).await;
         for applied in [1_619, 99] {
             APPLIED.set(0);
             for (key, events) in cases {
                 assert_eq!(count(sim, key).await, Ok(events), "{key}");
             }
+
             assert_eq!(APPLIED.get(), applied);
             restart(sim).await;
         }
+
         sim.rolling_restart(host::<First>).await;
         for (key, events) in cases {
             let size = entity::<First>(sim, key).await.size().await;
@@ -190,6 +194,7 @@ fn a_state_that_cannot_be_rebuilt_fails_with_the_reason_and_stays_intact() {
             entity::<Plain>(sim, "migrated").await.push().await,
             "has no events",
         );
+
         let retaining = async |cluster: Cluster| {
             let config = DurableConfig::default().event_retention(HOUR);
             cluster
@@ -199,12 +204,14 @@ fn a_state_that_cannot_be_rebuilt_fails_with_the_reason_and_stays_intact() {
         };
         sim.rolling_restart(retaining).await;
         add(sim, "trimmed", 1, 100).await;
+
         sim.fast_forward(2 * HOUR).await;
         sim.settle().await;
         add(sim, "pending", 1, 100).await;
 
         sim.rolling_restart(host::<Second>).await;
         APPLIED.set(0);
+
         let cases = [
             ("migrated", "the migration has a bug"),
             ("unreadable", "event 100: cannot decode"),
@@ -213,9 +220,11 @@ fn a_state_that_cannot_be_rebuilt_fails_with_the_reason_and_stays_intact() {
             ("trimmed", "`event_retention`"),
             ("pending", "`event_retention`"),
         ];
+
         for (key, reason) in cases {
             assert_error(count(sim, key).await, reason);
         }
+
         assert_eq!(APPLIED.get(), 99, "expected no repeat of a failed replay");
         assert_error(
             entity::<Second>(sim, "trimmed")
@@ -225,6 +234,7 @@ fn a_state_that_cannot_be_rebuilt_fails_with_the_reason_and_stays_intact() {
                 .await,
             "retention",
         );
+
         sim.rolling_restart(host::<First>).await;
         for key in ["unreadable", "trimmed", "pending"] {
             assert_eq!(entity::<First>(sim, key).await.size().await, Ok(100));
@@ -240,8 +250,10 @@ fn a_crash_between_the_parts_of_a_snapshot_leaves_no_mixture() {
         sim.rolling_restart(host::<Second>).await;
         sim.settle().await;
         sim.inject(ClusterFault::SlowDisk(0, ms(100)));
+
         let call = entity::<Second>(sim, "ann").await.count();
         drop(call.timeout(ms(150)).await);
+
         for _ in 0..2 {
             restart(sim).await;
             APPLIED.set(0);
@@ -263,28 +275,35 @@ fn a_long_replay_outlasts_its_callers_and_the_passivation() {
         if cluster.node().name() == "n1" {
             cluster.durable_with(config, |_| E::default()).await?;
         }
+
         Ok(cluster)
     }
+
     let simulation = Simulation::new(2, on_learner::<First>).configure(shards(2));
     let simulation = simulation.configure(|_, it| {
         // The delay must not end the lease.
         it.voters([("n0", "n0:7000")])
             .toml("sharding.lease_duration = '10s'")
     });
+
     simulation.repeat_every(0).run(0..1, async |sim| {
         for _ in 0..4 {
             add(sim, "ann", 0, 5_000).await;
         }
+
         sim.rolling_restart(on_learner::<Second>).await;
         sim.settle().await;
         sim.inject(ClusterFault::Delay(1, ms(400)));
         APPLIED.set(0);
+
         let started_at = Instant::now();
         assert_error(count(sim, "ann").await, "unknown");
         assert_eq!(count(sim, "bob").await, Ok(0));
+
         while APPLIED.get() < 20_000 && started_at.elapsed() < ms(60_000) {
             sleep(ms(100)).await;
         }
+
         assert!(started_at.elapsed() > Duration::from_secs(12));
         assert_eq!(count(sim, "ann").await, Ok(20_000));
         assert_eq!(APPLIED.get(), 20_000);
@@ -297,9 +316,11 @@ fn a_subscriber_of_the_other_release_gets_its_own_version_of_the_state() {
         add(sim, "ann", 1, 3).await;
         entity::<First>(sim, "ann").await.close().await.unwrap();
         add(sim, "ann", 0, 300).await;
+
         let mut subscriber = entity::<Second>(sim, "ann").await.subscribe();
         let state = |count| Ok(Update::State((String::new(), count)));
         assert_eq!(subscriber.next().await, state(300));
+
         add(sim, "ann", 0, 1).await;
         assert_eq!(subscriber.next().await, Ok(Update::Event(0)));
 
@@ -328,6 +349,7 @@ fn an_operators_deletion_has_the_effects_of_a_handlers() {
         }
         Ok(())
     };
+
     simulation(1).run(0..1, async |sim| {
         let cluster = sim.cluster(0).await;
         let runtime = cluster.entity_runtime().await.unwrap();
@@ -335,36 +357,45 @@ fn an_operators_deletion_has_the_effects_of_a_handlers() {
             .project(Projection::at_least_once("audit", record))
             .await
             .unwrap();
+
         // The cancellations of the last one do not fit into one commit.
         for (key, note_len) in [("handler", 0), ("operator", 0), ("large", 400_000)] {
             add(sim, key, 1, 100).await;
             add(sim, key, 1, 5).await;
+
             let text = entity::<First>(sim, key).await;
             for name in ["a", "b", "c"] {
                 text.plan(name.to_owned(), "x".repeat(note_len))
                     .await
                     .unwrap();
             }
+
             assert_error(
                 runtime.delete_entity("texts", key, false).await,
                 "can be loaded",
             );
+
             match key {
                 "handler" => text.close().await.unwrap(),
                 _ => runtime.delete_entity("texts", key, true).await.unwrap(),
             }
+
             assert_error(
                 runtime.delete_entity("texts", key, true).await,
                 "has no state",
             );
+
             sim.fast_forward(2 * HOUR).await;
             sim.settle().await;
             add(sim, key, 1, 1).await;
             assert_eq!(text.size().await, Ok(1), "{key}");
+
             let info = runtime.inspect_entity("texts", key, |_| ()).await.unwrap();
             assert_eq!((info.revision, info.timers.len()), (107, 0), "{key}");
+
             let tasks = Vec::from_iter(info.tasks.iter().map(|task| task.state));
             assert_eq!(tasks, [TaskState::Cancelled; 3], "{key}");
+
             audit.wait_for(key, HOUR).await.unwrap();
             assert_eq!(DELETIONS.take(), [106], "{key}");
         }
@@ -384,6 +415,7 @@ fn inspection_tells_when_it_leaves_out_tasks() {
                 .unwrap();
             assert_eq!((info.tasks.len(), info.is_truncated), (1_000, is_truncated));
         }
+
         text.close().await.unwrap();
     });
 }
@@ -398,19 +430,23 @@ fn rebuilds_lose_no_event_under_faults_and_mixed_releases() {
                     let runtime = cluster.entity_runtime().await?;
                     let call = runtime.entities::<First>().get("ann").add(1, 60);
                     call.request_id(round.to_string()).await?;
+
                     if round % 4 == 0 {
                         runtime.rebuild_entity("texts", "ann").await?;
                     }
                     ActorResult::Ok(())
                 };
+
                 sim.retry(add).await;
                 sleep(ms(1_000)).await;
             }
         };
+
         sim.inject(ClusterFault::Upgrade(vec![1]));
         join(load, sim.inject_random_faults(ms(20_000))).await;
         sim.settle().await;
         assert_eq!(entity::<First>(sim, "ann").await.size().await, Ok(1_200));
+
         sim.rolling_restart(host::<Second>).await;
         assert_eq!(count(sim, "ann").await, Ok(1_200));
     });

@@ -34,10 +34,13 @@ pub(super) async fn assert_stranded(cluster: &Cluster, expected: &[&str]) {
             .await
             .expect_err("it is not ready")
             .to_string();
+
         if expected.iter().all(|it| reasons.contains(it)) {
             return;
         }
+
         sleep(SECOND / 20).await;
     }
+
     panic!("expected {expected:?} in: {reasons}");
 }

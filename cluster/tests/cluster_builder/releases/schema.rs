@@ -47,6 +47,7 @@ fn check(deployed: &[Setup], rows: &[(&str, Setup, &[&str])]) {
     for setup in deployed {
         record(&|| Schema::new(&path, *setup));
     }
+
     run(&path, deployed[deployed.len() - 1], "exact").expect("the file is current");
     for (row, setup, expected) in rows {
         assert_reports(row, run(&path, *setup, ""), expected);
@@ -193,6 +194,7 @@ fn changed_state_needs_a_higher_version() {
                 .map(drop)
         })
     };
+
     let raise = "raise `STATE_VERSION`";
     check(
         &[host::<Cart>],
@@ -210,10 +212,12 @@ fn changed_state_needs_a_higher_version() {
             ("apply, raised", host::<CorrectedRaised>, &[]),
         ],
     );
+
     check(
         &[host::<CorrectedRaised>],
         &[("lowered", host::<Cart>, &["lowered"])],
     );
+
     check(
         &[host::<Cart>, host::<Converted>],
         &[
@@ -225,6 +229,7 @@ fn changed_state_needs_a_higher_version() {
             ("migration removed", host::<Rebuilt>, &[]),
         ],
     );
+
     check(
         &[with_retention, host::<RequiredRaised>],
         &[("earlier retention", host::<Rebuilt>, &["`migrate_state`"])],
@@ -253,6 +258,7 @@ fn changed_events_are_checked_in_both_directions() {
             ("prepared", host::<Prepared>, &[]),
         ],
     );
+
     check(&[host::<StagedEvent>], &[("used", host::<NewEvent>, &[])]);
     check(&[host::<Prepared>], &[("raised", host::<Migrated>, &[])]);
     check(
@@ -302,6 +308,7 @@ fn handlers_and_types_keep_their_stored_names_or_are_retired() {
         entity_type: "seats",
         name: "expire",
     };
+
     check(
         &[host::<Seat>],
         &[
@@ -347,6 +354,7 @@ fn order(steps: &str) -> SagaDefinition<u32> {
             .stored_as(stored);
         last = Some(name);
     }
+
     builder.build().expect("valid steps")
 }
 
@@ -370,6 +378,7 @@ fn changed_steps_need_both_definitions_in_both_releases() {
         "unfinished",
         "with_previous_version",
     ];
+
     let staged: Setup = |it| orders(it, &["a b", "a b c", "a", "b a"]);
     check(
         &[|it| orders(it, &["a b"])],
@@ -393,6 +402,7 @@ fn changed_steps_need_both_definitions_in_both_releases() {
             ),
         ],
     );
+
     check(
         &[staged],
         &[
@@ -426,6 +436,7 @@ fn values_of_sagas_are_checked() {
                 .map(drop)
         })
     }
+
     let expected = [", input", ", signal paid", ", result ship"];
     check(&[setup::<u32>], &[("types", setup::<()>, &expected)]);
 }
@@ -439,9 +450,11 @@ fn other_components_are_recorded() {
                 .project(Projection::<Cart>::to_entities("totals", |_, _| Ok(())))
                 .await?;
             cluster.choreography("trips", order("a"), &["a"]).await?;
+
             cluster.log::<KeyValue>("prices").await.map(drop)
         })
     };
+
     let expected = [
         "projection carts/totals",
         "choreography trips",
@@ -477,6 +490,7 @@ fn only_its_own_token_records_an_incompatible_change() {
     let directory = tempfile::tempdir().unwrap();
     let path = &directory.path().join("new/schema.toml");
     assert_reports("no file", run(path, host::<Seat>, ""), &["=write"]);
+
     run(path, host::<Seat>, "write").unwrap();
     let text = fs::read_to_string(path).unwrap();
     assert!(
@@ -489,12 +503,15 @@ fn only_its_own_token_records_an_incompatible_change() {
         run(path, host::<Compatible>, "exact"),
         &["out of date"],
     );
+
     let report = run(path, host::<Argument>, "write").unwrap_err();
     let token = report.rsplit('=').next().unwrap();
     run(path, host::<Replying>, token).unwrap_err();
     assert_eq!(fs::read_to_string(path).unwrap(), text);
+
     run(path, host::<Argument>, token).unwrap();
     assert_eq!(run(path, host::<Argument>, "").unwrap(), "");
+
     fs::write(path, text.replace("bool", "Unknown")).unwrap();
     assert_reports(
         "damaged",

@@ -121,6 +121,7 @@ fn generic_recursive_and_validated_types_need_no_samples() {
     type Results<T> = (Result<u8, Two>, Vec<Option<Result<bool, Result<(), T>>>>);
     type Common = (NonZeroU32, IpAddr, SystemTime);
     type Rare = (Nested, i128, char, Option<()>, bytes::Bytes, [u8; 20]);
+
     check(&[
         (of::<Results<u32>>, of::<Results<bool>>, &["Err.Err"]),
         (of::<Tree<u32>>, of::<Tree<bool>>, &["Leaf"]),
@@ -164,10 +165,12 @@ fn opaque_types_are_reported_until_they_have_samples() {
             "::Sku`",
         ),
     ];
+
     for (release, sample, name) in rows {
         let directory = tempfile::tempdir().unwrap();
         let schema = || empty(&directory.path().join("schema.toml"));
         assert_reports(name, release(schema()).run("write"), &[name, ".sample("]);
+
         sample(release(schema())).run("write").unwrap();
         let warnings = sample(release(schema())).run("exact").unwrap();
         assert_eq!(warnings.contains("`Tagged::A`"), name == "::Tagged`");
@@ -223,6 +226,7 @@ fn messages_are_checked_with_their_replies_streams_and_versions() {
 fn sharded_and_published_messages_are_found() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("schema.toml");
+
     let setup = async |cluster: Cluster| {
         let probe = Probe::<Next<true>>::start(cluster.system(), "probe").await;
         cluster.node().publish("probe", &probe.actor_ref());
@@ -230,6 +234,7 @@ fn sharded_and_published_messages_are_found() {
     };
     Schema::new(&path, setup).run("write").unwrap();
     Schema::new(&path, setup).run("exact").unwrap();
+
     let expected = ["sharded rooms", "test/room@1", "test/holder@2"];
     assert_reports("removed", empty(&path).run(""), &expected);
 }

@@ -107,6 +107,7 @@ async fn fill(sim: &Sim) -> ActorResult {
         carts(sim).await.get(key).open().await?;
         carts(sim).await.get(key).buy().await?;
     }
+
     sleep(SECOND).await;
     Ok(())
 }
@@ -115,6 +116,7 @@ async fn assert_work_is_done_once(sim: &Sim) {
     sim.fast_forward(3 * HOUR).await;
     sim.settle().await;
     sleep(SECOND).await;
+
     for key in ["ann", "bob"] {
         assert_eq!(carts(sim).await.get(key).total().await, Ok(121));
     }
@@ -127,18 +129,21 @@ fn renamed_methods_stop_the_deployment_until_they_are_marked() {
         let clerks = sim.cluster(0).await.durable_client::<Clerk>().await;
         clerks.unwrap().get("kim").send_failing().await.unwrap();
         begin(sim, renamed_methods::setup);
+
         let expected = [
             "1 message, 2 timers for the method `expire` of \"carts\"",
             "#[message(stored_as = \"expire\")]",
             "2 tasks for the method `charge`",
             "4 outcomes for the method `on_end`",
         ];
+
         let node = sim.cluster(0).await;
         for _ in 0..50 {
             assert_stranded(&node, &expected).await;
             assert_eq!(node.inspect().await.local_shards["carts"], 0);
             sleep(SECOND / 5).await;
         }
+
         let runtime = node.entity_runtime().await.unwrap();
         let parked = runtime.parked(1).await.unwrap();
         runtime.discard_parked(&parked[0].id).await.unwrap();
@@ -155,12 +160,15 @@ fn work_that_is_due_under_a_refused_release_waits_for_the_rollback() {
         cluster
             .durable_with(config, |_| renamed_methods::Cart)
             .await?;
+
         Ok(())
     };
+
     simulation(1, first::setup).run(0..1, async |sim| {
         fill(sim).await.unwrap();
         begin(sim, refused);
         assert_stranded(&sim.cluster(0).await, &["2 timers"]).await;
+
         sim.fast_forward(2 * HOUR).await;
         sleep(5 * SECOND).await;
         sim.rolling_restart(first::setup).await;
@@ -186,6 +194,7 @@ fn marked_renames_survive_faults_and_rollbacks() {
 fn renamed_or_dropped_types_and_sagas_are_reported_until_they_are_retired() {
     const CARTS: &str = "2 entities, 4 outcomes, 2 tasks, 2 timers of \"carts\"";
     const SAGAS: &str = "2 unfinished sagas of \"orders\"";
+
     simulation(1, first::setup).run(0..1, async |sim| {
         fill(sim).await.unwrap();
         begin(sim, renamed_type::setup);
@@ -194,12 +203,14 @@ fn renamed_or_dropped_types_and_sagas_are_reported_until_they_are_retired() {
             &[CARTS, "Retired::Entities(\"carts\")"],
         )
         .await;
+
         begin(sim, async |it| start_others(&it, "purchases").await);
         assert_stranded(
             &sim.cluster(0).await,
             &[SAGAS, "Retired::Sagas(\"orders\")"],
         )
         .await;
+
         begin(sim, async |_| Ok(()));
         assert_stranded(&sim.cluster(0).await, &[CARTS, SAGAS]).await;
 
@@ -209,6 +220,7 @@ fn renamed_or_dropped_types_and_sagas_are_reported_until_they_are_retired() {
             ActorResult::Ok(())
         };
         sim.rolling_restart(without_types).await;
+
         let without_methods = async |cluster: Cluster| {
             for name in ["expire", "charge", "on_end"] {
                 let entity_type = "carts";
@@ -219,6 +231,7 @@ fn renamed_or_dropped_types_and_sagas_are_reported_until_they_are_retired() {
         sim.rolling_restart(without_methods).await;
         sim.rolling_restart(first::setup).await;
         assert_work_is_done_once(sim).await;
+
         // Nothing needs the methods any more.
         sim.rolling_restart(renamed_methods::setup).await;
     });
@@ -234,14 +247,18 @@ fn work_that_old_nodes_add_during_a_deployment_stays_with_them_and_stops_it() {
             let node = sim.cluster(0).await;
             assert_eq!(node.readiness().await, Ok(()));
             assert_ne!(node.inspect().await.local_shards["carts"], 0);
+
             for key in 0..10 {
                 carts(sim).await.get(&key.to_string()).open().await.unwrap();
             }
+
             sleep(10 * SECOND).await;
             assert_eq!(node.inspect().await.local_shards["carts"], 0);
             assert_eq!(node.readiness().await, Ok(()));
+
             sim.inject(ClusterFault::Upgrade([1].into()));
             assert_stranded(&sim.cluster(1).await, &["for the method `expire`"]).await;
+
             // This replaces the timers of the new release, which would stop the rollback.
             for key in 0..10 {
                 carts(sim).await.get(&key.to_string()).open().await.unwrap();
@@ -257,13 +274,16 @@ fn nodes_with_some_of_the_types_restart_in_any_order_and_hand_them_over() {
             false => start_others(&cluster, "orders").await,
         }
     }
+
     simulation(3, async |it| only_on("n2", it).await).run(0..1, async |sim| {
         fill(sim).await.unwrap();
         (0..3).for_each(|it| sim.inject(ClusterFault::Crash(it)));
         (0..2).for_each(|it| sim.heal(&ClusterFault::Crash(it)));
+
         while sim.cluster(0).await.readiness().await.is_err() {
             sleep(SECOND).await;
         }
+
         sim.heal(&ClusterFault::Crash(2));
         let moved = async |cluster: Cluster| {
             if cluster.node().name() == "n2" {
@@ -283,6 +303,7 @@ fn node_with_a_new_name_must_have_the_types_of_the_one_that_it_replaces() {
         "n1" => Ok(()),
         _ => first::setup(cluster).await,
     };
+
     simulation(3, setup)
         .next_release(renamed_type::setup)
         .run(0..1, async |sim| {
@@ -313,6 +334,7 @@ fn operator_can_override_the_check() {
             carts(sim).await.get("ann").open().await.unwrap();
             begin(sim, renamed_type::setup);
             sleep(15 * SECOND).await;
+
             let node = sim.cluster(0).await;
             assert_eq!(node.readiness().await, Ok(()));
             assert_ne!(node.inspect().await.local_shards["clerks"], 0);
