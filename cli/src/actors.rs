@@ -59,6 +59,7 @@ impl Actors {
         let earlier: ActorList = client.call(Method::GET, &path, &query).await?;
         let started = Instant::now();
         sleep(RATE_WINDOW).await;
+
         let mut json: Value = client.call(Method::GET, &path, &query).await?;
         add_rates(&mut json, &earlier, started.elapsed());
         let list = ActorList::deserialize(&json)?;
@@ -73,6 +74,7 @@ fn add_rates(list: &mut Value, earlier: &ActorList, elapsed: Duration) {
         .iter()
         .map(|actor| (actor.id, actor.handled))
         .collect();
+
     for actor in list["actors"].as_array_mut().into_iter().flatten() {
         let handled = || {
             actor["handled"]
@@ -89,10 +91,12 @@ fn show(list: ActorList) -> String {
     for (reason, count) in list.dead_letters {
         summary += &format!("\ndead letters ({reason}): {count}");
     }
+
     for mut cycle in list.cycles {
         cycle.extend(cycle.first().cloned());
         summary += &format!("\ncycle of asks: {}", printable(&cycle.join(" -> ")));
     }
+
     let rows = list.actors.into_iter().map(|actor| {
         [
             actor.path,
@@ -107,6 +111,7 @@ fn show(list: ActorList) -> String {
             or_dash(actor.waits_for),
         ]
     });
+
     let header = [
         "ACTOR",
         "STATE",
@@ -116,5 +121,6 @@ fn show(list: ActorList) -> String {
         "RESTARTS",
         "WAITS FOR",
     ];
+
     format!("{}\n\n{summary}", table(header, rows))
 }

@@ -102,6 +102,7 @@ async fn save(
         "{} is not a regular file; give the path of the file to create or replace",
         path.display()
     );
+
     let unwritable = || format!("cannot write {}", path.display());
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
     let directory = directory.unwrap_or_else(|| Path::new("."));
@@ -110,26 +111,31 @@ async fn save(
         .tempfile_in(directory);
     let mut file = file.with_context(unwritable)?;
     let bar = output.byte_progress("downloading", None);
+
     let route = ["backup", if local { "local" } else { "replicated" }];
     let mut response = client.send(Method::POST, &route, &[]).await?;
     if let Some(warning) = response.headers().get(BACKUP_WARNING_HEADER) {
         bar.suspend(|| output.warn(&String::from_utf8_lossy(warning.as_bytes())));
     }
+
     let interrupted = "the backup was interrupted; the node's log may have the cause, and \
                        `greenroom verify` finds damaged files";
     while let Some(chunk) = response.chunk().await.context(interrupted)? {
         file.write_all(&chunk).with_context(unwritable)?;
         bar.inc(chunk.len() as u64);
     }
+
     drop(bar);
     file.as_file().sync_all().with_context(unwritable)?;
     let info = verify(file.path(), output)?;
     file.persist(path).with_context(unwritable)?;
+
     if cfg!(unix) {
         // The rename is durable only once the directory is synced.
         let synced = File::open(directory).and_then(|directory| directory.sync_all());
         synced.with_context(unwritable)?;
     }
+
     Ok(info)
 }
 
@@ -162,11 +168,13 @@ fn print_backup(info: &BackupInfo, title: &str, output: &Output) -> Result<()> {
         .journals
         .iter()
         .filter(|(name, _)| !name.starts_with("greenroom/"));
+
     let rows = journals.map(|(name, owner)| {
         let is_current = !owner.starts_with("log ") || info.current_logs.contains(name);
         let state = if is_current { "yes" } else { "no: not running" };
         [name.clone(), owner.clone(), state.to_owned()]
     });
+
     output.print(info, || {
         let size = HumanBytes(info.bytes);
         let checksum = info.checksum;
@@ -182,6 +190,7 @@ fn print_recovery(recovery: &Recovery, output: &Output) -> Result<()> {
         if recovery.logs.is_empty() {
             return format!("restored the node-local journals to {file}");
         }
+
         let logs = recovery.logs.iter();
         let logs = logs.map(|log| [log.name.clone(), log.last_index.to_string()]);
         format!(

@@ -104,6 +104,7 @@ impl Bench {
         if cfg!(debug_assertions) {
             output.warn("this is a debug build, which is many times slower; build with --release");
         }
+
         let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let threads = self.threads.map_or(cores, usize::from);
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -111,6 +112,7 @@ impl Bench {
         let steps = cases.len() as u64 * u64::from(self.rounds);
         let progress = output.progress(String::new(), Some(steps));
         let mut samples = Vec::from_iter(cases.iter().map(|_| <[Samples; 2]>::default()));
+
         // The cases take turns, so that a busy moment of the machine does not fall on one of them.
         for _ in 0..self.rounds {
             for (case, samples) in cases.iter().zip(&mut samples) {
@@ -123,17 +125,20 @@ impl Bench {
                 progress.inc(1);
             }
         }
+
         drop(progress);
         let cases = cases.into_iter().zip(samples).map(|(case, samples)| {
             let [tell, ask] = samples.map(Samples::summary);
             CaseReport { case, tell, ask }
         });
+
         let report = Report {
             version: env!("CARGO_PKG_VERSION"),
             threads,
             rounds: self.rounds,
             cases: cases.collect(),
         };
+
         output.print(&report, || match self.chart {
             true => report.chart(),
             false => report.table(),
@@ -148,6 +153,7 @@ impl Bench {
                     u64::from(size) * u64::from(capacity) <= MAX_QUEUED_BYTES,
                     "{capacity} messages of {size} bytes need more than 1 GiB; lower --capacity"
                 );
+
                 cases.extend(self.senders.iter().map(|&senders| Case {
                     senders,
                     size,
@@ -155,6 +161,7 @@ impl Bench {
                 }));
             }
         }
+
         Ok(cases)
     }
 }
@@ -219,6 +226,7 @@ impl<const WORDS: usize> Actor for Sink<WORDS> {
                 .record(latency)
                 .map_err(|error| Failure::message(error.to_string()))?;
         }
+
         Ok(())
     }
 
@@ -277,6 +285,7 @@ impl Case {
             samples: Samples::default(),
             result: Some(result),
         };
+
         let sink = system.spawn_value(sink).stop_grace(Duration::from_hours(1));
         let sink = sink
             .mailbox(move |it| it.capacity(self.capacity as usize))
@@ -288,8 +297,10 @@ impl Case {
                 if elapsed >= duration && sent > 0 {
                     return Ok(sent);
                 }
+
                 sink.tell([elapsed.as_nanos().try_into()?; WORDS]).await?;
                 sent += 1;
+
                 for _ in 1..SAMPLE_INTERVAL {
                     // Among many senders, each send can wait for long.
                     if sent < SAMPLE_INTERVAL && origin.elapsed() >= duration {
@@ -300,15 +311,18 @@ impl Case {
                 }
             }
         };
+
         let senders = JoinSet::from_iter((0..self.senders).map(|_| send(sink.clone())));
         let sent: u64 = senders.join_all().await.into_iter().sum::<Result<u64>>()?;
         sink.stop();
+
         let (handled, mut samples) = stopped.await.context("the actor has failed")?;
         ensure!(
             handled == sent,
             "{sent} messages were sent, but {handled} handled"
         );
         samples.rates.push(rate(handled, origin.elapsed()));
+
         Ok(samples)
     }
 
@@ -318,6 +332,7 @@ impl Case {
             .mailbox(move |it| it.capacity(self.capacity as usize))
             .await?;
         let origin = Instant::now();
+
         let ask = |echo: ActorRef<_>| async move {
             let mut samples = Samples::default();
             let mut sent_at = Instant::now();
@@ -326,12 +341,15 @@ impl Case {
                 ensure!(reply == number, "ask {number} got the reply to ask {reply}");
                 let now = Instant::now();
                 samples.record(now - std::mem::replace(&mut sent_at, now))?;
+
                 if now - origin >= duration {
                     break;
                 }
             }
+
             Ok(samples)
         };
+
         let askers = JoinSet::from_iter((0..self.senders).map(|_| ask(echo.clone())));
         let results = askers.join_all().await;
         let mut all = Samples::default();
@@ -340,6 +358,7 @@ impl Case {
             .into_iter()
             .try_for_each(|samples| all.add(samples?))?;
         all.rates.push(rate(all.latencies.len(), elapsed));
+
         Ok(all)
     }
 
@@ -374,6 +393,7 @@ impl Report {
                 ]
             })
         });
+
         let header = [
             "CALL",
             "SENDERS",
@@ -384,6 +404,7 @@ impl Report {
             "P99",
             "P99.9",
         ];
+
         format!(
             "{}\n\nWorker threads: {}. A tell's latency ends at its handler, and includes the wait \
              in a mailbox\nthat the senders keep as full as they can. An ask's latency ends at its \
@@ -405,6 +426,7 @@ impl Report {
             });
             table([title, ""], rows)
         };
+
         let tells = panel("TELLS PER SECOND", |it| it.tell.per_second);
         format!(
             "{tells}\n\n{}",

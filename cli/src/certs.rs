@@ -42,20 +42,24 @@ impl Certs {
                     CA_KEY_COMMENT.to_owned() + &key.serialize_pem(),
                 ));
                 files.push((path("ca", "pem"), ca_params().self_signed(&key)?.pem()));
+
                 key
             }
         };
+
         let issuer = Issuer::new(ca_params(), ca_key);
         for node in self.nodes.iter().collect::<BTreeSet<_>>() {
             ensure!(
                 node.as_str() != "ca",
                 "ca.pem is the CA's file; choose another node name"
             );
+
             let key = KeyPair::generate()?;
             let certificate = node_params(node, &self.hosts)?.signed_by(&key, &issuer)?;
             files.push((path(node.as_str(), "key"), key.serialize_pem()));
             files.push((path(node.as_str(), "pem"), certificate.pem()));
         }
+
         for (file, _) in &files {
             let exists = file.symlink_metadata().is_ok();
             ensure!(
@@ -64,11 +68,14 @@ impl Certs {
                 file.display()
             );
         }
+
         let created = fs::create_dir_all(&self.dir);
         created.with_context(|| format!("cannot create {}", self.dir.display()))?;
+
         for (file, text) in &files {
             write_new(file, text).with_context(|| format!("cannot write {}", file.display()))?;
         }
+
         let files: Vec<_> = files
             .iter()
             .map(|file| file.0.display().to_string())
@@ -100,6 +107,7 @@ fn ca_params() -> CertificateParams {
         .push(DnType::CommonName, CA_KEY_COMMENT.trim());
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+
     params
 }
 
@@ -114,6 +122,7 @@ fn node_params(node: &NodeName, hosts: &[String]) -> Result<CertificateParams> {
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
+
     Ok(params)
 }
 
@@ -123,6 +132,7 @@ fn write_new(path: &Path, text: &str) -> Result<()> {
     if path.extension().is_some_and(|extension| extension == "key") {
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     }
+
     let mut file = options.write(true).create_new(true).open(path)?;
     Ok(file.write_all(text.as_bytes())?)
 }

@@ -81,6 +81,7 @@ impl Connection {
             // The token must reach only the endpoint.
             .no_proxy()
             .redirect(redirect::Policy::none());
+
         if let Some(path) = &self.ca {
             let certificates = Certificate::from_pem_bundle(read("CA file", path)?.as_bytes());
             let certificates = certificates.unwrap_or_default();
@@ -97,6 +98,7 @@ impl Connection {
         } else {
             ensure!(!self.no_verify_hostname, "--no-verify-hostname needs --ca");
         }
+
         let http = http.build().context("cannot set up TLS; check --ca")?;
         Ok(Client { http, endpoint })
     }
@@ -105,10 +107,12 @@ impl Connection {
         let Some(text) = &self.endpoint else {
             bail!("no endpoint; give a node's `admin.listen` in --endpoint or GREENROOM_ENDPOINT");
         };
+
         let url = Url::parse(text).ok();
         let Some(url) = url.filter(|url| matches!(url.scheme(), "http" | "https")) else {
             bail!("invalid endpoint {text:?}; use https://HOST:PORT, or http:// without TLS");
         };
+
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_loopback =
             host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
@@ -117,6 +121,7 @@ impl Connection {
             "{url} would receive the token unencrypted; use https://, or --insecure on a network \
              that is secured otherwise"
         );
+
         Ok(url)
     }
 
@@ -129,6 +134,7 @@ impl Connection {
         let header = HeaderValue::from_str(&format!("Bearer {}", token.trim()));
         let mut header = header.context("the token must be one line of ASCII text")?;
         header.set_sensitive(true);
+
         Ok(header)
     }
 }
@@ -171,15 +177,18 @@ impl Client {
         let mut segments = url.path_segments_mut().expect("an HTTP URL has a path");
         segments.pop_if_empty().push("v1").extend(path);
         drop(segments);
+
         if !query.is_empty() {
             url.query_pairs_mut().extend_pairs(query);
         }
+
         let response = self.http.request(method, url).send().await;
         let response = response.map_err(|error| self.explain(error))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
+
         match response.json::<ErrorBody>().await {
             Ok(body) if status == StatusCode::UNAUTHORIZED => bail!(Unauthorized(body.error)),
             Ok(body) => bail!(body.error),
@@ -193,6 +202,7 @@ impl Client {
     fn explain(&self, error: reqwest::Error) -> anyhow::Error {
         let is_response_late = error.is_timeout() && !error.is_connect();
         let error = anyhow::Error::new(error);
+
         // The TLS errors are wrapped in a way that leaves only their text.
         let cause = error.root_cause().to_string();
         let remedy = if is_response_late {
@@ -205,6 +215,7 @@ impl Client {
             "check that the node is running, that this is its `admin.listen`, and that the URL \
              has https:// if and only if the node has a certificate"
         };
+
         anyhow!("request to {} failed: {cause}; {remedy}", self.endpoint)
     }
 }

@@ -38,6 +38,7 @@ impl Drain {
             let status: NodeStatus = client.call(Method::DELETE, &path, &[]).await?;
             return output.print(&status, || format!("{node} is no longer drained"));
         }
+
         let deadline = Instant::now() + connection.timeout;
         let (shards, logs) = remaining(&client.call(Method::PUT, &path, &[]).await?);
         let total = shards + logs;
@@ -48,10 +49,12 @@ impl Drain {
                 status.is_draining,
                 "{node} was restarted, or the drain was undone"
             );
+
             let (shards, logs) = remaining(&status);
             if shards + logs == 0 {
                 break;
             }
+
             let left = format!("{shards} shards and {logs} leaderships have not moved");
             ensure!(
                 Instant::now() < deadline,
@@ -62,10 +65,13 @@ impl Drain {
             bar.set_message(left);
             sleep(POLL_INTERVAL).await;
         }
+
         drop(bar);
+
         // The previous status may have collected the singletons just before the last transfer.
         let status: NodeStatus = client.get(&["nodes", node, "status"]).await?;
         let singletons = status.singletons.iter();
+
         let singletons = singletons.filter(|(_, host)| host.as_deref() == Some(node));
         let kept = status.led_logs().map(|(name, _)| name.as_str());
         let kept: Vec<_> = kept.chain(singletons.map(|(name, _)| &**name)).collect();
@@ -76,6 +82,7 @@ impl Drain {
                 kept.join(", ")
             ));
         }
+
         output.print(&status, || format!("{node} is drained"))
     }
 }

@@ -46,9 +46,11 @@ impl Entity {
                 if let Some(error) = &info.error {
                     output.warn(&format!("showing only what is stored: {error}"));
                 }
+
                 if info.is_truncated {
                     output.warn("the entity has more timers or tasks than are shown");
                 }
+
                 return Output::new(true).print(&info, String::new);
             }
             Self::Rebuild(_) => (
@@ -62,11 +64,13 @@ impl Entity {
                 (Method::DELETE, &["entity"][..], "delete", "deleted")
             }
         };
+
         let entity = printable(&format!("{entity_type}/{key}"));
         let spinner = output.progress(format!("waiting for {entity}"), None);
         let response = client.send(method, path, &query).await;
         drop(spinner);
         response.with_context(|| format!("cannot {action} {entity}"))?;
+
         let result = json!({ "entity_type": entity_type, "key": key, "action": action });
         output.print(&result, || format!("{done} {entity}"))
     }

@@ -26,6 +26,7 @@ impl History {
         let after = self.after.map(|after| after.to_string());
         let mut query = vec![("type", &*self.entity_type), ("key", &*self.key)];
         query.extend(after.as_deref().map(|after| ("after", after)));
+
         let client = connection.client()?;
         let history: EntityHistory = client.call(Method::GET, &["history"], &query).await?;
         output.print(&history, || {
@@ -36,6 +37,7 @@ impl History {
             if history.last == 0 {
                 return format!("the entity has no stored events{tasks}");
             }
+
             let rows = history.events.iter().map(|event| {
                 [
                     event.number.to_string(),
@@ -43,6 +45,7 @@ impl History {
                     event.event["value"].to_string(),
                 ]
             });
+
             let events = table(["NUMBER", "TIME", "EVENT"], rows);
             format!(
                 "{events}\n\nthe last event has the number {}{tasks}",

@@ -44,6 +44,7 @@ impl Journal {
 fn storages(path: &Path) -> Result<Vec<PathBuf>> {
     let mut storages = vec![path.to_owned()];
     storages.extend(STORAGES.map(|name| path.join(name)));
+
     // A storage that has lost one of these files must be reported, not skipped.
     storages.retain(|storage| storage.join("manifest").exists() || storage.join("lock").exists());
     ensure!(
@@ -51,6 +52,7 @@ fn storages(path: &Path) -> Result<Vec<PathBuf>> {
         "{} has no journals that this release can read; give the `node.data_dir` of a stopped node",
         path.display()
     );
+
     Ok(storages)
 }
 
@@ -72,6 +74,7 @@ fn list(path: &Path, output: &Output) -> Result<()> {
             rows.push([journal.name, storage.display().to_string(), journal.owner]);
         }
     }
+
     let objects = rows.iter();
     let objects =
         objects.map(|[name, path, owner]| json!({ "name": name, "path": path, "owner": owner }));
@@ -88,12 +91,14 @@ fn dump(path: &Path, name: &str, output: &Output) -> Result<()> {
                 result = writeln!(stdout, "{}", to_json(&item));
             }
         };
+
         match dump_journal(&mut open(&storage, output)?, name, print) {
             Ok(()) => return written(result.and_then(|()| stdout.flush())),
             Err(DumpError::NotFound(_)) => {}
             Err(error) => return Err(error).context(format!("cannot read {}", storage.display())),
         }
     }
+
     bail!(
         "{} has no journal {name:?}; `greenroom journal list` shows the names",
         path.display()
@@ -115,11 +120,13 @@ fn to_json(item: &JournalItem<'_>) -> Value {
             if let Some(command) = command {
                 entry["command"] = record_to_json(command);
             }
+
             if let Some(members) = members {
                 let members = members.members();
                 let members = members.map(|(id, kind)| json!({ "node": id.node, "kind": kind }));
                 entry["members"] = members.collect();
             }
+
             entry
         }
         JournalItem::Record {

@@ -134,6 +134,7 @@ async fn main() -> ExitCode {
         // It has a runtime of its own, with the chosen number of threads.
         Command::Bench(command) => tokio::task::block_in_place(|| command.run(&output)),
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

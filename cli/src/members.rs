@@ -57,6 +57,7 @@ impl Members {
             let request = (Method::DELETE, "members", node.as_str());
             return change_members(connection, output, request, "not a member of any log").await;
         }
+
         let members: Vec<MemberStatus> = connection.client()?.get(&["members"]).await?;
         let header = ["NODE", "ADDRESS", "STATE", "ROLE", "SHARDS", "LEADERSHIPS"];
         output.print(&members, || table(header, members.iter().map(row)))
@@ -70,6 +71,7 @@ fn row(member: &MemberStatus) -> [String; 6] {
         None if member.address.is_some() => "unreachable",
         None => "down",
     };
+
     // The roles differ between logs after an interrupted change.
     let roles: BTreeSet<_> = member.roles.values().collect();
     let roles: Vec<_> = roles.iter().map(ToString::to_string).collect();
@@ -105,6 +107,7 @@ async fn change_members(
         .call(method, &[route, node], &[])
         .await?;
     drop(spinner);
+
     let voters = changed.voters.join(", ");
     output.print(&changed, || {
         format!(
@@ -112,6 +115,7 @@ async fn change_members(
             describe(node, goal, &changed)
         )
     })?;
+
     match changed.voters.len() {
         count if count.is_multiple_of(2) => output.warn(&format!(
             "{count} voters tolerate no more failures than {}; add or remove another one",
@@ -120,6 +124,7 @@ async fn change_members(
         _ if changed.logs.is_empty() => {}
         _ => output.warn("if the nodes have `cluster.voters`, check that it lists these voters"),
     }
+
     Ok(())
 }
 
@@ -131,6 +136,7 @@ impl TransferLeader {
         let spinner = output.progress(format!("transferring leadership to {node}"), None);
         let changed: Changed = client.call(Method::PUT, &["leader", node], &query).await?;
         drop(spinner);
+
         output.print(&changed, || describe(node, "the leader", &changed))
     }
 }

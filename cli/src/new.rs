@@ -70,11 +70,13 @@ impl New {
         fs::create_dir(&self.directory).with_context(|| {
             format!("cannot create {directory}; give a new directory in an existing one")
         })?;
+
         if let Err(error) = self.write(name, &dependency) {
             // A part of the files would keep a repeat from working.
             let _ = fs::remove_dir_all(&self.directory);
             return Err(error.context(format!("cannot write to {directory}")));
         }
+
         output.print(
             &json!({ "name": name, "directory": directory.to_string() }),
             || {
@@ -96,10 +98,12 @@ impl New {
             "invalid name {name:?}; use up to {MAX_NAME_LEN} lowercase letters, digits, `-` and \
              `_`, starting with a letter"
         );
+
         ensure!(
             !RESERVED_NAMES.contains(&name) && !name.starts_with("greenroom"),
             "the name {name:?} is reserved; choose another one"
         );
+
         Ok(name)
     }
 
@@ -116,11 +120,13 @@ impl New {
             );
             return Ok(format!("version = {:?}", env!("CARGO_PKG_VERSION")));
         }
+
         let path = match cfg!(windows) {
             // A canonical path would start with `\\?\`, which many build tools do not accept.
             true => std::path::absolute(checkout)?,
             false => checkout.canonicalize()?,
         };
+
         // A JSON string is also a TOML string.
         Ok(format!("path = {}", serde_json::to_string(&path)?))
     }
@@ -130,22 +136,27 @@ impl New {
         fs::create_dir(self.directory.join("src"))?;
         let previous = self.directory.join("previous");
         fs::create_dir(&previous)?;
+
         for (path, text) in FILES {
             let text = text
                 .replace("@NAME@", name)
                 .replace("@GREENROOM@", dependency)
                 // The template is its own previous release. A service needs a copy that stays.
                 .replace(r#"#[path = "."]"#, r#"#[path = "../previous"]"#);
+
             if let Some(module) = path.strip_prefix("src/") {
                 fs::write(previous.join(module), &text)?;
             }
+
             fs::write(self.directory.join(path), text)?;
         }
+
         let mut token = [0; 16];
         getrandom::fill(&mut token).map_err(|error| anyhow!("cannot create a token: {error}"))?;
         let mut options = OpenOptions::new();
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+
         let mut file = options
             .write(true)
             .create_new(true)

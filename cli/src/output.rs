@@ -61,6 +61,7 @@ impl Output {
         if self.is_json {
             return ProgressBar::hidden();
         }
+
         let (bar, template) = match length {
             Some(length) => (ProgressBar::new(length), "{bar:30} {pos}/{len} {wide_msg}"),
             None => (ProgressBar::new_spinner(), "{spinner} {elapsed} {wide_msg}"),
@@ -68,6 +69,7 @@ impl Output {
         let style = ProgressStyle::with_template(template).expect("the templates are valid");
         let bar = bar.with_style(style).with_message(message);
         bar.enable_steady_tick(Duration::from_millis(100));
+
         bar.with_finish(ProgressFinish::AndClear)
     }
 
@@ -96,12 +98,15 @@ pub(crate) fn table<const N: usize>(
 ) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(header);
+
     for row in rows {
         table.add_row(row.map(|cell| printable(&cell)));
     }
+
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }
+
     table.trim_fmt()
 }
 

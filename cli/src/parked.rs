@@ -80,6 +80,7 @@ impl Filter {
             timer,
             error,
         } = self;
+
         from.as_ref().is_none_or(|it| message.from.starts_with(it))
             && to.as_ref().is_none_or(|it| message.to.starts_with(it))
             && (timer.is_none() || *timer == message.timer)
@@ -100,6 +101,7 @@ impl Filter {
                 client.call(Method::GET, &["parked"], &query).await?;
             after = page.items.get(PAGE_LEN - 1).map(|item| item.id.clone());
             found.extend(page.items.drain(..).filter(|item| self.matches(item)));
+
             let is_truncated = found.len() > limit;
             if is_truncated || after.is_none() {
                 let warning = format!(
@@ -135,12 +137,14 @@ impl Parked {
             Self::Retry(messages) => (messages, "retry", "retried"),
             Self::Discard(messages) => (messages, "discard", "discarded"),
         };
+
         let ids = messages.into_ids(client).await?;
         let requests = stream::iter(&ids).map(|id| async move {
             let query = [("id", id.as_str()), ("action", action)];
             let response = client.send(Method::POST, &["parked"], &query).await;
             (id, response.map(drop))
         });
+
         // A failure does not stop the others, so that an interrupted command can be repeated.
         let mut results = requests.buffered(CONCURRENCY);
         let mut changed = Vec::new();
@@ -150,6 +154,7 @@ impl Parked {
                 Err(error) => output.error(&error.context(format!("cannot {action} {id:?}"))),
             }
         }
+
         let count = changed.len();
         let total = ids.len();
         let summary = format!("{done} {count} of {total} messages");
@@ -159,6 +164,7 @@ impl Parked {
             let result = json!({ "ids": changed, "count": count, "action": action });
             output.print(&result, || lines.join("\n"))?;
         }
+
         ensure!(count == total, summary);
         Ok(())
     }

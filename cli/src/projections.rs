@@ -43,6 +43,7 @@ impl Projections {
             Self::Rebuild(projection) => (projection, "rebuild", "started to rebuild"),
             Self::Remove(projection) => (projection, "remove", "removed"),
         };
+
         let query = [
             ("type", entity_type.as_str()),
             ("name", name.as_str()),
@@ -52,6 +53,7 @@ impl Projections {
         let spinner = output.progress("waiting for all shards".to_owned(), None);
         let response = client.send(Method::POST, &["projections"], &query).await;
         drop(spinner);
+
         response.with_context(|| format!("cannot {action} {projection}"))?;
         let result = json!({ "entity_type": entity_type, "name": name, "action": action });
         output.print(&result, || format!("{done} {projection}"))
@@ -61,6 +63,7 @@ impl Projections {
 async fn list(client: &Client, output: &Output) -> Result<()> {
     let list: Listing<ProjectionStatus> = client.get(&["projections"]).await?;
     list.warnings.iter().for_each(|text| output.warn(text));
+
     let header = [
         "TYPE",
         "NAME",
@@ -72,6 +75,7 @@ async fn list(client: &Client, output: &Output) -> Result<()> {
         "DELETED",
         "ERROR",
     ];
+
     output.print(&list, || table(header, list.items.iter().map(row)))
 }
 

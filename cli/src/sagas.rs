@@ -57,6 +57,7 @@ impl Sagas {
             Self::Cancel(saga) => (saga, "cancel", "requested the cancellation of"),
             Self::ForceFinish { saga, outcome } => (saga, outcome.as_str(), "finished"),
         };
+
         let query = [("id", id.as_str()), ("action", action)];
         client.send(Method::POST, &["sagas", name], &query).await?;
         let result = json!({ "name": name, "id": id, "action": action });

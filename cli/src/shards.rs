@@ -37,11 +37,13 @@ impl Shards {
             source,
             target,
         } = self;
+
         let schema = format!("greenroom_{cluster_name}");
         let source = Postgres::new(&source).context("invalid --source")?;
         let target = Postgres::new(&target).context("invalid --target")?;
         let source = source.schema(&schema);
         let target = target.schema(&schema);
+
         let spinner = output.progress("preparing the target".to_owned(), None);
         let mut copied = 0;
         let mut deleted = 0;
@@ -51,6 +53,7 @@ impl Shards {
                 MoveStep::Deleted(rows) => deleted += rows,
                 _ => {}
             }
+
             spinner.set_message(match step {
                 MoveStep::Activated | MoveStep::Deleted(_) => {
                     format!("the target is ready; deleted {deleted} rows from the source")
@@ -58,9 +61,11 @@ impl Shards {
                 _ => format!("copied {copied} rows"),
             });
         };
+
         let moved = move_shards(&source, &target, shards, progress).await;
         drop(spinner);
         moved.with_context(|| format!("cannot move shards {shards}"))?;
+
         let result = json!({ "shards": shards.to_string(), "copied": copied, "deleted": deleted });
         output.print(&result, || {
             format!(

@@ -31,12 +31,15 @@ impl Status {
                 Err(error) if error.is::<Unauthorized>() => return Err(error),
                 Err(error) => error.to_string(),
             };
+
             if Instant::now() >= deadline {
                 bail!("the node did not become ready in time: {problem}");
             }
+
             spinner.set_message(problem);
             sleep(POLL_INTERVAL).await;
         };
+
         drop(spinner);
         output.print(&status, || describe(&status))
     }
@@ -61,6 +64,7 @@ fn describe(status: &NodeStatus) -> String {
         "shards: {} on this node, {} without an owner\n",
         status.shards, status.unassigned_shards
     ));
+
     let logs = status.logs.iter().map(|(name, log)| {
         let names = |is_voter: bool| {
             let members = log.members.iter();
@@ -68,6 +72,7 @@ fn describe(status: &NodeStatus) -> String {
             let names: Vec<_> = members.map(|(name, _)| name.as_str()).collect();
             or_dash((!names.is_empty()).then(|| names.join(",")))
         };
+
         [
             name.clone(),
             or_dash(log.leader.as_ref()),
@@ -77,18 +82,22 @@ fn describe(status: &NodeStatus) -> String {
             names(false),
         ]
     });
+
     lines.push(table(
         ["LOG", "LEADER", "TERM", "COMMIT", "VOTERS", "LEARNERS"],
         logs,
     ));
+
     let has_log = |name| status.logs.contains_key(name);
     if has_log("greenroom.shards") && !has_log("greenroom.events") {
         lines.push("only the voters store entities and sagas, and list their logs".to_owned());
     }
+
     if !status.singletons.is_empty() {
         let singletons = status.singletons.iter();
         let singletons = singletons.map(|(name, node)| [name.clone(), or_dash(node.as_ref())]);
         lines.extend([String::new(), table(["SINGLETON", "NODE"], singletons)]);
     }
+
     lines.join("\n")
 }

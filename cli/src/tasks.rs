@@ -15,6 +15,7 @@ pub(crate) async fn run(connection: &Connection, output: &Output) -> Result<()> 
         .call(Method::GET, &["tasks"], &[])
         .await?;
     list.warnings.iter().for_each(|text| output.warn(text));
+
     output.print(&list, || task_table(&list.items))
 }
 
@@ -34,6 +35,7 @@ pub(crate) fn task_table(tasks: &[TaskInfo]) -> String {
             or_dash(task.error.as_ref()),
         ]
     });
+
     table(
         [
             "ENTITY",

@@ -41,6 +41,7 @@ impl Transactions {
         else {
             let list: Listing<InDoubtTransaction> = client.get(&["transactions"]).await?;
             list.warnings.iter().for_each(|text| output.warn(text));
+
             let header = [
                 "ID",
                 "PARTICIPANT",
@@ -50,13 +51,16 @@ impl Transactions {
                 "OTHERS",
                 "LOCKS",
             ];
+
             return output.print(&list, || table(header, list.items.iter().map(row)));
         };
+
         let (decision, done) = match decision {
             Decision::Commit => ("Commit", "committed"),
             Decision::Abort => ("Abort", "aborted"),
         };
         let force = force.to_string();
+
         let query = [("id", &*id), ("decision", decision), ("force", &*force)];
         let path = ["transactions", "resolve"];
         let resolved: Listing<String> = client.call(Method::POST, &path, &query).await?;
@@ -64,11 +68,13 @@ impl Transactions {
             let participants = resolved.items.join(", ");
             output.print(&resolved, || format!("{done} {id} at {participants}"))?;
         }
+
         ensure!(
             resolved.warnings.is_empty(),
             "the transaction may still be in doubt elsewhere: {}; repeat the command",
             resolved.warnings.join("; ")
         );
+
         Ok(())
     }
 }

@@ -43,6 +43,7 @@ impl Service {
         if let Some(path) = self.config.as_deref().or(default) {
             builder = builder.file(path);
         }
+
         builder.env(std::env::vars_os())
     }
 }
@@ -55,11 +56,13 @@ impl Export {
             .builder()
             .export(&self.file, self.voters, progress)
             .await?;
+
         let next = format!(
             "Set `cluster.id = {}`, an empty `node.data_dir`, and the new store or shard count. \
              Then run `greenroom import` on one voter.",
             u32::from(summary.cluster_id) + 1
         );
+
         print(
             &summary,
             &format!("exported {}", self.file.display()),
@@ -101,6 +104,7 @@ fn print(summary: &Transfer, title: &str, next: &str, output: &Output) -> Result
     for data in &summary.left_behind {
         output.warn(&format!("not moved: {data}"));
     }
+
     output.print(summary, || {
         let rows = summary.types.iter().map(|(name, it)| {
             [
@@ -110,6 +114,7 @@ fn print(summary: &Transfer, title: &str, next: &str, output: &Output) -> Result
                 it.events.to_string(),
             ]
         });
+
         let types = table(["TYPE", "SHARDS", "RECORDS", "EVENTS"], rows);
         let logs = table(
             ["LOG"],

@@ -26,6 +26,7 @@ async fn verify(client: &Client, node: &str) -> Result<Vec<LogVerification>> {
         logs = client.get(&path).await?;
         ensure!(!logs.is_empty(), "{node} was restarted; repeat the command");
     }
+
     Ok(logs)
 }
 
@@ -41,12 +42,14 @@ impl Verify {
                 }
             }
         }
+
         let mut logs = Vec::new();
         let bar = output.progress(String::new(), None);
         for node in nodes {
             bar.set_message(format!("verifying {node}"));
             logs.extend(verify(&client, &node).await?);
         }
+
         drop(bar);
         let row = |log: &LogVerification| {
             let intact = || match log.bytes.unwrap_or_default() {
@@ -56,9 +59,11 @@ impl Verify {
             let result = log.error.clone().unwrap_or_else(intact);
             [log.node.clone(), log.log.clone(), result]
         };
+
         output.print(&logs, || {
             table(["NODE", "LOG", "RESULT"], logs.iter().map(row))
         })?;
+
         let failed = logs.iter().filter(|log| log.error.is_some()).count();
         ensure!(
             failed == 0,
@@ -66,6 +71,7 @@ impl Verify {
              the command to see the end of the repair, and otherwise restore a backup",
             logs.len()
         );
+
         Ok(())
     }
 }

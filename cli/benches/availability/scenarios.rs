@@ -125,10 +125,12 @@ pub(crate) async fn run() {
         }
         return;
     }
+
     println!(
         "| Fault | Backend | Failed | Slowest | Recovered after | p50 before | p50 from 5 s |"
     );
     println!("| --- | --- | --- | --- | --- | --- | --- |");
+
     for ((name, fault), (store, backend)) in
         FAULTS.iter().flat_map(|fault| BACKENDS.map(|b| (fault, b)))
     {
@@ -148,10 +150,12 @@ async fn measure(args: &Args, fault: Fault, backend: Backend) -> String {
             (rig.settings).extend(LONG_TIMEOUTS.map(|(key, value)| (key, value.to_owned())));
         }
     };
+
     let mut testbed = Testbed::start(backend, configure).await;
     let leader = testbed.concentrate_leaders().await;
     testbed.start_traffic(args.rate);
     sleep(WARM_UP).await;
+
     let start = Instant::now();
     let mut faulty = None;
     match fault {
@@ -170,16 +174,20 @@ async fn measure(args: &Args, fault: Fault, backend: Backend) -> String {
         }
         Fault::RoundTrip(millis) => testbed.set_round_trip_time(Duration::from_millis(millis)),
     }
+
     sleep(FAULT_DURATION.saturating_sub(start.elapsed()).max(WARM_UP)).await;
     let end = Instant::now();
+
     // The requests in flight must end as they would if the fault went on.
     if faulty.is_some() || matches!(fault, Fault::RoundTrip(_)) {
         sleep(SETTLE_TIME).await;
     }
+
     testbed.heal();
     testbed.set_round_trip_time(Duration::ZERO);
     let mut requests = testbed.finish_traffic().await;
     requests.retain(|request| Some(request.node) != faulty && request.start < end);
+
     report(&requests, start, end)
 }
 
@@ -192,12 +200,14 @@ fn report(requests: &[Request], start: Instant, end: Instant) -> String {
     };
     let failed = during().filter(|it| it.result.is_err()).count();
     let slowest = during().map(|it| it.latency).max().unwrap_or_default();
+
     let affected = during().filter(|it| it.result.is_err() || it.latency > MAX_PAUSE);
     let recovered = match affected.map(|it| (it.start + it.latency, it.start)).max() {
         None => "no pause".to_owned(),
         Some((_, last)) if last + WARM_UP > end => "-".to_owned(),
         Some((at, _)) => format!("{:.1} s", (at - start).as_secs_f64()),
     };
+
     let median = |is_selected: &dyn Fn(&Request) -> bool| {
         let selected = requests.iter().filter(|request| is_selected(request));
         let mut latencies: Vec<_> = selected.map(|it| it.latency).collect();
@@ -205,6 +215,7 @@ fn report(requests: &[Request], start: Instant, end: Instant) -> String {
         let median = latencies.get(latencies.len() / 2).copied();
         format!("{:.1} ms", median.unwrap_or_default().as_secs_f64() * 1e3)
     };
+
     format!(
         "{failed} of {} | {} ms | {recovered} | {} | {}",
         during().count(),
@@ -223,6 +234,7 @@ async fn soak(args: &Args, name: &str, backend: Backend, duration: Duration) {
     };
     let mut testbed = Testbed::start(backend, configure).await;
     testbed.start_traffic(args.rate);
+
     let start = Instant::now();
     let mut faults = 0_u64;
     let mut reports = 0;
@@ -231,12 +243,14 @@ async fn soak(args: &Args, name: &str, backend: Backend, duration: Duration) {
         let random = |what: &str, below: u64| hasher.hash_one((args.seed, faults, what)) % below;
         let node = random("node", 3) as usize;
         let time = Duration::from_millis(random("time", 8_000));
+
         let gray = [
             GrayFailure::SlowDisk(random("delay", 1_000) as usize),
             GrayFailure::LostStore,
             GrayFailure::Isolated,
             GrayFailure::ClockAhead,
         ];
+
         match random("kind", 7) as usize {
             4 => testbed.restart(node % 2, Signal::TERM, time).await,
             5 => testbed.restart(node % 2, Signal::KILL, time).await,
@@ -247,13 +261,16 @@ async fn soak(args: &Args, name: &str, backend: Backend, duration: Duration) {
                         testbed.set_round_trip_time(Duration::from_millis(random("delay", 400)))
                     }
                 }
+
                 sleep(time).await;
                 testbed.heal();
                 testbed.set_round_trip_time(Duration::ZERO);
             }
         }
+
         testbed.wait_until_settled().await;
         faults += 1;
+
         if start.elapsed() >= duration / 10 * (reports + 1) {
             reports += 1;
             let seconds = start.elapsed().as_secs();
@@ -261,6 +278,7 @@ async fn soak(args: &Args, name: &str, backend: Backend, duration: Duration) {
             println!("{name}: {seconds} s, {faults} faults, {usage}");
         }
     }
+
     let requests = testbed.finish_traffic().await;
     for node in NODES {
         assert!(
@@ -268,6 +286,7 @@ async fn soak(args: &Args, name: &str, backend: Backend, duration: Duration) {
             "{node} panicked"
         );
     }
+
     let failed = requests
         .iter()
         .filter(|request| request.result.is_err())

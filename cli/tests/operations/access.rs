@@ -42,6 +42,7 @@ async fn unsafe_admin_settings_are_refused_without_printing_the_token() {
             ["`admin.listen`", "HOST:PORT"],
         ),
     ];
+
     for (settings, parts) in cases {
         let system = System::new("shop");
         let dir = tempfile::tempdir().unwrap();
@@ -50,11 +51,13 @@ async fn unsafe_admin_settings_are_refused_without_printing_the_token() {
         let debug = format!("{builder:?}");
         let error = builder.start(&system).await.unwrap_err().to_string();
         assert_contains(&error, &parts);
+
         let printed = debug + &error;
         assert!(
             !printed.contains("31415926") && !printed.contains(TOKEN),
             "{printed}"
         );
+
         system.shutdown().await.unwrap();
     }
 }
@@ -64,10 +67,12 @@ async fn a_starting_node_answers_reads_that_have_the_token() {
     let mut rig = Rig::new(3, 3);
     rig.settings.remove("admin.allow_writes");
     rig.spawn("n1");
+
     let cli = rig.cli("n1");
     eventually("the API is up", async || cli.run("status").await.is_ok()).await;
     assert_contains(&cli.ok("status").await, &["n1", "is not ready", "n2"]);
     assert_contains(&cli.ok("members").await, &["NODE", "n1", "not ready"]);
+
     cli.fails("status --wait --timeout 3s", &["did not become ready"])
         .await;
 
@@ -82,6 +87,7 @@ async fn a_starting_node_answers_reads_that_have_the_token() {
     ] {
         cli.fails(write, &["read-only", "admin.allow_writes"]).await;
     }
+
     assert_eq!(cli.json("status").await["is_draining"], false);
     for token in [&TOKEN[1..], &TOKEN.replace('f', "e"), ""] {
         let stranger = cli.clone().env("GREENROOM_TOKEN", token);
@@ -89,6 +95,7 @@ async fn a_starting_node_answers_reads_that_have_the_token() {
             .fails("status --wait", &["token is missing or wrong"])
             .await;
     }
+
     let log = rig.log("n1");
     assert_contains(&log, &["admin write refused", "/v1/nodes/n1/drain"]);
     assert_eq!(log.matches("without a valid token").count(), 1);
@@ -97,10 +104,12 @@ async fn a_starting_node_answers_reads_that_have_the_token() {
     let error = cli.run("status n9 --json").await.unwrap_err();
     let error: Value = serde_json::from_str(&error).unwrap();
     assert_contains(error["error"].as_str().unwrap(), &["no running node", "n9"]);
+
     eventually("the service is up", async || {
         rig.get("n1", "/healthz").await.0 == 200
     })
     .await;
+
     let node = &rig.nodes["n1"];
     let stopped = &rig.nodes["n2"];
     for (endpoint, part) in [
@@ -111,6 +120,7 @@ async fn a_starting_node_answers_reads_that_have_the_token() {
     ] {
         Cli::at(&endpoint).fails("status", &[part]).await;
     }
+
     Cli::default()
         .fails("status", &["GREENROOM_ENDPOINT"])
         .await;
@@ -136,6 +146,7 @@ async fn raw_requests_cannot_bypass_the_checks() {
         let end = if rest == body { "" } else { "\r\n" };
         let text = format!("{request} HTTP/1.1\r\nHost: n1\r\n{rest}{end}");
         stream.write_all(text.as_bytes()).await.unwrap();
+
         let mut response = String::new();
         stream.read_to_string(&mut response).await.unwrap();
         assert!(
@@ -143,6 +154,7 @@ async fn raw_requests_cannot_bypass_the_checks() {
             "{request}: {response}"
         );
     }
+
     system.shutdown().await.unwrap();
     let is_closed = async || {
         TcpStream::connect(cluster.admin_address().unwrap())
@@ -160,22 +172,27 @@ async fn development_certificates_secure_the_nodes_and_the_api() {
     let offline = Cli::default();
     let certs = format!("certs --dir {root}/certs");
     offline.ok(&format!("{certs} --host {ip} n1")).await;
+
     let key = fs::read(format!("{root}/certs/n1.key")).unwrap();
     offline
         .fails(&format!("{certs} n0 n1"), &["n1.key exists"])
         .await;
     assert_eq!(fs::read(format!("{root}/certs/n1.key")).unwrap(), key);
     assert!(!fs::exists(format!("{root}/certs/n0.key")).unwrap());
+
     let added = offline.json(&format!("{certs} --host other n2")).await;
     assert_eq!(added["files"].as_array().unwrap().len(), 2);
+
     for name in ["ca", "n1", "n2"] {
         let file = fs::metadata(format!("{root}/certs/{name}.key")).unwrap();
         assert_eq!(file.permissions().mode() & 0o777, 0o600);
     }
+
     offline.ok(&format!("certs --dir {root}/other n1")).await;
 
     fs::write(format!("{root}/token"), format!("{TOKEN}\n")).unwrap();
     rig.settings.remove("admin.token");
+
     let files = [
         ("admin.token_file", "token"),
         ("tls.certificate", "certs/{node}.pem"),
@@ -185,6 +202,7 @@ async fn development_certificates_secure_the_nodes_and_the_api() {
     rig.settings
         .extend(files.map(|(key, file)| (key, file.to_owned())));
     rig.start(&["n1", "n2"]).await;
+
     let https = |name: &str| {
         let cli = Cli::default().env("GREENROOM_TOKEN_FILE", &format!("{root}/token"));
         let cli = cli.env("GREENROOM_CA", &format!("{root}/certs/ca.pem"));
@@ -194,6 +212,7 @@ async fn development_certificates_secure_the_nodes_and_the_api() {
         )
     };
     assert_eq!(https("n1").json("status n2 --wait").await["node"], "n2");
+
     https("n2").fails("status", &["--no-verify-hostname"]).await;
     https("n2").ok("status --no-verify-hostname").await;
     let wrong_ca = format!("status --no-verify-hostname --ca {root}/other/ca.pem");
@@ -203,5 +222,6 @@ async fn development_certificates_secure_the_nodes_and_the_api() {
     https("n1")
         .fails(&format!("status --ca {root}/token"), &["no PEM"])
         .await;
+
     rig.cli("n1").fails("status", &["https://"]).await;
 }

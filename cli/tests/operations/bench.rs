@@ -10,10 +10,13 @@ async fn bench_reports_each_combination_as_json_a_table_or_a_chart() {
     let line = format!("{SHORT} --senders 1,3 --size 8,1024 --capacity 1,64 --threads 1");
     let report = cli.json(&line).await;
     assert_eq!(report["threads"], 1);
+
     let cases = report["cases"].as_array().unwrap();
     assert_eq!(cases.len(), 8);
+
     let last = ["senders", "size", "capacity"].map(|key| cases[7][key].as_u64().unwrap());
     assert_eq!(last, [3, 1_024, 64]);
+
     for summary in cases.iter().flat_map(|case| [&case["tell"], &case["ask"]]) {
         let [rate, p50, p99, p999] =
             ["per_second", "p50_ns", "p99_ns", "p999_ns"].map(|key| summary[key].as_u64().unwrap());
@@ -22,10 +25,12 @@ async fn bench_reports_each_combination_as_json_a_table_or_a_chart() {
             "{summary}"
         );
     }
+
     assert_contains(
         &cli.ok(SHORT).await,
         &["PER SECOND", "tell  4 ", "ask   1 "],
     );
+
     let chart = cli.ok(&format!("{SHORT} --chart")).await;
     assert_contains(
         &chart,
@@ -41,6 +46,7 @@ async fn bench_refuses_what_it_cannot_measure() {
         &["lower --capacity"],
     )
     .await;
+
     for (option, reason) in [
         ("--size 100", "power of two"),
         ("--senders 0", "1..=10000"),

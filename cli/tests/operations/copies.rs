@@ -53,6 +53,7 @@ async fn replica_on_an_old_copy_halts_and_rejoins_with_an_empty_disk() {
     roll_back(&rig, "n3");
     rig.spawn("n3");
     assert_contains(&rig.failure("n3").await, &lost);
+
     // The new leader knows nothing of the lost acknowledgments.
     rig.cli("n1").ok("transfer-leader n2").await;
     rig.spawn("n3");
@@ -64,6 +65,7 @@ async fn replica_on_an_old_copy_halts_and_rejoins_with_an_empty_disk() {
     rig.kill("n3").await;
     roll_back(&rig, "n3");
     rig.spawn("n3");
+
     let replaced = ["the leader expects a different journal", "empty journal"];
     assert_contains(&rig.failure("n3").await, &replaced);
 
@@ -91,11 +93,13 @@ async fn new_cluster_is_forced_from_the_newest_snapshot() {
     let mut rig = rig(3, 3);
     rig.start(&NODES).await;
     take_snapshot(&mut rig, "n2").await;
+
     let mut load = Load::start(&rig);
     load.make_progress().await;
     let written = load.finish(&rig, "n1").await;
     take_snapshot(&mut rig, "n3").await;
     assert_eq!(rig.increment("n1", "c0", "lost").await, written[0] + 1);
+
     let lost_tokens = tokens(&rig, "n1").await;
     for node in NODES {
         rig.kill(node).await;

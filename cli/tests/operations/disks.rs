@@ -15,6 +15,7 @@ async fn break_and_repair(fault: &str, error: &str) {
     let mut rig = rig(3, 3);
     rig.install_faulty_hosts();
     rig.start(&NODES).await;
+
     let mut load = Load::start(&rig);
     let cli = rig.cli("n1");
     let has_shards = async || cli.json("status").await["shards"] != 0;
@@ -31,8 +32,10 @@ async fn break_and_repair(fault: &str, error: &str) {
     // On a disk that stays stalled, the exit would also wait for two grace periods per journal.
     fs::remove_file(fault).expect("repair the disk");
     assert_contains(&rig.failure("n1").await, &[error]);
+
     rig.start(&["n1"]).await;
     wait_for_voters(&rig, &NODES).await;
+
     // The remaining quorum needs the repaired node.
     rig.kill("n2").await;
     load.make_progress().await;
@@ -55,6 +58,7 @@ async fn node_with_a_corrupt_file_does_not_start_and_copies_the_logs() {
     let mut rig = Rig::new(3, 3);
     rig.start(&NODES).await;
     assert_eq!(rig.increment("n3", "visits", "a").await, 1);
+
     rig.kill("n3").await;
     let replicated = rig.data_dir("n3").join("replicated");
     let segment = replicated.join("0000000000000000.segment");

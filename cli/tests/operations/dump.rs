@@ -26,6 +26,7 @@ impl Dump {
         let schema = "--schema=greenroom_greenroom";
         dump.run("pg_dump", &["--format=custom", schema, "--file=dump"])
             .await;
+
         dump
     }
 
@@ -41,6 +42,7 @@ impl Dump {
     async fn run(&self, program: &str, arguments: &[&str]) {
         let mut command = Command::new(program);
         command.args(["--dbname", &self.url]).args(arguments);
+
         let output = command
             .current_dir(&self.dir)
             .output()
@@ -59,6 +61,7 @@ async fn run_sagas(dir: &Path, url: &str, id: u8, saga: &str) -> [IdempotencyKey
         .postgres(url)
         .cluster_id(id);
     let cluster = builder.start(&system).await.expect("start the node");
+
     let (sender, mut keys) = mpsc::channel(16);
     let definition = |name: &str| {
         let sender = sender.clone();
@@ -69,17 +72,21 @@ async fn run_sagas(dir: &Path, url: &str, id: u8, saga: &str) -> [IdempotencyKey
         let builder = SagaDefinition::builder(name).retriable("pay", [], step);
         builder.build().expect("a valid definition")
     };
+
     let shared = cluster.sagas("orders", definition("order")).await;
     let shared = shared.expect("start the sagas");
+
     // Waits for all partitions. One that is missing from the dump would get a new executor name.
     shared.in_flight().await.expect("list the sagas");
     let outcome = shared.run(saga, 1).await;
     assert_eq!(outcome.expect("run the saga"), Ok(()));
+
     let service = cluster
         .choreography("refunds", definition("refund"), &["pay"])
         .await;
     let outcome = service.expect("start the service").run(saga, 1).await;
     assert_eq!(outcome.expect("run the saga"), SagaOutcome::Completed);
+
     system.shutdown().await.expect("stop the node");
     [(); 2].map(|()| keys.try_recv().expect("the step has run"))
 }
@@ -91,25 +98,30 @@ async fn new_sagas_do_not_reuse_the_keys_of_those_that_a_restore_has_lost() {
     let dir = TempDir::new().unwrap();
     let url = server.connection_string();
     run_sagas(dir.path(), &url, 0, "dumped").await;
+
     // A node with a wrong ID must not use that ID up.
     let stray_dir = TempDir::new().unwrap();
     let system = System::new("stray");
     let stray = Cluster::builder().data_dir(stray_dir.path()).postgres(&url);
     drop(stray.cluster_id(9).start(&system).await);
     drop(system.shutdown().await);
+
     let dump = Dump::take(&url).await;
 
     let mut lost = run_sagas(dir.path(), &url, 0, "lost").await;
     for id in [1, 2] {
         dump.restore().await;
         backup::force_new_cluster(dir.path(), id).await.unwrap();
+
         let new = run_sagas(dir.path(), &url, id, "lost").await;
         for (new, lost) in new.iter().zip(&lost) {
             assert!(new.saga > lost.saga, "{new:?} after {lost:?}");
         }
+
         // Only an orchestrator has epochs, and names its partitions before their first saga.
         assert_eq!(new[0].executor, lost[0].executor);
         assert!(new[0].epoch > lost[0].epoch, "{new:?} after {lost:?}");
+
         lost = new;
     }
 }

@@ -30,6 +30,7 @@ impl Account {
         ctx.set_timer("interest", Schedule::after(hour).every(hour))
             .deposit(2, 1);
         ctx.run("statement").print();
+
         *ctx.state()
     }
 
@@ -43,6 +44,7 @@ impl Account {
 async fn entities_are_repaired_through_a_node_that_does_not_know_the_type() {
     let [first, second] = in_process::start_two(|builder| builder).await;
     let cli = in_process::cli(&first);
+
     let config = DurableConfig::default().passivate_after(Duration::from_millis(20));
     let accounts = second.durable_with(config, |_| Account).await.unwrap();
     let deposit =
@@ -50,27 +52,33 @@ async fn entities_are_repaired_through_a_node_that_does_not_know_the_type() {
     for (key, cents, times) in [("a/n&n", 5, 100), ("bob", 5, 100), ("bob", 0, 1)] {
         assert_eq!(deposit(key, cents, times).await, Ok(400));
     }
+
     IS_NEXT_RELEASE.store(true, Ordering::Relaxed);
 
     let mut ann = cli.json("entity show accounts a/n&n").await;
     assert_eq!(ann["state"], json!({ "version": 1, "value": 400 }));
+
     let parts = ["interest", "every 3600s", "\"cents\": 2", "statement"];
     assert_contains(&cli.ok("entity show accounts a/n&n").await, &parts);
+
     cli.ok("entity rebuild accounts a/n&n").await;
     ann["state"]["value"] = json!(500);
     assert_eq!(cli.json("entity show accounts a/n&n").await, ann);
 
     let is_broken = async || cli.json("entity show accounts bob").await["error"].is_string();
     eventually("the entity is loaded again", is_broken).await;
+
     let refusals = [
         ("entity rebuild accounts bob", "an empty deposit"),
         ("entity delete accounts a/n&n", "--force"),
         ("entity show accounts eve", "accounts/eve has no state"),
         ("entity rebuild acounts bob", "no entity type"),
     ];
+
     for (line, reason) in refusals {
         cli.fails(line, &[reason]).await;
     }
+
     let bob = cli.ok("entity show accounts bob").await;
     assert_contains(
         &bob,

@@ -42,11 +42,13 @@ async fn cancel_timer(rig: &Rig, counter: &str) -> bool {
 /// Dumps PostgreSQL, writes more, and restores the dump, but not the logs, with the cluster `id`.
 async fn dump_and_restore_postgres(rig: &mut Rig, id: u8) {
     assert_eq!(rig.increment("n1", "b", "dumped").await, 1);
+
     set_timer(rig, "dumped").await;
     let dump = Dump::take(&rig.settings["postgres.url"]).await;
     assert_eq!(rig.increment("n1", "b", "lost").await, 2);
     assert_eq!(rig.increment("n2", "b", "also lost").await, 3);
     assert!(cancel_timer(rig, "dumped").await);
+
     set_timer(rig, "lost").await;
     put(rig, "kept").await;
     let before = tokens(rig, "n1").await;
@@ -54,11 +56,13 @@ async fn dump_and_restore_postgres(rig: &mut Rig, id: u8) {
     for node in NODES.into_iter().rev() {
         assert!(rig.stop(node, Signal::TERM).await);
     }
+
     dump.restore().await;
     if !rig.settings.contains_key("etcd.endpoints") {
         Cli::default().ok(&force_new_cluster(rig, "n1", id)).await;
         lose_disk(rig, "n2");
     }
+
     rig.settings.insert("cluster.id", id.to_string());
     rig.start(&NODES).await;
 
@@ -66,10 +70,12 @@ async fn dump_and_restore_postgres(rig: &mut Rig, id: u8) {
     assert_eq!(rig.increment("n2", "b", "restored").await, 2);
     assert_eq!(rig.increment("n1", "b", "dumped").await, 1);
     assert_eq!(rig.increment("n1", "b", "lost").await, 3);
+
     // Timers are stored with their entities, so they are those of the dump too.
     assert!(cancel_timer(rig, "dumped").await);
     assert!(!cancel_timer(rig, "lost").await);
     assert_eq!(rig.get("n2", "/kv/a").await, (200, "kept".to_owned()));
+
     let after = tokens(rig, "n1").await;
     assert_risen(&before, &after);
     assert!(
@@ -100,24 +106,29 @@ async fn etcd_and_postgres_are_restored_with_new_cluster_ids_and_running_nodes_d
         ("postgres.url", postgres.connection_string()),
     ]);
     rig.start(&NODES).await;
+
     let snapshot = rig.dir.path().join("snapshot");
     let save = || etcd.etcdctl(&["snapshot", "save", snapshot.to_str().unwrap()]);
     put(&rig, "saved").await;
     save();
     put(&rig, "lost").await;
     assert_eq!(rig.increment("n1", "a", "before").await, 1);
+
     let before = tokens(&rig, "n2").await;
 
     for node in NODES {
         assert!(rig.stop(node, Signal::TERM).await);
     }
+
     etcd.restore(&snapshot);
     rig.settings.insert("cluster.id", "1".to_owned());
     rig.start(&NODES).await;
+
     let after = tokens(&rig, "n2").await;
     assert_risen(&before, &after);
     assert!(after.iter().all(|token| token >> 36 == 1), "{after:?}");
     assert_eq!(rig.get("n2", "/kv/a").await, (200, "saved".to_owned()));
+
     // PostgreSQL has kept the events, and accepts the counter's new owner.
     assert_eq!(rig.increment("n2", "a", "after").await, 2);
 
@@ -129,12 +140,15 @@ async fn etcd_and_postgres_are_restored_with_new_cluster_ids_and_running_nodes_d
     for _ in 0..30 {
         put(&rig, "lost").await;
     }
+
     assert_eq!(rig.get("n2", "/kv/a").await, (200, "lost".to_owned()));
     etcd.restore(&snapshot);
+
     let parts = ["etcd is at revision", "higher cluster ID"];
     for node in NODES {
         fails(&mut rig, node, &parts).await;
     }
+
     rig.spawn("n1");
     fails(&mut rig, "n1", &["`cluster.id`", "an ID above 2"]).await;
 }

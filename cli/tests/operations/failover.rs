@@ -30,6 +30,7 @@ async fn start_under_load(url: String) -> (Rig, Load) {
     let mut rig = rig(1, 1);
     rig.settings.insert("postgres.url", url);
     rig.start(&["n1"]).await;
+
     let mut load = Load::start(&rig);
     load.make_progress().await;
     (rig, load)
@@ -43,6 +44,7 @@ async fn wait_for(rig: &Rig, path: &str, text: &str) -> String {
         body.contains(text)
     };
     eventually(&format!("{path} has {text:?}"), has_text).await;
+
     body
 }
 
@@ -58,10 +60,12 @@ async fn failover_loses_no_commit_whose_wait_was_cancelled() {
     let (primary, standby) = primary_and_standby();
     let (rig, load) = start_under_load(Server::primary_of(&[&primary, &standby])).await;
     standby.kill();
+
     for _ in 0..4 {
         sleep(Duration::from_millis(300)).await;
         primary.psql(CANCEL);
     }
+
     primary.kill();
     standby.start_process();
     standby.promote();
@@ -76,6 +80,7 @@ async fn node_follows_a_failover_from_a_silent_primary_in_either_order() {
         let (primary, standby) = primary_and_standby();
         let mut servers = [&standby, &primary];
         servers.rotate_left(is_primary_first.into());
+
         // No attempt at the silent host ends by itself during the test.
         let url = Server::primary_of(&servers) + " connect_timeout=600";
         let (rig, load) = start_under_load(url).await;
@@ -83,6 +88,7 @@ async fn node_follows_a_failover_from_a_silent_primary_in_either_order() {
         wait_for(&rig, "/readyz", "it does not respond").await;
         standby.promote();
         check_recovered(&rig, load).await;
+
         // The writes in flight were ended by the change of the host, and not by their timeout.
         assert!(!rig.log("n1").contains("no response within"));
     }
@@ -94,8 +100,10 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
     let (primary, standby) = primary_and_standby();
     let (rig, mut load) = start_under_load(primary.connection_string()).await;
     standby.kill();
+
     let reason = wait_for(&rig, "/readyz", "commits wait for a synchronous standby").await;
     assert_contains(&reason, &["none is connected"]);
+
     let statistic = async |kind: &str, name: &str| {
         let info = rig.get("n1", "/cluster").await.1;
         let info: serde_json::Value = serde_json::from_str(&info).unwrap();
@@ -107,10 +115,12 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
         statistic("databases", "greenroom_postgres_up").await,
         Some(0)
     );
+
     let age = || statistic("entities", "greenroom_entity_unwritten_age_seconds");
     eventually("a write is old", async || age().await >= Some(3)).await;
     let commits = statistic("entities", "greenroom_entity_commits_total").await;
     assert_eq!(commits, Some(load.acknowledged().iter().sum()));
+
     standby.start_process();
     load.make_progress().await;
     wait_for(&rig, "/readyz", "ok\n").await;
@@ -123,11 +133,13 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
         CREATE TRIGGER full_disk BEFORE INSERT ON greenroom_greenroom.greenroom_records
             EXECUTE FUNCTION full_disk()",
     );
+
     let reason = wait_for(&rig, "/readyz", "No space left on device").await;
     assert_contains(
         &reason,
         &["a write of \"counters\" has not been acknowledged"],
     );
+
     primary.psql("SET lock_timeout = 0; DROP FUNCTION full_disk CASCADE");
     check_recovered(&rig, load).await;
 }
@@ -144,6 +156,7 @@ async fn random_faults_of_a_replicated_and_pooled_database_lose_and_repeat_nothi
         hasher.write_u64(seed);
         hasher.finish() % limit
     };
+
     let (mut primary, mut standby) = primary_and_standby();
     let mut pooler = primary.pgbouncer();
     let mut standby_pooler = standby.pgbouncer();
@@ -152,6 +165,7 @@ async fn random_faults_of_a_replicated_and_pooled_database_lose_and_repeat_nothi
     let url = Server::primary_of(&[&primary, &standby]) + " port=6432";
     rig.settings.insert("postgres.url", url);
     rig.start(&nodes).await;
+
     let mut load = Load::start(&rig);
     let mut faults = [0; 8];
     while Instant::now() < end {
@@ -159,6 +173,7 @@ async fn random_faults_of_a_replicated_and_pooled_database_lose_and_repeat_nothi
         let fault = below(8);
         let node = below(3);
         faults[fault as usize] += 1;
+
         if fault < 2 {
             standby.kill();
             for _ in 0..3 {
@@ -166,6 +181,7 @@ async fn random_faults_of_a_replicated_and_pooled_database_lose_and_repeat_nothi
                 primary.psql(CANCEL);
             }
         }
+
         match fault {
             0 => standby.start_process(),
             1..=3 => {
@@ -173,15 +189,19 @@ async fn random_faults_of_a_replicated_and_pooled_database_lose_and_repeat_nothi
                 if paused.is_none() {
                     primary.kill();
                 }
+
                 if fault == 1 {
                     standby.start_process();
                 }
+
                 standby.promote();
                 load.make_progress().await;
+
                 if let Some(paused) = paused {
                     drop(paused);
                     primary.kill();
                 }
+
                 swap(&mut primary, &mut standby);
                 swap(&mut pooler, &mut standby_pooler);
                 standby.follow(&primary);
@@ -199,9 +219,11 @@ async fn random_faults_of_a_replicated_and_pooled_database_lose_and_repeat_nothi
             }
         }
     }
+
     let acknowledged: u64 = load.finish(&rig, "n1").await.iter().sum();
     for node in nodes {
         assert!(rig.stop(node, Signal::TERM).await, "{node} has failed");
     }
+
     eprintln!("{acknowledged} increments; faults of each kind: {faults:?}");
 }

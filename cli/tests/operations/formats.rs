@@ -39,10 +39,12 @@ fn rig(servers: &Servers) -> Rig {
         rig.settings
             .insert("postgres.url", server.connection_string());
     }
+
     if let Some(server) = &servers.etcd {
         rig.settings
             .insert("etcd.endpoints", server.url().to_owned());
     }
+
     rig
 }
 
@@ -60,19 +62,23 @@ fn offline(rig: &Rig) -> Cli {
 async fn write(archive: &str, servers: &Servers) {
     let mut rig = rig(servers);
     rig.start(&["n1"]).await;
+
     for key in ["first", "second"] {
         rig.increment("n1", "visits", key).await;
     }
+
     // The timer does not fire for a century.
     for path in ["kv/greeting", "counters/visits/timer?seconds=3000000000"] {
         let url = format!("http://{}/{path}", rig.nodes["n1"].http);
         let put = async || send(rig.client.put(&url).body("hello")).await.0 == 200;
         eventually("it is stored", put).await;
     }
+
     if servers.postgres.is_none() {
         let save = format!("backup save {}", path(&rig, "backup"));
         rig.cli("n1").ok(&save).await;
     }
+
     assert!(rig.stop("n1", Signal::TERM).await);
     if let Some(server) = &servers.postgres {
         let url = server.connection_string();
@@ -81,14 +87,17 @@ async fn write(archive: &str, servers: &Servers) {
         let export = format!("export {}", path(&rig, "export"));
         offline(&rig).ok(&export).await;
     }
+
     if let Some(server) = &servers.etcd {
         server.etcdctl(&["snapshot", "save", &path(&rig, "etcd.db")]);
     }
+
     // Request IDs expire after a day, so the reader's clock starts an hour after this one.
     let log = fs::metadata(path(&rig, "n1.log")).expect("the node has a log");
     let start_time = (log.mtime() + 3_600).to_string();
     fs::write(path(&rig, "start_time"), start_time).expect("write the time");
     fs::remove_file(path(&rig, "n1.log")).expect("remove the log");
+
     let arguments = ["--owner=0", "--group=0", "-czf", archive, "."];
     run(&rig, "tar", &arguments);
 }
@@ -100,19 +109,23 @@ async fn restore(name: &str, servers: &Servers) -> Rig {
     if env::var("GREENROOM_GOLDEN").is_ok_and(|it| it == "write") && !Path::new(&archive).exists() {
         write(&archive, servers).await;
     }
+
     let mut rig = rig(servers);
     run(&rig, "tar", &["-xzf", &archive]);
     let start_time = fs::read_to_string(path(&rig, "start_time")).expect("the archive has a time");
     rig.env.insert("START_TIME", start_time);
+
     if let Some(server) = &servers.postgres {
         server.psql("DROP SCHEMA IF EXISTS greenroom_greenroom CASCADE");
         let url = server.connection_string();
         let arguments = ["--set=ON_ERROR_STOP=1", "--file=dump.sql", &url];
         run(&rig, "psql", &arguments);
     }
+
     if let Some(server) = &servers.etcd {
         server.restore(&rig.dir.path().join("etcd.db"));
     }
+
     rig
 }
 
@@ -121,6 +134,7 @@ async fn read(rig: &mut Rig, source: &str) {
     assert_eq!(rig.increment("n1", "visits", "first").await, 1, "{source}");
     assert_eq!(rig.increment("n1", "visits", "third").await, 3, "{source}");
     assert_eq!(rig.get("n1", "/kv/greeting").await.1, "hello", "{source}");
+
     let url = format!("http://{}/counters/visits/timer", rig.nodes["n1"].http);
     assert_eq!(send(rig.client.delete(url)).await.1, "true", "{source}");
     assert!(rig.stop("n1", Signal::TERM).await);
@@ -139,6 +153,7 @@ async fn data_directory_backup_and_export_are_read_unless_they_are_newer() {
         let file = path(&rig, file);
         let newer = path(&rig, "newer");
         let mut bytes = fs::read(&file).unwrap();
+
         // The version follows the eight magic bytes.
         bytes[8] = u8::MAX;
         fs::write(&newer, bytes).unwrap();
@@ -166,10 +181,12 @@ async fn database_is_read_unless_it_is_newer() {
         CREATE TABLE before AS TABLE greenroom_greenroom.greenroom_records",
     );
     rig.spawn("n1");
+
     // As for other faults of a database, the node keeps running, but does not become ready.
     let is_refused = async || rig.log("n1").matches(REFUSAL).count() >= 3;
     eventually("the node reports the format repeatedly", is_refused).await;
     assert_eq!(rig.get("n1", "/readyz").await.0, 503);
+
     server.psql(
         "DO $$ BEGIN
             ASSERT (SELECT array_agg(it::text ORDER BY it::text) FROM before it) =

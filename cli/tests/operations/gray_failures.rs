@@ -23,11 +23,13 @@ async fn check_handover(testbed: &Testbed, node: usize, failure: GrayFailure, wh
         let status = testbed.status(node).await;
         status["shards"] == 0 && status["not_ready"].to_string().contains(why)
     };
+
     eventually(
         &format!("the node gives up its shards: {why}"),
         has_given_up,
     )
     .await;
+
     for other in [1, 2].map(|offset| (node + offset) % 3) {
         let has_taken_over = async || {
             let status = testbed.status(other).await;
@@ -37,6 +39,7 @@ async fn check_handover(testbed: &Testbed, node: usize, failure: GrayFailure, wh
                 && status["shards"].as_u64() >= Some(7)
         };
         eventually("the others take over", has_taken_over).await;
+
         for counter in 0..16 {
             let name = NODES[other];
             let key = format!("{failure:?}{other}");
@@ -46,6 +49,7 @@ async fn check_handover(testbed: &Testbed, node: usize, failure: GrayFailure, wh
                 .await;
         }
     }
+
     // Its lease can expire, and its shards move, before its checks have failed for long enough.
     let says_so = async || (testbed.rig.log(NODES[node])).contains("the node is impaired");
     eventually("the node logs that it is impaired", says_so).await;
@@ -60,6 +64,7 @@ async fn start(backend: Backend) -> Testbed {
     };
     let mut testbed = Testbed::start(backend, configure).await;
     testbed.start_traffic(RATE);
+
     testbed
 }
 
@@ -69,6 +74,7 @@ async fn raft_node_with_a_slow_disk_or_without_its_leader_hands_its_work_over() 
     let leader = testbed.concentrate_leaders().await;
     let why = "max_disk_latency";
     check_handover(&testbed, leader, GrayFailure::SlowDisk(300), why).await;
+
     let follower = (testbed.concentrate_leaders().await + 1) % 3;
     check_handover(&testbed, follower, GrayFailure::LostStore, "no leader").await;
     testbed.finish_traffic().await;
@@ -92,30 +98,36 @@ async fn etcd_leader_without_its_peers_or_its_database_hands_its_work_over() {
             "ALTER SYSTEM SET default_transaction_read_only = {is_read_only}"
         ));
         postgres.psql("SELECT pg_reload_conf()");
+
         for name in NODES {
             let says_so = async || testbed.rig.get(name, "/readyz").await.1.contains(expected);
             eventually(expected, says_so).await;
         }
     }
+
     testbed.finish_traffic().await;
     check_tls_is_refused(&mut testbed, "stop all nodes first").await;
 
     let rig = &mut testbed.rig;
     assert!(rig.stop("n3", Signal::TERM).await);
+
     let before = rig.settings.clone();
     for key in ["cluster.name", "etcd.prefix", "etcd.endpoints"] {
         match key {
             "etcd.endpoints" => rig.settings.remove(key),
             _ => rig.settings.insert(key, "other".to_owned()),
         };
+
         rig.spawn("n3");
         let refusal = format!("`{key}`: is ");
         assert_contains(
             &rig.failure("n3").await,
             &[&refusal, "delete n3/etcd-cluster"],
         );
+
         rig.settings = before.clone();
     }
+
     rig.start(&["n3"]).await;
 }
 
@@ -138,10 +150,12 @@ async fn release_with_new_components_and_timeouts_is_rolled_out_and_back_one_nod
     let first_release = program("test_node");
     let first_settings = testbed.rig.settings.clone();
     let mut visits = 0;
+
     // The second rollout finds the journal of the new log, which the other nodes do not run.
     for upgraded in [3, 1] {
         testbed.rig.program = program("test_node_2");
         (testbed.rig.settings).extend(LONG_TIMEOUTS.map(|(key, value)| (key, value.to_owned())));
+
         for (node, name) in NODES.into_iter().enumerate().take(upgraded) {
             testbed.restart(node, Signal::TERM, Duration::ZERO).await;
             visits += 1;
@@ -149,12 +163,14 @@ async fn release_with_new_components_and_timeouts_is_rolled_out_and_back_one_nod
             let response = send(testbed.rig.client.post(&url)).await;
             assert_eq!(response, (200, visits.to_string()));
         }
+
         if upgraded == 3 {
             let rig = &testbed.rig;
             eventually("the new log runs", async || {
                 rig.get("n1", "/prices").await.0 == 200
             })
             .await;
+
             let runs = async || {
                 NODES
                     .iter()
@@ -162,15 +178,19 @@ async fn release_with_new_components_and_timeouts_is_rolled_out_and_back_one_nod
             };
             eventually("the new singleton runs", runs).await;
         }
+
         testbed.rig.program = first_release.clone();
         testbed.rig.settings = first_settings.clone();
+
         // The first release lacks the type that has stored the visits.
         (testbed.rig.settings).insert("health.allow_stranded", "true".to_owned());
         for node in 0..upgraded {
             testbed.restart(node, Signal::TERM, Duration::ZERO).await;
         }
     }
+
     testbed.finish_traffic().await;
+
     // A forced rollback reports the data of the newer release.
     check_graceful_stops(&testbed, Some("1 entity of \"pages\""));
 }
@@ -182,9 +202,11 @@ async fn nodes_on_postgres_survive_rolling_changes_kills_and_a_long_round_trip()
         let mut testbed = start(backend).await;
         let leader = testbed.concentrate_leaders().await;
         testbed.restart(leader, Signal::TERM, Duration::ZERO).await;
+
         let handed_over = ["stepped down as Raft leader", "leaving the leadership"];
         let handed_over = handed_over[usize::from(backend == Backend::EtcdAndPostgres)];
         assert_contains(&testbed.rig.log(NODES[leader]), &[handed_over]);
+
         testbed.raise_and_lower_timeouts().await;
         check_graceful_stops(&testbed, None);
         let leader = testbed.leader_of("greenroom.shards").await;
@@ -207,6 +229,7 @@ async fn nodes_survive_a_wrong_clock_and_a_lack_of_file_descriptors() {
         })
         .await;
     }
+
     testbed.inject(1, GrayFailure::ClockAhead).await;
     let is_reported = async || rig.log("n2").contains("wall clock differs");
     eventually("the clock is reported", is_reported).await;
@@ -221,24 +244,29 @@ async fn nodes_survive_a_wrong_clock_and_a_lack_of_file_descriptors() {
             Rlimit { current, maximum },
         )
         .unwrap();
+
         for _ in 0..150 {
             idle.push(TcpStream::connect(rig.nodes[name].http).await.unwrap());
         }
     }
+
     let is_reported = async || {
         NODES
             .iter()
             .all(|node| rig.log(node).contains("no free file descriptor"))
     };
     eventually("the lack of descriptors is reported", is_reported).await;
+
     // This fills a segment of the journal, through a connection that is open already.
     let url = format!("http://{http}/kv/large");
     for _ in 0..20 {
         let put = async || send(rig.client.put(&url).body(vec![0; 900 << 10])).await.0 == 200;
         eventually("the value is stored", put).await;
     }
+
     drop(idle);
     testbed.wait_until_settled().await;
+
     for counter in 0..12 {
         assert_eq!(rig.increment("n3", &format!("t{counter}"), "a").await, 1);
     }
@@ -248,6 +276,7 @@ async fn nodes_survive_a_wrong_clock_and_a_lack_of_file_descriptors() {
 async fn idle_connections_do_not_hold_up_the_admin_api() {
     let mut rig = Rig::new(1, 1);
     rig.start(&["n1"]).await;
+
     // With the second limit, the descriptors run out before the node has its 64 connections.
     let used = std::fs::read_dir(format!("/proc/{}/fd", rig.pid("n1").as_raw_nonzero()));
     let used = used.unwrap().count() as u64;
@@ -256,11 +285,14 @@ async fn idle_connections_do_not_hold_up_the_admin_api() {
         let maximum = Some(limit);
         let limit = Rlimit { current, maximum };
         prlimit(Some(rig.pid("n1")), Resource::Nofile, limit).unwrap();
+
         let mut idle = Vec::new();
         for _ in 0..200 {
             idle.push(TcpStream::connect(rig.nodes["n1"].admin).await.unwrap());
         }
+
         rig.cli("n1").ok("status").await;
+
         // Otherwise, the request would have waited until all of them had timed out.
         let mut buffer = [0];
         let newest = timeout(Duration::from_millis(50), idle[199].read(&mut buffer)).await;
@@ -277,6 +309,7 @@ async fn check_tls_is_refused(testbed: &mut Testbed, remedy: &str) {
     Cli::default()
         .ok(&format!("certs n3 --dir {directory}"))
         .await;
+
     let files = [
         ("tls.certificate", "n3.pem"),
         ("tls.key", "n3.key"),
@@ -284,8 +317,10 @@ async fn check_tls_is_refused(testbed: &mut Testbed, remedy: &str) {
     ];
     (rig.settings).extend(files.map(|(key, file)| (key, format!("{directory}/{file}"))));
     assert!(rig.stop("n3", Signal::TERM).await);
+
     rig.spawn("n3");
     assert_contains(&rig.failure("n3").await, &["`tls`: is on, but off", remedy]);
+
     rig.settings = before;
     rig.start(&["n3"]).await;
 }
@@ -297,6 +332,7 @@ async fn settings_that_need_a_full_stop_are_refused_with_the_remedy() {
 
     let rig = &mut testbed.rig;
     assert!(rig.stop("n3", Signal::TERM).await);
+
     rig.settings
         .insert("etcd.endpoints", "http://127.0.0.1:1".to_owned());
     let voters = rig.settings.remove("cluster.voters").unwrap();

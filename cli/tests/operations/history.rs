@@ -39,6 +39,7 @@ async fn history_and_cycles_are_shown_by_a_node_that_does_not_know_the_type() {
             .append(count)
             .await
             .unwrap();
+
         let history = cli.json(&format!("history logs a/{count}&")).await;
         let events = history["events"].as_array().unwrap();
         assert_eq!(
@@ -50,20 +51,24 @@ async fn history_and_cycles_are_shown_by_a_node_that_does_not_know_the_type() {
             json!([count, "tea"])
         );
     }
+
     let page = cli.ok("history logs a/1000& --after 7").await;
     assert_contains(&page, &[r#"[8,"tea"]"#, r#"[57,"tea"]"#, "the number 1000"]);
     assert_contains(&cli.ok("history logs nobody").await, &["no stored events"]);
+
     cli.fails("history lugs a", &["no entity type \"lugs\""])
         .await;
 
     let keys = ["bob", "ann"].map(String::from).to_vec();
     let relay = logs.get("ann").relay(keys).timeout(Duration::from_secs(60));
     tokio::spawn(relay.into_future());
+
     let cycle = "cycle of asks: /user/logs/ann -> /user/logs/bob -> /user/logs/ann";
     eventually("the cycle is shown", async || {
         cli.ok("actors n2").await.contains(cycle)
     })
     .await;
+
     let actors = cli.json("actors n2").await;
     let mut rates = actors["actors"]
         .as_array()

@@ -21,6 +21,7 @@ pub(crate) async fn start_two(
     let first = configure(builder("n1").listen("127.0.0.1:0"));
     let first = first.start(&System::new("shop")).await;
     let first = first.expect("start n1");
+
     let second = builder("n2").voters([("n1", first.node().address().to_string())]);
     let second = configure(second).start(&System::new("shop")).await;
     let nodes = [first, second.expect("start n2")];
@@ -34,6 +35,7 @@ pub(crate) async fn start_two(
         eventually("the nodes know each other", members).await;
         cli(node).ok("status --wait").await;
     }
+
     nodes
 }
 

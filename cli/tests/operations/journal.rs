@@ -28,6 +28,7 @@ async fn the_events_of_a_stopped_node_are_dumped_as_json() {
     let mut rig = Rig::new(1, 1);
     rig.start(&["n1"]).await;
     rig.increment("n1", "visits", "first-visit").await;
+
     let cli = Cli::default();
     let dir = rig.data_dir("n1").display().to_string();
     cli.fails(&format!("journal list {dir}"), &["is its node stopped?"])
@@ -36,8 +37,10 @@ async fn the_events_of_a_stopped_node_are_dumped_as_json() {
 
     let list = cli.ok(&format!("journal list {dir}")).await;
     assert_contains(&list, &["greenroom.events", "log \"kv\" on node n1"]);
+
     let entries = Value::from(dump(&format!("{dir} greenroom.events")).await);
     assert_contains(&entries.to_string(), &["\"visits\"", "\"first-visit\""]);
+
     cli.fails(
         &format!("journal dump {dir} orders"),
         &["no journal \"orders\""],
@@ -56,6 +59,7 @@ async fn the_events_of_a_stopped_node_are_dumped_as_json() {
         let status = cli.command(&line).stdout(closed).status().await.unwrap();
         assert!(status.success(), "`{line}` into a closed pipe: {status}");
     }
+
     rig.start(&["n1"]).await;
     assert_eq!(rig.increment("n1", "visits", "second-visit").await, 2);
 }
@@ -74,6 +78,7 @@ async fn snapshots_and_records_of_any_format_are_dumped() {
     let file = dir.path().join("journals");
     let store = JournalStore::open(&system, "journals", FileStorage::open(&file).unwrap());
     let store = store.await.unwrap();
+
     let order = Order {
         amounts: (u128::MAX, i128::MIN, f64::NAN),
         seats: [((1, 2), true)].into(),
@@ -83,10 +88,12 @@ async fn snapshots_and_records_of_any_format_are_dumped() {
     let mut batch = WriteBatch::default();
     batch.put(0, 1, order.clone());
     batch.put(0, 2, [&[7], &order[..]].concat());
+
     batch.put(0, 3, [&b"\x83\x62g1\x01"[..], &[0x81; 100_000]].concat());
     store.journal("orders").write(batch).await.unwrap();
     let name: NodeName = "n1".parse().unwrap();
     let node = Node::builder("n1", "127.0.0.1:0").start(&system).await;
+
     let log = ReplicatedLog::<KeyValue>::builder(&node.unwrap(), "kv");
     let log = log
         .initial_member(name, MemberKind::Voter, "")
@@ -96,11 +103,13 @@ async fn snapshots_and_records_of_any_format_are_dumped() {
         let put = KvCommand::Put("tea".to_owned(), vec![1]);
         log.propose(&put).await.unwrap().unwrap();
     }
+
     system.shutdown().await.unwrap();
 
     let cli = Cli::default();
     let list = format!("journal list {}", file.display());
     eventually("the file is closed", async || cli.run(&list).await.is_ok()).await;
+
     let records = dump(&format!("{} orders", file.display())).await;
     let expected = json!({ "version": 3, "value": {
         "amounts": [u128::MAX.to_string(), i128::MIN.to_string(), "NaN"],
@@ -113,6 +122,7 @@ async fn snapshots_and_records_of_any_format_are_dumped() {
     );
     assert_eq!(records[1]["record"]["values"], json!([expected]));
     assert_eq!(records[2]["record"]["values"], json!([]));
+
     let items = dump(&format!("{} kv", file.display())).await;
     assert_contains(&items[1]["snapshot"]["value"].to_string(), &["\"tea\""]);
 

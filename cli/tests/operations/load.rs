@@ -42,6 +42,7 @@ pub(crate) fn rig(count: usize, voters: usize) -> Rig {
     ];
     rig.settings
         .extend(raft.map(|(key, value)| (key, value.to_owned())));
+
     rig
 }
 
@@ -56,6 +57,7 @@ pub(crate) async fn counts(rig: &Rig, node: &str) -> Counts {
         };
         eventually("the counter is read", is_read).await;
     }
+
     counts
 }
 
@@ -68,6 +70,7 @@ impl Load {
         for client in 0..CLIENTS {
             clients.spawn(run_client(client, nodes.clone(), Arc::clone(&shared)));
         }
+
         Self { shared, clients }
     }
 
@@ -86,11 +89,13 @@ impl Load {
                 self.clients.try_join_next().is_none(),
                 "a client has failed"
             );
+
             let now = self.acknowledged();
             now.iter()
                 .zip(before)
                 .all(|(now, before)| *now >= before + 2)
         };
+
         eventually("all counters advance", has_advanced).await;
     }
 
@@ -100,6 +105,7 @@ impl Load {
         while let Some(result) = self.clients.join_next().await {
             result.expect("every request succeeds");
         }
+
         assert_eq!(counts(rig, node).await, self.acknowledged());
         self.acknowledged()
     }
@@ -111,25 +117,30 @@ async fn run_client(client: usize, nodes: Vec<SocketAddr>, shared: Arc<Shared>) 
         .timeout(Duration::from_secs(15))
         .build()
         .expect("an HTTP client");
+
     let mut nodes = nodes.iter().cycle().skip(client);
     for counter in (client..COUNTERS).step_by(CLIENTS).cycle() {
         if shared.is_stopped.load(SeqCst) {
             return;
         }
+
         let expected = shared.acknowledged[counter].load(SeqCst) + 1;
         let deadline = Instant::now() + Duration::from_secs(120);
         for node in nodes.by_ref() {
             let request = http.post(format!("http://{node}/counters/c{counter}"));
             let (status, body) = send(request.header("idempotency-key", expected)).await;
             sleep(PAUSE).await;
+
             if status == 200 {
                 assert_eq!(body, expected.to_string(), "the value of c{counter}");
                 break;
             }
+
             // Only a lost connection and 503 may be retried.
             let may_retry = matches!(status, 0 | 503) && Instant::now() < deadline;
             assert!(may_retry, "c{counter} failed on {node}: {status} {body}");
         }
+
         shared.acknowledged[counter].store(expected, SeqCst);
     }
 }

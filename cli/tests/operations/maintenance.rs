@@ -27,6 +27,7 @@ async fn restart_and_scale(rig: &mut Rig) {
     rig.start(&FIRST).await;
     let mut load = Load::start(rig);
     load.make_progress().await;
+
     // Draining is optional, and an orchestrator only sends the signal.
     rig.cli("n2").ok("drain n1").await;
     for node in FIRST {
@@ -34,15 +35,18 @@ async fn restart_and_scale(rig: &mut Rig) {
         rig.start(&[node]).await;
         load.make_progress().await;
     }
+
     rig.start(&ADDED).await;
     for node in ADDED {
         let has_shards = async || rig.cli(node).json("status").await["shards"] != 0;
         eventually("the new node has shards", has_shards).await;
     }
+
     load.make_progress().await;
     for node in ADDED {
         terminate(rig, node).await;
     }
+
     load.make_progress().await;
     load.finish(rig, "n1").await;
 }
@@ -56,6 +60,7 @@ async fn wait_until_removed_nodes_are_not_dialed(rig: &Rig) {
             .expect("configure the listener");
         listeners.push(listener);
     }
+
     let is_quiet = async || {
         sleep(Duration::from_secs(3)).await;
         let attempts = listeners
@@ -86,6 +91,7 @@ async fn rolling_restart_and_scaling_lose_nothing_on_etcd_and_postgres() {
         .insert("postgres.url", database.connection_string());
     restart_and_scale(&mut rig).await;
     wait_until_removed_nodes_are_not_dialed(&rig).await;
+
     let save = format!("backup save {}", rig.dir.path().join("backup").display());
     rig.cli("n1").fails(&save, &["etcdctl snapshot save"]).await;
     rig.cli("n1")
@@ -117,10 +123,12 @@ async fn crashed_node_lost_disk_and_lost_voter_are_replaced() {
     rig.set_voters(&voters);
     rig.start(&["n4"]).await;
     wait_for_voters(&rig, &voters).await;
+
     for node in ["n1", "n2"] {
         terminate(&mut rig, node).await;
         rig.start(&[node]).await;
     }
+
     load.make_progress().await;
     load.finish(&rig, "n4").await;
 }
@@ -136,6 +144,7 @@ fn install_certificates(rig: &Rig, issuer: &str, trusted: &[&str]) {
     {
         write(&file, read(issuer, &file));
     }
+
     write(
         "ca.pem",
         trusted.iter().flat_map(|ca| read(ca, "ca.pem")).collect(),
@@ -152,6 +161,7 @@ async fn certificates_and_their_ca_are_replaced() {
             .ok(&format!("certs n1 n2 n3 --dir {}", dir.display()))
             .await;
     }
+
     let tls = [
         ("tls.certificate", "{node}.pem"),
         ("tls.key", "{node}.key"),
@@ -161,27 +171,32 @@ async fn certificates_and_their_ca_are_replaced() {
         .extend(tls.map(|(key, file)| (key, file.to_owned())));
     install_certificates(&rig, "old", &["old"]);
     rig.start(&FIRST).await;
+
     let mut load = Load::start(&rig);
     let steps: [(_, &[_]); 3] = [
         ("old", &["old", "new"]),
         ("new", &["old", "new"]),
         ("new", &["new"]),
     ];
+
     for (issuer, trusted) in steps {
         let reloads = |rig: &Rig, node| rig.log(node).matches("TLS credentials reloaded").count();
         let before = ["n1", "n2"].map(|node| (node, reloads(&rig, node)));
         install_certificates(&rig, issuer, trusted);
+
         let have_reloaded = async || {
             before
                 .iter()
                 .all(|(node, count)| reloads(&rig, node) > *count)
         };
         eventually("the nodes have reloaded their files", have_reloaded).await;
+
         // Only new connections use the new files.
         terminate(&mut rig, "n3").await;
         rig.start(&["n3"]).await;
         load.make_progress().await;
     }
+
     let dir = rig.dir.path().display();
     let admin = rig.nodes["n1"].admin;
     let cli = Cli::at(&format!("https://{admin}"));

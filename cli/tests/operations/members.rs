@@ -35,13 +35,16 @@ async fn wait_for_shards(cli: &Cli, node: &str) {
 async fn drain_moves_shards_and_leaderships_until_it_is_undone() {
     let mut rig = Rig::new(3, 3);
     rig.start(&VOTERS).await;
+
     let cli = rig.cli("n1");
     for node in VOTERS {
         wait_for_shards(&cli, node).await;
     }
+
     assert_eq!(rig.increment("n1", "visits", "a").await, 1);
     cli.ok("transfer-leader n3 --log kv").await;
     assert!(led_logs(&cli.json("status n3").await).contains(&&"kv".to_owned()));
+
     cli.fails("transfer-leader n3 --log prices", &["prices"])
         .await;
     assert_contains(
@@ -60,6 +63,7 @@ async fn drain_moves_shards_and_leaderships_until_it_is_undone() {
 
     let status = cli.json("drain n2").await;
     assert_eq!((&status["shards"], led_logs(&status)), (&0.into(), vec![]));
+
     let (code, reasons) = rig.get("n2", "/readyz").await;
     assert!(
         code == 503 && reasons.contains("drained"),
@@ -67,6 +71,7 @@ async fn drain_moves_shards_and_leaderships_until_it_is_undone() {
     );
     assert_eq!(rig.increment("n2", "visits", "b").await, 2);
     assert_contains(&cli.ok("members").await, &["drained", "voter"]);
+
     cli.fails("transfer-leader n2", &["n2 is drained"]).await;
     cli.ok("drain n3").await;
     cli.fails("drain n1", &["cannot drain n1", "no other"])
@@ -92,6 +97,7 @@ async fn a_dead_voter_is_replaced_for_good() {
     assert_eq!(rig.increment("n4", "visits", "a").await, 1);
     assert_eq!(roles(&cli, "n4").await, ["learner"]);
     assert_contains(&cli.ok("status").await, &["only the voters store"]);
+
     cli.fails("transfer-leader n4", &["not a voter"]).await;
     cli.fails("voter add n5", &["no member", "n5"]).await;
     cli.fails("members remove n3", &["n3 is running"]).await;
@@ -101,6 +107,7 @@ async fn a_dead_voter_is_replaced_for_good() {
     cli.fails("voter remove n2", &["would lose its quorum", "start n3"])
         .await;
     assert_eq!(roles(&cli, "n2").await, ["voter"]);
+
     let changed = cli.json("members remove n3").await;
     assert!(
         changed["logs"].as_array().unwrap().contains(&"kv".into()),
@@ -117,6 +124,7 @@ async fn a_dead_voter_is_replaced_for_good() {
     for node in ["n1", "n2", "n4"] {
         rig.kill(node).await;
     }
+
     rig.start(&["n1", "n4"]).await;
     assert_eq!(rig.increment("n4", "visits", "b").await, 2);
     assert_eq!(roles(&cli, "n4").await, ["voter"]);
@@ -124,6 +132,7 @@ async fn a_dead_voter_is_replaced_for_good() {
 
     rig.kill("n1").await;
     assert_contains(&cli.ok("status").await, &["not ready", "n1,n2,n4"]);
+
     cli.fails("members remove n1", &["has no quorum", "1 of 3"])
         .await;
 }
@@ -134,6 +143,7 @@ async fn the_leader_can_become_a_learner_unless_it_is_the_last_voter() {
     let cli = in_process::cli(&first);
     cli.fails("voter remove n1", &["last voter"]).await;
     cli.fails("drain n1", &["no other voter"]).await;
+
     let kv = first.log::<KeyValue>("kv");
     kv.await.unwrap();
     cli.fails("voter add n2", &["has not joined log \"kv\""])
@@ -146,6 +156,7 @@ async fn the_leader_can_become_a_learner_unless_it_is_the_last_voter() {
     cli.ok("voter add n2").await;
     assert_eq!(cli.json("voter remove n1").await["voters"], json!(["n2"]));
     assert_eq!(roles(&cli, "n1").await, ["learner"]);
+
     let has_moved = async || led_logs(&cli.json("status n1 --wait").await).is_empty();
     eventually("n1 leads no log", has_moved).await;
 }
@@ -154,6 +165,7 @@ async fn the_leader_can_become_a_learner_unless_it_is_the_last_voter() {
 async fn a_node_that_has_only_a_lease_refuses_raft_commands() {
     let system = greenroom::System::new("shop");
     let dir = tempfile::tempdir().unwrap();
+
     let kubeconfig = json!({
         "current-context": "test",
         "contexts": [{ "name": "test", "context": { "cluster": "test" } }],
@@ -161,11 +173,13 @@ async fn a_node_that_has_only_a_lease_refuses_raft_commands() {
     });
     let file = dir.path().join("kubeconfig");
     std::fs::write(&file, kubeconfig.to_string()).unwrap();
+
     let settings = format!("[kubernetes]\nlease = 'shop'\nkubeconfig = {file:?}");
     let node = in_process::builder("n1").toml(&settings).start(&system);
     let cli = in_process::cli(&node.await.unwrap());
     for command in ["voter add n1", "members remove n2", "transfer-leader n1"] {
         cli.fails(command, &["only to the embedded Raft"]).await;
     }
+
     assert_eq!(cli.json("drain n1").await["is_draining"], true);
 }

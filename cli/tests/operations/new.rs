@@ -40,6 +40,7 @@ async fn new_refuses_bad_names_and_overwrites_nothing() {
     ] {
         cli.fails(&new(name), &[error]).await;
     }
+
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
 
     let token = |name| fs::read_to_string(dir.path().join(name).join("admin.token")).unwrap();
@@ -48,6 +49,7 @@ async fn new_refuses_bad_names_and_overwrites_nothing() {
     cli.fails(&new("one"), &["cannot create", "exists"]).await;
     cli.ok(&new("two")).await;
     assert!(token("one") == first && token("two") != first);
+
     let upgrade = fs::read_to_string(dir.path().join("one/src/upgrade_test.rs")).unwrap();
     assert_contains(&upgrade, &[r#"#[path = "../previous"]"#]);
 }
@@ -75,16 +77,20 @@ impl Node {
             "--monitor",
             &monitor.to_string(),
         ]);
+
         command.args(config.split_whitespace()).current_dir(project);
         command.env("GREENROOM__ADMIN__LISTEN", admin.to_string());
+
         for (key, value) in settings {
             command.env(format!("GREENROOM__{key}"), value);
         }
+
         let process = command
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .kill_on_drop(true)
             .spawn();
+
         Self {
             http,
             admin,
@@ -132,14 +138,17 @@ impl Node {
             .no_proxy()
             .build()
             .expect("a client");
+
         let is_expected = async || {
             let url = format!("http://{}{path}", self.http);
             let request = client.request(method.parse().expect("a method"), url);
             let request = request.header("content-type", "application/json");
             let response = send(request.header("idempotency-key", "1").body(body.to_owned())).await;
             assert!(response.0 != 404 || status == 404, "{path} is not found");
+
             response.0 == status && response.1.contains(text)
         };
+
         eventually(
             &format!("{request} gets {status} with {text:?}"),
             is_expected,
@@ -160,6 +169,7 @@ async fn order_across_a_crash(
             json!({ "item": "tea", "quantity": quantity })
         )
     };
+
     first.expect("POST /carts/ann/checkout", 409, "Empty").await;
     first.expect(&add(2), 200, r#""tea":2"#).await;
     first.expect("POST /carts/ann/checkout", 200, "").await;
@@ -179,10 +189,12 @@ async fn order_across_a_crash(
     ] {
         node.expect(request, status, text).await;
     }
+
     let cli = node.cli(project);
     let timeline = cli.ok("sagas show orders ann").await;
     assert_contains(&timeline, &["step \"paid\" received", "saga completed"]);
     assert_contains(&cli.ok("history carts ann").await, &["Added", "CheckedOut"]);
+
     node
 }
 
@@ -224,6 +236,7 @@ async fn grow_to_three_nodes(project: &Path) {
         Some(1),
         "all directories are empty"
     );
+
     let first = Node::start(project, config, &[voters]);
     for (name, node) in [("n0", &first), ("n1", &second), ("n2", &third)] {
         node.expect("GET /carts/cy", 200, r#""jam":3"#).await;
@@ -232,6 +245,7 @@ async fn grow_to_three_nodes(project: &Path) {
             .ok(&format!("status {name} --wait"))
             .await;
     }
+
     let _second = order_across_a_crash(project, first, || second).await;
     finish_work(project, &third).await;
 }
@@ -244,6 +258,7 @@ async fn leave_work(node: &Node) {
         node.expect(&format!("POST /carts/{cart}/{ADD_JAM}"), 200, "")
             .await;
     }
+
     node.expect("POST /carts/di/checkout", 200, "").await;
     node.expect("GET /orders/di", 200, r#""step":"paid""#).await;
 }
@@ -254,6 +269,7 @@ async fn finish_work(project: &Path, node: &Node) {
     node.expect(&format!("POST /carts/cy/{ADD_JAM}"), 200, r#""jam":3"#)
         .await;
     node.expect("GET /items/jam", 200, "6").await;
+
     let cart = node.cli(project).ok("entity show carts cy").await;
     assert_contains(&cart, &[r#""abandon""#]);
 }
@@ -264,6 +280,7 @@ async fn backup_of_a_running_service_restores_its_unfinished_work() {
     let project = generate(dir.path(), "shop").await;
     let mut node = Node::start(&project, "", &[]);
     leave_work(&node).await;
+
     let cli = node.cli(&project);
     let path = project.display();
     cli.ok(&format!("backup save {path}/shop.backup")).await;
@@ -274,6 +291,7 @@ async fn backup_of_a_running_service_restores_its_unfinished_work() {
     let target = format!("--node n0 --data-dir {path}/greenroom-data --cluster-id 1");
     cli.ok(&format!("backup restore {path}/shop.backup {target}"))
         .await;
+
     let node = Node::start(&project, "", &[("CLUSTER__ID", "1")]);
     finish_work(&project, &node).await;
     node.expect("GET /orders/lost", 404, "").await;
@@ -295,8 +313,10 @@ async fn order_keeps_its_key_through_a_warehouse_outage_and_ends_on_a_refusal() 
         sender.send((path, key, body, reply)).await.unwrap();
         (status.await.unwrap(), [("location", "/login")])
     };
+
     let listener = TcpListener::bind(address).await.unwrap();
     tokio::spawn(axum::serve(listener, axum::Router::new().fallback(forward)).into_future());
+
     let mut answer = async |expected: &str, status| {
         let (path, key, body, reply) = timeout(TIMEOUT, calls.recv()).await.unwrap().unwrap();
         assert_eq!(path, expected);
@@ -304,15 +324,19 @@ async fn order_keeps_its_key_through_a_warehouse_outage_and_ends_on_a_refusal() 
         reply.send(StatusCode::from_u16(status).unwrap()).unwrap();
         key
     };
+
     let key = answer("/v1/reserve", 503).await;
     assert_eq!(answer("/v1/reserve", 302).await, key);
     assert_eq!(answer("/v1/reserve", 200).await, key);
+
     node.expect("POST /orders/ann/paid 1", 200, "").await;
     assert_ne!(answer("/v1/ship", 200).await, key);
+
     node.expect("GET /carts/ann", 200, "Completed").await;
 
     node.check_out_tea("bob").await;
     assert_ne!(answer("/v1/reserve", 422).await, key);
+
     node.expect("GET /carts/bob", 200, "Compensated").await;
 }
 
@@ -322,6 +346,7 @@ async fn order_is_active_right_after_its_checkout() {
     let project = generate(dir.path(), "shop").await;
     let node = Node::start(&project, "", &[]);
     node.expect("GET /orders/ann", 404, "no such order").await;
+
     for cart in ["ann", "bob", "cy", "di", "ed"] {
         let request = node.get(&format!("/orders/{cart}"));
         // Polls without a pause, because the saga starts within milliseconds.
@@ -333,6 +358,7 @@ async fn order_is_active_right_after_its_checkout() {
                 }
             }
         };
+
         let first_status = timeout(TIMEOUT, first_status);
         let ((), body) = tokio::join!(node.check_out_tea(cart), first_status);
         assert_contains(&body.unwrap(), &["Active", cart]);
@@ -346,6 +372,7 @@ async fn expect_events(stream: &mut reqwest::Response, starts: &[&str]) {
         let chunk = stream.chunk().await.expect("an event in time");
         text += &String::from_utf8_lossy(&chunk.expect("the stream is open"));
     }
+
     for (event, start) in text.split("\n\n").zip(starts) {
         assert!(event.starts_with(start), "expected {start:?} in {text:?}");
     }
@@ -355,6 +382,7 @@ async fn expect_events(stream: &mut reqwest::Response, starts: &[&str]) {
 async fn event_stream_ends_at_a_shutdown_and_resumes_after_it() {
     let dir = tempfile::tempdir().unwrap();
     let project = generate(dir.path(), "shop").await;
+
     let changes = [
         "id: 1\nevent: change\ndata: {\"Added\"",
         "id: 2\nevent: change\ndata: \"CheckedOut\"",
@@ -362,6 +390,7 @@ async fn event_stream_ends_at_a_shutdown_and_resumes_after_it() {
     ];
     let mut node = Node::start(&project, "", &[]);
     node.expect("GET /carts/ann", 200, "").await;
+
     let mut stream = node.get("/carts/ann/events").send().await.unwrap();
     expect_events(&mut stream, &["id: 0\nevent: state"]).await;
     node.check_out_tea("ann").await;
@@ -376,6 +405,7 @@ async fn event_stream_ends_at_a_shutdown_and_resumes_after_it() {
     let node = Node::start(&project, "", &[]);
     node.expect("POST /orders/ann/paid 1", 200, "").await;
     node.expect("GET /carts/ann", 200, "Completed").await;
+
     let state = ["id: 3\nevent: state"];
     for (last, expected) in [("1", &changes[1..]), ("99", &state), ("x", &state)] {
         let request = node.get("/carts/ann/events").header("last-event-id", last);

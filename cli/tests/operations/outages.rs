@@ -17,11 +17,13 @@ async fn wait_until_unavailable(rig: &Rig, node: &str) -> String {
         response.0 == 503
     };
     eventually("the node is not ready", is_unready).await;
+
     let url = format!("http://{}/counters/outage", rig.nodes[node].http);
     let request = rig.client.post(url).header("idempotency-key", "a");
     let (status, body) = send(request.timeout(Duration::from_secs(2))).await;
     assert!(matches!(status, 0 | 503), "{status} {body}");
     assert_eq!(rig.get(node, "/healthz").await.0, 200);
+
     response.1
 }
 
@@ -56,6 +58,7 @@ async fn nodes_resume_when_postgres_returns() {
     rig.settings
         .insert("postgres.url", database.connection_string());
     rig.start(&["n1", "n2"]).await;
+
     let mut load = Load::start(&rig);
     load.make_progress().await;
     database.kill();
@@ -63,6 +66,7 @@ async fn nodes_resume_when_postgres_returns() {
 
     database.start_process();
     check_recovered(&rig, load, "n2").await;
+
     // Only the probed node is certain to have used the database during the outage.
     let log = rig.log("n2");
     let (_, after_failure) = log

@@ -73,6 +73,7 @@ async fn check_listings(cli: &Cli) {
         let stdout = stdout.expect("UTF-8");
         let stderr = stderr.expect("UTF-8");
         assert_eq!(stdout.matches("\"id\"").count(), limit);
+
         let warns = [stdout, stderr].map(|text| text.contains("listing only"));
         assert_eq!(warns, [is_truncated; 2]);
     }
@@ -84,6 +85,7 @@ async fn parked_messages_are_controlled_through_a_node_without_entities() {
     let cli = in_process::cli(&first);
     let is_open = Arc::<AtomicBool>::default();
     assert!(list(&cli).await.is_empty());
+
     let config = DurableConfig::default()
         .max_attempts(2)
         .retry_delays(Duration::from_millis(1)..=Duration::from_millis(1));
@@ -92,11 +94,13 @@ async fn parked_messages_are_controlled_through_a_node_without_entities() {
         is_open: Arc::clone(&shared),
     });
     let accounts = accounts.await.unwrap();
+
     // The last payment waits behind the previous one.
     for (payer, cents) in [(ANN, 1), (BOB, 10), ("eve", 100), ("eve", 1_000)] {
         let payment = accounts.get(payer).pay(cents);
         payment.timeout(DEADLINE).await.unwrap();
     }
+
     eventually("three are parked", async || list(&cli).await.len() == 3).await;
     check_listings(&cli).await;
     let ids: Vec<_> = list(&cli).await.into_iter().map(|it| it.id).collect();
@@ -106,6 +110,7 @@ async fn parked_messages_are_controlled_through_a_node_without_entities() {
     let shop = accounts.get("shop");
     let has = async |cents: u64| shop.balance().await == Ok(cents);
     assert_printable(&cli.ok(&format!("parked retry {bob}")).await);
+
     eventually("the retried message arrives", async || has(10).await).await;
 
     // IDs that are not parked fail the command, but do not hold up the others.
@@ -114,10 +119,12 @@ async fn parked_messages_are_controlled_through_a_node_without_entities() {
     assert_eq!(error.matches("is not parked").count(), 2, "{error}");
     assert_contains(&error, &["\"42\" is not the ID", "retried 1 of 4"]);
     assert_printable(&error);
+
     eventually("the last ID is retried", async || has(11).await).await;
 
     let discarded = cli.json(&format!("parked discard {eve}")).await;
     assert_eq!(discarded["ids"][0], eve);
+
     eventually("the next message arrives", async || has(1_011).await).await;
     assert!(list(&cli).await.is_empty());
 }
@@ -133,12 +140,14 @@ async fn filters_and_all_select_messages_on_every_page() {
         is_open: Arc::clone(&shared),
     });
     let accounts = accounts.await.unwrap();
+
     // A page has 1,000 messages.
     for group in 0..21 {
         let payers = (0..50).map(|it| accounts.get(&format!("{group}-{it}")));
         let payments = payers.map(|payer| payer.pay(1).timeout(DEADLINE));
         try_join_all(payments).await.unwrap();
     }
+
     let runtime = second.entity_runtime().await.unwrap();
     let are_parked = async |count| runtime.parked(2_000).await.unwrap().len() == count;
     eventually("all are parked", async || are_parked(1_050).await).await;
@@ -153,6 +162,7 @@ async fn filters_and_all_select_messages_on_every_page() {
         let listed = cli.json(&format!("parked list {filter}")).await;
         assert_eq!(listed["items"].as_array().unwrap().len(), count, "{filter}");
     }
+
     let discarded = cli.ok("parked discard --from accounts/7-").await;
     assert_contains(&discarded, &["discarded 50 of 50 messages"]);
     assert_eq!(cli.json("parked discard --timer digest").await["count"], 0);
@@ -165,6 +175,7 @@ async fn filters_and_all_select_messages_on_every_page() {
         cli.json("parked retry --error closed").await["count"],
         1_000
     );
+
     let shop = accounts.get("shop");
     eventually("they arrive", async || shop.balance().await == Ok(1_000)).await;
 

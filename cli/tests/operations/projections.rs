@@ -36,6 +36,7 @@ impl ReadModel {
         if !self.is_open.load(Ordering::Relaxed) {
             return Err(Failure::message("the read model is closed\x1b[2J"));
         }
+
         if let Change::Event(bit) = item.change {
             self.bits.fetch_or(bit, Ordering::Relaxed);
         }
@@ -69,6 +70,7 @@ async fn a_projection_is_controlled_through_a_node_without_entities() {
     let panels = second.durable(|_| Panel).await.unwrap();
     panels.get("a").light(1).timeout(DEADLINE).await.unwrap();
     assert!(list(&cli).await.is_empty());
+
     cli.fails("projections pause panels lit", &["has no projection"])
         .await;
 
@@ -76,10 +78,12 @@ async fn a_projection_is_controlled_through_a_node_without_entities() {
     let handler = move |item: FeedItem<Panel>| ready(shared.handle(&item));
     let projection = Projection::at_least_once("lit", handler);
     second.project(projection).await.unwrap();
+
     let is_failing = async || list(&cli).await.iter().any(|it| it.failing_shards == 1);
     eventually("the projection fails", is_failing).await;
     let table = cli.ok("projections list").await;
     assert_contains(&table, &["1/4", "panels/a", "is closed\\u{1b}"]);
+
     cli.fails("projections remove panels lit", &["still runs"])
         .await;
     model.is_open.store(true, Ordering::Relaxed);
@@ -89,11 +93,13 @@ async fn a_projection_is_controlled_through_a_node_without_entities() {
     panels.get("b").light(2).timeout(DEADLINE).await.unwrap();
     wait_for_row(&cli, ["1", "1", "4/4"]).await;
     assert_eq!(model.bits.load(Ordering::Relaxed), 1);
+
     cli.ok("projections resume panels lit").await;
     wait_for_row(&cli, ["2", "0", "-"]).await;
 
     cli.ok("projections pause panels lit").await;
     assert_eq!(model.bits.swap(0, Ordering::Relaxed), 3);
+
     cli.ok("projections rebuild panels lit").await;
     wait_for_row(&cli, ["2", "0", "-"]).await;
     assert_eq!(model.bits.load(Ordering::Relaxed), 3);
@@ -102,6 +108,7 @@ async fn a_projection_is_controlled_through_a_node_without_entities() {
     first.durable(|_| Panel).await.unwrap();
     second.system().shutdown().await.unwrap();
     assert_eq!(list(&cli).await.len(), 1);
+
     cli.ok("projections remove panels lit").await;
     assert!(list(&cli).await.is_empty());
 }

@@ -36,7 +36,9 @@ pub(crate) async fn tokens(rig: &Rig, node: &str) -> Vec<u64> {
         tokens.extend(send(client.post(&url)).await.1.parse::<u64>());
         !tokens.is_empty()
     };
+
     eventually("the lock is taken", is_locked).await;
+
     // On etcd, the term is 0 while no leader is known.
     let has_terms = async || {
         let status = rig.cli(node).json("status").await;
@@ -46,6 +48,7 @@ pub(crate) async fn tokens(rig: &Rig, node: &str) -> Vec<u64> {
         !tokens.contains(&0)
     };
     eventually("each log has a term", has_terms).await;
+
     tokens
 }
 
@@ -80,6 +83,7 @@ async fn restore(rig: &mut Rig, node: &str, id: u8) {
         &output,
         &["greenroom.events", &format!("cluster.id = {id}")],
     );
+
     rig.settings.insert("cluster.id", id.to_string());
 }
 
@@ -96,11 +100,13 @@ async fn check_damaged_copies_are_refused(rig: &Rig) {
     let intact = fs::read(backup_file(rig)).expect("read the backup");
     let mut flipped = intact.clone();
     flipped[intact.len() / 2] ^= 1;
+
     let copies = [
         (&flipped[..], "is corrupt"),
         (&intact[..intact.len() - 1], "is truncated"),
         (b"PGDMP and the rest of a dump", "pg_restore"),
     ];
+
     let path = rig.dir.path().join("damaged");
     let dir = rig.data_dir("unused");
     for (bytes, problem) in copies {
@@ -109,6 +115,7 @@ async fn check_damaged_copies_are_refused(rig: &Rig) {
         let target = dir.display();
         cli.fails(&format!("backup verify {file}"), &[problem])
             .await;
+
         let line = format!("backup restore {file} --node n4 --data-dir {target} --cluster-id 1");
         cli.fails(&line, &[problem]).await;
         assert_eq!(fs::read_dir(&dir).expect("list the directory").count(), 0);
@@ -122,6 +129,7 @@ async fn backup_under_load_is_restored_twice_with_other_names_and_sizes() {
     let mut load = Load::start(&rig);
     let file = backup_file(&rig);
     load.make_progress().await;
+
     let before = load.acknowledged();
     let saved = rig.cli("n2").json(&format!("backup save {file}")).await;
     let after = load.acknowledged();
@@ -129,23 +137,28 @@ async fn backup_under_load_is_restored_twice_with_other_names_and_sizes() {
         Cli::default().json(&format!("backup verify {file}")).await,
         saved
     );
+
     let status = rig.cli("n2").json("status").await;
     let logs = status["logs"].as_object().unwrap().keys().cloned();
     assert_eq!(saved["current_logs"], Value::from_iter(logs));
+
     rig.cli("n2")
         .fails(
             &format!("backup save {}", rig.data_dir("n2").display()),
             &["not a regular file"],
         )
         .await;
+
     let local = rig
         .cli("n2")
         .json(&format!("backup save --local {file}.local"))
         .await;
     assert_eq!(local["current_logs"].as_array().unwrap().len(), 0);
+
     check_damaged_copies_are_refused(&rig).await;
     load.make_progress().await;
     load.finish(&rig, "n1").await;
+
     let original_tokens = tokens(&rig, "n1").await;
     kill_all(&mut rig, &OLD).await;
 
@@ -153,6 +166,7 @@ async fn backup_under_load_is_restored_twice_with_other_names_and_sizes() {
     rig.set_voters(&NEW);
     rig.start(&NEW).await;
     wait_for_voters(&rig, &NEW).await;
+
     let restored = counts(&rig, "n4").await;
     for ((count, before), after) in restored.into_iter().zip(before).zip(after) {
         // One more increment may have been committed but not yet acknowledged.
@@ -161,9 +175,11 @@ async fn backup_under_load_is_restored_twice_with_other_names_and_sizes() {
             "{count}, not {before} to {after}"
         );
     }
+
     assert_eq!(rig.increment("n6", "c0", "new").await, restored[0] + 1);
     let first_tokens = tokens(&rig, "n6").await;
     assert_risen(&original_tokens, &first_tokens);
+
     kill_all(&mut rig, &NEW).await;
 
     fs::remove_dir_all(rig.data_dir("n1").join("replicated")).unwrap();
@@ -180,14 +196,17 @@ async fn survivor_grows_back_to_three_and_refuses_the_old_nodes() {
     rig.start(&OLD).await;
     let mut load = Load::start(&rig);
     load.make_progress().await;
+
     let written = load.finish(&rig, "n3").await;
     let old_tokens = tokens(&rig, "n3").await;
+
     // This waits until the survivor has every acknowledged write.
     rig.cli("n3")
         .ok(&format!("backup save {}", backup_file(&rig)))
         .await;
     kill_all(&mut rig, &["n1", "n2"]).await;
     lose_disk(&rig, "n2");
+
     let line = format!("backup save {}", backup_file(&rig));
     rig.cli("n3")
         .fails(&line, &["cannot back up the log"])
@@ -198,16 +217,19 @@ async fn survivor_grows_back_to_three_and_refuses_the_old_nodes() {
     cli.fails(&force, &["stop its node first"]).await;
     rig.kill("n3").await;
     assert_eq!(cli.json(&force).await["cluster_id"], 1);
+
     cli.fails(&force, &["cluster ID 1 is too low"]).await;
 
     // The host of n1 comes back with its old data and configuration.
     rig.spawn("n1");
     rig.settings.insert("cluster.id", "1".to_owned());
     rig.start(&["n3", "n2"]).await;
+
     for node in ["n1", "n3"] {
         let is_logged = async || rig.log(node).contains("with cluster.id 1");
         eventually("the refused connection is logged", is_logged).await;
     }
+
     wait_for_voters(&rig, &["n2", "n3"]).await;
     assert_eq!(
         rig.cli("n3")
@@ -219,6 +241,7 @@ async fn survivor_grows_back_to_three_and_refuses_the_old_nodes() {
         2
     );
     assert_eq!(rig.get("n1", "/readyz").await.0, 503);
+
     rig.kill("n1").await;
     rig.spawn("n1");
     let is_refused = async || {
@@ -240,6 +263,7 @@ async fn survivor_grows_back_to_three_and_refuses_the_old_nodes() {
 async fn grow_by_discovery(rig: &mut Rig, first: &str, others: [&str; 2]) {
     rig.start(&[first]).await;
     rig.start(&others).await;
+
     for node in others {
         rig.cli(first).ok(&format!("voter add {node}")).await;
     }
@@ -259,6 +283,7 @@ async fn cluster_with_expected_voters_is_restored_and_then_forced() {
     discover(&mut rig, OLD);
     rig.start(&OLD).await;
     assert_eq!(rig.increment("n1", "a", "1").await, 1);
+
     let save = format!("backup save {}", backup_file(&rig));
     rig.cli("n1").ok(&save).await;
     kill_all(&mut rig, &OLD).await;
@@ -267,6 +292,7 @@ async fn cluster_with_expected_voters_is_restored_and_then_forced() {
     discover(&mut rig, NEW);
     grow_by_discovery(&mut rig, "n6", ["n4", "n5"]).await;
     assert_eq!(rig.increment("n4", "a", "2").await, 2);
+
     rig.cli("n4").ok(&save).await;
     kill_all(&mut rig, &NEW).await;
 
@@ -282,6 +308,7 @@ async fn cluster_with_expected_voters_is_restored_and_then_forced() {
 async fn back_up_and_lose_n1(rig: &mut Rig) {
     rig.start(&["n1"]).await;
     assert_eq!(rig.increment("n1", "visits", "a").await, 1);
+
     let save = format!("backup save {}", backup_file(rig));
     rig.cli("n1").ok(&save).await;
     rig.kill("n1").await;
@@ -295,12 +322,15 @@ async fn nodes_that_start_before_the_restore_wait_for_it() {
 
     rig.set_voters(&OLD);
     rig.settings.insert("cluster.id", "1".to_owned());
+
     for node in OLD {
         rig.spawn(node);
     }
+
     let is_waiting = async || rig.log("n2").contains("such as a restored node");
     eventually("n2 waits for the data", is_waiting).await;
     assert_eq!(rig.cli("n2").json("status").await["logs"], json!({}));
+
     rig.kill("n1").await;
     lose_disk(&rig, "n1");
     restore(&mut rig, "n1", 1).await;
@@ -319,10 +349,12 @@ async fn discovered_nodes_refuse_a_second_recovery_and_join_the_first() {
         ("cluster.expected_voters", "3".to_owned()),
         ("discovery.addresses", addresses.join(",")),
     ]);
+
     for node in ["n1", "n2"] {
         restore(&mut rig, node, 1).await;
         rig.spawn(node);
     }
+
     let is_refused = async || (rig.log("n1") + &rig.log("n2")).contains("recovered separately");
     eventually("a node notices the other", is_refused).await;
     kill_all(&mut rig, &["n1", "n2"]).await;

@@ -53,6 +53,7 @@ impl Cli {
             !stdout.contains(TOKEN) && !stderr.contains(TOKEN),
             "the token was printed"
         );
+
         match output.status.code() {
             Some(0) => Ok(stdout),
             Some(1) => Err(stderr),
@@ -142,6 +143,7 @@ impl Rig {
             listeners.push(listener);
             address
         };
+
         let nodes = (1..=count).map(|number| {
             let node = Node {
                 address: address(),
@@ -152,11 +154,13 @@ impl Rig {
             };
             (format!("n{number}"), node)
         });
+
         let settings = [
             ("admin.token", TOKEN),
             ("admin.allow_writes", "true"),
             ("sharding.shard_count", "16"),
         ];
+
         let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
         let mut rig = Self {
             dir: TempDir::new().expect("create a directory"),
@@ -166,6 +170,7 @@ impl Rig {
             program: program("test_node"),
             client: client.timeout(DEADLINE).build().expect("an HTTP client"),
         };
+
         let voters: Vec<_> = (1..=voters).map(|number| format!("n{number}")).collect();
         rig.set_voters(&voters);
         rig
@@ -188,10 +193,12 @@ impl Rig {
             "/tests/operations/faulty_host.c"
         );
         let library = self.dir.path().join("faulty_host.so").display().to_string();
+
         // Rust already requires `cc`, for linking.
         let arguments = ["-shared", "-fPIC", source, "-o", &library, "-ldl"];
         let status = std::process::Command::new("cc").args(arguments).status();
         assert!(status.expect("run cc").success(), "cc failed");
+
         let env = [("LD_PRELOAD", library), ("NODE", "{node}".to_owned())];
         self.env.extend(env);
     }
@@ -218,6 +225,7 @@ impl Rig {
         let log_start = self.log(name).len();
         let node = self.nodes.get_mut(name).expect("a known node");
         node.log_start = log_start;
+
         let mut command = Command::new(&self.program);
         let own = [
             ("node.name", name.to_owned()),
@@ -225,13 +233,16 @@ impl Rig {
             ("node.listen", node.address.to_string()),
             ("admin.listen", node.admin.to_string()),
         ];
+
         for (key, value) in own.into_iter().chain(self.settings.clone()) {
             let variable = format!("GREENROOM__{}", key.to_uppercase().replace('.', "__"));
             command.env(variable, value.replace("{node}", name));
         }
+
         for (variable, value) in &self.env {
             command.env(variable, value.replace("{node}", name));
         }
+
         command.args(["--http", &node.http.to_string()]);
         command.current_dir(self.dir.path()).env("NO_COLOR", "1");
         command
@@ -270,6 +281,7 @@ impl Rig {
             status.expect("the node exits").expect("a status").code(),
             Some(1)
         );
+
         self.log(name).split_off(self.nodes[name].log_start)
     }
 
@@ -297,6 +309,7 @@ impl Rig {
             value.is_some()
         };
         eventually("the increment is acknowledged", is_acknowledged).await;
+
         value.expect("the increment was acknowledged")
     }
 }

@@ -18,6 +18,7 @@ fn trip(is_repaired: Arc<AtomicBool>) -> SagaDefinition<u32> {
             .max_attempts(u32::MAX)
             .max_compensation_attempts(1),
     );
+
     let trip = SagaDefinition::builder("trip")
         .config(config)
         .compensatable(
@@ -33,6 +34,7 @@ fn trip(is_repaired: Arc<AtomicBool>) -> SagaDefinition<u32> {
                 )
             },
         );
+
     trip.build().expect("a valid definition")
 }
 
@@ -45,15 +47,18 @@ async fn sagas_are_controlled_through_a_node_that_does_not_run_them() {
         .sagas("trips", trip(Arc::clone(&is_repaired)))
         .await
         .unwrap();
+
     for id in ["ann/1&2", "bob"] {
         trips.start(id, 3).await.unwrap();
     }
+
     let lists = async |text: &str| cli.ok("sagas list").await.contains(text);
     eventually("the sagas are listed", async || lists("retrying").await).await;
     assert_contains(
         &cli.ok("sagas list").await,
         &["trips", "ann/1&2", "retrying", "the hotel is down"],
     );
+
     cli.fails("sagas cancel orders bob", &["no running node", "orders"])
         .await;
     cli.fails("sagas resume trips eve", &["eve", "does not exist"])
@@ -64,8 +69,10 @@ async fn sagas_are_controlled_through_a_node_that_does_not_run_them() {
         lists("step \"hotel\" cannot be compensated").await
     })
     .await;
+
     let status = trips.status("ann/1&2").await.unwrap();
     assert!(matches!(status, Some(SagaState::Active(it)) if it.is_compensating));
+
     let timeline = cli.ok("sagas show trips ann/1&2").await;
     let parts = [
         "step \"hotel\" started",
@@ -73,6 +80,7 @@ async fn sagas_are_controlled_through_a_node_that_does_not_run_them() {
         "stuck: step \"hotel\" cannot be compensated",
     ];
     assert_contains(&timeline, &parts);
+
     cli.fails("sagas show trips eve", &["there is no saga \"eve\""])
         .await;
     is_repaired.store(true, Ordering::Relaxed);

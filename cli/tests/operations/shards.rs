@@ -15,6 +15,7 @@ async fn cluster_grows_to_a_second_database() {
     let mut rig = rig(2, 1);
     rig.settings.insert("postgres.url", source.clone());
     rig.start(&NODES).await;
+
     let mut load = Load::start(&rig);
     load.make_progress().await;
 
@@ -33,9 +34,11 @@ async fn cluster_grows_to_a_second_database() {
     );
     rig.settings.remove("postgres.url");
     rig.settings.insert("postgres.databases", list);
+
     for node in ["n2", "n1"] {
         rig.stop(node, Signal::TERM).await;
     }
+
     rig.start(&NODES).await;
     load.make_progress().await;
     load.finish(&rig, "n2").await;

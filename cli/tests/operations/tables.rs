@@ -68,6 +68,7 @@ async fn linked_table(rig: &Rig, node: &str) -> PathBuf {
         let is_linked = fs::metadata(path).is_ok_and(|it| it.nlink() > 1 && it.len() > 4 << 20);
         is_linked && path.parent().is_some_and(|it| it.join("manifest").exists())
     };
+
     let state = rig.data_dir(node).join("replicated/state");
     let mut table = None;
     let has_table = async || {
@@ -76,12 +77,14 @@ async fn linked_table(rig: &Rig, node: &str) -> PathBuf {
             .iter()
             .filter(|file| file.ends_with("manifest"))
             .count();
+
         // A snapshot that is being written, or is due, would replace this one.
         sleep(Duration::from_secs(1)).await;
         let is_stable = snapshots == 1 && files == files_in(&state);
         table = files.into_iter().find(is_table);
         is_stable && table.is_some()
     };
+
     eventually("a snapshot links a table", has_table).await;
     table.expect("the table was found")
 }
@@ -109,6 +112,7 @@ async fn damaged_voter_repairs_itself_however_the_damage_is_found() {
     rig.settings.insert("disk.verify_interval", "1h".to_owned());
     rig.start(&NODES).await;
     fill(&rig).await;
+
     let cli = rig.cli("n1");
     assert_contains(&cli.ok("verify").await, &["n3", "greenroom.events", "MiB)"]);
 
@@ -117,11 +121,14 @@ async fn damaged_voter_repairs_itself_however_the_damage_is_found() {
     rig.kill("n1").await;
     flip_bit(&table, 2 << 20);
     rig.start(&["n1"]).await;
+
     for node in ["n2", "n3"] {
         cli.ok(&format!("drain {node}")).await;
     }
+
     expect(&rig, Method::GET, BLOBS, "intact").await;
     wait_for_repairs(&rig, "n1", 1).await;
+
     for node in ["n2", "n3"] {
         cli.ok(&format!("drain {node} --undo")).await;
     }
@@ -132,13 +139,16 @@ async fn damaged_voter_repairs_itself_however_the_damage_is_found() {
     load.make_progress().await;
     cli.ok("transfer-leader n2").await;
     flip_bit(&linked_table(&rig, "n2").await, 2 << 20);
+
     let error = cli.command("verify --node n2").output().await.unwrap();
     assert_eq!(error.status.code(), Some(1));
+
     let report = String::from_utf8_lossy(&error.stdout);
     assert_contains(
         &report,
         &["n2/replicated/state", "is corrupt at offset 2097152"],
     );
+
     wait_for_repairs(&rig, "n2", 1).await;
     load.make_progress().await;
 
@@ -176,15 +186,18 @@ async fn voters_that_are_all_damaged_serve_every_entity() {
     let mut rig = rig_with_blobs(3);
     rig.start(&NODES).await;
     fill(&rig).await;
+
     let mut tables = Vec::new();
     for node in NODES {
         tables.push(linked_table(&rig, node).await);
     }
+
     // The restart empties the caches.
     for (node, (table, mib)) in NODES.into_iter().zip(tables.iter().zip(1..)) {
         rig.kill(node).await;
         flip_bit(table, mib << 20);
     }
+
     rig.start(&NODES).await;
     rig.cli("n1").fails("verify", &["3 of 15 replicas"]).await;
     let mut load = Load::start(&rig);
@@ -198,15 +211,18 @@ async fn only_voter_names_the_damaged_file_and_serves_the_other_entities() {
     let mut rig = rig_with_blobs(1);
     rig.start(&["n1"]).await;
     fill(&rig).await;
+
     let table = linked_table(&rig, "n1").await;
     flip_bit(&table, 2 << 20);
     rig.cli("n1").fails("verify", &["1 of 5 replicas"]).await;
+
     let advice = [
         "is corrupt at offset 2097152",
         "keep the data directory and restore a backup",
     ];
     assert_contains(&rig.log("n1"), &advice);
     assert_eq!(rig.increment("n1", "visits", "a").await, 1);
+
     let has_metric = async || {
         let metrics = rig.get("n1", "/metrics").await.1;
         let mut lines = metrics.lines();
@@ -220,6 +236,7 @@ async fn only_voter_names_the_damaged_file_and_serves_the_other_entities() {
     let manifests: Vec<_> = manifests.filter(|it| it.ends_with("manifest")).collect();
     manifests.iter().for_each(|manifest| flip_bit(manifest, 0));
     rig.spawn("n1");
+
     let parts = ["manifest is corrupt", advice[1]];
     assert_contains(&rig.failure("n1").await, &parts);
     assert!(manifests.iter().all(|it| it.exists()));
@@ -230,9 +247,11 @@ async fn one_voter_in_its_reserve_makes_all_nodes_refuse_more_data() {
     let mut rig = rig_with_blobs(3);
     rig.start(&NODES).await;
     assert_eq!(rig.increment("n1", "visits", "a").await, 1);
+
     rig.kill("n3").await;
     rig.settings.insert("disk.reserve", "100PiB".to_owned());
     rig.start(&["n3"]).await;
+
     let url = format!("http://{}/counters/other", rig.nodes["n1"].http);
     let is_refused = async || {
         let (_, body) = send(rig.client.post(&url)).await;
@@ -243,6 +262,7 @@ async fn one_voter_in_its_reserve_makes_all_nodes_refuse_more_data() {
         rig.get("n1", "/counters/visits").await,
         (200, "1".to_owned())
     );
+
     let has_metrics = async || {
         let metrics = rig.get("n3", "/metrics").await.1;
         let has = |name| metrics.contains(&format!("greenroom_disk_{name}_bytes"));
@@ -262,15 +282,18 @@ async fn mount_disk(rig: &Rig, node: &str, size: &str) -> Child {
     let mut command = Command::new("unshare");
     command.args(["-rm", "sh", "-c", &script]).arg(&path);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
+
     let mut holder = command.kill_on_drop(true).spawn().expect("run unshare");
     let mounted = holder.stdout.as_mut().expect("a pipe").read_u8().await;
     mounted.expect("user namespaces are enabled");
+
     let root = format!(
         "/proc/{}/root{}",
         holder.id().expect("it runs"),
         path.display()
     );
     symlink(root, rig.data_dir(node)).expect("link the data directory");
+
     holder
 }
 
@@ -283,9 +306,11 @@ async fn full_disks_serve_reads_restarts_and_backups_until_deletions_make_room()
         for node in NODES {
             disks.push(mount_disk(&rig, node, size).await);
         }
+
         rig.start(&NODES).await;
         let is_served = async || rig.get("n1", "/blobs/0").await.0 == 200;
         eventually("the blobs have a host", is_served).await;
+
         let mut stored = 0;
         let refusal = loop {
             let responses = request(&rig, Method::PUT, stored..stored + 8).await;
@@ -299,23 +324,27 @@ async fn full_disks_serve_reads_restarts_and_backups_until_deletions_make_room()
         for node in NODES {
             rig.kill(node).await;
         }
+
         rig.start(&NODES).await;
         eventually("the blobs have a host", async || {
             rig.get("n1", "/blobs/0").await.0 == 200
         })
         .await;
         expect(&rig, Method::GET, 0..stored, "intact").await;
+
         let backup = rig.dir.path().join("backup");
         (rig.cli("n1")
             .ok(&format!("backup save {}", backup.display())))
         .await;
         expect(&rig, Method::DELETE, 0..stored, "").await;
+
         // Half as much again must fit.
         for number in 0..stored / 2 {
             let is_stored =
                 async || request(&rig, Method::PUT, number..number + 1).await[0].0 == 200;
             eventually("writes resume", is_stored).await;
         }
+
         for node in NODES {
             assert!(!rig.log(node).contains("No space left"), "{node}");
         }
@@ -330,19 +359,23 @@ async fn repair_waits_until_the_disk_has_room_for_it() {
     rig.settings.insert("disk.reserve", "40MiB".to_owned());
     rig.start(&NODES).await;
     fill(&rig).await;
+
     let table = linked_table(&rig, "n3").await;
     let other = rig.data_dir("n3").join("other");
     let space = rustix::fs::statvfs(&table).unwrap();
+
     // Enough for the reserve, but not for a copy of the state next to it.
     let length = space.f_bavail * space.f_frsize - (56 << 20);
     fs::write(&other, vec![1; length as usize]).unwrap();
     flip_bit(&table, 2 << 20);
     rig.cli("n1").fails("verify", &["1 of 15 replicas"]).await;
+
     let mut load = Load::start(&rig);
     load.make_progress().await;
     expect(&rig, Method::GET, BLOBS, "intact").await;
     assert_contains(&rig.log("n3"), &["the repair waits for room"]);
     assert!(!rig.log("n3").contains(REPAIRED) && !rig.log("n3").contains("refusing to store"));
+
     fs::remove_file(other).unwrap();
     wait_for_repairs(&rig, "n3", 1).await;
     load.finish(&rig, "n1").await;

@@ -31,11 +31,13 @@ async fn tasks_are_shown_by_a_node_that_does_not_know_the_type() {
     let cli = in_process::cli(&first);
     let hooks = second.durable(|_| Hook).await.unwrap();
     hooks.get("ann").fire().timeout(DEADLINE).await.unwrap();
+
     let is_retried = async || cli.json("tasks").await["items"][0]["attempts"].as_u64() > Some(1);
     eventually("the task is retried", is_retried).await;
     let failing = cli.ok("tasks").await;
     assert_contains(&failing, &["hooks/ann", "second", "post", "status 503"]);
     assert!(!failing.contains("first"), "{failing}");
+
     let history = cli.ok("history hooks ann").await;
     assert_contains(&history, &["first", "completed", "second", "or running"]);
 }

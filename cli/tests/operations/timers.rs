@@ -27,6 +27,7 @@ async fn wait_until_above(rig: &Rig, floor: u64) -> u64 {
         value > floor
     };
     eventually("the timer fires", has_risen).await;
+
     value
 }
 
@@ -36,6 +37,7 @@ async fn timer_keeps_firing_after_all_nodes_were_killed() {
     rig.start(&NODES).await;
     set_timer(&rig).await;
     wait_until_above(&rig, 0).await;
+
     for name in NODES {
         rig.kill(name).await;
     }
@@ -52,6 +54,7 @@ async fn promtool_accepts_the_metrics_of_the_service() {
     let mut rig = Rig::new(1, 1);
     let certs = format!("certs --dir {}/certs n1", rig.dir.path().display());
     Cli::default().ok(&certs).await;
+
     let files = [
         ("tls.certificate", "n1.pem"),
         ("tls.key", "n1.key"),
@@ -61,12 +64,14 @@ async fn promtool_accepts_the_metrics_of_the_service() {
         .extend(files.map(|(key, file)| (key, format!("certs/{file}"))));
     rig.start(&["n1"]).await;
     set_timer(&rig).await;
+
     let expected = [
         "greenroom_entity_delivery_failures_total{",
         "greenroom_entity_parked{system=\"counters\",name=\"counters\"} 0",
         "greenroom_raft_term{system=\"counters\",group=\"kv\"}",
         "greenroom_shards_local{",
     ];
+
     let mut text = String::new();
     let is_complete = async || {
         text = rig.get("n1", "/metrics").await.1;
@@ -93,6 +98,7 @@ async fn promtool_accepts_the_metrics_of_the_service() {
     promtool
         .args(["check", "metrics"])
         .stdin(File::open(scrape).unwrap());
+
     let output = promtool.output().expect("promtool is installed");
     assert!(output.status.success(), "{output:?}");
 }

@@ -64,10 +64,12 @@ async fn in_doubt() -> (Cli, Arc<Resource>, [TransactionId; 2]) {
         .participant::<Resource>(&north, Arc::clone(&resource))
         .await
         .expect("it starts");
+
     first
         .participant::<Resource>(&south, Arc::default())
         .await
         .expect("it starts");
+
     // Nothing is resent, so a transaction is lost if it starts before the participants are known.
     let commit = async || {
         let transaction = coordinator.begin().enlist(&north, &()).enlist(&south, &());
@@ -82,9 +84,11 @@ async fn in_doubt() -> (Cli, Arc<Resource>, [TransactionId; 2]) {
         .iter()
         .find(|record| matches!(record, ParticipantRecord::Finished(..)));
     let id = finished.expect("a commit").id().clone();
+
     let ParticipantRecord::Prepared(_, info) = &records[0] else {
         panic!("the first record is a vote");
     };
+
     let mut orphan = id.clone();
     orphan.coordinator = "lost.1".into();
     let prepared = [&id, &orphan].map(|id| ParticipantRecord::Prepared(id.clone(), info.clone()));
@@ -112,22 +116,26 @@ async fn only_the_recorded_decision_resolves_a_transaction_without_force() {
             "\\u{1b}[2Jann",
         ],
     );
+
     let resolve = format!("transactions resolve {id}");
     cli.fails(
         &format!("{resolve} abort --force"),
         &["is Commit", "atomicity"],
     )
     .await;
+
     cli.fails(
         &format!("transactions resolve {orphan} abort"),
         &["no decision", "force"],
     )
     .await;
+
     cli.fails(
         "transactions resolve 7 abort",
         &["COORDINATOR/EPOCH/NUMBER"],
     )
     .await;
+
     cli.fails(
         "transactions resolve lost.1/9/9 abort --force",
         &["not in doubt"],
@@ -139,12 +147,14 @@ async fn only_the_recorded_decision_resolves_a_transaction_without_force() {
         &cli.ok(&format!("{resolve} commit")).await,
         &["committed", "at west"],
     );
+
     cli.ok(&format!("transactions resolve {orphan} abort --force"))
         .await;
     eventually("west has both decisions", async || {
         resource.records().len() == 4
     })
     .await;
+
     let records = format!("{:?}", &resource.records()[2..]);
     let expected = [
         format!("{id:?}, Decided(Commit)"),

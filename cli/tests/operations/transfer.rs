@@ -39,12 +39,14 @@ fn configure(directory: &Path, id: usize, shards: u32, store: &str) -> String {
          sharding.shard_count = {shards}\n{store}"
     );
     fs::write(&path, text).expect("write the configuration");
+
     format!("--config {}", path.display())
 }
 
 async fn finish_order(node: &Node, cart: &str) {
     node.expect(&format!("GET /orders/{cart}"), 200, r#""step":"paid""#)
         .await;
+
     // It succeeds only as a repeat, because the cart is closed.
     node.check_out_tea(cart).await;
     node.expect(&format!("POST /orders/{cart}/paid 1"), 200, "")
@@ -61,8 +63,10 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
     let cli = Cli::default();
     let project = generate(directory.path(), "shop").await;
     server.psql("CREATE DATABASE second");
+
     let url = server.connection_string();
     let one = format!("postgres.url = {url:?}");
+
     let two = format!(
         "postgres.databases = [{{ url = {url:?}, shards = '0-9' }}, \
          {{ url = {:?}, shards = '10-19' }}]",
@@ -72,6 +76,7 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
     let file = |id: usize| format!("{}/{id}.export", project.display());
     let start =
         |config: &str| Node::start(&project, config, &[("ADMIN__TOKEN_FILE", "admin.token")]);
+
     let mut config = configure(&project, 0, 8, "");
     let carts = |id: usize| (0..3).map(move |number| format!("cart-{id}-{number}"));
     for (id, &(shards, store)) in layouts[1..].iter().enumerate() {
@@ -79,8 +84,10 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
         for cart in carts(id) {
             node.check_out_tea(&cart).await;
         }
+
         let export = format!("export {} {config}", file(id));
         cli.fails(&export, &["in use", "stop all nodes"]).await;
+
         if id == 1 {
             // A cluster on etcd has no data directory, so only the database shows its nodes.
             let diskless = cli
@@ -90,6 +97,7 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
                 .fails(&export, &["connections named", "stop all nodes"])
                 .await;
         }
+
         node.process.kill().await.unwrap();
         let state = || files(&project.join(id.to_string()));
         let before = state();
@@ -100,6 +108,7 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
         config = configure(&project, id + 1, shards, store);
         let interrupted = format!("import {} {config}", truncated(&file(id)));
         cli.fails(&interrupted, &["truncated"]).await;
+
         if !store.is_empty() {
             // Another node has no data directory that would tell it.
             let other = Cluster::builder().file(project.join(format!("{}.toml", id + 1)));
@@ -109,15 +118,19 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
                 .start(&system)
                 .await;
             assert_contains(&refused.unwrap_err().to_string(), &["unfinished import"]);
+
             system.shutdown().await.unwrap();
         }
+
         let imported = cli.json(&format!("import {} {config}", file(id))).await;
         assert_eq!(imported["types"]["carts"]["shards"], shards);
     }
+
     let node = start(&config);
     for cart in (0..layouts.len() - 1).flat_map(carts) {
         finish_order(&node, &cart).await;
     }
+
     node.expect("GET /items/tea", 200, "24").await;
     let elsewhere = cli.env(
         "GREENROOM__NODE__DATA_DIR",
@@ -139,6 +152,7 @@ async fn request(rig: &Rig, method: &str, path: &str) -> String {
         status == 200
     };
     eventually(&format!("{path} succeeds"), is_done).await;
+
     body
 }
 
@@ -152,6 +166,7 @@ async fn three_voters_move_with_the_writes_that_one_has_missed() {
     rig.increment("n2", "visits", "first").await;
     request(&rig, "PUT", "/kv/greeting").await;
     request(&rig, "PUT", "/counters/visits/timer?seconds=3600").await;
+
     let token: u64 = request(&rig, "POST", "/locks/door").await.parse().unwrap();
     rig.kill("n2").await;
 
@@ -163,6 +178,7 @@ async fn three_voters_move_with_the_writes_that_one_has_missed() {
         )
         .env("GREENROOM__NODE__NAME", "n1")
         .env("GREENROOM__NODE__DATA_DIR", &format!("{dir}/n1"));
+
     let export = format!("export {dir}/file --voter {dir}/n2");
     let import = format!("import {dir}/file");
     cli.fails(&export, &["n3 is running"]).await;
@@ -178,6 +194,7 @@ async fn three_voters_move_with_the_writes_that_one_has_missed() {
     let cli = cli
         .env("GREENROOM__CLUSTER__ID", "1")
         .env("GREENROOM__SHARDING__SHARD_COUNT", "5");
+
     let settings = [
         ("cluster.id", "1"),
         ("sharding.shard_count", "5"),
@@ -185,6 +202,7 @@ async fn three_voters_move_with_the_writes_that_one_has_missed() {
     ];
     rig.settings
         .extend(settings.map(|(key, value)| (key, value.to_owned())));
+
     cli.fails(
         &format!("import {}", truncated(&format!("{dir}/file"))),
         &["truncated"],
@@ -192,6 +210,7 @@ async fn three_voters_move_with_the_writes_that_one_has_missed() {
     .await;
     rig.spawn("n1");
     assert_contains(&rig.failure("n1").await, &["repeat `greenroom import`"]);
+
     cli.ok(&import).await;
     rig.start(&all).await;
     rig.kill("n1").await;
@@ -218,6 +237,7 @@ async fn import_on_two_voters_does_not_run_as_two_clusters() {
     old.start(&["n1"]).await;
     old.increment("n1", "visits", "first").await;
     old.kill("n1").await;
+
     let cli = |rig: &Rig, name| {
         let directory = rig.data_dir(name).display().to_string();
         Cli::default()
@@ -229,16 +249,19 @@ async fn import_on_two_voters_does_not_run_as_two_clusters() {
             .env("GREENROOM__NODE__NAME", name)
             .env("GREENROOM__NODE__DATA_DIR", &directory)
     };
+
     let file = format!("{}/file", old.dir.path().display());
     cli(&old, "n1").ok(&format!("export {file}")).await;
     let mut new = Rig::new(3, 3);
     let names = ["n1", "n2"];
     new.settings.insert("cluster.id", "1".to_owned());
+
     for name in names {
         let cli = cli(&new, name).env("GREENROOM__CLUSTER__ID", "1");
         cli.ok(&format!("import {file}")).await;
         new.spawn(name);
     }
+
     let has_stopped = |name: &&str| new.log(name).contains("from separate clusters");
     eventually("one stops", async || names.iter().any(has_stopped)).await;
 }
@@ -265,6 +288,7 @@ async fn read_model_that_is_ahead_of_its_cursors_gets_each_event_once() {
     let url = server.connection_string();
     let dir = directory.path();
     server.psql("CREATE TABLE ticks (meter bigint, number bigint)");
+
     let count = || server.query("SELECT count(*) || ' ' || count(DISTINCT ticks) FROM ticks");
     // The second cluster does not run the projection, so its progress spans two imports.
     for (id, shards) in [4, 7, 2, 5].into_iter().enumerate() {
@@ -273,16 +297,19 @@ async fn read_model_that_is_ahead_of_its_cursors_gets_each_event_once() {
             cli.ok(&format!("import {}/{id}.export {config}", dir.display()))
                 .await;
         }
+
         let system = System::new("meters");
         let cluster = Cluster::builder()
             .file(dir.join(format!("{id}.toml")))
             .start(&system)
             .await
             .unwrap();
+
         let meters = cluster.durable(|_| Meter).await.unwrap();
         for key in 0..10 {
             meters.get(&key).tick().timeout(DEADLINE).await.unwrap();
         }
+
         let projection = Projection::exactly_once(
             "ticks",
             &Postgres::new(&url).unwrap(),
@@ -291,6 +318,7 @@ async fn read_model_that_is_ahead_of_its_cursors_gets_each_event_once() {
                 Ok(sql.batch_execute(&insert).await?)
             },
         );
+
         if id != 1 {
             let projection = cluster.project(projection).await.unwrap();
             for is_rebuilt in [false, id == 3] {
@@ -298,19 +326,24 @@ async fn read_model_that_is_ahead_of_its_cursors_gets_each_event_once() {
                     server.psql("TRUNCATE ticks");
                     projection.control(ProjectionAction::Rebuild).await.unwrap();
                 }
+
                 for key in 0..10 {
                     projection.wait_for(&key, DEADLINE).await.unwrap();
                 }
+
                 assert_eq!(count().trim(), format!("{0} {0}", 20 * (id + 1)));
             }
         }
+
         cluster.journal("notes").claim("the test").await.unwrap();
         system.shutdown().await.unwrap();
+
         // As if the first node had crashed when it had stored the offset 1 for two of its shards.
         server.psql(
             r"UPDATE greenroom_shop0.greenroom_records SET value = set_byte(value, 1, 1)
               WHERE key = '\x00'::bytea || 'ticks' AND shard % 2 = 0 AND get_byte(value, 1) > 0",
         );
+
         let exported = cli
             .json(&format!(
                 "export {}/{}.export {config}",

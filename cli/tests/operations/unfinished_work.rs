@@ -70,8 +70,10 @@ async fn start(dir: &Path, name: &str, id: u8) -> Shop {
             ready(succeeds.then_some(()).ok_or(down))
         }
     };
+
     let config = SagaConfig::default().steps(StepConfig::default().max_attempts(u32::MAX));
     let order = SagaDefinition::builder("order").config(config);
+
     let order = order
         .retriable("pack", [], step(true))
         .retriable("ship", ["pack"], step(id > 0));
@@ -99,15 +101,18 @@ async fn restored_cluster_fires_the_timer_and_resumes_the_saga() {
     alarm.set().timeout(DEADLINE).await.unwrap();
     old.orders.start("a", 1).await.unwrap();
     assert_eq!(next(&mut old.attempts).await.step, "pack");
+
     let original = next(&mut old.attempts).await;
     let mut batch = WriteBatch::default();
     batch.put(0, 0, vec![7]);
     old.cluster.journal("notes").write(batch).await.unwrap();
+
     let cli = in_process::cli(&old.cluster);
     let dir = temporary.path().display();
     cli.ok(&format!("backup save {dir}/logs")).await;
     cli.ok(&format!("backup save --local {dir}/local")).await;
     assert!(alarm.cancel().timeout(DEADLINE).await.unwrap());
+
     old.cluster.system().shutdown().await.unwrap();
 
     for file in ["logs", "local"] {
@@ -116,9 +121,11 @@ async fn restored_cluster_fires_the_timer_and_resumes_the_saga() {
             .ok(&format!("backup restore {dir}/{file} {target}"))
             .await;
     }
+
     let mut new = start(temporary.path(), "new", 1).await;
     let tick = next(&mut new.ticks).await;
     assert_eq!((&*tick.name, tick.due), ("remind", UNIX_EPOCH + HOUR));
+
     let resumed = next(&mut new.attempts).await;
     assert!(resumed.epoch > original.epoch);
     assert_eq!(
@@ -126,7 +133,9 @@ async fn restored_cluster_fires_the_timer_and_resumes_the_saga() {
         (original.executor, original.saga, "ship")
     );
     assert_eq!(new.orders.run("a", 1).await.unwrap(), Ok(()));
+
     let notes = new.cluster.journal("notes").read_all(0).await.unwrap();
     assert_eq!(notes, [(0, vec![7])]);
+
     new.cluster.system().shutdown().await.unwrap();
 }

@@ -68,10 +68,12 @@ impl Testbed {
         let mut network = Network::default();
         let mut proxies = Vec::new();
         rig.install_faulty_hosts();
+
         for (number, node) in rig.nodes.values().enumerate() {
             let proxy = network.proxy(number, Upstream::Tcp(node.address)).await;
             proxies.push(proxy.to_string());
         }
+
         let etcd = (backend == Backend::EtcdAndPostgres).then(etcd::Server::start);
         let voters = NODES.iter().zip(&proxies);
         let voters: Vec<_> = voters.map(|(name, it)| format!("{name}={it}")).collect();
@@ -79,6 +81,7 @@ impl Testbed {
             Some(etcd) => rig.settings.insert("etcd.endpoints", etcd.url().to_owned()),
             None => rig.settings.insert("cluster.voters", voters.join(",")),
         };
+
         let postgres = (backend != Backend::Raft).then(postgres::Server::start);
         let postgres = postgres.map(|server| server.expect("PostgreSQL is installed"));
         if let Some(postgres) = &postgres {
@@ -88,6 +91,7 @@ impl Testbed {
             let url = format!("postgres://greenroom@{proxy}/postgres");
             rig.settings.insert("postgres.url", url);
         }
+
         configure(&mut rig);
         let mut testbed = Self {
             rig,
@@ -97,6 +101,7 @@ impl Testbed {
             proxies,
             traffic: None,
         };
+
         (0..3).for_each(|node| testbed.spawn(node));
         testbed.wait_until_settled().await;
         testbed
@@ -156,6 +161,7 @@ impl Testbed {
             leader.is_some()
         };
         eventually("there is a leader", is_known).await;
+
         leader.expect("the leader is known")
     }
 
@@ -167,6 +173,7 @@ impl Testbed {
         if self.rig.settings.contains_key("cluster.voters") {
             eventually("one node leads all logs", is_done).await;
         }
+
         leader
     }
 
@@ -175,6 +182,7 @@ impl Testbed {
     pub(crate) async fn restart(&mut self, node: usize, signal: Signal, downtime: Duration) {
         let has_succeeded = self.rig.stop(NODES[node], signal).await;
         assert_eq!(has_succeeded, signal == Signal::TERM, "the exit status");
+
         (self.traffic.iter()).for_each(|it| it.set_in_service(node, false));
         tokio::time::sleep(downtime).await;
         self.spawn(node);
@@ -192,9 +200,11 @@ impl Testbed {
     pub(crate) async fn raise_and_lower_timeouts(&mut self) {
         let before = self.rig.settings.clone();
         (self.rig.settings).extend(LONG_TIMEOUTS.map(|(key, value)| (key, value.to_owned())));
+
         if before.contains_key("etcd.endpoints") {
             self.rig.settings.insert("etcd.lease_ttl", "8s".to_owned());
         }
+
         self.rolling_restart().await;
         self.rig.settings = before;
         self.rolling_restart().await;
@@ -213,6 +223,7 @@ impl Testbed {
             GrayFailure::LostStore => vec![self.leader_of("greenroom.events").await],
             GrayFailure::Isolated => vec![(node + 1) % 3, (node + 2) % 3],
         };
+
         let cut = cut.into_iter().map(|other| [node, other]);
         self.network.links.send_modify(|it| it.cut.extend(cut));
     }

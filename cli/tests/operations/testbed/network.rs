@@ -47,8 +47,10 @@ impl Network {
             }
             _ => SocketAddr::from(([127, 0, 0, 1], 0)),
         };
+
         let listener = TcpListener::bind(address).await.expect("a free port");
         let address = listener.local_addr();
+
         let links = self.links.subscribe();
         self.proxies.spawn(async move {
             let mut connections = JoinSet::new();
@@ -57,6 +59,7 @@ impl Network {
                 let IpAddr::V4(source) = source.ip() else {
                     continue;
                 };
+
                 let link = Link {
                     ends: [usize::from(source.octets()[3]) - 1, to],
                     links: links.clone(),
@@ -64,6 +67,7 @@ impl Network {
                 connections.spawn(link.serve(client, upstream.clone()));
             }
         });
+
         address.expect("a bound address")
     }
 }
@@ -84,6 +88,7 @@ impl Link {
     async fn serve(self, client: TcpStream, upstream: Upstream) -> io::Result<()> {
         self.wait_while_cut().await;
         client.set_nodelay(true)?;
+
         match upstream {
             Upstream::Unix(path) => self.join(client, UnixStream::connect(path).await?).await,
             Upstream::Tcp(address) => {
@@ -114,8 +119,10 @@ impl Link {
                 let due = (!delay.is_zero()).then(|| Instant::now() + delay);
                 _ = sender.send((due, buffer[..len].to_vec())).await;
             }
+
             Ok(())
         };
+
         let write = async {
             while let Some((due, chunk)) = in_flight.recv().await {
                 if let Some(due) = due {
@@ -124,9 +131,11 @@ impl Link {
                 self.wait_while_cut().await;
                 to.write_all(&chunk).await?;
             }
+
             self.wait_while_cut().await;
             to.shutdown().await
         };
+
         tokio::try_join!(read, write).map(drop)
     }
 }

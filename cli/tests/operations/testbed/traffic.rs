@@ -47,6 +47,7 @@ impl Traffic {
             nodes: nodes.map(|node| (node.http, true.into())).collect(),
             is_stopped: false.into(),
         });
+
         let shared = Arc::clone(&balancer);
         let task = tokio::spawn(async move {
             let mut running = JoinSet::new();
@@ -58,9 +59,11 @@ impl Traffic {
                 finished.extend(running.try_join_next().map(|it| it.expect("no panic")));
                 start += Duration::from_secs(1) / rate;
             }
+
             finished.extend(running.join_all().await);
             finished
         });
+
         Self { balancer, task }
     }
 
@@ -88,9 +91,11 @@ impl Traffic {
                     value
                 }
             };
+
             let is_new = values[counter as usize].insert(value);
             assert!(is_new, "two requests made c{counter} {value}");
         }
+
         for (counter, values) in values.iter().enumerate() {
             let next = rig.increment("n2", &format!("c{counter}"), "last").await;
             let extra: Vec<_> = (1..next).filter(|it| !values.contains(it)).collect();
@@ -100,6 +105,7 @@ impl Traffic {
                 "no request made c{counter} {extra:?}; repeated: {repeated:#?}"
             );
         }
+
         requests
     }
 }
@@ -117,6 +123,7 @@ impl Balancer {
                 (node, response) = (next, send(request).await);
             }
         }
+
         let value = response.1.parse().ok().filter(|_| response.0 == 200);
         Request {
             number,
