@@ -13,6 +13,7 @@ pub async fn start_node(spec: &NodeSpec) -> Result<Cluster, Box<dyn Error>> {
     let address = |name: &str| format!("{name}:7000");
     let voters = spec.node_names().map(|name| (name.clone(), address(&name)));
     let voters = voters.take((spec.node_names().count() - 1) | 1);
+
     // To inject network faults, each node's address is mapped to a link that can be blocked.
     let links = spec.address_map();
     let cluster = Cluster::builder()
@@ -22,6 +23,7 @@ pub async fn start_node(spec: &NodeSpec) -> Result<Cluster, Box<dyn Error>> {
         .voters(voters)
         .data_dir(&name)
         .configure_node(|node| node.map_address(links));
+
     let cluster = cluster.start(&System::new(name)).await?;
     println!("{}", cluster.node().address());
     Ok(cluster)

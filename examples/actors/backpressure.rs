@@ -70,6 +70,7 @@ impl Actor for SlowConsumer {
 
 async fn producer_is_throttled() -> Result<(), Box<dyn Error>> {
     const MESSAGES: u64 = 200;
+
     let system = System::new("backpressure");
     let handled = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&handled);
@@ -86,10 +87,12 @@ async fn producer_is_throttled() -> Result<(), Box<dyn Error>> {
         slow.tell(number).await?;
         max_lead = max_lead.max(number - handled.load(Ordering::Relaxed));
     }
+
     let elapsed = start.elapsed();
     // `stop` lets the actor handle its queued messages first.
     slow.stop();
     slow.terminated().await;
+
     let handled = handled.load(Ordering::Relaxed);
 
     println!(
@@ -99,6 +102,7 @@ async fn producer_is_throttled() -> Result<(), Box<dyn Error>> {
     println!("  the producer was at most {max_lead} messages ahead");
     assert_eq!(handled, MESSAGES);
     assert!(elapsed >= Duration::from_millis(MESSAGES - 2 * MAILBOX_CAPACITY as u64 - 1));
+
     // The bound is a full mailbox plus a batch that has been dequeued but not yet handled.
     assert!(max_lead <= 2 * MAILBOX_CAPACITY as u64 + 1);
     system.shutdown().await?;
@@ -134,17 +138,21 @@ impl Actor for GatedConsumer {
 
 async fn overflow_policies() -> Result<(), Box<dyn Error>> {
     const MESSAGES: u64 = 20;
+
     println!("{MESSAGES} messages for a busy consumer with mailbox capacity {MAILBOX_CAPACITY}");
     println!("  policy      queued  refused  dropped  handled");
+
     let policies = [
         (Overflow::Wait, 20, 0, 0, 1..=20),
         (Overflow::Reject, 8, 12, 0, 1..=8),
         (Overflow::DropNewest, 20, 0, 12, 1..=8),
         (Overflow::DropOldest, 20, 0, 12, 13..=20),
     ];
+
     for (policy, queued, refused, dropped, expected) in policies {
         let system = System::new("policies");
         let gate = Arc::new(Semaphore::new(0));
+
         let numbers = Arc::new(Mutex::new(Vec::new()));
         let actor_gate = Arc::clone(&gate);
         let actor_numbers = Arc::clone(&numbers);
@@ -155,6 +163,7 @@ async fn overflow_policies() -> Result<(), Box<dyn Error>> {
             })
             .mailbox(move |mailbox| mailbox.capacity(MAILBOX_CAPACITY).overflow(policy))
             .await?;
+
         gated.ask(GatedConsumerMsg::WaitAtGate).await?;
 
         // `join!` polls the sender first, so the gate opens only after the sender has sent every
@@ -166,6 +175,7 @@ async fn overflow_policies() -> Result<(), Box<dyn Error>> {
             }
             results
         };
+
         let (results, ()) = tokio::join!(sender, async { gate.add_permits(1) });
         let ok = results.iter().filter(|result| result.is_ok()).count();
         let full = results
@@ -174,6 +184,7 @@ async fn overflow_policies() -> Result<(), Box<dyn Error>> {
             .count();
         gated.stop();
         gated.terminated().await;
+
         let handled = numbers.lock().await;
         let counts = system.dead_letter_counts();
         let lost = counts.overflow + counts.displaced;
@@ -188,7 +199,9 @@ async fn overflow_policies() -> Result<(), Box<dyn Error>> {
         assert_eq!((ok, full, lost), (queued, refused, dropped));
         assert_eq!(*handled, expected.collect::<Vec<_>>());
         assert_eq!(handled.len() as u64 + lost + full as u64, MESSAGES);
+
         system.shutdown().await?;
     }
+
     Ok(())
 }

@@ -59,6 +59,7 @@ async fn scenario() -> Result<(), Box<dyn std::error::Error>> {
     for n in [1, 2, 3] {
         counter.tell(CounterMsg::Add(n)).await?;
     }
+
     // Messages from one sender are delivered in order, so all three additions precede this ask.
     let count = counter.ask(CounterMsg::Get).await?;
     println!("after adding 1, 2 and 3: the count is {count}");
@@ -77,9 +78,11 @@ async fn scenario() -> Result<(), Box<dyn std::error::Error>> {
             })
         })
         .collect();
+
     for task in tasks {
         task.await??;
     }
+
     let count = counter.ask(CounterMsg::Get).await?;
     println!("ten tasks added 1,000 each: the count is {count}");
     assert_eq!(count, 10_006);
@@ -126,9 +129,11 @@ async fn macro_counter() -> Result<(), Box<dyn std::error::Error>> {
     for n in [1, 2, 3] {
         counter.add(n).await?;
     }
+
     let count = counter.get().await?;
     println!("with the macro: the count is {count}");
     assert_eq!(count, 6);
+
     system.shutdown().await?;
     Ok(())
 }

@@ -89,6 +89,7 @@ async fn main() -> Result<(), BoxError> {
         }
         true => (exporter, None),
     };
+
     let provider = SdkTracerProvider::builder()
         .with_batch_exporter(exporter.build()?)
         .build();
@@ -97,14 +98,17 @@ async fn main() -> Result<(), BoxError> {
 
     while script.next_round() {
         purchase().await?;
+
         // Blocks until the collector has received the spans.
         let provider = provider.clone();
         spawn_blocking(move || provider.force_flush()).await??;
+
         match &mut received {
             Some(received) => check(received)?,
             None => println!("exported the spans of one purchase to the collector"),
         }
     }
+
     Ok(spawn_blocking(move || provider.shutdown()).await??)
 }
 
@@ -116,6 +120,7 @@ async fn purchase() -> Result<(), BoxError> {
     let payments = bank.spawn("payments", Payments::default).await?;
     let bank_node = Node::builder("bank", "127.0.0.1:0").start(&bank).await?;
     bank_node.publish("payments", &payments);
+
     let shop_node = Node::builder("shop", "127.0.0.1:0").start(&system).await?;
     let payments: ActorRef<PaymentsMsg> = shop_node
         .connect(bank_node.address())
@@ -126,10 +131,12 @@ async fn purchase() -> Result<(), BoxError> {
         stock: stock.clone(),
         payments: payments.clone(),
     };
+
     let shop = system.spawn("shop", shop).await?;
     shop.buy(3).instrument(info_span!("buyer")).await??;
     system.shutdown().await?;
     bank.shutdown().await?;
+
     Ok(())
 }
 
@@ -137,6 +144,7 @@ async fn purchase() -> Result<(), BoxError> {
 async fn collector() -> Result<(String, mpsc::UnboundedReceiver<Value>), BoxError> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = format!("http://{}/v1/traces", listener.local_addr()?);
+
     let (sender, received) = mpsc::unbounded_channel();
     let handler = async move |Json(spans)| {
         // The receiver may have been dropped.
@@ -145,6 +153,7 @@ async fn collector() -> Result<(String, mpsc::UnboundedReceiver<Value>), BoxErro
     };
     let routes = Router::new().route("/v1/traces", post(handler));
     tokio::spawn(async move { axum::serve(listener, routes).await });
+
     Ok((address, received))
 }
 
@@ -157,16 +166,19 @@ fn check(received: &mut mpsc::UnboundedReceiver<Value>) -> Result<(), BoxError> 
             spans.insert(span["spanId"].to_string(), span.clone());
         }
     }
+
     let attribute = |span: &Value, name: &str| {
         let attributes = span["attributes"].as_array()?;
         let found = attributes.iter().find(|entry| entry["key"] == name)?;
         Some(found["value"]["stringValue"].as_str()?.to_owned())
     };
+
     let mut lines = Vec::new();
     for span in spans.values() {
         let Some(actor) = attribute(span, "actor") else {
             continue;
         };
+
         let (relation, cause) = match spans.get(&span["parentSpanId"].to_string()) {
             Some(parent) => ("child of", Some(parent)),
             None => (
@@ -174,12 +186,15 @@ fn check(received: &mut mpsc::UnboundedReceiver<Value>) -> Result<(), BoxError> 
                 spans.get(&span["links"][0]["spanId"].to_string()),
             ),
         };
+
         let cause = cause.ok_or("a message span is not connected to its sender")?;
         let [name, cause] = [span, cause].map(|it| it["name"].as_str().unwrap_or_default());
         lines.push(format!("{actor:14}  {name:7}  {relation} {cause}"));
     }
+
     lines.sort();
     println!("{}", lines.join("\n"));
+
     match lines.len() {
         3 => Ok(()),
         other => Err(format!("expected 3 message spans, got {other}").into()),

@@ -55,6 +55,7 @@ impl Actor for Worker {
         if job.fails {
             return Err(Failure::message("simulated job failure"));
         }
+
         job.reply.send(ctx.path().name().to_owned());
         Ok(())
     }
@@ -100,6 +101,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     resizing(&system).await?;
     failing(&system).await?;
     system.shutdown().await?;
+
     Ok(())
 }
 
@@ -117,19 +119,23 @@ async fn routing(system: &System) -> Result<(), Box<dyn Error>> {
         for worker in &workers {
             *jobs.entry(worker).or_insert(0) += 1;
         }
+
         println!("  {name}: {elapsed:.0?}; {jobs:?}");
         if name == "by-key" {
             let is_sticky = (0..40).all(|job| workers[job] == workers[job % 7]);
             println!("  each customer's jobs went to one worker: {is_sticky}");
             assert!(is_sticky);
         }
+
         times.push(elapsed);
         pool.stop();
         pool.terminated().await;
     }
+
     // Round robin runs all ten 20 ms jobs sequentially on one worker.
     assert!(times[0] >= Duration::from_millis(200));
     assert!(times[1] < times[0]);
+
     Ok(())
 }
 
@@ -141,6 +147,7 @@ async fn resizing(system: &System) -> Result<(), Box<dyn Error>> {
         .await?;
     let (first, grown) = tokio::join!(run_jobs(&pool, 40), pool.resize(6));
     grown?;
+
     let (workers, elapsed) = first?;
     println!(
         "  from 2 workers to {}: {} jobs in {elapsed:.0?}",
@@ -148,8 +155,10 @@ async fn resizing(system: &System) -> Result<(), Box<dyn Error>> {
         workers.len()
     );
     assert_eq!((workers.len(), pool.size()), (40, 6));
+
     let (second, shrunk) = tokio::join!(run_jobs(&pool, 40), pool.resize(1));
     shrunk?;
+
     let (workers, elapsed) = second?;
     println!(
         "  from 6 workers to {}: {} jobs in {elapsed:.0?}",
@@ -157,6 +166,7 @@ async fn resizing(system: &System) -> Result<(), Box<dyn Error>> {
         workers.len()
     );
     assert_eq!((workers.len(), pool.size()), (40, 1));
+
     Ok(())
 }
 
@@ -173,9 +183,11 @@ async fn failing(system: &System) -> Result<(), Box<dyn Error>> {
         "  {done} jobs done, {failed} failed; the pool has {} workers",
         pool.size()
     );
+
     if let Some(Err(error)) = results.into_iter().find(Result::is_err) {
         println!("  the caller's error: {error}");
     }
+
     assert_eq!((done, failed, pool.size()), (27, 3, 3));
     Ok(())
 }

@@ -109,6 +109,7 @@ impl Gateway {
         let open = Connection::open(self.attempts);
         self.attempt = Some(ctx.pipe_to_self(open, GatewayMsg::Connected)?);
         ctx.set_timer("connect", CONNECT_TIMEOUT, GatewayMsg::ConnectTimedOut)?;
+
         Ok(())
     }
 
@@ -117,9 +118,11 @@ impl Gateway {
         if connection.id != self.attempts {
             return Ok(());
         }
+
         ctx.cancel_timer("connect");
         ctx.set_interval("heartbeat", HEARTBEAT_INTERVAL, || GatewayMsg::Heartbeat)?;
         self.connection = Some(connection);
+
         // Stashed messages are handled before any message in the mailbox.
         ctx.unstash_all();
         Ok(())
@@ -174,6 +177,7 @@ impl Actor for Gateway {
             }
             GatewayMsg::Heartbeat => self.heartbeats += 1,
         }
+
         Ok(())
     }
 }
@@ -201,6 +205,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
         (status.stashed, status.is_connected),
         (STASH_CAPACITY, false)
     );
+
     for (n, response) in (1..).zip(responses) {
         match response? {
             Ok(text) => println!("  {text}"),
@@ -220,6 +225,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let text = response.map_err(|busy| busy.to_string())?;
     println!("after a disconnect, the next request waits for a new connection:\n  {text}");
     assert_eq!(text, "request 7 through connection 3");
+
     system.shutdown().await?;
     Ok(())
 }
@@ -238,5 +244,6 @@ async fn wait_for(
             sleep(HEARTBEAT_INTERVAL / 2).await;
         }
     };
+
     Ok(tokio::time::timeout(Duration::from_secs(5), poll).await??)
 }

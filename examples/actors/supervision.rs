@@ -134,10 +134,12 @@ impl Actor for Supervisor {
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         self.starts.send(ctx.path().to_string())?;
         ctx.supervise(self.strategy.clone());
+
         for name in ["connection", "decoder", "writer"] {
             let child = ctx.spawn(name, Worker::factory(&self.starts)).await?;
             self.children.push(child);
         }
+
         Ok(())
     }
 
@@ -184,6 +186,7 @@ async fn flaky_worker() -> Result<(), Box<dyn Error>> {
             Backoff::exponential(Duration::from_millis(20)..=Duration::from_secs(1))
                 .jitter(Jitter::None),
         );
+
     let system = System::builder("flaky").supervision(strategy).build();
     let (starts, mut started) = mpsc::unbounded_channel();
     let fetcher = system.spawn("fetcher", Worker::factory(&starts)).await?;
@@ -193,18 +196,21 @@ async fn flaky_worker() -> Result<(), Box<dyn Error>> {
     for _ in 0..3 {
         fetcher.tell(WorkerMsg::Fail).await?;
     }
+
     // This request is queued behind the failures and stays in the mailbox across the restarts.
     let handled = fetcher.ask(WorkerMsg::Work).await?;
     let elapsed = start.elapsed();
     expect_starts(&mut started, &["/user/fetcher"; 4]).await?;
     println!("  messages handled by the fourth instance, which has fresh state: {handled}");
     assert_eq!(handled, 1);
+
     // The backoff delays are 20, 40 and 80 ms.
     println!(
         "  the reply took at least 140 ms of backoff: {}",
         elapsed.as_millis() >= 140
     );
     assert!(elapsed >= Duration::from_millis(140));
+
     system.shutdown().await?;
     Ok(())
 }
@@ -212,6 +218,7 @@ async fn flaky_worker() -> Result<(), Box<dyn Error>> {
 async fn rest_for_one() -> Result<(), Box<dyn Error>> {
     println!("2. a pipeline, supervised rest for one");
     let system = System::new("chain");
+
     let (starts, mut started) = mpsc::unbounded_channel();
     let factory = Supervisor::factory(Strategy::rest_for_one(), &starts);
     let pipeline = system.spawn("pipeline", factory).await?;
@@ -221,32 +228,39 @@ async fn rest_for_one() -> Result<(), Box<dyn Error>> {
         "/user/pipeline/decoder",
         "/user/pipeline/writer",
     ];
+
     expect_starts(&mut started, &paths).await?;
     let children = pipeline.ask(SupervisorMsg::Children).await?;
     for child in &children {
         assert_eq!(child.ask(WorkerMsg::Work).await?, 1);
     }
+
     println!("  failing the decoder");
     children[1].tell(WorkerMsg::Fail).await?;
     expect_starts(&mut started, &paths[2..]).await?;
+
     let mut handled = Vec::new();
     for child in &children {
         handled.push(child.ask(WorkerMsg::Work).await?);
     }
+
     println!("  handled by connection, decoder and writer: {handled:?}");
     assert_eq!(handled, [2, 1, 1]);
+
     system.shutdown().await?;
     Ok(())
 }
 
 async fn escalation() -> Result<(), Box<dyn Error>> {
     println!("3. escalation");
+
     // The root allows one restart of the tenant, and the tenant allows two restarts of a child.
     let window = Duration::from_secs(10);
     let root_strategy = Strategy::one_for_one().intensity(1, window);
     let system = System::builder("escalation")
         .supervision(root_strategy)
         .build();
+
     let (starts, mut started) = mpsc::unbounded_channel();
     let factory = Supervisor::factory(Strategy::one_for_one().intensity(2, window), &starts);
     let tenant = system.spawn("tenant", factory).await?;
@@ -256,26 +270,33 @@ async fn escalation() -> Result<(), Box<dyn Error>> {
         "/user/tenant/decoder",
         "/user/tenant/writer",
     ];
+
     for round in 1..=2 {
         expect_starts(&mut started, &paths).await?;
         let children = tenant.ask(SupervisorMsg::Children).await?;
         println!("  round {round}: failing the decoder three times");
+
         for _ in 0..3 {
             children[1].tell(WorkerMsg::Fail).await?;
         }
+
         expect_starts(&mut started, &["/user/tenant/decoder"; 2]).await?;
         let reason = children[1].terminated().await;
         println!("  decoder terminated: {reason}");
+
         // The decoder's siblings stop too, because they belong to the failed tenant instance.
         children[0].terminated().await;
     }
+
     let reason = system.terminated().await;
     println!("  system terminated: {reason}");
     assert!(reason.failure().is_some());
+
     let error = system
         .shutdown()
         .await
         .expect_err("the system has already failed");
     println!("  shutdown returns an error: {error}");
+
     Ok(())
 }

@@ -90,6 +90,7 @@ impl Actor for Session {
                 ctx.stop();
             }
         }
+
         Ok(())
     }
 }
@@ -114,6 +115,7 @@ fn idle_session_reminds_then_expires() {
 
         user.expect_nothing(9 * MINUTE).await;
         session.tell(SessionMsg::Click).await.expect("send a click");
+
         // The click has reset both timers.
         user.expect_nothing(9 * MINUTE).await;
         assert_eq!(
@@ -124,6 +126,7 @@ fn idle_session_reminds_then_expires() {
             user.expect_within(60 * MINUTE).await,
             Notification::Expired { clicks: 1 }
         );
+
         session.terminated().await;
         let minutes = start.elapsed().as_secs() / 60;
         println!("the session expired after {minutes} minutes of virtual time");
@@ -138,17 +141,22 @@ fn injected_fault_restarts_actor() {
         let mut dead_letters = DeadLetterProbe::new(&system);
         let (faulty, faults) = Faults::wrap(&session);
         faults.fail(3);
+
         for _ in 0..5 {
             faulty.tell(SessionMsg::Click).await.expect("send a click");
         }
+
         let dead_letter = dead_letters.expect().await;
         println!("dead letter for the third click: {}", dead_letter.reason);
+
         // The restart resets the count, so only the two clicks after the failure are reported.
         let notification = user.expect_within(11 * MINUTE).await;
         assert_eq!(notification, Notification::IdleReminder);
+
         let notification = user.expect_within(60 * MINUTE).await;
         println!("from the restarted instance: {notification:?}");
         assert_eq!(notification, Notification::Expired { clicks: 2 });
+
         dead_letters.expect_none(MINUTE).await;
     });
 }
@@ -174,9 +182,11 @@ fn same_seed_gives_same_run() {
             for _ in 0..8 {
                 chosen.push(pool.ask(|reply| reply).await.expect("a reply"));
             }
+
             chosen.join(" ")
         })
     };
+
     println!("seed 3: {}", run(3));
     println!("seed 3: {}", run(3));
     println!("seed 4: {}", run(4));

@@ -31,9 +31,11 @@ impl Backend {
         if self.etcd.is_some() {
             require_feature("etcd", cfg!(feature = "etcd"))?;
         }
+
         if self.postgres.is_some() {
             require_feature("postgres", cfg!(feature = "postgres"))?;
         }
+
         let mut name = "shop".to_owned();
         if self.postgres.is_some() {
             // The servers outlive the run, and still have the state of earlier clusters.
@@ -42,14 +44,17 @@ impl Backend {
             name += &format!("_{suffix:016x}");
             println!("the cluster is named {name}");
         }
+
         // A JSON string is also a TOML string.
         let mut config = format!("cluster.name = {}\n", json!(name));
         if let Some(url) = &self.etcd {
             config += &format!("{ETCD_KEY} = {}\n", json!(url));
         }
+
         if let Some(url) = &self.postgres {
             config += &format!("postgres.url = {}\n", json!(url));
         }
+
         Ok((name, config))
     }
 }

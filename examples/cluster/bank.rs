@@ -43,9 +43,11 @@ impl Bank {
                     "payment exceeds the limit of {MAX_PAYMENT_CENTS} cents"
                 ));
             }
+
             self.paid_cents += cents;
             Ok(())
         };
+
         let result = self.idempotency.execute_once(&key, pay).await;
         self.respond(reply, result).await;
     }
@@ -70,6 +72,7 @@ impl Bank {
         if mode == BankMode::Slow {
             sleep(Duration::from_millis(700)).await;
         }
+
         if mode != BankMode::Failing {
             reply.send(response);
         }

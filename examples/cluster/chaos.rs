@@ -57,6 +57,7 @@ impl FaultSchedule {
         };
         let mut faults: Vec<_> = lines.map(parse_line).collect::<Result<_, _>>()?;
         faults.reverse();
+
         Ok(Self::Scripted(faults))
     }
 
@@ -68,9 +69,11 @@ impl FaultSchedule {
                 let mut sample = |bound: usize| rng.next_u32() as usize % bound;
                 let kind = WEIGHTED_KINDS[sample(WEIGHTED_KINDS.len())];
                 let node = sample(node_count);
+
                 if !kind.is_supported() {
                     return self.next(node_count);
                 }
+
                 let node = kind.targets_node().then_some(node);
                 Some(ScheduledFault {
                     fault: Fault { kind, node },
@@ -90,6 +93,7 @@ fn parse(line: &str, node_count: usize) -> Result<ScheduledFault, Box<dyn Error>
     };
     let kind = FaultKind::deserialize(name.into_deserializer());
     let kind = kind.map_err(|error: DeError| error.to_string())?;
+
     let duration = seconds.parse().ok();
     let duration = duration.and_then(|secs| Duration::try_from_secs_f64(secs).ok());
     Ok(ScheduledFault {

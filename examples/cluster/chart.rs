@@ -24,6 +24,7 @@ pub fn render(measurements: &[Measurement]) -> String {
         ("p99", |it| it.latency_ms(0.99)),
     ];
     let rates = panel("Orders per second", rates, measurements);
+
     let latencies = panel("Latency of finished orders, ms", latencies, measurements);
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 820 330" width="820" height="330"
@@ -47,6 +48,7 @@ fn panel(title: &str, series: [Series; 2], measurements: &[Measurement]) -> Stri
             .iter()
             .map(|measurement| f64::from(measurement.rate)),
     );
+
     let y_ticks = ticks(series.into_iter().flat_map(values));
     let x = |rate: f64| rate / x_ticks[x_ticks.len() - 1] * WIDTH;
     let y = |value: f64| HEIGHT - value / y_ticks[y_ticks.len() - 1] * HEIGHT;
@@ -55,18 +57,23 @@ fn panel(title: &str, series: [Series; 2], measurements: &[Measurement]) -> Stri
     };
     let middle = r#"text-anchor="middle""#;
     let end = r#"text-anchor="end""#;
+
     let mut svg = text(0.0, -36.0, r#"font-size="14" font-weight="bold""#, title);
     svg += &text(WIDTH / 2.0, HEIGHT + 38.0, middle, "offered orders/s");
+
     for &tick in &x_ticks {
         svg += &text(x(tick), HEIGHT + 18.0, middle, &tick.to_string());
     }
+
     for &tick in &y_ticks {
         svg += &format!("<path d=\"M0 {:.1}h{WIDTH}\" stroke=\"#ddd\"/>\n", y(tick));
         svg += &text(-8.0, y(tick) + 4.0, end, &tick.to_string());
     }
+
     for (((name, value), color), legend_x) in series.into_iter().zip(COLORS).zip([0.0, 90.0]) {
         let fill = format!("fill=\"{color}\"");
         svg += &text(legend_x, -16.0, &fill, &format!("● {name}"));
+
         let mut points = String::new();
         for measurement in measurements {
             let x = x(measurement.rate.into());
@@ -74,9 +81,11 @@ fn panel(title: &str, series: [Series; 2], measurements: &[Measurement]) -> Stri
             points += &format!("{x:.1},{y:.1} ");
             svg += &format!("<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" {fill}/>\n");
         }
+
         let style = format!("fill=\"none\" stroke=\"{color}\" stroke-width=\"2\"");
         svg += &format!("<polyline points=\"{}\" {style}/>\n", points.trim_end());
     }
+
     svg
 }
 

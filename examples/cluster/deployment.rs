@@ -54,6 +54,7 @@ impl Deployment {
             )
             .into());
         }
+
         fs::write(count_file, count.to_string())?;
         write_secret(&nodes.data_dir.join(CONFIG_FILE), &config)?;
         let ca = TestCa::new()?;
@@ -64,6 +65,7 @@ impl Deployment {
             nodes.data_dir.join(BANK),
             external_node.address().to_string(),
         )?;
+
         for node in 0..count {
             let name = &nodes.nodes()[node].name;
             let issued = ca.issue(name)?;
@@ -73,13 +75,16 @@ impl Deployment {
             fs::write(file("authority"), issued.ca_certificate)?;
             nodes.start_node(node).await?;
         }
+
         nodes
             .wait_until(WAIT_TIMEOUT, |cluster| all_converged(cluster).then_some(()))
             .await?;
+
         let gateway = |node: usize| {
             ReconnectingRef::new(&external_node, &nodes.nodes()[node].name, GATEWAY)
                 .address(&nodes.address(node))
         };
+
         Ok(Self {
             gateways: (0..count).map(gateway).collect(),
             run_id: external_node.generation().nonce(),
@@ -107,6 +112,7 @@ impl Deployment {
         if active {
             self.active_faults.push(fault);
         }
+
         if let (FaultKind::Flood, Some(node)) = (fault.kind, fault.node) {
             let flood = async {
                 let gateway = self.gateways[node]
@@ -118,6 +124,7 @@ impl Deployment {
             // Ignore failures: an unresponsive node is not flooding the article either.
             let _ = timeout(Duration::from_secs(1), flood).await;
         }
+
         self.apply_faults().await
     }
 
@@ -144,21 +151,25 @@ impl Deployment {
             } else {
                 nodes.start_node(node).await?;
             }
+
             nodes
                 .set_slow(
                     node,
                     has_fault(FaultKind::Slow) && !has_fault(FaultKind::Pause),
                 )
                 .await;
+
             nodes.set_paused(node, has_fault(FaultKind::Pause))?;
             nodes.set_isolated(node, has_fault(FaultKind::Isolate))?;
             nodes.set_partitioned_from_next(node, has_fault(FaultKind::Partition))?;
         }
+
         self.bank_mode.send_replace(match () {
             () if is_active(FaultKind::BankDown, None) => BankMode::Failing,
             () if is_active(FaultKind::SlowBank, None) => BankMode::Slow,
             () => BankMode::Healthy,
         });
+
         Ok(())
     }
 }
@@ -191,6 +202,7 @@ async fn start_external_node(
         .cluster_name(cluster_name)
         .tls(ca.issue("external")?.identity());
     let node = node.start(&system).await?;
+
     let bank = system.spawn("bank", move || Bank {
         mode: mode.clone(),
         idempotency: IdempotencyTable::default(),
@@ -198,5 +210,6 @@ async fn start_external_node(
     });
     let bank = bank.await?;
     node.publish(BANK, &bank);
+
     Ok((node, bank))
 }

@@ -61,12 +61,14 @@ impl Experiment {
             started_at: Instant::now(),
             last_refresh: Instant::now(),
         };
+
         while !experiment.deployment.statuses().all(NodeStatus::is_idle) {
             if experiment.started_at.elapsed() > WAIT_TIMEOUT {
                 return Err("timed out waiting for the previous run's orders to finish".into());
             }
             experiment.poll_status(REFRESH_INTERVAL).await?;
         }
+
         experiment.initial_totals = experiment.deployment.totals().await?;
         let totals_file = experiment.deployment.nodes.data_dir.join(TOTALS_FILE);
         if let Ok(bytes) = fs::read(&totals_file) {
@@ -80,8 +82,10 @@ impl Experiment {
                 )
                 .into());
             }
+
             println!("recovered totals match the previous run");
         }
+
         experiment.load.set_enabled(true);
         Ok(experiment)
     }
@@ -91,9 +95,11 @@ impl Experiment {
     pub async fn finish(&mut self) -> Result<(), Box<dyn Error>> {
         self.deployment.clear_faults().await?;
         self.wait_quiescent().await?;
+
         if self.load.stats().completed == 0 {
             return Err("no order completed during the run".into());
         }
+
         let totals = serde_json::to_vec(&self.verify_totals().await?)?;
         fs::write(self.deployment.nodes.data_dir.join(TOTALS_FILE), totals)?;
         self.deployment
@@ -132,6 +138,7 @@ impl Experiment {
                 .dashboard
                 .as_mut()
                 .and_then(Dashboard::try_recv_fault_request);
+
             if let Some((fault, active)) = request {
                 self.log_event(&match active {
                     true => format!("fault injected: {fault}"),
@@ -139,12 +146,14 @@ impl Experiment {
                 });
                 self.state.invariants_hold = None;
                 self.deployment.set_fault(fault, active).await?;
+
                 if self.deployment.active_faults.is_empty() {
                     self.log_event("checking the invariants; further faults wait for the result");
                     self.verify_and_resume().await?;
                 }
             }
         }
+
         Ok(())
     }
 
@@ -157,11 +166,13 @@ impl Experiment {
             .nodes
             .recv_status(timeout.min(REFRESH_INTERVAL))
             .await;
+
         let status = sender.and_then(|node| self.deployment.nodes.status(node));
         for (log, leader) in status.iter().flat_map(|report| &report.cluster.logs) {
             let Some(LeaderInfo { node, term, .. }) = leader else {
                 continue;
             };
+
             let entry = self.leaders.entry((log.clone(), *term));
             let recorded = entry.or_insert_with(|| node.clone());
             if recorded != node {
@@ -171,9 +182,11 @@ impl Experiment {
                 .into());
             }
         }
+
         if self.last_refresh.elapsed() >= REFRESH_INTERVAL {
             self.refresh_dashboard();
         }
+
         Ok(sender.is_some())
     }
 
@@ -190,6 +203,7 @@ impl Experiment {
         );
         self.state.events.insert(0, line.clone());
         self.state.events.truncate(100);
+
         line
     }
 
@@ -199,11 +213,13 @@ impl Experiment {
         let Some(dashboard) = &self.dashboard else {
             return;
         };
+
         let leader = self.leader();
         let processes = self.deployment.nodes.nodes().iter().enumerate();
         let nodes = processes.map(|(node, process)| {
             let others = self.deployment.nodes.nodes().iter().enumerate();
             let others = others.filter(|(other, _)| *other != node);
+
             let others = others.filter_map(|(_, other)| other.status.as_ref());
             let states = others.filter_map(|status| status.cluster.members.get(&process.name));
             let (seen_by, suspected_by): (Vec<_>, Vec<_>) =
@@ -217,18 +233,21 @@ impl Experiment {
                 status: process.status.clone(),
             }
         });
+
         self.state.nodes = nodes.collect();
         self.state.faults.clone_from(&self.deployment.active_faults);
         let mut stats = self.load.stats();
         self.state.completed = stats.completed;
         self.state.compensated = stats.compensated;
         [self.state.p50_ms, self.state.p99_ms] = stats.take_recent_percentiles();
+
         self.state.history.push(Sample {
             uptime_secs: self.started_at.elapsed().as_secs_f64(),
             finished: stats.completed + stats.compensated,
             p50_ms: self.state.p50_ms,
             p99_ms: self.state.p99_ms,
         });
+
         dashboard.state.send_replace(self.state.clone());
     }
 
@@ -245,8 +264,10 @@ impl Experiment {
         let required = [is_node_loss, is_node_loss && targets_leader, is_node_loss];
         let mut times = MilestoneTimes::default();
         self.state.invariants_hold = None;
+
         self.record_event(&format!("fault injected: {fault}"));
         self.deployment.set_fault(fault, true).await?;
+
         while start.elapsed() < duration
             || duration >= LONG_FAULT_THRESHOLD
                 && first_missing_milestone(&required, &times).is_some()
@@ -255,18 +276,21 @@ impl Experiment {
                 let missing = first_missing_milestone(&required, &times).unwrap_or_default();
                 return Err(format!("{fault}: timed out waiting for milestone {missing:?}").into());
             }
+
             self.poll_status(REFRESH_INTERVAL / 5).await?;
             let reached = [
                 self.is_detected_down(fault),
                 targets_leader && self.leader() != leader,
                 self.load.has_progressed(start, fault.node),
             ];
+
             for (time, is_reached) in times.iter_mut().zip(reached) {
                 if is_reached && time.is_none() {
                     *time = Some(start.elapsed().as_secs_f64());
                 }
             }
         }
+
         self.deployment.set_fault(fault, false).await?;
         let recovery = self.verify_and_resume().await;
         let recovery =
@@ -274,6 +298,7 @@ impl Experiment {
         for (time, elapsed) in times.iter_mut().rev().zip(recovery.iter().rev()) {
             *time = Some(elapsed.as_secs_f64());
         }
+
         self.recovery_times.record(fault.kind, times);
         let parts = MILESTONES
             .iter()
@@ -282,6 +307,7 @@ impl Experiment {
                 let elapsed = elapsed?;
                 Some(format!("{milestone} after {elapsed:.1} s"))
             });
+
         let summary = parts.collect::<Vec<_>>().join(", ");
         let seconds = duration.as_secs_f64();
         self.log_event(&format!("{fault} for {seconds:.1} s: {summary}"));
@@ -303,6 +329,7 @@ impl Experiment {
         let Some(lost_node) = lost_node.map(|lost_node| &processes[lost_node].name) else {
             return false;
         };
+
         let others = processes
             .iter()
             .filter(|process| process.name != *lost_node);
@@ -324,12 +351,14 @@ impl Experiment {
     async fn wait_quiescent(&mut self) -> Result<[Duration; 2], Box<dyn Error>> {
         let start = Instant::now();
         self.state.invariants_hold = None;
+
         let mut converged_after = None;
         loop {
             let is_converged = self.deployment.is_converged();
             self.load.set_enabled(!is_converged);
             converged_after =
                 is_converged.then(|| converged_after.unwrap_or_else(|| start.elapsed()));
+
             match converged_after {
                 Some(elapsed) if self.load.is_idle() => return Ok([elapsed, start.elapsed()]),
                 _ if start.elapsed() < WAIT_TIMEOUT => {
@@ -347,11 +376,13 @@ impl Experiment {
         let totals = self.deployment.totals().await?;
         let expected = self.initial_totals.expected_after(&self.load.stats());
         self.state.invariants_hold = Some(totals == expected);
+
         if totals != expected {
             return Err(
                 format!("invariant violated: expected {expected:?}, got {totals:?}").into(),
             );
         }
+
         self.deployment.check_wallets().await?;
         Ok(totals)
     }

@@ -64,6 +64,7 @@ impl Fault {
         if !kind.is_supported() {
             return Err("this fault needs the signals of Linux or macOS".to_owned());
         }
+
         let node = number.filter(|n| (1..=node_count).contains(n));
         if kind.targets_node() != number.is_some() || node != number {
             return Err(match kind.targets_node() {
@@ -71,6 +72,7 @@ impl Fault {
                 false => "this fault does not take a node number".to_owned(),
             });
         }
+
         Ok(Self {
             kind,
             node: node.map(|n| n - 1),
@@ -92,9 +94,11 @@ impl fmt::Display for Fault {
             FaultKind::SlowBank => "slow-bank",
             FaultKind::BankDown => "bank-down",
         })?;
+
         if let Some(node) = self.node {
             write!(f, " node-{}", node + 1)?;
         }
+
         Ok(())
     }
 }

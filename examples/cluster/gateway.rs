@@ -71,6 +71,7 @@ impl Gateway {
                 Err(_) => {}
             }
         })?;
+
         Ok(())
     }
 
@@ -94,6 +95,7 @@ impl Gateway {
                 .await;
             reply.send(result.is_ok());
         })?;
+
         Ok(())
     }
 
@@ -122,6 +124,7 @@ impl Gateway {
                 select(pin!(asks), pin!(is_flooding.wait_for(|active| !active))).await;
             })?;
         }
+
         Ok(())
     }
 
@@ -140,6 +143,7 @@ impl Gateway {
         };
         let quantities = ask_all(article, ARTICLES);
         let cents = ask_all(customer, CUSTOMERS);
+
         ctx.spawn_task(async move {
             if let (Ok(quantities), Ok(cents)) = (quantities.await, cents.await) {
                 reply.send(Reserved {
@@ -148,6 +152,7 @@ impl Gateway {
                 });
             }
         })?;
+
         Ok(())
     }
 }

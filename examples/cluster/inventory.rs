@@ -70,6 +70,7 @@ impl Inventory {
             restocks,
             idempotency,
         } = state;
+
         // The idempotency table ignores duplicates. These futures are always ready when first
         // polled.
         let applied = match event {
@@ -81,6 +82,7 @@ impl Inventory {
                     }
                     result.clone()
                 };
+
                 idempotency
                     .execute_once(key, reserve)
                     .now_or_never()

@@ -73,6 +73,7 @@ impl LoadGenerator {
         for (index, order) in orders.into_iter().enumerate() {
             queues[index % gateways.len()].push_back(order);
         }
+
         // Avoid the order IDs of earlier runs, which the nodes may still have stored.
         let first_id = deployment.run_id << 32;
         let load = Arc::new(Self {
@@ -92,14 +93,17 @@ impl LoadGenerator {
             in_flight: AtomicUsize::new(0),
             enabled: watch::Sender::new(false),
         });
+
         let transfer_load = Arc::clone(&load);
         tokio::spawn(async move { transfer_load.run_transfers().await });
+
         for node in 0..gateways.len() {
             for _ in 0..concurrency {
                 let load = Arc::clone(&load);
                 tokio::spawn(async move { load.run_client(node).await });
             }
         }
+
         load
     }
 
@@ -133,12 +137,14 @@ impl LoadGenerator {
             if enabled.wait_for(|is_enabled| *is_enabled).await.is_err() {
                 return;
             }
+
             let to = format!("node-{}", (index + 2) % gateways.len() + 1);
             if let Ok(actor) = gateways[index % gateways.len()].resolve().await {
                 // No retry is needed: the sum of the wallets is the same whatever the outcome.
                 let committed = actor.transfer(to, 1 + index as i64 % 9).await;
                 self.stats().transfers += u64::from(committed.unwrap_or_default());
             }
+
             sleep(Duration::from_millis(100)).await;
         }
     }
@@ -166,11 +172,13 @@ impl LoadGenerator {
                 }
                 continue;
             };
+
             let start = Instant::now();
             // The latency includes the refusals and the waits after them.
             while let OrderReply::RetryAfter(delay) = self.submit(node, &order, start).await {
                 sleep(delay).await;
             }
+
             self.in_flight.fetch_sub(1, Ordering::SeqCst);
         }
     }
@@ -192,11 +200,13 @@ impl LoadGenerator {
             }
             OrderReply::Finished(SagaOutcome::Compensated) => stats.compensated += 1,
         }
+
         stats.last_finished_submit_time[node] =
             stats.last_finished_submit_time[node].max(Some(start));
         let latency_us = start.elapsed().as_micros() as u64;
         stats.latency.saturating_record(latency_us);
         stats.recent_latency.saturating_record(latency_us);
+
         reply
     }
 }
@@ -214,6 +224,7 @@ async fn submit_with_retry(order: &Order, gateway: &ReconnectingRef<GatewayMsg>)
                 Err(_) => may_have_started = true,
             }
         }
+
         sleep(delay).await;
     }
 }

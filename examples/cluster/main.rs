@@ -153,13 +153,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(node_args) = NodeSpec::from_env() {
         return node::run(&node_args).await;
     }
+
     let args = Args::parse();
     if args.generate {
         return Ok(order::generate(stdout().lock())?);
     }
+
     let nodes = args.nodes.into();
     let config = args.backend.config()?;
     let orders = load_orders(args.orders)?;
+
     let mut schedule = match (args.script, args.chaos) {
         (Some(file), _) => Some(FaultSchedule::from_script(
             &fs::read_to_string(file)?,
@@ -167,6 +170,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         )?),
         (None, seed) => seed.map(FaultSchedule::from_seed),
     };
+
     let access = Access::new(args.token, schedule.is_some())?;
     let dashboard = match args.headless {
         true => None,
@@ -186,11 +190,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let load = LoadGenerator::start(orders, &deployment, clients.into());
     let mut experiment = Experiment::start(deployment, load, dashboard).await?;
     let start = Instant::now();
+
     let default_seconds = match (args.headless, &schedule) {
         (false, _) => u64::from(u32::MAX),
         (true, Some(FaultSchedule::Scripted(_))) => 0,
         (true, _) => 10,
     };
+
     let duration = Duration::from_secs(args.seconds.unwrap_or(default_seconds));
     let run = async {
         match &args.rate[..] {
@@ -198,6 +204,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             rates => open_loop::sweep(&mut experiment, rates, duration, args.chart).await,
         }
     };
+
     let result = tokio::select! {
         biased;
         signal = wait_for_shutdown_signal() => Ok(signal?),
@@ -223,10 +230,12 @@ async fn finish(
             result = experiment.finish() => result,
         };
     }
+
     report(experiment, elapsed.as_secs_f64());
     if let Err(error) = &result {
         experiment.log_event(&format!("✗ {error}"));
         experiment.refresh_dashboard();
+
         if !is_headless {
             println!("the dashboard stays available; press Ctrl-C to exit");
             wait_for_shutdown_signal().await?;
@@ -234,6 +243,7 @@ async fn finish(
     } else {
         println!("all invariants hold");
     }
+
     result
 }
 
@@ -245,6 +255,7 @@ fn load_orders(file: Option<PathBuf>) -> Result<Vec<Order>, Box<dyn Error>> {
         None => order::read(&include_bytes!("orders.csv")[..])?,
     };
     errors.iter().for_each(|error| eprintln!("{error}"));
+
     match orders.is_empty() {
         true => Err("the orders file contains no valid orders".into()),
         false => Ok(orders),
@@ -265,6 +276,7 @@ async fn run_schedule(
     {
         experiment.run_fault(fault).await?;
     }
+
     experiment
         .run_for(duration.saturating_sub(start.elapsed()))
         .await
@@ -275,22 +287,27 @@ fn report(experiment: &Experiment, seconds: f64) {
     if !experiment.recovery_times.is_empty() {
         println!("{}", experiment.recovery_times);
     }
+
     if experiment.upgraded_count() > 0 {
         println!("{} nodes run the new release", experiment.upgraded_count());
     }
+
     let rss_mb = experiment.rss_mb();
     if let (Some(min), Some(max)) = (rss_mb.iter().min(), rss_mb.iter().max()) {
         println!("resident memory per node: {min} to {max} MB");
     }
+
     let stats = experiment.load.stats();
     let rate = (stats.completed + stats.compensated) as f64 / seconds;
     println!(
         "{} orders completed, {} compensated ({rate:.0} orders/s); {} wallet transfers committed",
         stats.completed, stats.compensated, stats.transfers
     );
+
     if stats.refused > 0 {
         println!("{} requests refused because of overload", stats.refused);
     }
+
     let [p50, p99] =
         [0.5, 0.99].map(|quantile| stats.latency.value_at_quantile(quantile) as f64 / 1e3);
     println!("order latency: p50 {p50:.0} ms, p99 {p99:.0} ms");

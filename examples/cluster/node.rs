@@ -29,6 +29,7 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let name = spec.name();
     let system = System::new(&name);
     let cluster = configure(spec)?.start(&system).await?;
+
     // The parent process reads the address from the first line.
     println!("{}", cluster.node().address());
 
@@ -55,14 +56,17 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
         wallet,
         is_flooding: watch::Sender::new(false),
     };
+
     let gateway = system.spawn("gateway", move || gateway.clone()).await?;
     cluster.node().publish(GATEWAY, &gateway);
+
     let reporter = StatusReporter {
         http_address: serve_http(&cluster).await?,
         routes: cluster.routes(),
         is_upgraded,
     };
     reporter.run().await?;
+
     // A graceful shutdown hands off this node's shards and leaves the cluster.
     Ok(system.shutdown().await?)
 }
@@ -83,12 +87,14 @@ fn configure(spec: &NodeSpec) -> io::Result<ClusterBuilder> {
         ca = "{name}.authority"
         "#
     );
+
     let shared = fs::read_to_string(CONFIG_FILE)?;
     let mut cluster = Cluster::builder().toml(&shared).toml(&config);
     if !shared.contains(ETCD_KEY) {
         let voters = spec.node_names().map(|name| (name.clone(), name + ":7000"));
         cluster = cluster.voters(voters).data_dir(name);
     }
+
     // To inject network faults, each node's address is mapped to a link that can be blocked.
     let links = spec.address_map();
     Ok(cluster.configure_node(|node| node.map_address(links)))
@@ -102,5 +108,6 @@ async fn serve_http(cluster: &Cluster) -> Result<String, Box<dyn Error>> {
     let listener = TcpListener::bind((cluster.node().address().ip(), 0)).await?;
     let address = listener.local_addr()?.to_string();
     tokio::spawn(async move { axum::serve(listener, routes).await });
+
     Ok(address)
 }

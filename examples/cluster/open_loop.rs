@@ -80,6 +80,7 @@ pub async fn sweep(
     if duration.is_zero() {
         return Err("--rate needs --seconds of at least 1".into());
     }
+
     println!("offered/s  goodput/s  refused/s   unsent/s     p50 ms     p99 ms  refusal p99 ms");
     let mut measurements = Vec::new();
     let nodes = experiment.node_count();
@@ -94,6 +95,7 @@ pub async fn sweep(
                 return Err("timed out waiting for in-flight orders to finish".into());
             }
         };
+
         println!(
             "{rate:9} {:10.0} {:10.0} {:10.0} {:10.0} {:10.0} {:15.0}",
             result.goodput(),
@@ -103,14 +105,17 @@ pub async fn sweep(
             result.latency_ms(0.99),
             result.refusal_latency.value_at_quantile(0.99) as f64 / 1e3,
         );
+
         measurements.push(result);
         experiment.verify_and_resume().await?;
     }
+
     if let Some(file) = chart_file {
         measurements.sort_by_key(|measurement| measurement.rate);
         let written = fs::write(&file, chart::render(&measurements));
         written.map_err(|error| format!("cannot write {}: {error}", file.display()))?;
     }
+
     Ok(())
 }
 
@@ -130,6 +135,7 @@ async fn offer(
         latency: histogram(),
         refusal_latency: histogram(),
     };
+
     let start = Instant::now();
     let mut next = 0;
     let mut outstanding = JoinSet::new();
@@ -137,12 +143,14 @@ async fn offer(
         while let Some(reply) = outstanding.try_join_next() {
             result.record(reply?);
         }
+
         let elapsed = start.elapsed().min(duration);
         let due = (elapsed.as_secs_f64() * f64::from(rate)) as u64;
         while next < due && outstanding.len() < MAX_OUTSTANDING {
             let scheduled = Duration::from_secs_f64(next as f64 / f64::from(rate));
             let load = Arc::clone(load);
             let node = next as usize % nodes;
+
             // With fewer orders in the file than nodes, some nodes have none of their own.
             let order = load.next_order(node).or_else(|| load.next_order(0));
             let order = order.ok_or("there are no orders")?;
@@ -152,15 +160,20 @@ async fn offer(
             });
             next += 1;
         }
+
         result.unsent += due - next;
         next = due;
+
         if elapsed == duration {
             break;
         }
+
         sleep(TICK).await;
     }
+
     while let Some(reply) = outstanding.join_next().await {
         result.record(reply?);
     }
+
     Ok(result)
 }

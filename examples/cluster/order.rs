@@ -43,6 +43,7 @@ pub fn read(file: impl BufRead) -> io::Result<(Vec<Order>, Vec<String>)> {
         if line == HEADER || line.is_empty() {
             continue;
         }
+
         match parse(line) {
             Ok(order) if seen_ids.insert(order.id) => orders.push(order),
             Ok(order) => errors.push(format!(
@@ -52,6 +53,7 @@ pub fn read(file: impl BufRead) -> io::Result<(Vec<Order>, Vec<String>)> {
             Err(error) => errors.push(format!("skipping line {line_number}: {error}")),
         }
     }
+
     Ok((orders, errors))
 }
 
@@ -60,6 +62,7 @@ fn parse(line: &str) -> Result<Order, Box<dyn Error>> {
     let [id, customer, article, quantity, cents] = fields[..] else {
         return Err(format!("expected 5 fields ({HEADER}), got {}", fields.len()).into());
     };
+
     let parse_field = |name: &str, text: &str, max: u64| {
         let value = text
             .parse()
@@ -67,6 +70,7 @@ fn parse(line: &str) -> Result<Order, Box<dyn Error>> {
             .filter(|parsed| (1..=max).contains(parsed));
         value.ok_or_else(|| format!("{name} must be a number from 1 to {max}, got {text:?}"))
     };
+
     Ok(Order {
         id: parse_field("id", id, u32::MAX.into())?,
         customer: parse_field("customer", customer, CUSTOMERS.into())? as u32,
@@ -82,6 +86,7 @@ pub fn generate(mut file: impl Write) -> io::Result<()> {
     let customers = zipf_cdf(CUSTOMERS);
     let articles = zipf_cdf(ARTICLES);
     writeln!(file, "{HEADER}")?;
+
     for id in 1..=ORDERS {
         let customer = sample(&customers, &mut rng);
         let article = sample(&articles, &mut rng);
@@ -90,6 +95,7 @@ pub fn generate(mut file: impl Write) -> io::Result<()> {
         let cents = quantity * (100 + article as u64 * 37 % 4_900);
         writeln!(file, "{id},{customer},{article},{quantity},{cents}")?;
     }
+
     Ok(())
 }
 

@@ -42,14 +42,17 @@ impl fmt::Display for RecoveryTimes {
             "recovery time in seconds, p50 / max (Nx: reached in only N of the runs)"
         )?;
         write!(f, "\n{:13}", "  n fault")?;
+
         for milestone in MILESTONES {
             write!(f, "  {milestone:>18}")?;
         }
+
         for (kind, runs) in &self.0 {
             write!(f, "\n{:>3} {:9}", runs.len(), format!("{kind:?}"))?;
             for index in 0..MILESTONES.len() {
                 let mut samples: Vec<_> = runs.iter().filter_map(|times| times[index]).collect();
                 samples.sort_by(f64::total_cmp);
+
                 let cell = match samples[..] {
                     [] => "-".to_owned(),
                     [.., max] => {
@@ -60,9 +63,11 @@ impl fmt::Display for RecoveryTimes {
                         format!("{count_prefix}{:.1} / {max:.1}", samples[samples.len() / 2])
                     }
                 };
+
                 write!(f, "  {cell:>18}")?;
             }
         }
+
         Ok(())
     }
 }

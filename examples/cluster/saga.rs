@@ -71,6 +71,7 @@ fn definition(
     );
     let stock = |order: &Order| (article(order.article), order.quantity);
     let funds = |order: &Order| (customer(order.customer), order.cents);
+
     let reserve = |select: Select| {
         let inventories = inventories.clone();
         async move |ctx: Step| {
@@ -79,6 +80,7 @@ fn definition(
             Ok(inventories.get(&key).reserve(step, amount).await?.0?)
         }
     };
+
     let release = |select: Select| {
         let inventories = inventories.clone();
         async move |ctx: Step| {
@@ -87,12 +89,14 @@ fn definition(
             Ok(inventories.get(&key).release(step).await?)
         }
     };
+
     let bank = bank.clone();
     let pipeline = pipeline.clone();
     let guarded_bank = async move || {
         let bank = bank.resolve().await.map_err(StepError::unknown)?;
         Ok::<_, StepError>(bank.guarded(&pipeline))
     };
+
     let bank = guarded_bank.clone();
     let pay = async move |ctx: Step| {
         let bank = bank().await?;
@@ -100,11 +104,13 @@ fn definition(
         let paid = bank.pay(key, ctx.input().cents).await;
         Ok(paid.map_err(StepError::unknown)??)
     };
+
     let resolve = async move |ctx: Step| {
         let bank = guarded_bank().await?;
         let key = ctx.idempotency_key().clone();
         Ok(bank.resolve(key).await.map_err(StepError::unknown)??)
     };
+
     SagaDefinition::builder("order")
         .config(config)
         .compensatable("stock", [], reserve(stock), release(stock))

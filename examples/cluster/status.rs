@@ -71,16 +71,19 @@ impl StatusReporter {
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
         let mut input = stdin();
         let mut discarded = Vec::new();
+
         let mut output = stdout();
         let mut ticks = interval(Duration::from_millis(250));
         let report = async {
             loop {
                 ticks.tick().await;
                 let status = self.snapshot().await?;
+
                 // Skip incomplete snapshots: a component did not respond in time.
                 if !status.cluster.unresponsive.is_empty() {
                     continue;
                 }
+
                 let line = serde_json::to_string(&status)? + "\n";
                 let written = async {
                     output.write_all(line.as_bytes()).await?;
@@ -92,6 +95,7 @@ impl StatusReporter {
                 }
             }
         };
+
         tokio::select! {
             biased;
             eof = input.read_to_end(&mut discarded) => Ok(eof.map(drop)?),

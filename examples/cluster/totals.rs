@@ -80,15 +80,18 @@ impl Deployment {
                 .iter()
                 .map(|gateway| gateway.wallet_balance().into_future());
             let total: i64 = try_join_all(balances).await?.iter().sum();
+
             if total == expected {
                 return Ok(());
             }
+
             if start.elapsed() > WAIT_TIMEOUT {
                 return Err(format!(
                     "invariant violated: wallets hold {total} cents, expected {expected}"
                 )
                 .into());
             }
+
             sleep(RETRY_DELAY).await;
         }
     }

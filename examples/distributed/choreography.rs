@@ -26,12 +26,14 @@ fn order(node: &'static str) -> Result<SagaDefinition<u64>, StepGraphError> {
             let is_refused = action == "pay" && *step.input() > 10_000;
             let result = if is_refused { "refused" } else { "done" };
             println!("  {node}: {action} {}: {result}", step.id());
+
             match is_refused {
                 true => Err(StepError::refused("insufficient funds")),
                 false => Ok(()),
             }
         }
     };
+
     SagaDefinition::builder("order")
         .compensatable("reserve", [], act("reserve"), act("release"))
         .compensatable("pay", ["reserve"], act("pay"), act("refund"))
@@ -43,6 +45,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let voters = SERVICES.map(|(name, _)| (name, ports::reserve().to_string()));
     let systems = SERVICES.map(|(name, _)| System::new(name));
+
     // At once, because a service waits for a majority of the voters.
     let starts = systems
         .iter()
@@ -56,6 +59,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
                 .await?;
             Ok::<_, Box<dyn Error>>(service)
         });
+
     let services = futures::future::try_join_all(starts).await?;
     // Any service can start a saga.
     for (service, id, cents, expected) in [
@@ -68,6 +72,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
             return Err(format!("expected {expected:?}").into());
         }
     }
+
     futures::future::try_join_all(systems.iter().map(System::shutdown)).await?;
     Ok(())
 }

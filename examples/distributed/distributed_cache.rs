@@ -103,10 +103,12 @@ async fn main() -> Result<()> {
     if let Some(spec) = NodeSpec::from_env() {
         return run_node(&spec).await;
     }
+
     let mut runner = ScenarioRunner::from_args();
     while runner.next_round() {
         check(&mut Nodes::start(NODES).await?).await?;
     }
+
     Ok(())
 }
 
@@ -115,6 +117,7 @@ async fn check(nodes: &mut Nodes) -> Result<()> {
     let log = nodes.data_dir.join(QUERY_LOG);
     let loads = || fs::read(&log).map(|queries| queries.len());
     fs::write(&row, "250")?;
+
     let [primary, replica] = wait_for_owners(nodes).await?;
     let other = (0..NODES).sum::<usize>() - primary - replica;
     let name = |node: usize| nodes.nodes()[node].name.clone();
@@ -124,6 +127,7 @@ async fn check(nodes: &mut Nodes) -> Result<()> {
 
     get_everywhere(nodes, 250).await?;
     assert_eq!(loads()?, 1);
+
     println!(
         "{} callers on {NODES} nodes shared one load",
         NODES * CALLERS
@@ -134,8 +138,10 @@ async fn check(nodes: &mut Nodes) -> Result<()> {
     let unconfirmed = Vec::new();
     let response = nodes.call(other, &Request::Invalidate).await?;
     assert_eq!(response, Response::Invalidated { unconfirmed });
+
     get_everywhere(nodes, 199).await?;
     assert_eq!(loads()?, 2);
+
     println!("after an invalidation, all nodes returned the new price");
 
     nodes.set_isolated(primary, true)?;
@@ -143,8 +149,10 @@ async fn check(nodes: &mut Nodes) -> Result<()> {
     let unconfirmed = vec![primary_name.clone()];
     let response = nodes.call(other, &Request::Invalidate).await?;
     assert_eq!(response, Response::Invalidated { unconfirmed });
+
     let stale = nodes.call(primary, &Request::Get).await?;
     assert_eq!(stale, Response::Prices(vec![199]));
+
     println!("{primary_name} was isolated, missed an invalidation and returned the old price");
 
     nodes.set_isolated(primary, false)?;
@@ -158,9 +166,11 @@ async fn check(nodes: &mut Nodes) -> Result<()> {
     replicate(nodes, primary, replica).await?;
     let loads_before = loads()?;
     nodes.kill(primary).await?;
+
     let response = nodes.call(other, &Request::Get).await?;
     assert_eq!(response, Response::Prices(vec![300]));
     assert_eq!(loads()?, loads_before);
+
     println!("{primary_name} was killed");
     println!("{replica_name} served the value from its replica, without a load");
     Ok(())
@@ -182,12 +192,14 @@ async fn get_everywhere(nodes: &mut Nodes, expected: u32) -> Result<()> {
     for node in 0..NODES {
         nodes.send_request(node, &Request::Get).await?;
     }
+
     for node in 0..NODES {
         assert_eq!(
             nodes.response(node).await?,
             Response::Prices(vec![expected])
         );
     }
+
     Ok(())
 }
 
@@ -201,6 +213,7 @@ async fn wait_for_owners(nodes: &mut Nodes) -> Result<[usize; 2]> {
         })
         .await?;
     }
+
     let index = |name: &String| nodes.nodes().iter().position(|node| node.name == *name);
     let indexes: Vec<_> = owners.iter().filter_map(index).collect();
     Ok(indexes.as_slice().try_into()?)
@@ -220,5 +233,6 @@ async fn wait_for<T>(
         }
         sleep(Duration::from_millis(50)).await;
     }
+
     Err("the nodes did not converge within 60 s".into())
 }

@@ -39,6 +39,7 @@ async fn main() -> Result<()> {
     if let Some(spec) = NodeSpec::from_env() {
         return run_node(&spec).await;
     }
+
     let mut runner = ScenarioRunner::from_args();
     while runner.next_round() {
         let mut cluster = ProcessCluster::start(NODES).await?;
@@ -53,10 +54,12 @@ async fn main() -> Result<()> {
         let load = [200, 0, 0, 0, 800];
         measure(&mut cluster, title, load, Duration::from_millis(1_500)).await?;
         println!("the busy node used the shares of the others, and the limit held");
+
         for node in 0..NODES {
             cluster.kill(node).await?;
         }
     }
+
     Ok(())
 }
 
@@ -84,6 +87,7 @@ async fn run_node(spec: &NodeSpec) -> Result<()> {
         Arc::clone(&load),
         Arc::clone(&admitted),
     ));
+
     serve_requests(async |calls_per_second: u32| {
         load.store(calls_per_second, Relaxed);
         Ok(Report {
@@ -110,10 +114,12 @@ async fn set_load(cluster: &mut ProcessCluster<Report>, load: [u32; NODES]) -> R
     for (node, calls_per_second) in load.iter().enumerate() {
         cluster.send_request(node, calls_per_second).await?;
     }
+
     let mut reports = Vec::new();
     for node in 0..NODES {
         reports.push(cluster.response(node).await?);
     }
+
     Ok(reports)
 }
 
@@ -131,6 +137,7 @@ async fn measure(
     let deadline = Instant::now() + Duration::from_secs(60);
     set_load(cluster, load).await?;
     sleep(SETTLING_TIME).await;
+
     while Instant::now() < deadline {
         let before = set_load(cluster, load).await?;
         sleep(duration).await;
@@ -141,6 +148,7 @@ async fn measure(
             let calls = after.admitted - before.admitted;
             rates.push(f64::from(calls) / (after.uptime - before.uptime).as_secs_f64());
         }
+
         let total: f64 = rates.iter().sum();
         let percent = 100.0 * total / f64::from(LIMIT);
         println!("{title}: offered {load:?}, admitted {rates:.0?}: {percent:.1} % of the limit");
@@ -148,15 +156,18 @@ async fn measure(
         let admitted: u32 = after.iter().map(|report| report.admitted).sum();
         // A node can use permits that the others replenished after they reported, so ask again.
         let later = set_load(cluster, load).await?;
+
         let uptime: Duration = later.iter().map(|report| report.uptime).sum();
         let initial_batches = BURST / 2 + NODES as u32;
         let bound = uptime.as_secs_f64() * SHARE + f64::from(initial_batches);
         if f64::from(admitted) > bound {
             return Err(format!("{admitted} calls were admitted, more than {bound:.0}").into());
         }
+
         if rates.iter().any(|rate| *rate > 2.0 * SHARE) {
             return Ok(());
         }
     }
+
     Err(format!("{title}: the busy node did not get the shares of the others").into())
 }

@@ -39,6 +39,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(spec) = NodeSpec::from_env() {
         return run_node(&spec).await;
     }
+
     let mut scenario = ScenarioRunner::from_args();
     while scenario.next_round() {
         let mut nodes = Nodes::start(NODES).await?;
@@ -47,6 +48,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         lose_a_disk(&mut nodes, &region).await?;
         println!("one value was chosen in each register");
     }
+
     Ok(())
 }
 
@@ -59,11 +61,13 @@ async fn run_node(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
         register.wait_until_joined().await?;
         registers.insert(name, register);
     }
+
     serve_requests(async |(name, value): (String, String)| {
         let register = registers.get(name.as_str()).ok_or("unknown register")?;
         Ok(register.propose(&value, TIMEOUT).await?)
     })
     .await?;
+
     Ok(cluster.system().shutdown().await?)
 }
 
@@ -73,6 +77,7 @@ async fn compete(nodes: &mut Nodes) -> Result<String, Box<dyn Error>> {
     for (node, value) in proposed.into_iter().enumerate() {
         nodes.send_request(node, &("region", value)).await?;
     }
+
     let chosen = agreement(nodes, 0..NODES, &proposed).await?;
     println!("region: the nodes proposed {proposed:?}, and all got {chosen:?}");
     Ok(chosen)
@@ -84,6 +89,7 @@ async fn kill_a_proposer(nodes: &mut Nodes) -> Result<(), Box<dyn Error>> {
     for (node, value) in proposed.into_iter().enumerate().rev() {
         nodes.send_request(node, &("owner", value)).await?;
     }
+
     nodes.kill(2).await?;
     let chosen = agreement(nodes, 0..2, &proposed).await?;
     println!("owner: node-3 was killed during the proposals, and the others got {chosen:?}");
@@ -92,6 +98,7 @@ async fn kill_a_proposer(nodes: &mut Nodes) -> Result<(), Box<dyn Error>> {
     nodes.send_request(2, &("owner", "node-3 again")).await?;
     agreement(nodes, 2..3, &[&chosen]).await?;
     println!("owner: node-3 restarted, proposed \"node-3 again\" and got {chosen:?}");
+
     Ok(())
 }
 
@@ -100,11 +107,13 @@ async fn lose_a_disk(nodes: &mut Nodes, chosen: &str) -> Result<(), Box<dyn Erro
     for node in 0..NODES {
         nodes.kill(node).await?;
     }
+
     fs::remove_dir_all(nodes.data_dir.join("node-1"))?;
     for node in 0..NODES {
         nodes.start_node(node).await?;
         nodes.send_request(node, &("region", "south")).await?;
     }
+
     println!("region: all nodes restarted, and node-1 had lost its disk");
     agreement(nodes, 0..NODES, &[chosen]).await?;
     println!("region: each node proposed \"south\" and got {chosen:?}");
@@ -121,6 +130,7 @@ async fn agreement(
     for node in responders {
         values.insert(nodes.response(node).await?);
     }
+
     match values.first() {
         Some(value) if values.len() == 1 && allowed.contains(&value.as_str()) => Ok(value.clone()),
         _ => Err(format!("expected one value of {allowed:?}, got {values:?}").into()),

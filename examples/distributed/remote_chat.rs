@@ -70,6 +70,7 @@ impl Room {
         if self.0.contains_key(&name) {
             return Err(format!("the name {name} is already in use"));
         }
+
         ctx.watch_with(&screen, RoomMsg::GuestLeft(name.clone()));
         self.0.insert(name.clone(), screen);
         self.broadcast(&format!("* {name} has joined"));
@@ -108,11 +109,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if !args.scenario.headless {
         return chat(&args).await;
     }
+
     args.room = "127.0.0.1:0".to_owned();
     let mut script = ScenarioRunner::new(args.scenario);
     while script.next_round() {
         chat(&args).await?;
     }
+
     Ok(())
 }
 
@@ -123,6 +126,7 @@ async fn chat(args: &Args) -> Result<(), Box<dyn Error>> {
     let (room, address) = open_or_find_room(&system, args).await?;
     let screen = system.spawn("screen", || Screen).await?;
     room.join(args.name.clone(), screen).await??;
+
     if args.scenario.headless {
         run_guest_process(&address)?;
         while room.guest_count().await? > 1 {
@@ -134,6 +138,7 @@ async fn chat(args: &Args) -> Result<(), Box<dyn Error>> {
             room.say(args.name.clone(), line).await?;
         }
     }
+
     Ok(system.shutdown().await?)
 }
 
@@ -172,6 +177,7 @@ fn stdin_lines() -> mpsc::Receiver<String> {
             }
         }
     });
+
     lines
 }
 
@@ -185,6 +191,7 @@ fn run_guest_process(room: &str) -> Result<(), Box<dyn Error>> {
     let mut guest_stdin = guest.stdin.take().ok_or("stdin is not piped")?;
     writeln!(guest_stdin, "hello")?;
     drop(guest_stdin);
+
     match guest.wait()?.success() {
         true => Ok(()),
         false => Err("the guest process exited with an error".into()),

@@ -53,10 +53,12 @@ async fn main() -> Result<(), BoxError> {
     if std::env::args().nth(1).as_deref() == Some("--child") {
         return run_child().await;
     }
+
     let mut script = ScenarioRunner::from_args();
     while script.next_round() {
         run_parent().await?;
     }
+
     Ok(())
 }
 
@@ -67,11 +69,13 @@ async fn run_child() -> Result<(), BoxError> {
         "bank-2 deposits into its local account: {}",
         deposit_and_get_balance(&account).await?
     );
+
     let node = Node::builder("bank-2", "127.0.0.1:0")
         .start(&system)
         .await?;
     node.publish("account-7", &account);
     println!("{}", node.address());
+
     // Exit on EOF, in case the parent fails before it kills this process.
     tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
     Ok(())
@@ -85,6 +89,7 @@ async fn run_parent() -> Result<(), BoxError> {
         .spawn()?;
     let mut lines = BufReader::new(child.stdout.take().ok_or("stdout is not piped")?).lines();
     println!("{}", lines.next().ok_or("the child printed nothing")??);
+
     let address = lines.next().ok_or("the child printed no address")??;
 
     let system = System::new("parent");
@@ -104,5 +109,6 @@ async fn run_parent() -> Result<(), BoxError> {
     let reason = account.terminated().await;
     println!("bank-2 was killed, and the account terminated: {reason}");
     system.shutdown().await?;
+
     Ok(())
 }

@@ -82,10 +82,12 @@ async fn main() -> Result<(), BoxError> {
     if let Some(spec) = NodeSpec::from_env() {
         return run_child(&spec).await;
     }
+
     let mut script = ScenarioRunner::from_args();
     while script.next_round() {
         run_parent().await?;
     }
+
     Ok(())
 }
 
@@ -94,6 +96,7 @@ async fn run_child(spec: &NodeSpec) -> Result<(), BoxError> {
     let node = spec.node_builder().start(&system).await?;
     node.publish("camera", &system.spawn("camera", Camera::default).await?);
     println!("{}", node.address());
+
     // Exit on EOF, in case the parent fails before it kills this process.
     tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
     Ok(())
@@ -114,6 +117,7 @@ async fn run_parent() -> Result<(), BoxError> {
         }
         Ok::<_, AskError>(())
     };
+
     let canceled = timeout(Duration::from_secs(30), canceled).await;
     canceled.map_err(|_| "the source has outlived its stream")??;
     println!("dropping the stream dropped its source");
@@ -121,10 +125,12 @@ async fn run_parent() -> Result<(), BoxError> {
     let mut frames = camera.frames().await?;
     frames.try_next().await?;
     processes.kill(0).await?;
+
     match frames.try_for_each(async |_| Ok(())).await {
         Err(error @ StreamError::NodeLost) => println!("the camera was killed: {error}"),
         other => return Err(format!("expected the loss of a node, got {other:?}").into()),
     }
+
     Ok(system.shutdown().await?)
 }
 
@@ -138,12 +144,14 @@ async fn consume_slowly(camera: &ActorRef<CameraMsg>) -> Result<(), BoxError> {
         if frames.try_next().await? != Some(frame(index)) {
             return Err(format!("item {index} is missing or corrupt").into());
         }
+
         sleep(Duration::from_millis(1)).await;
         if index % 32 == 31 {
             // Give the source time to run ahead as far as it can.
             sleep(Duration::from_millis(20)).await;
             let status = camera.status().await?;
             max_ahead = max_ahead.max(status.produced - (index + 1));
+
             for (now, before) in [status.rss_kib, rss_kib()].into_iter().zip(before) {
                 let growth = now
                     .zip(before)
@@ -152,14 +160,18 @@ async fn consume_slowly(camera: &ActorRef<CameraMsg>) -> Result<(), BoxError> {
             }
         }
     }
+
     let mebibytes = (ITEMS * ITEM_SIZE as u64) >> 20;
     println!("received {mebibytes} MiB; the source was at most {max_ahead} items ahead");
+
     match max_growth {
         Some(growth) => println!("resident memory grew by at most {growth} KiB per process"),
         None => println!("resident memory is measured only on Linux"),
     }
+
     if max_ahead > MAX_ITEMS_AHEAD || max_growth > Some(MAX_GROWTH_KIB) {
         return Err("the slow consumer did not apply backpressure".into());
     }
+
     Ok(())
 }

@@ -46,10 +46,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(spec) = NodeSpec::from_env() {
         return run_node(&spec).await;
     }
+
     let mut script = ScenarioRunner::from_args();
     while script.next_round() {
         run_scenario().await?;
     }
+
     Ok(())
 }
 
@@ -71,6 +73,7 @@ async fn handle(
                 0 => MapOp::Remove(product),
                 _ => MapOp::Update(product, quantity),
             };
+
             match carts
                 .update(customer.clone(), op, CrdtConsistency::Local)
                 .await
@@ -83,6 +86,7 @@ async fn handle(
         Request::ReadLocal => CrdtConsistency::Local,
         Request::ReadMajority => CrdtConsistency::Majority,
     };
+
     let cart = match carts.get(customer, consistency).await {
         Err(ReplicatorError::Timeout { .. }) => return Ok(None),
         cart => cart?,
@@ -104,15 +108,19 @@ async fn run_scenario() -> Result<(), Box<dyn Error>> {
     println!("the phone's node is cut off");
     set(&mut nodes, LAPTOP, &[("bread", 0), ("milk", 2), ("tea", 1)]).await?;
     set(&mut nodes, PHONE, &[("eggs", 6), ("milk", 3)]).await?;
+
     let laptop = r#"{"milk": [2], "tea": [1]}"#;
     expect(&mut nodes, &[0, 1], Request::ReadMajority, laptop).await?;
     println!("  the laptop sees {laptop}");
+
     let phone = r#"{"bread": [1], "eggs": [6], "milk": [3]}"#;
     expect(&mut nodes, &[PHONE], Request::ReadLocal, phone).await?;
     println!("  the phone sees {phone}");
+
     if nodes.call(PHONE, &Request::ReadMajority).await?.is_some() {
         return Err("a majority read succeeded on the minority side".into());
     }
+
     println!("  a majority read on the phone's node times out");
 
     nodes.set_isolated(PHONE, false)?;
@@ -120,10 +128,12 @@ async fn run_scenario() -> Result<(), Box<dyn Error>> {
     expect(&mut nodes, &[0, 1, 2], Request::ReadLocal, merged).await?;
     println!("the partition heals, and all nodes have {merged}");
     set(&mut nodes, PHONE, &[("milk", 3)]).await?;
+
     let resolved = r#"{"eggs": [6], "milk": [3], "tea": [1]}"#;
     expect(&mut nodes, &[0, 1, 2], Request::ReadLocal, resolved).await?;
     println!("the customer picks a quantity, and all nodes have {resolved}");
     println!("no addition was lost, and the removed product stayed removed");
+
     Ok(())
 }
 
@@ -154,11 +164,14 @@ async fn expect(
             if cart == expected {
                 break;
             }
+
             if Instant::now() > deadline {
                 return Err(format!("node {node} has {cart:?}, expected {expected:?}").into());
             }
+
             sleep(Duration::from_millis(50)).await;
         }
     }
+
     Ok(())
 }

@@ -101,6 +101,7 @@ impl Machine for LockNode {
         let Received::Message { from, message } = input else {
             return;
         };
+
         match (&mut self.role, message) {
             (Role::Server { holder, expires_at }, Message::Acquire(requested_at))
                 if now >= *expires_at || *holder == from =>
@@ -168,9 +169,11 @@ fn run(seed: u64, faults: &Schedule, new_server: fn(&Boot<()>) -> LockNode) -> C
     let delay = Duration::from_millis(1)..Duration::from_millis(100);
     let mut world = World::new(seed, Link::datagram(delay).loss(0.05).duplicates(0.05));
     world.add(move |boot| new_server(&boot));
+
     for _ in 0..3 {
         world.add(|boot| LockNode::client(&boot));
     }
+
     world.apply_schedule(faults);
     let mut grants = 0;
     for _ in 0..2 {
@@ -182,14 +185,17 @@ fn run(seed: u64, faults: &Schedule, new_server: fn(&Boot<()>) -> LockNode) -> C
                 .nodes()
                 .filter(|(_, lock_node)| lock_node.has_lock(now));
             let first = holders.next().map(|(node, _)| node);
+
             if let (Some(first), Some((second, _))) = (first, holders.next()) {
                 panic!("at {now:?} {first} and {second} both hold the lock");
             }
+
             grants += u64::from(first.is_some() && first != holder);
             holder = first;
         });
         assert!(grants > before, "expected at least one grant in 10 s");
     }
+
     let mut coverage = world.coverage();
     coverage.add("lock granted", grants);
     coverage
@@ -204,6 +210,7 @@ fn main() {
                 .with(3, |sampler| Fault::Pause(sampler.node()))
                 .with(3, |sampler| Fault::Partition(sampler.partition_side()))
         };
+
         let buggy_server = |_: &Boot<()>| LockNode::server(Duration::ZERO);
         let result = catch_unwind(|| {
             for_schedules(0..1_000, &mix(), |seed, faults| {

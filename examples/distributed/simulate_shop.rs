@@ -43,6 +43,7 @@ async fn setup(cluster: Cluster, bank: Bank, release: Release) -> Result<Sagas<u
         let charge = bank.call(move |charges| _ = charges.insert(key, order));
         charge.await.map_err(StepError::unknown)
     });
+
     let saga = saga.build().expect("the saga is valid");
     cluster.sagas("orders", saga).await
 }
@@ -62,6 +63,7 @@ fn each_order_is_charged_once(release: Release) {
             }
         };
         tokio::join!(sim.inject_random_faults(Duration::from_secs(5)), orders);
+
         // A request to the bank may still be on its way.
         sim.settle().await;
         let charges = bank.inspect(BTreeMap::len);

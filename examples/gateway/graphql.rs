@@ -53,6 +53,7 @@ async fn execute(
         let message = format!("query exceeds {MAX_BRACKETS} brackets or {MAX_SPREADS} spreads");
         return (StatusCode::BAD_REQUEST, message).into_response();
     }
+
     let response = schema.execute(request.data(Reservations::default())).await;
     // An error in a field is never a 503, because other fields may have had an effect.
     let is_late = response.is_err() && Deadline::current().is_some_and(Deadline::is_expired);
@@ -90,6 +91,7 @@ impl Mutation {
         if let Some(result) = reservations.get(key) {
             return result.clone();
         }
+
         let result = self.0.reserve(&sku, quantity).await.extend();
         reservations.insert(key.to_owned(), result.clone());
         result
@@ -126,6 +128,7 @@ impl ErrorExtensions for Error {
             Self::Ask(error) if error.outcome() == Outcome::Refused => "UNAVAILABLE",
             Self::Ask(_) => "INTERNAL",
         };
+
         async_graphql::Error::new(self.to_string())
             .extend_with(|_, fields| fields.set("code", code))
     }

@@ -60,6 +60,7 @@ impl Inventory {
             };
             items.insert(sku, system.spawn(sku, new_item).await?);
         }
+
         let items = Arc::new(items);
         Ok(Self { items })
     }
@@ -114,6 +115,7 @@ impl Item {
             let _scanner = self.scanner.lock().await;
             sleep(RECOUNT_TIME).await;
         };
+
         // A deadline does not cancel a running handler. Without this timeout, the item's other
         // messages would wait for a result that nobody needs.
         let scanned = timeout(time_left(), scan).await;

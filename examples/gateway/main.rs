@@ -92,6 +92,7 @@ async fn main() -> anyhow::Result<()> {
     if args.headless {
         return check::run(Duration::from_secs(args.seconds.unwrap_or(0))).await;
     }
+
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .init();
@@ -104,6 +105,7 @@ async fn main() -> anyhow::Result<()> {
         .with_context(|| format!("cannot listen on {}; change --listen", args.listen))?;
     print_commands(listener.local_addr()?);
     server::spawn(&system, listener, server::routes(inventory, &admission));
+
     Ok(system.shutdown_on_signal().await?)
 }
 

@@ -70,6 +70,7 @@ async fn with_client_deadline(request: Request, next: Next) -> Response {
         let message = format!("{TIMEOUT_HEADER} must be a positive integer, such as 500");
         return (StatusCode::BAD_REQUEST, message).into_response();
     };
+
     let timeout = Duration::from_millis(millis.get()).min(MAX_TIMEOUT);
     Deadline::after(timeout).scope(next.run(request)).await
 }

@@ -73,9 +73,11 @@ async fn stock(State(warehouse): State<Arc<Warehouse>>) -> Result<&'static str, 
         .wait_for(|ready| *ready)
         .await
         .is_ok();
+
     if warehouse.is_failing.load(Ordering::Relaxed) || !is_ready {
         return Err(StatusCode::INTERNAL_SERVER_ERROR);
     }
+
     Ok("7 of sku-1")
 }
 
@@ -87,6 +89,7 @@ async fn serve(warehouse: Arc<Warehouse>) -> Result<SocketAddr, Box<dyn Error>> 
             CircuitBreakerConfig::consecutive_failures(3).open_duration(Duration::from_millis(500)),
         )
         .build()?;
+
     // `once` because axum requests cannot be cloned. axum services are infallible, so rejections
     // must be converted into responses.
     let layer = pipeline
@@ -97,6 +100,7 @@ async fn serve(warehouse: Arc<Warehouse>) -> Result<SocketAddr, Box<dyn Error>> 
     let router = Router::new().route("/stock", get(stock)).layer(layer);
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
+
     let server = axum::serve(listener, router.with_state(warehouse));
     tokio::spawn(async { server.await });
     Ok(address)
@@ -138,6 +142,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let server = serve(Arc::clone(&warehouse)).await?;
     bulkhead_rejects_excess(server, &warehouse).await?;
     breaker_opens(server, &warehouse).await?;
+
     client_retries(server, &warehouse).await
 }
 
@@ -150,11 +155,13 @@ async fn bulkhead_rejects_excess(
     while clients.len() > 3 {
         rejected.push(clients.join_next().await.ok_or("expected 8 clients")???);
     }
+
     warehouse.ready.send_replace(true);
     let mut served = Vec::new();
     while let Some(status) = clients.join_next().await {
         served.push(status??);
     }
+
     println!(
         "8 concurrent clients, limit 3: {} served, {} rejected with {}",
         served.len(),
@@ -162,29 +169,35 @@ async fn bulkhead_rejects_excess(
         rejected[0],
     );
     assert!(served.iter().all(|status| status == "200"), "{served:?}");
+
     let all_unavailable = rejected
         .iter()
         .all(|status| status == "503, retry after 1 s");
     assert!(all_unavailable, "{rejected:?}");
+
     Ok(())
 }
 
 async fn breaker_opens(server: SocketAddr, warehouse: &Warehouse) -> Result<(), Box<dyn Error>> {
     warehouse.is_failing.store(true, Ordering::Relaxed);
     warehouse.calls.store(0, Ordering::Relaxed);
+
     let failures = [
         get_stock(server).await?,
         get_stock(server).await?,
         get_stock(server).await?,
     ]
     .join(" ");
+
     let rejection = get_stock(server).await?;
     println!("the warehouse fails: {failures}, then the breaker opens: {rejection}");
     assert_eq!(failures, "500 500 500");
     assert_eq!(rejection, "503, retry after 1 s");
+
     let calls = warehouse.calls.load(Ordering::Relaxed);
     println!("the failing warehouse received {calls} calls");
     assert_eq!(calls, 3);
+
     Ok(())
 }
 
@@ -195,6 +208,7 @@ async fn client_retries(server: SocketAddr, warehouse: &Warehouse) -> Result<(),
         .timeout(Duration::from_secs(10))
         .retry(RetryConfig::exponential(backoff).max_attempts(4))
         .build()?;
+
     // A request with an empty or fully buffered body can be cloned, and therefore retried.
     let layer = pipeline
         .layer()
@@ -207,5 +221,6 @@ async fn client_retries(server: SocketAddr, warehouse: &Warehouse) -> Result<(),
         (status.as_str(), later_statuses.as_str()),
         ("200", "200 200")
     );
+
     Ok(())
 }

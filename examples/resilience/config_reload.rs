@@ -66,6 +66,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let runtime = runtime.enable_all().start_paused(true).build()?;
         runtime.block_on(scenario())?;
     }
+
     Ok(())
 }
 
@@ -77,6 +78,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let registry = Registry::new();
     let loaded = registry.load(&path)?;
     println!("loaded:\n{}", indented(&loaded));
+
     // The handle is fetched once and picks up every later reload.
     let inventory = registry.get("inventory").ok_or("no `inventory` pipeline")?;
 
@@ -89,6 +91,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
         .await;
         assert!(matches!(down, Err(CallError::Inner(..))));
     }
+
     let rejected = expect_rejection(&inventory).await;
     let reason = rejected.reason;
     println!(
@@ -101,9 +104,11 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let mut watcher = registry.watch(&path);
     sleep(Duration::from_secs(2)).await;
     write_atomically(&path, EDITED_CONFIG)?;
+
     let changes = watcher.changed().await?;
     println!("edited:\n{}", indented(&changes));
     assert_eq!(changes.as_slice().len(), 4);
+
     sleep(Duration::from_secs(2)).await;
     let rejected = expect_rejection(&inventory).await;
     println!(
@@ -115,11 +120,13 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let Err(ConfigFileError::Invalid(diagnostic)) = watcher.changed().await else {
         return Err("expected the invalid configuration to be rejected".into());
     };
+
     println!("invalid edit rejected, configuration unchanged:");
     let (line, _column) = diagnostic.location.ok_or("expected a location")?;
     println!("  line {line}: {}", diagnostic.path);
     println!("    {}", diagnostic.message);
     assert_eq!(line, 4);
+
     // Restoring the last valid configuration changes no setting, so no change is reported.
     write_atomically(&path, EDITED_CONFIG)?;
     assert!(
@@ -132,10 +139,12 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     sleep(retry_after.ok_or("expected the rejection to include `retry_after`")?).await;
     let stock = call_service(&inventory, Ok(7), Duration::ZERO).await?;
     println!("30s after the breaker opened, calls succeed again: {stock} in stock");
+
     let slow = call_service(&inventory, Ok(7), Duration::from_millis(500)).await;
     let Err(CallError::Rejected(rejected, _)) = slow else {
         return Err("expected the slow call to time out".into());
     };
+
     println!("a slow call hits the new timeout: {}", rejected.reason);
     Ok(())
 }

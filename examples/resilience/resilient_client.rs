@@ -82,6 +82,7 @@ fn pipeline() -> Result<Pipeline, BoxError> {
         .window(Window::calls(20))
         .open_duration(ms(1_000))
         .half_open(HalfOpen::Calls(3));
+
     let pipeline = Pipeline::builder("stock")
         .timeout(ms(900))
         .retry(RetryConfig::exponential(ms(20)..=ms(200)).max_retry_after(ms(50)))
@@ -114,6 +115,7 @@ async fn stock(State(server): State<Arc<Server>>) -> Result<&'static str, Status
         ServerMode::Slow => sleep(ms(5_000)).await,
         ServerMode::Failing => return Err(StatusCode::INTERNAL_SERVER_ERROR),
     }
+
     Ok("7 of sku-1")
 }
 
@@ -143,6 +145,7 @@ impl StockClient {
             self.client
                 .request(request.body(Full::default()).expect("the request is valid"))
         };
+
         let response = self
             .pipeline
             .call_builder()
@@ -176,6 +179,7 @@ async fn scenario(interactive: bool) -> Result<(), BoxError> {
         mode: watch::Sender::new(ServerMode::Healthy),
         calls: AtomicU64::new(0),
     });
+
     let client = Arc::new(StockClient {
         pipeline: pipeline()?,
         client: legacy::Client::builder(TokioExecutor::new()).build_http(),
@@ -183,6 +187,7 @@ async fn scenario(interactive: bool) -> Result<(), BoxError> {
         calls: AtomicU64::new(0),
         latency_ms: AtomicU64::new(0),
     });
+
     let view = Arc::new(StatusView::new(interactive)?);
     // Dropping the `JoinSet` aborts its tasks. `run_phases` is the last of the `CALLERS` callers,
     // so the bulkhead has a permit for each.
@@ -191,6 +196,7 @@ async fn scenario(interactive: bool) -> Result<(), BoxError> {
         let client = Arc::clone(&client);
         tasks.spawn(async move { client.run_caller().await });
     }
+
     let task_view = Arc::clone(&view);
     let task_client = Arc::clone(&client);
     tasks.spawn(async move { task_view.run_refresh_loop(&task_client).await });
@@ -213,9 +219,11 @@ async fn run_phases(
         matches!(kind, EventKind::BreakerOpened { .. })
     })
     .await?;
+
     let Err(CallError::Rejected(rejected, _)) = client.get_stock().await else {
         return Err("expected the open breaker to reject the call".into());
     };
+
     view.print(format!("  calls fail fast: {}", rejected.reason));
 
     view.print("the server returns errors");
@@ -225,12 +233,14 @@ async fn run_phases(
         matches!(kind, EventKind::BreakerOpened { .. })
     })
     .await?;
+
     let after = [&client.calls, &server.calls].map(|calls| calls.load(Ordering::Relaxed));
     let attempted = after[0] - before[0];
     let received = after[1] - before[1];
     view.print(format!(
         "  {received} of {attempted} calls reached the server"
     ));
+
     // The breaker allows three trial calls, and each caller may have had one call in flight.
     assert!(received <= 3 + CALLERS as u64 && received < attempted);
 
@@ -242,6 +252,7 @@ async fn run_phases(
     client.assert_healthy().await?;
     view.print("  all calls succeed");
     view.pause().await;
+
     Ok(())
 }
 
@@ -261,12 +272,14 @@ impl StatusView {
             true => ProgressDrawTarget::stderr(),
             false => ProgressDrawTarget::hidden(),
         };
+
         let screen = MultiProgress::with_draw_target(target);
         let line = |template| {
             let style = ProgressStyle::with_template(template)?.progress_chars("█░");
             let line = ProgressBar::new(CALLERS as u64).with_style(style);
             Ok::<_, BoxError>(screen.add(line))
         };
+
         Ok(Self {
             breaker: line("Breaker state  {msg}")?,
             in_flight: line("In flight      {bar:16} {pos} of {len}")?,
@@ -301,6 +314,7 @@ impl StatusView {
             {
                 self.print(format!("  {event}"));
             }
+
             if predicate(event.kind) {
                 return Ok(());
             }
@@ -315,6 +329,7 @@ impl StatusView {
             self.draw(&client.pipeline.snapshot());
             latencies.pop_front();
             latencies.push_back(client.latency_ms.load(Ordering::Relaxed));
+
             let heights = latencies
                 .iter()
                 .map(|millis| SPARKLINE_BARS[(*millis as usize / 35).min(7)]);
@@ -332,6 +347,7 @@ impl StatusView {
             let text = format!("{state}, {percent:.0}% of {calls} calls failed");
             self.breaker.set_message(text);
         }
+
         if let Some(bulkhead) = &snapshot.bulkhead {
             self.in_flight.set_position(bulkhead.in_use as u64);
         }

@@ -58,10 +58,12 @@ impl AccountActor {
             outgoing,
             incoming,
         };
+
         let is_applied = self.store.commit(change).await.map_err(store_failure)?;
         if is_applied {
             self.account = Some(account);
         }
+
         Ok(is_applied)
     }
 
@@ -70,6 +72,7 @@ impl AccountActor {
         if account.balance + amount > MAX_BALANCE {
             return Ok(Err(AccountError::BalanceLimitExceeded));
         }
+
         account.balance += amount;
         self.commit(account, None, None).await?;
         Ok(Ok(account.balance))
@@ -86,11 +89,13 @@ impl AccountActor {
         let Some(remaining) = account.balance.checked_sub(amount) else {
             return Ok(Err(AccountError::InsufficientFunds));
         };
+
         let id = format!("{}:{}", self.name, account.transfers_sent);
         let transfer = Transfer { id, to, amount };
         account.balance = remaining;
         account.transfers_sent += 1;
         self.commit(account, Some(transfer.clone()), None).await?;
+
         Ok(Ok(transfer))
     }
 
@@ -126,6 +131,7 @@ impl Actor for AccountActor {
                 reply.send(());
             }
         }
+
         Ok(())
     }
 }

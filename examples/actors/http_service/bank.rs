@@ -30,6 +30,7 @@ impl Accounts {
             mailbox_capacity: mailbox,
             ..
         } = config;
+
         let actor_store = Arc::clone(&store);
         let actors = system
             .keyed_actors("accounts", move |name: &AccountName| {
@@ -37,6 +38,7 @@ impl Accounts {
             })
             .passivate_after(config.passivate_after)
             .mailbox(move |m| m.capacity(mailbox).overflow(Overflow::Reject));
+
         let accounts = Self(actors.await?);
         let relay_accounts = accounts.clone();
         let factory = move || TransferRelay {
@@ -44,6 +46,7 @@ impl Accounts {
             store: Arc::clone(&store),
         };
         system.spawn("transfer-relay", factory).await?;
+
         Ok(accounts)
     }
 
@@ -87,6 +90,7 @@ impl Actor for TransferRelay {
             // A transfer that fails stays pending and is retried on the next tick.
             let _ = self.accounts.deliver(&transfer).await;
         }
+
         Ok(())
     }
 }

@@ -28,6 +28,7 @@ pub async fn run(mut args: Args) -> Result<(), BoxError> {
     std::fs::create_dir_all(&dir)?;
     args.data = Some(dir.join("accounts.redb"));
     args.listen = "127.0.0.1:0".parse()?;
+
     let result = run_scenario(&args).await;
     std::fs::remove_dir_all(&dir)?;
     result
@@ -39,11 +40,13 @@ async fn run_scenario(args: &Args) -> Result<(), BoxError> {
         .collect();
     let service = start(args).await?;
     let client = Client::new(service.address);
+
     let stats = ClientStats::default();
     let deadline = Instant::now() + Duration::from_secs(args.seconds);
     let clients = (0..CLIENTS)
         .map(|client_index| run_client(&client, &accounts, client_index, deadline, &stats));
     try_join_all(clients).await?;
+
     let deposited = stats.deposited.load(Ordering::Relaxed);
     println!(
         "{CLIENTS} clients, {} s: {} deposits and {} transfers committed, {} refused",
@@ -52,6 +55,7 @@ async fn run_scenario(args: &Args) -> Result<(), BoxError> {
         stats.transfers.load(Ordering::Relaxed),
         stats.refused.load(Ordering::Relaxed),
     );
+
     check_total("total", client.total_balance(&accounts).await?, deposited)?;
 
     check_invalid_requests(&client).await?;
@@ -64,6 +68,7 @@ async fn run_scenario(args: &Args) -> Result<(), BoxError> {
     let flood = ["flood".to_owned()];
     let sum = client.total_balance(accounts.iter().chain(&flood)).await?;
     check_total("total after restart", sum, deposited + flooded)?;
+
     stop(service).await
 }
 
@@ -110,6 +115,7 @@ async fn run_client(
                 .transfer(account(0), account(1 + step % 5), 30)
                 .await?
         };
+
         let counter = match response.status {
             StatusCode::OK | StatusCode::ACCEPTED if step.is_multiple_of(3) => {
                 stats.deposited.fetch_add(100, Ordering::Relaxed);
@@ -122,9 +128,11 @@ async fn run_client(
             }
             other => return Err(format!("unexpected status {other}: {}", response.body).into()),
         };
+
         counter.fetch_add(1, Ordering::Relaxed);
         step += CLIENTS + 1;
     }
+
     Ok(())
 }
 
@@ -140,10 +148,12 @@ async fn check_invalid_requests(client: &Client) -> Result<(), BoxError> {
         let response = client.request(path, Some(body.to_owned())).await?;
         let reason = response.body["error"].as_str().unwrap_or_default();
         println!("{path} {body}: {} {reason:.40}", response.status.as_u16());
+
         if response.status != StatusCode::BAD_REQUEST {
             return Err(format!("{path} {body}: expected 400, got {}", response.status).into());
         }
     }
+
     Ok(())
 }
 
@@ -162,9 +172,11 @@ async fn flood(client: &Client, mailbox: usize) -> Result<u64, BoxError> {
             (other, _) => return Err(format!("unexpected status {other} under overload").into()),
         }
     }
+
     println!(
         "{requests} concurrent deposits to one account: {accepted} accepted, {rejected} rejected"
     );
     check_total("flooded account", client.balance("flood").await?, accepted)?;
+
     Ok(accepted)
 }

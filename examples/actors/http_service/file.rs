@@ -35,11 +35,13 @@ impl FileStore {
         transaction.open_table(ACCOUNTS)?;
         transaction.open_table(TRANSFERS)?;
         transaction.commit()?;
+
         let (changes, requests) = mpsc::channel(MAX_BATCH_SIZE);
         let writer_database = Arc::clone(&database);
         std::thread::Builder::new()
             .name("store".to_owned())
             .spawn(move || run_writer(&writer_database, requests))?;
+
         Ok(Self { database, changes })
     }
 }
@@ -54,6 +56,7 @@ fn run_writer(database: &Database, mut requests: mpsc::Receiver<CommitRequest>) 
         {
             batch.push(request);
         }
+
         let written = write_batch(database, &batch);
         for (index, (_, reply)) in batch.drain(..).enumerate() {
             let result = match &written {
@@ -74,6 +77,7 @@ fn write_batch(database: &Database, batch: &[CommitRequest]) -> Result<Vec<bool>
         .map(|(change, _)| apply_change(&transaction, change));
     let applied = changes.collect::<Result<_, _>>()?;
     transaction.commit()?;
+
     Ok(applied)
 }
 
@@ -87,15 +91,18 @@ fn apply_change(
     {
         return Ok(false);
     }
+
     if let Some(Transfer { id, to, amount }) = &change.outgoing {
         transfers.insert(id.as_str(), (to.as_str(), *amount))?;
     }
+
     let Account {
         balance,
         transfers_sent: sent,
     } = change.account;
     let mut accounts = transaction.open_table(ACCOUNTS)?;
     accounts.insert(change.name.as_str(), (balance, sent))?;
+
     Ok(true)
 }
 
@@ -124,6 +131,7 @@ impl Store for FileStore {
             .send((change, reply))
             .await
             .map_err(|_| "the writer thread has exited")?;
+
         Ok(response.await??)
     }
 

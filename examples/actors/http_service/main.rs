@@ -110,6 +110,7 @@ async fn main() -> ExitCode {
     } else {
         serve(&args).await
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -123,10 +124,12 @@ async fn serve(args: &Args) -> Result<(), BoxError> {
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .init();
+
     let service = start(args).await?;
     println!("listening on {}", service.address);
     service.system.shutdown_on_signal().await?;
     println!("shutdown complete: requests drained, all accounts stored");
+
     Ok(())
 }
 
@@ -142,6 +145,7 @@ async fn start(args: &Args) -> Result<RunningService, BoxError> {
         None => Arc::new(MemoryStore::default()),
     };
     let system = System::new("accounts");
+
     let config = AccountsConfig {
         store: Arc::clone(&store),
         passivate_after: Duration::from_millis(args.idle_ms),
@@ -166,5 +170,6 @@ async fn start(args: &Args) -> Result<RunningService, BoxError> {
             let _ = server.await;
         },
     );
+
     Ok(RunningService { address, system })
 }

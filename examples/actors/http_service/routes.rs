@@ -93,6 +93,7 @@ impl IntoResponse for ApiError {
             }
             Self::Internal(text) => (StatusCode::INTERNAL_SERVER_ERROR, text),
         };
+
         (status, Json(json!({ "error": text }))).into_response()
     }
 }
@@ -160,11 +161,13 @@ async fn transfer(
     let Json(TransferRequest { to, amount: cents }) = body?;
     let to = parse_name(&to)?;
     let cents = validate_amount(cents)?;
+
     if from == to {
         return Err(ApiError::BadRequest(
             "sender and recipient must differ".to_owned(),
         ));
     }
+
     let send = |reply| AccountMsg::Send(to.clone(), cents, reply);
     let transfer = app.accounts.ask(&from, send).await??;
     let delivered = app.accounts.deliver(&transfer).await;

@@ -112,9 +112,11 @@ impl Store for MemoryStore {
         {
             return Ok(false);
         }
+
         if let Some(transfer) = change.outgoing {
             tables.transfers.insert(transfer.id.clone(), transfer);
         }
+
         tables.accounts.insert(change.name, change.account);
         Ok(true)
     }

@@ -88,12 +88,14 @@ impl Iterator for FileWalker {
                     Ok(Vec::new())
                 }
             });
+
             match listed {
                 Ok(mut entries) => {
                     entries.retain(|entry| {
                         !IGNORED_NAMES.iter().any(|name| entry.file_name() == *name)
                     });
                     entries.sort_by_key(|entry| std::cmp::Reverse(entry.file_name()));
+
                     for entry in entries {
                         self.pending.push_front(entry.path());
                     }
@@ -122,11 +124,13 @@ pub fn open(path: &Path) -> io::Result<OpenedFile> {
     let mut rest = File::open(path)?;
     let mut head = Vec::new();
     (&mut rest).take(SNIFF_LEN as u64).read_to_end(&mut head)?;
+
     let is_text = match std::str::from_utf8(&head) {
         Ok(_) => true,
         // A character may be truncated by the `SNIFF_LEN` limit, but not by the end of the file.
         Err(error) => error.error_len().is_none() && head.len() == SNIFF_LEN,
     };
+
     Ok(if is_text && !head.contains(&0) {
         OpenedFile::Text { head, rest }
     } else {
@@ -171,6 +175,7 @@ impl Reader {
                 Err((path, error)) => self.stats.record_unreadable(&path, &error),
             }
         }
+
         self.send_chunk(self.buffer.len())?;
         Ok(self.stats)
     }
@@ -188,12 +193,15 @@ impl Reader {
                 return Ok(());
             }
         };
+
         if self.buffer.len() + head.len() > self.chunk_size {
             self.send_chunk(self.buffer.len())?;
         }
+
         self.buffer.extend_from_slice(&head);
         self.stats.files += 1;
         self.stats.bytes += head.len() as u64;
+
         loop {
             let remaining = self.chunk_size - self.buffer.len();
             match (&mut rest)
@@ -213,12 +221,15 @@ impl Reader {
                     break;
                 }
             }
+
             self.send_chunk(self.split_point())?;
         }
+
         self.buffer.push(b'\n');
         if self.buffer.len() >= self.chunk_size {
             self.send_chunk(self.buffer.len())?;
         }
+
         Ok(())
     }
 
@@ -233,12 +244,15 @@ impl Reader {
         if length == 0 {
             return Ok(());
         }
+
         let mut next = Vec::with_capacity(self.chunk_size + 1);
         next.extend_from_slice(&self.buffer[length..]);
         self.buffer.truncate(length);
+
         let text = Arc::new(std::mem::replace(&mut self.buffer, next));
         let id = self.next_id;
         self.next_id += 1;
+
         let sent = self.chunks.blocking_send(Chunk { id, text });
         sent.map_err(|_| Cancelled)
     }

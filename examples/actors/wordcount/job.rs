@@ -75,12 +75,14 @@ pub async fn run(config: &JobConfig, bar: &ProgressBar) -> Result<JobResult, Box
         .mailbox(|mailbox| mailbox.capacity(64))
         .supervision(Strategy::one_for_one().on_failure(|_| OnFailure::Stop))
         .await?;
+
     let injector = Arc::new(FaultInjector {
         fail_every: config.fail_every,
         ..FaultInjector::default()
     });
     let mapper_reducers = reducers.clone();
     let mapper_injector = Arc::clone(&injector);
+
     // Mappers are stateless, so they restart immediately and without limit.
     let mappers = system
         .pool("mappers", config.mappers.get(), move || {
@@ -106,6 +108,7 @@ pub async fn run(config: &JobConfig, bar: &ProgressBar) -> Result<JobResult, Box
         result.counts.push(counts);
         result.duplicates += duplicates;
     }
+
     result.attempts = injector.attempts.load(Ordering::Relaxed);
     system.shutdown().await?;
     result.check_total()?;
@@ -157,6 +160,7 @@ async fn map_with_retry(
             chunk: chunk.clone(),
             watermark,
         };
+
         let request = mappers.ask(|reply| MapperMsg::Map(task, reply));
         match request.timeout(CHUNK_TIMEOUT).await {
             Ok(mapped) => return Ok((chunk, mapped)),

@@ -128,6 +128,7 @@ async fn main() -> ExitCode {
             .map_err(|error| error.to_string().into()),
         None => run(Args::parse()).await,
     };
+
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -143,9 +144,11 @@ async fn run(args: Args) -> Result<(), BoxError> {
     } else {
         args.dirs
     };
+
     for root in &roots {
         fs::metadata(root).map_err(|error| format!("{}: {error}", root.display()))?;
     }
+
     let cores = std::thread::available_parallelism()?;
     let nodes = args.nodes.map(usize::from);
     let per_node = |count: usize| NonZeroUsize::new(nodes? * count);
@@ -159,9 +162,11 @@ async fn run(args: Args) -> Result<(), BoxError> {
         max_attempts: args.max_attempts,
         fail_every: args.fail_every,
     };
+
     if config.fail_every.is_some() {
         silence_injected_panics();
     }
+
     let deadline = Instant::now() + Duration::from_secs(args.seconds);
     let result = loop {
         let bar = if args.headless || nodes.is_some() {
@@ -170,6 +175,7 @@ async fn run(args: Args) -> Result<(), BoxError> {
             progress_bar(&config)?
         };
         let start = Instant::now();
+
         let result = match nodes {
             Some(nodes) => {
                 let result = nodes::run(&config, nodes, args.kill_worker).await;
@@ -177,6 +183,7 @@ async fn run(args: Args) -> Result<(), BoxError> {
             }
             None => job::run(&config, &bar).await,
         };
+
         bar.finish_and_clear();
         let result = result?;
         let elapsed = start.elapsed();
@@ -185,9 +192,11 @@ async fn run(args: Args) -> Result<(), BoxError> {
             break result;
         }
     };
+
     if args.check || args.headless {
         check(&config, &result)?;
     }
+
     Ok(())
 }
 
@@ -218,23 +227,28 @@ fn report(config: &JobConfig, result: &JobResult, elapsed: Duration, top: usize)
         input.binary,
         input.unreadable,
     );
+
     for skipped in &input.skipped {
         println!("  {skipped}");
     }
+
     if result.splits > 0 {
         println!(
             "{} pieces were split from tokens of 4 KiB or more",
             result.splits
         );
     }
+
     println!(
         "{:>12}  words, {} distinct; most frequent:",
         result.words,
         result.distinct()
     );
+
     for (word, count) in top_words(result, top) {
         println!("{count:>12}  {word}");
     }
+
     println!(
         "{} chunks through {} mappers and {} reducers in {elapsed:.2?}: \
          {:.1} million words/s, {:.0} MB/s",
@@ -244,6 +258,7 @@ fn report(config: &JobConfig, result: &JobResult, elapsed: Duration, top: usize)
         result.words as f64 / elapsed.as_secs_f64() / 1e6,
         input.bytes as f64 / elapsed.as_secs_f64() / 1e6,
     );
+
     if config.fail_every.is_some() {
         println!(
             "{} attempts, {} failed; reducers dropped {} duplicates",
@@ -263,6 +278,7 @@ fn top_words(result: &JobResult, top: usize) -> Vec<(&str, u64)> {
             heap.pop();
         }
     }
+
     let sorted = heap.into_sorted_vec().into_iter();
     sorted.map(|(Reverse(count), word)| (word, count)).collect()
 }
@@ -276,6 +292,7 @@ fn check(config: &JobConfig, result: &JobResult) -> Result<(), BoxError> {
             words::count_sequentially(head.chain(rest), &mut expected)?;
         }
     }
+
     let elapsed = start.elapsed();
     let counted = result.counts.iter().flat_map(words::WordCounts::iter);
     for (word, count) in counted {
@@ -284,9 +301,11 @@ fn check(config: &JobConfig, result: &JobResult) -> Result<(), BoxError> {
             return Err(format!("check: `{word}` occurs {expected} times, counted {count}").into());
         }
     }
+
     if let Some((word, count)) = expected.into_iter().next() {
         return Err(format!("check: `{word}` occurs {count} times but was not counted").into());
     }
+
     println!("check: the result matches a sequential count, which took {elapsed:.2?}");
     Ok(())
 }

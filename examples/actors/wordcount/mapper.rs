@@ -68,6 +68,7 @@ impl Mapper {
         self.text.clear();
         self.text.extend_from_slice(&chunk.text);
         self.text.make_ascii_lowercase();
+
         let mut partitions = vec![WordCounts::default(); PARTITIONS];
         let stats = count_partitioned(&self.text, &mut partitions);
         (partitions, stats)
@@ -85,6 +86,7 @@ pub fn count_partitioned(text: &[u8], partitions: &mut [WordCounts]) -> MapStats
         partitions[partition].add(hash, word, 1);
         words += 1;
     });
+
     MapStats { words, splits }
 }
 
@@ -99,16 +101,19 @@ impl Actor for Mapper {
             if should_fail && partition == PARTITIONS / 2 {
                 panic!("{} in chunk {}", FaultInjector::PANIC_PREFIX, chunk.id);
             }
+
             let partial = PartialCount {
                 chunk_id: chunk.id,
                 partition,
                 watermark,
                 counts,
             };
+
             // Waits while the reducer's mailbox is full. This backpressure propagates to the
             // coordinator and then to the reader.
             self.reducers.tell(ReducerMsg::Merge(partial)).await?;
         }
+
         reply.send(stats);
         Ok(())
     }

@@ -57,6 +57,7 @@ impl Reducer {
             self.watermark = partial.watermark;
             self.seen = self.seen.split_off(&(partial.watermark, 0));
         }
+
         let is_new = partial.chunk_id >= self.watermark
             && self.seen.insert((partial.chunk_id, partial.partition));
         if is_new {

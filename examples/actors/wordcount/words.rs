@@ -30,6 +30,7 @@ const BYTE_CLASSES: [u8; 256] = {
         classes[byte] = if is_word { ASCII } else { 0 };
         byte += 1;
     }
+
     classes
 };
 
@@ -44,12 +45,15 @@ pub fn for_each_word(text: &[u8], mut visit: impl FnMut(&[u8])) -> u64 {
         let start = pos + gap;
         let mut seen_classes = 0;
         pos = start;
+
         while pos < text.len() && !is_separator(text[pos]) {
             seen_classes |= BYTE_CLASSES[usize::from(text[pos])];
             pos += 1;
         }
+
         let token = &text[start..pos];
         splits += (token.len() / MAX_TOKEN_LEN) as u64;
+
         for piece in token.chunks(MAX_TOKEN_LEN) {
             if seen_classes == ASCII {
                 visit(piece);
@@ -58,6 +62,7 @@ pub fn for_each_word(text: &[u8], mut visit: impl FnMut(&[u8])) -> u64 {
             }
         }
     }
+
     splits
 }
 
@@ -107,6 +112,7 @@ impl WordCounts {
                 let start = text.len();
                 let length = word.len() as u32;
                 text.extend_from_slice(word);
+
                 vacant.insert(WordEntry {
                     hash,
                     start,
@@ -147,6 +153,7 @@ pub fn count_sequentially(file: impl Read, counts: &mut HashMap<String, u64>) ->
         for_each_unicode_word(token, |word| *counts.entry(word).or_insert(0) += 1);
         token.clear();
     };
+
     for byte in BufReader::new(file).bytes() {
         let byte = byte?;
         if byte.is_ascii() && !byte.is_ascii_alphanumeric() && byte != b'_' {
@@ -158,6 +165,7 @@ pub fn count_sequentially(file: impl Read, counts: &mut HashMap<String, u64>) ->
             }
         }
     }
+
     flush(&mut token);
     Ok(())
 }

@@ -50,11 +50,13 @@ impl History {
             self.missing -= 1;
             return;
         }
+
         if self.points.len() == MAX_POINTS {
             let pairs = self.points.chunks_exact(2);
             self.points = pairs.map(|pair| pair[0].merge(pair[1])).collect();
             self.halvings += 1;
         }
+
         self.points.push(sample);
         self.missing = (1 << self.halvings) - 1;
     }

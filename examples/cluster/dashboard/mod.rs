@@ -62,9 +62,11 @@ impl Dashboard {
         })?;
         let link = access.link(listener.local_addr()?);
         println!("dashboard listening on {link}");
+
         if let Access::ReadOnly = access {
             println!("the dashboard is read-only, because --chaos or --script injects the faults");
         }
+
         let (state, state_rx) = watch::channel(DashboardState::default());
         let (request_tx, fault_requests) = mpsc::channel(16);
         let app = AppState {
@@ -76,6 +78,7 @@ impl Dashboard {
             [(header::CONTENT_TYPE, "text/javascript")],
             include_str!("uplot.js"),
         );
+
         let style = (
             [(header::CONTENT_TYPE, "text/css")],
             concat!(
@@ -83,6 +86,7 @@ impl Dashboard {
                 include_str!("uplot.css")
             ),
         );
+
         let routes = Router::new()
             .route("/", get(async || Html(include_str!("index.html"))))
             .route("/uplot.js", get(async move || script))
@@ -92,6 +96,7 @@ impl Dashboard {
             .route("/faults", post(set_fault))
             .with_state(app);
         tokio::spawn(async move { axum::serve(listener, routes).await });
+
         Ok(Self {
             state,
             fault_requests,
@@ -135,6 +140,7 @@ async fn set_fault(
         let reason = "fault injection requires the token of the printed link, or of --token";
         return (StatusCode::FORBIDDEN, reason.to_owned());
     }
+
     let node_count = app.state.borrow().nodes.len();
     match Fault::new(request.fault, request.node, node_count) {
         Ok(fault) => match app.fault_requests.try_send((fault, request.active)) {

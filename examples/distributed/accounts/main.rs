@@ -34,6 +34,7 @@ async fn pass_on(accounts: &Accounts, cents: u64) -> Result<(), Box<dyn Error>> 
         let next = ((number + 1) % ACCOUNTS).to_string();
         account.transfer(next, cents).timeout(TIMEOUT).await??;
     }
+
     println!("each account has sent {cents} cents to the next");
     Ok(())
 }
@@ -59,6 +60,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
         let node = node.data_dir(directory.path().join(name));
         nodes.push(node.start(&System::new(name)).await?);
     }
+
     // The first start waits for all voters.
     let starts = nodes
         .iter()
@@ -71,6 +73,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
         let account = accounts.get(&number.to_string());
         account.deposit(INITIAL_CENTS).timeout(TIMEOUT).await?;
     }
+
     pass_on(accounts, 30).await?;
     println!("{} stops, and its accounts move", NODES[2]);
     nodes[2].system().shutdown().await?;

@@ -72,6 +72,7 @@ impl Accounts {
             .await?
             .execute(&create, &[])
             .await;
+
         // `CREATE DATABASE` fails if an earlier process has already created the database.
         let is_new = created.is_ok();
         let address = server.replace("dbname=postgres", &format!("dbname={name}"));
@@ -80,6 +81,7 @@ impl Accounts {
             let schema = "CREATE TABLE accounts (cents bigint); INSERT INTO accounts VALUES (0)";
             client.batch_execute(schema).await?;
         }
+
         let database = Arc::new(PostgresResource::new(&Postgres::new(&address)?));
         let participant = cluster.participant(key, database).await?;
         Ok(Self::Postgres(client, participant))
@@ -91,9 +93,11 @@ impl Accounts {
             Self::File(_, participant) => participant.in_doubt().await,
             Self::Postgres(_, participant) => participant.in_doubt().await,
         };
+
         while in_doubt().await?.is_empty() {
             sleep(Duration::from_millis(5)).await;
         }
+
         Ok(())
     }
 

@@ -45,11 +45,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(job) = current_job() {
         return worker::run(&job).await;
     }
+
     let args = Args::parse();
     let mut script = ScenarioRunner::new(args.scenario);
     while script.next_round() {
         scenario(&args).await?;
     }
+
     Ok(())
 }
 
@@ -63,12 +65,14 @@ async fn scenario(args: &Args) -> Result<(), Box<dyn Error>> {
             None => "using local files",
         }
     );
+
     let job = |change, crash_point| Job {
         dir: dir.path().to_owned(),
         postgres: server.as_ref().map(Server::connection_string),
         change,
         crash_point,
     };
+
     let add = |north, south, crash_point| job(Some(Cents { north, south }), crash_point);
     let transfer = |crash_point| add(-7, 7, Some(crash_point));
     for (title, worker, moved) in [
@@ -78,14 +82,17 @@ async fn scenario(args: &Args) -> Result<(), Box<dyn Error>> {
         ("not killed", add(-7, 7, None), 14),
     ] {
         worker.run().await?;
+
         // The next process recovers any transaction that is in doubt.
         let balances = job(None, None).run().await?;
         let Cents { north, south } = balances.ok_or("the recovery process was killed")?;
         println!("{title:<26}  north {north:>5}   south {south:>5}");
+
         if (north, south) != (1_000 - moved, 1_000 + moved) {
             return Err(format!("expected that {moved} cents have moved in total").into());
         }
     }
+
     println!("the total balance never changed");
     Ok(())
 }

@@ -58,10 +58,12 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
         Some(server) => Accounts::open_postgres(&cluster, key, server).await,
         None => Accounts::open_file(&cluster, key).await,
     };
+
     let commit = async {
         let Some(change) = job.change else {
             return Ok(());
         };
+
         coordinator
             .begin()
             .enlist(&NORTH, &AdjustBalance(change.north))
@@ -80,15 +82,19 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
         }
         kill_self();
     }
+
     let south = open(&SOUTH).await?;
     commit.await?;
+
     if job.crash_point == Some(CrashPoint::AfterDecision) {
         kill_self();
     }
+
     let balances = Cents {
         north: north.balance().await?,
         south: south.balance().await?,
     };
     println!("{}", serde_json::to_string(&balances)?);
+
     Ok(system.shutdown().await?)
 }

@@ -33,10 +33,12 @@ async fn main() -> Result {
     if let Some(spec) = NodeSpec::from_env() {
         return node::run(&spec).await;
     }
+
     let mut script = ScenarioRunner::from_args();
     while script.next_round() {
         check().await?;
     }
+
     Ok(())
 }
 
@@ -54,10 +56,12 @@ impl Bank {
             let balance = self.cluster.call(node, &request).await?;
             let expected = self.expected.entry(account).or_default();
             *expected += 100;
+
             if balance != *expected {
                 return Err(format!("{account} has {balance} instead of {expected}").into());
             }
         }
+
         Ok(())
     }
 
@@ -83,6 +87,7 @@ impl Bank {
                     format!("node-{} still returns {value} for {request}", node + 1).into(),
                 );
             }
+
             sleep(Duration::from_millis(20)).await;
         }
     }
@@ -100,6 +105,7 @@ impl Bank {
         for node in 0..NODES {
             views.push(self.cluster.call(node, &metric("view")).await?);
         }
+
         views.sort_unstable();
         Ok(views[1])
     }
@@ -122,6 +128,7 @@ async fn check() -> Result {
     let directory = tempfile::tempdir()?;
     let marker = directory.path().join(corruption_marker("node-4"));
     fs::write(&marker, "")?;
+
     let mut bank = Bank {
         cluster: ProcessCluster::new(
             NODES,
@@ -159,6 +166,7 @@ async fn check() -> Result {
     let survivor = (primary + 2) % NODES;
     bank.cluster.kill(primary).await?;
     bank.deposit(survivor, 3).await?;
+
     let view = bank
         .wait_for(survivor, &metric("view"), |new| new > view)
         .await?;
@@ -169,11 +177,14 @@ async fn check() -> Result {
     for node in 0..NODES {
         bank.cluster.kill(node).await?;
     }
+
     bank.start_all().await?;
     bank.deposit(0, 3).await?;
+
     for node in 0..NODES {
         bank.wait_for_total(node).await?;
     }
+
     log("all nodes were killed and restarted; every balance was correct");
     Ok(())
 }

@@ -63,9 +63,11 @@ async fn serve<const IS_CORRUPT: bool>(spec: &NodeSpec) -> Result<(), Box<dyn Er
         .retransmit_interval(Duration::from_millis(100))
         .view_change_timeout(Duration::from_secs(1))
         .request_timeout(Duration::from_secs(55));
+
     for node in spec.node_names() {
         config = config.replica(&node, demo_key(&node).public_key());
     }
+
     let ledger = cluster.pbft::<Ledger<IS_CORRUPT>>("ledger", config).await?;
     serve_requests(async |request| match request {
         Request::Deposit(account, amount) => Ok(ledger.propose(&(account, amount)).await?),

@@ -103,18 +103,22 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(spec) = NodeSpec::from_env() {
         return node::run(&spec).await;
     }
+
     let mut runner = ScenarioRunner::from_args();
     while runner.next_round() {
         let mut nodes = Nodes::start(3).await?;
         catch_up(&mut nodes, PARTITIONED).await?;
         nodes.set_isolated(PARTITIONED, true)?;
+
         // The links close asynchronously.
         let probe = read(Posts, "", Linearizable, SHORT_TIMEOUT);
         let deadline = Instant::now() + LONG_TIMEOUT;
         while nodes.call(PARTITIONED, &probe).await?.is_ok() && Instant::now() < deadline {}
+
         for scenario in &SCENARIOS {
             check_scenario(&mut nodes, scenario).await?;
         }
+
         nodes.set_isolated(PARTITIONED, false)?;
         let last_key = key(&SCENARIOS[SCENARIOS.len() - 1], Causal);
         let request = read(Posts, &last_key, Eventual, LONG_TIMEOUT);
@@ -122,6 +126,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("\nafter the partition, eventual reads converged");
         println!("each anomaly occurred at the weaker level, and not at the stronger one");
     }
+
     Ok(())
 }
 
@@ -130,9 +135,11 @@ async fn check_scenario(nodes: &mut Nodes, scenario: &Scenario) -> Result<(), Bo
     if !run(nodes, scenario, scenario.allowed_by).await? {
         return Err(format!("expected the anomaly at {:?}", scenario.allowed_by).into());
     }
+
     if run(nodes, scenario, scenario.excluded_by).await? {
         return Err(format!("the anomaly occurred at {:?}", scenario.excluded_by).into());
     }
+
     Ok(())
 }
 
@@ -152,18 +159,21 @@ async fn run(
         catch_up(nodes, CONNECTED).await?;
         let mut request = read(log, &key, level, LONG_TIMEOUT);
         request.token = tokens[client].clone();
+
         let mut response = None;
         let mut note = "";
         if let ReadPartitioned = step {
             if level == scenario.excluded_by {
                 request.read = Some((level, SHORT_TIMEOUT));
             }
+
             response = nodes.call(PARTITIONED, &request).await?.ok();
             note = match response {
                 Some(_) => " (on the partitioned node)",
                 None => " (the partitioned node refused, and another answered)",
             };
         }
+
         request.read = (!matches!(step, Write)).then_some((level, LONG_TIMEOUT));
         let (token, exists) = match response {
             Some(response) => response,
@@ -173,6 +183,7 @@ async fn run(
             Write | Read => exists,
             ReadPartitioned => !exists,
         };
+
         let verb = match (step, exists) {
             (Write, _) => "writes to",
             (_, true) => "finds the write in",
@@ -181,6 +192,7 @@ async fn run(
         tokens[client] = token;
         println!("    client {client} {verb} {log:?}{note}");
     }
+
     Ok(is_anomaly)
 }
 

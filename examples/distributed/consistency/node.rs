@@ -52,6 +52,7 @@ async fn handle(
         log.propose(&mut token, put).await??;
         return Ok((token, true));
     };
+
     let log = log.with_timeout(timeout);
     let exists = move |store: &KeyValue| store.get(&key).is_some();
     let exists = log.read(level, &mut token, exists).await?;

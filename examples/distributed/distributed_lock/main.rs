@@ -44,10 +44,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(node_args) = NodeSpec::from_env() {
         return writer::run(&node_args).await;
     }
+
     let mut script = ScenarioRunner::from_args();
     while script.next_round() {
         compare_with_and_without_fencing().await?;
     }
+
     Ok(())
 }
 
@@ -55,10 +57,12 @@ async fn compare_with_and_without_fencing() -> Result<(), Box<dyn Error>> {
     let system = System::new("store");
     let node = Node::builder("store", "127.0.0.1:0").start(&system).await?;
     let mut cluster = ProcessCluster::start(3).await?;
+
     // The first start of a cluster needs all voters, so none may pause yet.
     for writer in 0..3 {
         cluster.response(writer).await?;
     }
+
     for (title, is_fenced, expected) in [
         ("without fencing", false, "yesterday's prices"),
         ("with fencing", true, "today's prices"),
@@ -69,12 +73,15 @@ async fn compare_with_and_without_fencing() -> Result<(), Box<dyn Error>> {
             .await?;
         node.publish("store", &store);
         run_scenario(&mut cluster, &node, &store, is_fenced).await?;
+
         let content = store.read_after(2).await?;
         println!("  the store contains {content:?}");
+
         if content != expected {
             return Err(format!("expected the store to contain {expected:?}").into());
         }
     }
+
     Ok(system.shutdown().await?)
 }
 
@@ -90,12 +97,14 @@ async fn run_scenario(
         is_fenced,
         pause_before_write,
     };
+
     let first = serde_json::to_string(&request("yesterday's prices", true))?;
     let second = serde_json::to_string(&request("today's prices", false))?;
     cluster.send_line(0, &first).await?;
     print_next_report(cluster, 0).await?;
     cluster.send_line(1, &second).await?;
     print_next_report(cluster, 1).await?;
+
     // The node reports before it writes, so wait until the write has arrived.
     store.read_after(1).await?;
     cluster.set_paused(0, false)?;
@@ -113,6 +122,7 @@ async fn print_next_report(
         .ok_or("timed out waiting for a report from a node")?
         != node
     {}
+
     let report = cluster.status(node).ok_or("the node has exited")?;
     println!("  {} {report}", cluster.nodes()[node].name);
     Ok(())

@@ -29,6 +29,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let cluster = greenroom_examples::start_node(node_args).await?;
     let lock = cluster.lock("prices").await?;
     report("has started");
+
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let request: WriteRequest = serde_json::from_str(&line)?;
@@ -37,6 +38,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         // Losing the lock during the write is expected in this example.
         let _ = lock.run(LOCK_TTL, write).await;
     }
+
     Ok(())
 }
 
@@ -53,6 +55,7 @@ async fn write(
     let Some(fenced) = lease.fence(request.text.clone()) else {
         return Ok(());
     };
+
     if request.pause_before_write {
         report("acquires the lock and pauses");
         pause_self().expect("send SIGSTOP to this process");
@@ -60,6 +63,7 @@ async fn write(
     } else {
         report(&format!("acquires the lock and writes {:?}", request.text));
     }
+
     store
         .tell(match request.is_fenced {
             true => StoreMsg::WriteFenced(fenced),

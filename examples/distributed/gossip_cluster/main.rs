@@ -44,11 +44,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(node_args) = NodeSpec::from_env() {
         return node::run(&node_args).await;
     }
+
     let args = Args::parse();
     let mut script = ScenarioRunner::new(args.scenario);
     while script.next_round() {
         check(&mut ProcessCluster::start(args.nodes.into()).await?).await?;
     }
+
     Ok(())
 }
 
@@ -65,6 +67,7 @@ async fn check(cluster: &mut ProcessCluster<Members>) -> Result<(), Box<dyn Erro
     };
     let survivors = all_except(&[2]);
     let connected = all_except(&[2, 3]);
+
     let wait_until =
         async |cluster: &mut ProcessCluster<Members>,
                condition: &dyn Fn(&ProcessCluster<Members>) -> bool| {
@@ -92,6 +95,7 @@ async fn check(cluster: &mut ProcessCluster<Members>) -> Result<(), Box<dyn Erro
         views_agree(nodes, &survivors) && generation(nodes, 0, 3) > old_generation
     })
     .await?;
+
     log("the partition healed, and node-4 rejoined with a new generation");
 
     let old_generation = generation(cluster, 0, 3);
@@ -103,6 +107,7 @@ async fn check(cluster: &mut ProcessCluster<Members>) -> Result<(), Box<dyn Erro
         views_agree(nodes, &survivors) && generation(nodes, 0, 3) > old_generation
     })
     .await?;
+
     log("node-4 resumed and rejoined with a new generation");
     Ok(())
 }

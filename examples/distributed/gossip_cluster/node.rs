@@ -44,6 +44,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let mut lines = BufReader::new(stdin()).lines();
     let mut ticks = interval(Duration::from_millis(100));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         tokio::select! {
             biased;

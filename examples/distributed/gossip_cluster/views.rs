@@ -42,6 +42,7 @@ pub fn generation(
 pub fn views_agree(cluster: &ProcessCluster<Members>, nodes: &[usize]) -> bool {
     let names = nodes.iter().map(|node| &cluster.nodes()[*node].name);
     let names: BTreeSet<_> = names.collect();
+
     let reports = nodes.iter().map(|node| cluster.status(*node));
     let views: BTreeSet<Vec<_>> = reports
         .map(|members| {
@@ -52,6 +53,7 @@ pub fn views_agree(cluster: &ProcessCluster<Members>, nodes: &[usize]) -> bool {
                 .collect()
         })
         .collect();
+
     let seen: BTreeSet<_> = views.iter().flatten().map(|(name, _)| *name).collect();
     views.len() == 1 && seen == names
 }

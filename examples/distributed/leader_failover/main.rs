@@ -40,10 +40,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(node_args) = NodeSpec::from_env() {
         return node::run(&node_args).await;
     }
+
     let mut script = ScenarioRunner::from_args();
     while script.next_round() {
         check(&mut ProcessCluster::start(NODES).await?).await?;
     }
+
     Ok(())
 }
 
@@ -68,6 +70,7 @@ fn max_count(cluster: &ProcessCluster<NodeStatus>) -> u64 {
 async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
     let (_, first_leader) = cluster.wait_until(WAIT_TIMEOUT, leader).await?;
     println!("node-{} is the leader", first_leader + 1);
+
     let mut acknowledged = 0;
     for (key, fault) in [('k', "killed"), ('p', "paused"), ('c', "isolated")] {
         let (epoch, old_leader) = wait_for_progress(cluster).await?;
@@ -77,6 +80,7 @@ async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn E
             .filter(|_| key == 'k')
             .map_or(0, |status| status.acknowledged);
         cluster.toggle_fault(old_leader, key).await?;
+
         let (new_leader, elapsed) = wait_for_new_leader(cluster, epoch).await?;
         println!(
             "node-{} was {fault}: node-{} elected after {elapsed:.2} s",
@@ -89,21 +93,25 @@ async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn E
     // This process acts as the fenced resource: it tracks the highest epoch that it has seen.
     let (epoch, stale_leader) = wait_for_progress(cluster).await?;
     cluster.send_line(stale_leader, "pause").await?;
+
     let (new_leader, elapsed) = wait_for_new_leader(cluster, epoch).await?;
     println!(
         "node-{} paused while holding a fencing token: node-{} elected after {elapsed:.2} s",
         stale_leader + 1,
         new_leader + 1
     );
+
     let token_of =
         |cluster: &ProcessCluster<NodeStatus>, node| cluster.status(node)?.fencing_token.clone();
     let new_token = token_of(cluster, new_leader).ok_or("the new leader has stepped down")?;
     let mut guard = FenceGuard::new(*new_token.epoch().scope(), 0);
     guard.admit(new_token)?;
     cluster.set_paused(stale_leader, false)?;
+
     let resume = async { while cluster.recv_status(WAIT_TIMEOUT).await != Some(stale_leader) {} };
     let resumed = timeout(WAIT_TIMEOUT, resume).await;
     resumed.map_err(|_| format!("node-{} did not report after resuming", stale_leader + 1))?;
+
     let admission = token_of(cluster, stale_leader).map(|token| guard.admit(token));
     let error = admission
         .and_then(Result::err)
@@ -117,6 +125,7 @@ async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn E
     for node in 0..NODES {
         cluster.send_line(node, "stop counting").await?;
     }
+
     let all_done = |nodes: &ProcessCluster<NodeStatus>| {
         let mut statuses = (0..NODES).map(|node| nodes.status(node));
         statuses
@@ -124,12 +133,15 @@ async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn E
             .then_some(())
     };
     cluster.wait_until(WAIT_TIMEOUT, all_done).await?;
+
     let statuses = (0..NODES).filter_map(|node| cluster.status(node));
     acknowledged += statuses.map(|status| status.acknowledged).sum::<u64>();
+
     let total = max_count(cluster);
     if total < acknowledged {
         return Err(format!("lost {} of {acknowledged} increments", acknowledged - total).into());
     }
+
     println!("the counter is {total}; no acknowledged increment was lost");
     Ok(())
 }

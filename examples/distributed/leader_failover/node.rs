@@ -44,6 +44,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let cluster = greenroom_examples::start_node(node_args).await?;
     let log = cluster.log::<Counter>("counter").await?;
     let count = Cell::new(0);
+
     let acknowledged = Cell::new(0);
     let is_done = Cell::new(false);
     let should_stop = Cell::new(false);
@@ -55,13 +56,16 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
             }
             sleep(Duration::from_millis(5)).await;
         }
+
         is_done.set(true);
         pending().await
     };
+
     let reporter = async {
         let mut lines = BufReader::new(stdin()).lines();
         let mut ticks = interval(Duration::from_millis(20));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let mut should_pause = false;
         loop {
             tokio::select! {
@@ -84,6 +88,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
             }
         }
     };
+
     tokio::select! {
         biased;
         result = reporter => result,

@@ -73,15 +73,18 @@ async fn main() -> ActorResult {
     })?;
     let jetstream = jetstream::new(client);
     let mut script = ScenarioRunner::new(scenario);
+
     while script.next_round() {
         run_node(&jetstream).await?;
     }
+
     Ok(())
 }
 
 async fn run_node(jetstream: &Context) -> ActorResult {
     let system = System::new("bank");
     let data = tempfile::tempdir()?;
+
     // A service has a fixed source, but each of these nodes starts with an empty store.
     let source = format!("bank-{:x}", system.random());
     let stream = publisher::create_stream(jetstream, &source).await;
@@ -92,6 +95,7 @@ async fn run_node(jetstream: &Context) -> ActorResult {
     let cluster = builder.start(&system).await?;
     let result = run_scenario(&cluster, jetstream, &stream).await;
     system.shutdown().await?;
+
     // After a failure, the stream stays for inspection.
     result?;
     jetstream.delete_stream(&source).await?;
@@ -121,6 +125,7 @@ async fn run_scenario(cluster: &Cluster, jetstream: &Context, stream: &Stream) -
         println!("{sequence}  {}  {payload}", message.subject);
         payloads.push(payload);
     }
+
     let expected = [
         json!({ "key": CUSTOMER, "number": 1, "event": 500 }),
         json!({ "key": CUSTOMER, "number": 2, "event": 250 }),
@@ -129,6 +134,7 @@ async fn run_scenario(cluster: &Cluster, jetstream: &Context, stream: &Stream) -
     if payloads != expected {
         return Err("expected two deposits and a deletion in the stream".into());
     }
+
     println!("each item is in the stream once and in order, despite the rebuild");
     Ok(())
 }

@@ -43,11 +43,13 @@ pub(crate) async fn create_stream(jetstream: &Context, source: &str) -> Result<S
         duplicate_window: DUPLICATE_WINDOW,
         ..Config::default()
     };
+
     let stream = jetstream.get_or_create_stream(config).await?;
     if stream.cached_info().config.retention != RetentionPolicy::Limits {
         let text = format!("the stream {source:?} exists, but does not have limits retention");
         return Err(Failure::message(text));
     }
+
     Ok(stream)
 }
 
@@ -70,6 +72,7 @@ async fn publish<E: DurableEntity>(
     let key = item.key.to_string();
     let number = item.number;
     let subject = format!("{prefix}.{}", utf8_percent_encode(&key, ESCAPED));
+
     let payload = match item.change {
         Change::Event(event) => {
             let event = serde_json::to_value(event)?;
@@ -77,15 +80,18 @@ async fn publish<E: DurableEntity>(
         }
         Change::Deleted => json!({ "key": key, "number": number, "deleted": true }),
     };
+
     // The server compares IDs across all subjects of the stream.
     let message = PublishMessage::build()
         .message_id(format!("{subject}.{number}"))
         .payload(payload.to_string().into());
     let acknowledgment = jetstream.send_publish(subject, message).await?.await?;
+
     // A replicated stream can report a duplicate of a message that it has not stored.
     if acknowledgment.sequence == 0 {
         let text = "the stream knows the ID of the message, but has not confirmed storing it";
         return Err(Failure::message(text));
     }
+
     Ok(())
 }

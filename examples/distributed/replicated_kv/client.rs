@@ -34,6 +34,7 @@ impl Client {
             client_id: 0,
             last_seq: 0,
         };
+
         match client
             .ask_with_retry(async |store| store.propose(SessionRequest::Open).await)
             .await?
@@ -59,6 +60,7 @@ impl Client {
             seq,
             command,
         };
+
         match self
             .ask_with_retry(async |store| store.propose(request.clone()).await)
             .await?
@@ -88,14 +90,17 @@ impl Client {
             if self.store.is_none() {
                 self.store = self.lookup_store(address).await;
             }
+
             if let Some(store) = &self.store
                 && let Ok(Ok(response)) = request(store).await
             {
                 return Ok(response);
             }
+
             self.store = None;
             sleep(RETRY_DELAY).await;
         }
+
         Err(format!("the request failed after {MAX_ATTEMPTS} attempts").into())
     }
 

@@ -51,6 +51,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(node_args) = NodeSpec::from_env() {
         return run_node(&node_args).await;
     }
+
     let args = Args::parse();
     if args.scenario.headless {
         let mut script = ScenarioRunner::new(args.scenario);
@@ -60,12 +61,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
         return Ok(());
     }
+
     let (mut cluster, mut client) = start().await?;
     println!("{HELP}");
+
     let mut lines = BufReader::new(stdin()).lines();
     loop {
         print!("> ");
         std::io::stdout().flush()?;
+
         match lines.next_line().await?.as_deref() {
             None | Some("quit") => return Ok(()),
             Some(line) => match run_command(&mut cluster, &mut client, line).await {
@@ -84,6 +88,7 @@ async fn run_node(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let store = system.spawn("store", move || KvActor::new(log.clone()));
     cluster.node().publish("store", &store.await?);
     system.terminated().await;
+
     Ok(())
 }
 
@@ -98,6 +103,7 @@ async fn run_command(
         Ok(number @ 1..=3) => Ok(number - 1),
         _ => Err("NODE must be 1, 2 or 3"),
     };
+
     Ok(match words[..] {
         ["put", key, value] => {
             let put = KvCommand::Put(key.to_owned(), value.into());
@@ -147,6 +153,7 @@ async fn check(
             (format!("start {node}"), String::new()),
         ]);
     }
+
     lines.push(("list a".to_owned(), "apple".to_owned()));
     for (line, expected) in lines {
         let output = run_command(cluster, client, &line).await?;
@@ -155,6 +162,7 @@ async fn check(
             return Err(format!("expected {expected:?} in response to {line:?}").into());
         }
     }
+
     println!("each node was killed once, and each write was applied exactly once");
     Ok(())
 }

@@ -28,6 +28,7 @@ impl Timeline {
             true => actions == ["reserved"],
             false => [&[][..], &["refused"], &["reserved", "canceled"]].contains(&&actions[..]),
         };
+
         match is_valid {
             true => Ok(()),
             false => Err(format!("unexpected actions by {}: {actions:?}", self.name)),
@@ -43,10 +44,12 @@ pub fn print(timelines: &[Timeline]) {
     ) else {
         return;
     };
+
     let column = |time: Instant| {
         let fraction = (time - start).as_secs_f64() / (end - start).as_secs_f64();
         (fraction * COLUMNS).round() as usize
     };
+
     for Timeline { name, spans } in timelines {
         let mut bar = String::new();
         for span in spans {
@@ -59,6 +62,7 @@ pub fn print(timelines: &[Timeline]) {
             bar += &" ".repeat(gap);
             bar += &symbol.repeat((column(span.end) - column(span.start)).max(1));
         }
+
         let actions: Vec<_> = spans.iter().map(|entry| entry.action).collect();
         println!(
             "  {name:<8} {bar:<width$}  {}",

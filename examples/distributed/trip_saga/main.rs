@@ -60,6 +60,7 @@ async fn book(
     for name in SERVICES {
         nodes.push(ServiceNode::start(name, faults.get(name).copied()).await?);
     }
+
     let job = |crash_point: Option<&str>| Job {
         dir: dir.path().to_owned(),
         services: nodes.iter().map(ServiceNode::name_and_address).collect(),
@@ -68,16 +69,20 @@ async fn book(
     if crash_point.is_some() && run_job(&job(crash_point)).await?.is_some() {
         return Err(format!("{title}: the crash point was not reached").into());
     }
+
     let outcome = run_job(&job(None)).await?;
     let outcome = outcome.ok_or("the orchestrator was killed unexpectedly")?;
     println!("{title}: {outcome}");
+
     let timelines: Vec<_> = nodes.iter().map(ServiceNode::timeline).collect();
     if crash_point.is_none() {
         chart::print(&timelines);
     }
+
     for timeline in &timelines {
         timeline.check(outcome == "completed")?;
     }
+
     Ok(())
 }
 
@@ -86,11 +91,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(job) = current_job() {
         return orchestrator::run(&job).await;
     }
+
     let args = Args::parse();
     let mut script = ScenarioRunner::new(args.scenario);
     while script.next_round() {
         scenario(&args).await?;
     }
+
     Ok(())
 }
 
@@ -99,9 +106,11 @@ async fn scenario(args: &Args) -> Result<(), Box<dyn Error>> {
         let faults = args.faults.iter().cloned().collect();
         return book("trip", &faults, None).await;
     }
+
     book("trip", &Faults::new(), None).await?;
     let refused = Faults::from([("payment".to_owned(), Fault::Refuse)]);
     book("trip with refused payment", &refused, None).await?;
+
     for (action, services, faults) in [
         ("reserve", &SERVICES[..], &Faults::new()),
         ("cancel", &["flight", "car", "hotel"], &refused),
@@ -113,6 +122,7 @@ async fn scenario(args: &Args) -> Result<(), Box<dyn Error>> {
             }
         }
     }
+
     println!("every trip was either completed or fully compensated");
     Ok(())
 }

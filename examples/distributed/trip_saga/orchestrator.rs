@@ -43,6 +43,7 @@ impl Client {
             }
         };
         pass("before");
+
         let reply = request.await;
         pass("after");
         Ok(reply??)
@@ -55,6 +56,7 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
         .data_dir(&job.dir)
         // After a crash, the next process waits until the lease of this one has expired.
         .toml("sharding = { shard_count = 1, lease_duration = '500ms' }");
+
     let cluster = cluster.start(&system).await?;
     let lookup = async |name: &'static str| -> Result<Client, Box<dyn Error>> {
         let peer = cluster.node().connect(&job.services[name]).await?;
@@ -64,10 +66,12 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
             crash_point: job.crash_point.clone(),
         })
     };
+
     let hotel = lookup("hotel").await?;
     let flight = lookup("flight").await?;
     let car = lookup("car").await?;
     let payment = lookup("payment").await?;
+
     let reserve = |client: &Client| {
         let client = client.clone();
         async move |step: Step| {
@@ -75,6 +79,7 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
             client.call("reserve", client.service.reserve(key)).await
         }
     };
+
     let cancel = |client: &Client| {
         let client = client.clone();
         async move |step: Step| {
@@ -82,6 +87,7 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
             client.call("cancel", client.service.cancel(key)).await
         }
     };
+
     let resolve = |client: &Client| {
         let client = client.clone();
         async move |step: Step| {
@@ -89,6 +95,7 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
             client.call("resolve", client.service.resolve(key)).await
         }
     };
+
     let trip = SagaDefinition::builder("trip")
         .compensatable("hotel", [], reserve(&hotel), cancel(&hotel))
         .compensatable("flight", ["hotel"], reserve(&flight), cancel(&flight))
@@ -100,12 +107,15 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
             resolve(&payment),
         )
         .build()?;
+
     let trips = cluster.sagas("trips", trip).await?;
     // Returns once all partitions have started.
     trips.in_flight().await?;
+
     match trips.run("ann's trip", ()).await? {
         Ok(_) => println!("completed"),
         Err(aborted) => println!("compensated, because {aborted}"),
     }
+
     Ok(())
 }

@@ -26,6 +26,7 @@ pub fn parse_fault(text: &str) -> Result<(String, Fault), String> {
     if !crate::SERVICES.contains(&service) {
         return Err(format!("expected one of {}", crate::SERVICES.join(", ")));
     }
+
     let fault = match fault {
         "refuse" => Fault::Refuse,
         "slow" => Fault::Slow,
@@ -47,6 +48,7 @@ async fn simulate_work(fault: Option<Fault>, timeline: &Mutex<Timeline>, action:
     let start = Instant::now();
     let delay_ms = if fault == Some(Fault::Slow) { 300 } else { 50 };
     sleep(Duration::from_millis(delay_ms)).await;
+
     let end = Instant::now();
     let mut timeline = timeline.lock().unwrap_or_else(PoisonError::into_inner);
     timeline.spans.push(Span { start, end, action });
@@ -63,9 +65,11 @@ impl Service {
                 simulate_work(fault, timeline, "refused").await;
                 return Err("sold out".to_owned());
             }
+
             simulate_work(fault, timeline, "reserved").await;
             Ok("reservation 7".to_owned())
         };
+
         let reserved = self.idempotency.execute_once(&key, reserve).await;
         if self
             .fault
@@ -110,6 +114,7 @@ impl ServiceNode {
             name,
             spans: Vec::new(),
         }));
+
         let actor_timeline = Arc::clone(&timeline);
         let service = system.spawn("service", move || Service {
             fault,
@@ -118,6 +123,7 @@ impl ServiceNode {
         });
         let node = Node::builder(name, "127.0.0.1:0").start(&system).await?;
         node.publish("service", &service.await?);
+
         Ok(Self {
             name,
             node,

@@ -44,6 +44,7 @@ impl Client {
     pub fn new(server: SocketAddr) -> Result<Self> {
         let url = format!("http://{server}");
         let http = reqwest::Client::builder().no_proxy().build()?;
+
         // A tonic `Channel` would enforce the timeout itself, and hide the server's response.
         let mut transport = legacy::Client::builder(TokioExecutor::new());
         let transport = transport.http2_only(true).build_http();
@@ -95,6 +96,7 @@ impl Client {
                 grpc.reserve(request).await
             }
         };
+
         let response = response.map_err(|status| format!("{:?}", status.code()))?;
         Ok(response.into_inner())
     }
@@ -121,6 +123,7 @@ pub async fn read_reply(response: Response) -> Result<Reply> {
     if let Some(delay) = response.headers().get(RETRY_AFTER) {
         return Ok(Err(format!("{status} Retry-After: {}", delay.to_str()?)));
     }
+
     let body: Value = serde_json::from_slice(&response.bytes().await?).unwrap_or_default();
     let error = &body["errors"][0];
     if let Some(code) = error["extensions"]["code"]
@@ -129,9 +132,11 @@ pub async fn read_reply(response: Response) -> Result<Reply> {
     {
         return Ok(Err(format!("{status} {code}")));
     }
+
     if status != 200 {
         return Ok(Err(status.to_string()));
     }
+
     let stock = body.pointer("/data/stock").unwrap_or(&body);
     let field = |name: &str| {
         serde_json::from_value(stock[name].clone()).with_context(|| format!("no {name} in {body}"))

@@ -50,5 +50,6 @@ pub async fn get(
                 .into_inner());
         }
     };
+
     read_reply(request.send().await?).await?.map_err(Error::msg)
 }

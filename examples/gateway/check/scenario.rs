@@ -26,6 +26,7 @@ pub async fn run(duration: Duration) -> Result<()> {
         run_round().await?;
         rounds += 1;
     }
+
     println!("gateway: all checks passed; rounds: {rounds}");
     Ok(())
 }
@@ -50,6 +51,7 @@ async fn run_round() -> Result<()> {
     checks.repeated_field_reserves_once().await?;
     checks.domain_errors_have_codes().await?;
     checks.input_is_bounded().await?;
+
     checks.deadline_reaches_the_handler().await?;
     checks.expired_deadline_frees_the_actor().await?;
     checks.overload_is_refused().await?;
@@ -60,6 +62,7 @@ async fn run_round() -> Result<()> {
     checks
         .fails("actor stopped", call, MAX_TIMEOUT, codes)
         .await?;
+
     Ok(frontend.shutdown().await?)
 }
 
@@ -76,6 +79,7 @@ impl Checks {
             self.succeeds(writer, Call::Reserve("apple", 10), MAX_TIMEOUT)
                 .await?;
             expected -= 10;
+
             for reader in PROTOCOLS {
                 let stock = self
                     .succeeds(reader, Call::Get("apple"), MAX_TIMEOUT)
@@ -85,8 +89,10 @@ impl Checks {
                     "{reader:?} read {stock:?}, not {expected}"
                 );
             }
+
             println!("reserved 10 over {writer:?}: all protocols read {expected}");
         }
+
         Ok(())
     }
 
@@ -95,6 +101,7 @@ impl Checks {
         let query = format!("mutation {{ stock: {field} stock: {field} other: {field} }}");
         let reply = read_reply(self.client.graphql_request(&query).send().await?).await?;
         reply.map_err(Error::msg)?;
+
         let get = Call::Get("plum");
         let stock = self.succeeds(Protocol::Rest, get, MAX_TIMEOUT).await?;
         ensure!(stock.available == 98, "two aliases left {stock:?}, not 98");
@@ -110,9 +117,11 @@ impl Checks {
             codes,
         )
         .await?;
+
         let codes = ["404", "NotFound", "200 NOT_FOUND"];
         self.fails("unknown item", Call::Get("kiwi"), MAX_TIMEOUT, codes)
             .await?;
+
         let codes = ["409", "FailedPrecondition", "200 OUT_OF_STOCK"];
         self.fails(
             "out of stock",
@@ -131,6 +140,7 @@ impl Checks {
         let reserve = client.rest_request(Call::Reserve("pear", 1));
         let asks = (0..20).map(|n| format!(r#"a{n}: stock(sku: "pear") {{ available }} "#));
         let wide = format!("{{ {} }}", asks.collect::<String>());
+
         let open = "ofType { ".repeat(15);
         let close = "}".repeat(15);
         let deep = format!(r#"{{ __type(name: "Stock") {{ {open} name {close} }} }}"#);
@@ -139,6 +149,7 @@ impl Checks {
             "{{ {} }} fragment f on Query {{ __typename }}",
             "...f ".repeat(20)
         );
+
         for (input, request, expected) in [
             ("unknown path", client.http.get(&client.url), "404"),
             (
@@ -164,6 +175,7 @@ impl Checks {
                 "{input}: expected {expected}, got {reply:?}"
             );
         }
+
         let reply = client
             .call(Protocol::Grpc, Call::Get(&huge), MAX_TIMEOUT)
             .await?;
@@ -172,6 +184,7 @@ impl Checks {
             "large message: {reply:?}"
         );
         println!("malformed timeouts, large requests and costly queries are refused");
+
         Ok(())
     }
 
@@ -188,8 +201,10 @@ impl Checks {
                 );
                 seen.push(left);
             }
+
             println!("timeout of {sent:?}: the handler had {seen:?}");
         }
+
         Ok(())
     }
 
@@ -202,6 +217,7 @@ impl Checks {
             .await?;
         self.succeeds(Protocol::Rest, Call::Get("pear"), MAX_TIMEOUT)
             .await?;
+
         Ok(())
     }
 
@@ -211,6 +227,7 @@ impl Checks {
         self.wait_for_requests(0).await?;
         let scanner = self.scanner.lock().await;
         let recount = |protocol| self.succeeds(protocol, Call::Recount("plum"), MAX_TIMEOUT);
+
         let overload = async {
             self.wait_for_requests(PROTOCOLS.len()).await?;
             let codes = [
@@ -220,8 +237,10 @@ impl Checks {
             ];
             self.fails("overload", Call::Reserve("pear", 1), MAX_TIMEOUT, codes)
                 .await?;
+
             self.clients_retry(scanner).await
         };
+
         try_join!(try_join_all(PROTOCOLS.map(recount)), overload)?;
         Ok(())
     }
@@ -235,15 +254,18 @@ impl Checks {
             subscriptions.push(pipeline.subscribe());
             calls.push(async move { retry::get(&self.client, &pipeline, protocol, "pear").await });
         }
+
         let release = async {
             for mut events in subscriptions {
                 let kind = events.recv().await.map(|event| event.kind);
                 let is_retry = matches!(kind, Some(EventKind::Retried { .. }));
                 ensure!(is_retry, "expected a retry, got {kind:?}");
             }
+
             drop(scanner);
             Ok(())
         };
+
         let (stocks, ()) = try_join!(try_join_all(calls), release)?;
         let is_unchanged = stocks.iter().all(|stock| stock.available == 100);
         ensure!(
@@ -251,6 +273,7 @@ impl Checks {
             "a refused reservation took effect: {stocks:?}"
         );
         println!("clients with a pipeline retry, and succeed once the overload ends");
+
         Ok(())
     }
 
@@ -261,6 +284,7 @@ impl Checks {
                 .bulkhead
                 .map(|permits| permits.in_use)
         };
+
         let reached = timeout(MAX_TIMEOUT, async {
             while in_use() != Some(count) {
                 sleep(Duration::from_millis(1)).await;
@@ -298,6 +322,7 @@ impl Checks {
                 "{condition}: {protocol:?} gave {reply:?}, not {code}"
             );
         }
+
         println!("{condition}: {}", codes.join(" | "));
         Ok(())
     }

@@ -9,6 +9,7 @@ fn all_protocols_pass_the_checks() {
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stdout}{stderr}");
+
     let summary = "gateway: all checks passed; rounds: 1\n";
     assert!(stdout.ends_with(summary), "{stdout}");
 }

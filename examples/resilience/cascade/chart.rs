@@ -24,10 +24,12 @@ pub fn bar_chart(series: &Series, y_max: u32) -> String {
         let bars: String = bars.collect();
         let _ = writeln!(text, "{label:>5} ┤{}", bars.trim_end());
     }
+
     let mut axis = String::new();
     for second in (0..series.values.len()).step_by(10) {
         let _ = write!(axis, "{:<10}", format!("{second}s"));
     }
+
     let _ = writeln!(text, "      └{}", "─".repeat(series.values.len()));
     let _ = writeln!(text, "       {}", axis.trim_end());
     text
@@ -37,12 +39,14 @@ pub fn bar_chart(series: &Series, y_max: u32) -> String {
 pub fn svg(series: &[Series], y_max: u32) -> String {
     const WIDTH: f64 = 720.0;
     const HEIGHT: f64 = 300.0;
+
     let mut text = format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {} {}" font-family="sans-serif">"#,
         WIDTH + 80.0,
         HEIGHT + 90.0
     );
     text.push('\n');
+
     for (index, line) in series.iter().enumerate() {
         let last = line.values.len().saturating_sub(1).max(1) as f64;
         let points = line.values.iter().enumerate().map(|(second, value)| {
@@ -53,13 +57,16 @@ pub fn svg(series: &[Series], y_max: u32) -> String {
         let points = points.collect::<Vec<_>>().join(" ");
         let color = line.color;
         let name = line.name;
+
         let y = HEIGHT + 40.0 + 16.0 * index as f64;
         let _ = writeln!(
             text,
             r#"<polyline fill="none" stroke="{color}" stroke-width="2" points="{points}"/>"#
         );
+
         let _ = writeln!(text, r#"<text x="50" y="{y}" fill="{color}">{name}</text>"#);
     }
+
     text.push_str("</svg>\n");
     text
 }

@@ -100,6 +100,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
         check(&unprotected, &protected)?;
     }
+
     Ok(())
 }
 
@@ -112,6 +113,7 @@ async fn run(with_policies: bool) -> Result<Goodput, Box<dyn Error>> {
         checkouts: vec![0; SECONDS],
         browses: vec![0; SECONDS],
     }));
+
     let start = Instant::now();
     let criticalities = [Criticality::Critical, Criticality::Sheddable];
     let clients =
@@ -119,6 +121,7 @@ async fn run(with_policies: bool) -> Result<Goodput, Box<dyn Error>> {
     futures::future::join_all(clients).await;
     sleep(4 * REQUEST_TIMEOUT).await;
     system.shutdown().await?;
+
     let goodput = goodput.lock().map_err(|_| "a client panicked")?;
     Ok(goodput.clone())
 }
@@ -135,6 +138,7 @@ async fn generate_load(
             Criticality::Critical => CHECKOUT_RATE,
             _ => browse_rate(second),
         };
+
         let second_start = start + Duration::from_secs(second as u64);
         for number in 0..rate {
             sleep_until(second_start + Duration::from_secs(1) * number / rate).await;
@@ -170,18 +174,22 @@ fn render_charts(
             protected.checkouts.clone(),
         ),
     ];
+
     let series = series.map(|(name, color, values)| Series {
         name,
         color,
         values,
     });
+
     for line in series.iter().filter(|_| !args.headless) {
         println!("{}", bar_chart(line, CHART_Y_MAX));
     }
+
     if let Some(file) = &args.svg {
         std::fs::write(file, svg(&series, CHART_Y_MAX))?;
         println!("wrote {}", file.display());
     }
+
     Ok(())
 }
 
@@ -206,6 +214,7 @@ fn check(unprotected: &Goodput, protected: &Goodput) -> Result<(), Box<dyn Error
             goodput_percent(&total, after.clone(), total_rate),
         );
     }
+
     let unprotected_total = unprotected.total();
     let protected_total = protected.total();
     let claims = [
@@ -234,6 +243,7 @@ fn check(unprotected: &Goodput, protected: &Goodput) -> Result<(), Box<dyn Error
             goodput_percent(&protected_total, after, total_rate) >= 95,
         ),
     ];
+
     match claims.into_iter().find(|(_, holds)| !holds) {
         Some((claim, _)) => Err(format!("check failed: expected that {claim}").into()),
         None => {

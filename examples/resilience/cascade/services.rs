@@ -38,6 +38,7 @@ impl<M: Send + 'static> Downstream<M> {
         if !with_policies {
             return Ok(Self::Unguarded(pool.clone()));
         }
+
         // The retry budget limits retries to 20% of calls, so they cannot double an overload. Only
         // requests that were refused before being queued are retried.
         let retry =
@@ -67,6 +68,7 @@ impl<M: Send + 'static> Downstream<M> {
                         return Ok(());
                     }
                 }
+
                 Err(RequestFailed)
             }
             Self::Guarded(guarded) => {

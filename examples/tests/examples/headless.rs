@@ -28,6 +28,7 @@ fn short_examples_pass_in_headless_mode() {
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{name}: {stdout}{stderr}");
+
         let last = format!("{name}: all checks passed; rounds: 1\n");
         assert!(stdout.ends_with(&last), "{name}: {stdout}");
     }
@@ -38,6 +39,7 @@ fn scenario_repeats_for_the_requested_duration() {
     let output = run("test_kit", &["--headless", "--seconds", "1"]);
     let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{stdout}");
+
     let rounds = stdout.trim_end().rsplit(' ').next();
     let rounds = rounds.and_then(|rounds| rounds.parse::<u64>().ok());
     assert!(rounds.is_some_and(|rounds| rounds > 1), "{stdout}");

@@ -34,11 +34,13 @@ impl Service {
             .stdout(Stdio::piped())
             .spawn()
             .expect("run the example");
+
         let mut stdout = BufReader::new(process.stdout.take().expect("stdout is piped"));
         let mut line = String::new();
         stdout
             .read_line(&mut line)
             .expect("read the listen address");
+
         let address = line.trim().strip_prefix("listening on ");
         let address = address.unwrap_or_else(|| panic!("{line:?}"));
         let client = Client::new(address.parse().expect("an address"));
@@ -73,6 +75,7 @@ impl Service {
             self.process.wait().expect("wait for the service").success(),
             "{output}"
         );
+
         output
     }
 }
@@ -108,6 +111,7 @@ async fn run_client_until_killed(
         format!("own-{number}"),
         format!("own-{}", (number + 1) % CLIENTS),
     );
+
     let mut totals = DepositTotals::default();
     loop {
         match client.deposit(&own, 100).await {
@@ -119,9 +123,11 @@ async fn run_client_until_killed(
                 return totals;
             }
         }
+
         if client.transfer(&own, &other, 70).await.is_err() {
             return totals;
         }
+
         rounds.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -146,6 +152,7 @@ async fn assert_money_conserved_across_kills(extra_args: &[&str]) {
                 Arc::clone(&rounds),
             ));
         }
+
         let enough_rounds = async {
             while rounds.load(Ordering::Relaxed) < 100 {
                 sleep(Duration::from_millis(1)).await;
@@ -155,11 +162,13 @@ async fn assert_money_conserved_across_kills(extra_args: &[&str]) {
             .await
             .expect("100 rounds of deposits");
         service.kill();
+
         for client_totals in clients.join_all().await {
             totals.acknowledged += client_totals.acknowledged;
             totals.unknown += client_totals.unknown;
         }
     }
+
     let service = Service::start(&file, &[]);
     let sum = service
         .client
@@ -193,14 +202,17 @@ async fn acknowledged_deposit_survives_kill() {
             let client = service.client.clone();
             async move { (client.deposit(&account, round).await, account) }
         });
+
         for (response, account) in join_all(deposits).await {
             let response = response.expect("a response");
             assert_eq!(response.status, StatusCode::OK);
+
             balances.insert(
                 account,
                 response.body["balance"].as_u64().expect("a balance"),
             );
         }
+
         service.kill();
         let service = Service::start(&file, &[]);
         for (account, balance) in &balances {
@@ -210,6 +222,7 @@ async fn acknowledged_deposit_survives_kill() {
             );
         }
     }
+
     assert!(balances.values().all(|balance| *balance == 15));
 }
 
@@ -224,12 +237,14 @@ async fn sigterm_drains_in_flight_requests() {
         let account = format!("own-{}", number % CLIENTS);
         requests.spawn(async move { client.deposit(&account, 1).await });
     }
+
     let first = requests
         .join_next()
         .await
         .expect("a finished request")
         .expect("no panic");
     service.terminate();
+
     let mut accepted = u64::from(first.is_ok_and(|response| response.status == StatusCode::OK));
     while let Some(response) = requests.join_next().await {
         match response.expect("no panic") {
@@ -239,6 +254,7 @@ async fn sigterm_drains_in_flight_requests() {
             Err(_) => {}
         }
     }
+
     assert!(service.wait_for_success().contains("all accounts stored"));
     let service = Service::start(&file, &[]);
     let sum = service
@@ -253,6 +269,7 @@ async fn sigterm_drains_in_flight_requests() {
 async fn full_mailbox_returns_503_with_retry_after() {
     let (_dir, file) = temp_data_file();
     let service = Service::start(&file, &["--mailbox", "1"]);
+
     let deposits = (0..100).map(|_| service.client.deposit("flood", 1));
     let mut accepted = 0;
     let mut rejected = 0;
@@ -266,6 +283,7 @@ async fn full_mailbox_returns_503_with_retry_after() {
             rejected += 1;
         }
     }
+
     assert!(
         accepted > 0 && rejected > 0,
         "{accepted} accepted, {rejected} rejected"
@@ -336,11 +354,14 @@ async fn invalid_requests_are_rejected_with_a_reason() {
             status,
             "{path} {body}: {response:?}"
         );
+
         let text = response.body["error"].as_str().unwrap_or_default();
         assert!(text.contains(reason), "{path} {body}: {text}");
     }
+
     let response = service.client.deposit("ann", 10).await.expect("a response");
     assert_eq!(response.status, StatusCode::OK);
+
     let response = service
         .client
         .transfer("ann", "bob", 11)

@@ -39,6 +39,7 @@ fn assert_matches_sequential_count(files: &[(&str, Vec<u8>)]) -> String {
     let text = output_text(&output);
     assert!(output.status.success(), "{text}");
     assert!(text.contains("matches a sequential count"), "{text}");
+
     text
 }
 
@@ -49,6 +50,7 @@ fn words_are_not_split_at_chunk_boundaries() {
         bytes.extend_from_slice("Wörter und noch mehr Wörter, ".repeat(50).as_bytes());
         bytes
     };
+
     let names: Vec<String> = (0..40).map(|shift| format!("{shift}")).collect();
     let files: Vec<_> = names
         .iter()

@@ -37,30 +37,36 @@ pub async fn run(
 ) -> Result<JobResult, Box<dyn Error>> {
     let mut processes = ProcessCluster::<()>::start(nodes).await?;
     let system = System::new("scheduler");
+
     let node = Node::builder("scheduler", "127.0.0.1:0").down_after(DOWN_AFTER);
     let node = node.start(&system).await?;
     let mut workers = Vec::new();
     for index in 0..nodes {
         workers.push(WorkerRef::lookup(&node.connect(processes.address(index)).await?).await?);
     }
+
     let mut scheduler = Scheduler::new(config, workers.clone())?;
     let mut lost = Vec::new();
     if should_kill {
         while scheduler.reduced_partitions() == 0 {
             scheduler.run_wave().await?;
         }
+
         // The scheduler is not told. It finds out when tasks fail.
         let victim = workers.pop().ok_or("there is no worker to kill")?;
         lost = victim.store.completed_maps().await?;
         processes.kill(nodes - 1).await?;
         println!("killed {}, which held map partitions {lost:?}", victim.name);
     }
+
     while scheduler.reduced_partitions() < config.reducers.get() {
         scheduler.run_wave().await?;
     }
+
     if should_kill {
         check_recomputation(config, &workers, &lost).await?;
     }
+
     system.shutdown().await?;
     Ok(scheduler.into_result()?)
 }
@@ -76,15 +82,18 @@ async fn check_recomputation(
     for worker in survivors {
         runs.extend(worker.store.completed_maps().await?);
     }
+
     let total = config.mappers.get();
     let mut expected: Vec<_> = (0..total).chain(lost.iter().copied()).collect();
     expected.sort_unstable();
     runs.sort_unstable();
+
     if lost.is_empty() || runs != expected {
         return Err(
             format!("check: lost {lost:?}, but the map tasks that ran are {runs:?}").into(),
         );
     }
+
     let count = lost.len();
     println!("check: only the {count} lost of {total} map partitions were recomputed");
     Ok(())

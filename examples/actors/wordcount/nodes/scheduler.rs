@@ -78,6 +78,7 @@ impl<'a> Scheduler<'a> {
                 ))),
             }
         });
+
         Ok(Self {
             config,
             roots: roots.collect::<io::Result<_>>()?,
@@ -103,16 +104,20 @@ impl<'a> Scheduler<'a> {
         let Err(error) = outcome else {
             return Ok(());
         };
+
         println!("{error}");
         self.failed_waves += 1;
         self.remove_lost_workers().await;
+
         if self.workers.is_empty() {
             return Err(format!("all workers were lost; {error}").into());
         }
+
         if self.failed_waves == self.config.max_attempts {
             let limit = self.config.max_attempts;
             return Err(format!("the job has reached `--max-attempts {limit}`; {error}").into());
         }
+
         Ok(())
     }
 
@@ -129,6 +134,7 @@ impl<'a> Scheduler<'a> {
                 chunk_size: config.chunk_size,
             })
         });
+
         let results = join_all(tasks).await;
         let mut outcome = Ok(());
         for ((index, worker), result) in assignments.into_iter().zip(results) {
@@ -143,6 +149,7 @@ impl<'a> Scheduler<'a> {
                 }
             }
         }
+
         outcome
     }
 
@@ -153,11 +160,13 @@ impl<'a> Scheduler<'a> {
             .drain(..count)
             .zip(&self.workers)
             .collect();
+
         let tasks = assignments
             .iter()
             .map(|(partition, worker)| worker.reduce(*partition, self.locations.clone()));
         let results = join_all(tasks).await;
         let mut outcome = Ok(());
+
         for ((partition, worker), result) in assignments.into_iter().zip(results) {
             match result {
                 Ok(counts) => self.reduced.push(counts),
@@ -168,6 +177,7 @@ impl<'a> Scheduler<'a> {
                 }
             }
         }
+
         outcome
     }
 
@@ -187,12 +197,14 @@ impl<'a> Scheduler<'a> {
             counts: self.reduced,
             ..JobResult::default()
         };
+
         for report in self.reports.into_values() {
             result.input.merge(report.input);
             result.words += report.words;
             result.splits += report.splits;
             result.chunks += report.chunks;
         }
+
         result.check_total()?;
         Ok(result)
     }

@@ -55,6 +55,7 @@ impl MapTask {
         let (sender, mut chunks) = mpsc::channel(1);
         let reader = Reader::new(self.chunk_size, sender);
         let reader = std::thread::spawn(move || reader.read(files).ok());
+
         let mut partitions = vec![WordCounts::default(); self.reduce_partitions];
         let mut report = MapReport::default();
         while let Some(chunk) = chunks.blocking_recv() {
@@ -63,6 +64,7 @@ impl MapTask {
             report.splits += stats.splits;
             report.chunks += 1;
         }
+
         report.input = reader.join().ok().flatten().ok_or("the reader failed")?;
         Ok((partitions.iter().map(to_blocks).collect(), report))
     }
@@ -131,6 +133,7 @@ impl Executor {
         let (output, report) = computed.map_err(|error| error.to_string())??;
         let stored = self.store.put(index, output).await;
         stored.map_err(|error| error.to_string())?;
+
         Ok(report)
     }
 
@@ -146,6 +149,7 @@ impl Executor {
             let merged = self.merge_from(&worker, map, partition, &mut counts).await;
             merged.map_err(|error| format!("cannot fetch map {map} from {worker}: {error}"))?;
         }
+
         Ok(RemoteStream::new(stream::iter(to_blocks(&counts))))
     }
 }
@@ -165,6 +169,7 @@ impl Executor {
             let peer = self.node.connect_to(worker, worker).await?;
             peer.lookup("store").await?
         };
+
         let blocks = store.fetch(map, partition).await?;
         Ok(merge_blocks(blocks.ok_or("no such output")?, counts).await?)
     }
@@ -177,6 +182,7 @@ pub async fn serve(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let node = node.start(&system).await?;
     let store = system.spawn("store", Store::default).await?;
     node.publish("store", &store);
+
     let executor = Executor {
         node: node.clone(),
         store,
@@ -185,5 +191,6 @@ pub async fn serve(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     node.publish("executor", &executor);
     println!("{}", node.address());
     tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+
     Ok(())
 }

@@ -35,12 +35,14 @@ fn request(
 ) -> io::Result<Lines<BufReader<TcpStream>>> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(60)))?;
+
     let request = format!(
         "{route} HTTP/1.0\r\nx-token: {token}\r\ncontent-type: application/json\r\n\
          content-length: {}\r\n\r\n{body}",
         body.len()
     );
     stream.write_all(request.as_bytes())?;
+
     Ok(BufReader::new(stream).lines())
 }
 
@@ -56,6 +58,7 @@ fn history(address: &str, points: usize) -> Result<Vec<Value>, Box<dyn Error>> {
             }
         }
     }
+
     Err(format!("the history did not reach {points} points").into())
 }
 
@@ -65,11 +68,13 @@ fn printed_link_allows_faults_and_a_late_page_gets_the_history() -> Result<(), B
     let dir = TempDir::new()?;
     let mut command = programs::example("cluster");
     command.args("--port 0 --nodes 3 --load 1 --data".split(' '));
+
     let mut program = Program(command.arg(dir.path()).stdout(Stdio::piped()).spawn()?);
     // The pipe stays open, because the program prints more lines.
     let mut stdout = BufReader::new(program.0.stdout.take().ok_or("stdout is not piped")?);
     let mut line = String::new();
     stdout.read_line(&mut line)?;
+
     let link = line
         .trim_end()
         .strip_prefix("dashboard listening on http://");
@@ -87,6 +92,7 @@ fn printed_link_allows_faults_and_a_late_page_gets_the_history() -> Result<(), B
         let status_line = response.next().ok_or("there is no response")??;
         assert!(status_line.contains(status), "{token:?}: {status_line}");
     }
+
     Ok(())
 }
 
@@ -102,11 +108,14 @@ fn history_is_bounded_and_covers_the_whole_run_evenly() {
         });
         assert!(history.points.len() <= MAX_POINTS);
     }
+
     let (last, full) = history.points.split_last().unwrap();
     assert_eq!(last.finished, 1_000_000);
     assert!(full.len() >= MAX_POINTS / 2);
+
     for (point, number) in full.iter().zip(1..) {
         assert_eq!(point.finished, full[0].finished * number);
     }
+
     assert_eq!(full.iter().filter(|point| point.p99_ms > 2.0).count(), 1);
 }

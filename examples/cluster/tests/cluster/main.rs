@@ -29,16 +29,19 @@ fn run(faults: &str, extra_args: &[&str]) -> String {
     let dir = TempDir::new().expect("create a temporary directory");
     let script = dir.path().join("script");
     fs::write(&script, faults).expect("write the input file");
+
     let output = programs::example("cluster")
         .args(["--headless", "--load", "1", "--script"])
         .arg(script)
         .args(extra_args)
         .output()
         .expect("run the example");
+
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stdout}{stderr}");
     assert!(stdout.contains("all invariants hold"), "{stdout}");
+
     stdout
 }
 
@@ -59,11 +62,13 @@ fn invalid_order_rows_are_reported_with_line_numbers() {
     let orders = dir.path().join("orders.csv");
     let rows = b"id,customer,article,quantity,cents\n1,1001,1,1,100\n\xff\n2,1,1\n";
     fs::write(&orders, rows).expect("write the input file");
+
     let mut cluster = programs::example("cluster");
     let output = cluster
         .args(["--headless", "--orders"])
         .arg(orders)
         .output();
+
     let output = output.expect("run the example");
     let stderr = String::from_utf8_lossy(&output.stderr);
     for expected in [
@@ -74,6 +79,7 @@ fn invalid_order_rows_are_reported_with_line_numbers() {
     ] {
         assert!(stderr.contains(expected), "{expected:?} is not in {stderr}");
     }
+
     assert!(!output.status.success());
 }
 
@@ -125,6 +131,7 @@ fn cluster_recovers_from_node_and_bank_faults() {
         "slow 5 3",
         "flood 1 3",
     ];
+
     let faults = [&node_faults[..], &["slow-bank 3", "bank-down 3"]].concat();
     let stdout = run(&faults.join("\n"), &[]);
     for kind in [
@@ -139,6 +146,7 @@ fn cluster_recovers_from_node_and_bank_faults() {
     ] {
         assert!(stdout.contains(&format!("  1 {kind}")), "{stdout}");
     }
+
     assert!(!stdout.contains("; 0 wallet transfers"), "{stdout}");
 }
 
@@ -148,6 +156,7 @@ fn state_survives_power_loss_and_full_restart() {
     let data = dir.path().to_str().expect("the path is valid UTF-8");
     let stdout = run("power-loss 1", &["--data", data]);
     assert!(stdout.contains("  1 PowerLoss"), "{stdout}");
+
     let stdout = run("", &["--data", data, "--seconds", "1"]);
     assert!(
         stdout.contains("recovered totals match the previous run"),
@@ -195,5 +204,6 @@ fn invariants_hold_on_etcd_and_postgres() {
     let args = ["--nodes", "3", "--etcd", etcd.url(), "--postgres", &url];
     let stdout = run("kill 1 4\npause 2 4\npower-loss 1", &args);
     assert!(stdout.contains("  1 PowerLoss"), "{stdout}");
+
     run("", &[&args[..], &["--seconds", "1"]].concat());
 }

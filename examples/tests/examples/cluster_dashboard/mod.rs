@@ -34,6 +34,7 @@ async fn start_browser() -> Result<(ProcessGuard, WebDriver), Box<dyn Error>> {
     let mut driver = Command::new("chromedriver");
     let (process, port) = ProcessGuard::start(driver.arg("--port=0"), "successfully on port ")
         .map_err(|error| format!("failed to start chromedriver: {error}"))?;
+
     let mut chromium = DesiredCapabilities::chrome();
     for argument in [
         "--headless",
@@ -46,10 +47,12 @@ async fn start_browser() -> Result<(ProcessGuard, WebDriver), Box<dyn Error>> {
     ] {
         chromium.add_arg(argument)?;
     }
+
     if fs::metadata("/proc/self")?.uid() == 0 {
         // Chromium refuses to run as root with the sandbox enabled.
         chromium.set_no_sandbox()?;
     }
+
     chromium.set_browser_log_level(thirtyfour::LoggingPrefsLogLevel::All)?;
     let address = format!("http://127.0.0.1:{}", port.trim_end_matches('.'));
     Ok((process, WebDriver::new(address, chromium).await?))
@@ -64,6 +67,7 @@ async fn wait_for_text(browser: &WebDriver, selector: &str, text: &str) -> WebDr
         let page = browser.find(By::Tag("body")).await?.text().await?;
         panic!("{selector} does not contain {text:?} after {WAIT_TIMEOUT:?}:\n{page}");
     }
+
     Ok(())
 }
 
@@ -78,6 +82,7 @@ async fn press_with_keyboard(browser: &WebDriver, id: &str) -> Result<(), Box<dy
             return Ok(focused.send_keys(Key::Enter).await?);
         }
     }
+
     Err(format!("#{id} is not reachable with the Tab key").into())
 }
 
@@ -110,9 +115,11 @@ async fn assert_high_contrast(browser: &WebDriver) -> Result<(), Box<dyn Error>>
         devtools
             .send_raw("Emulation.setEmulatedMedia", media)
             .await?;
+
         let low_contrast = browser.execute(LOW_CONTRAST_SCRIPT, Vec::new()).await?;
         assert_eq!(low_contrast.json(), &json!([]), "{theme}");
     }
+
     Ok(())
 }
 
@@ -130,9 +137,11 @@ async fn check_history_survives_reload(browser: &WebDriver) -> WebDriverResult<(
     let [_, reloaded_at]: [f64; 2] = times().await?;
     browser.refresh().await?;
     wait_for_text(browser, "#nodes", "★").await?;
+
     let [first, _] = times().await?;
     assert!(first < reloaded_at / 2.0, "the chart starts at {first} s");
     assert!(browser.find(By::Id("kill-3")).await?.is_enabled().await?);
+
     Ok(())
 }
 
@@ -141,6 +150,7 @@ async fn check_embedded_dashboard(browser: &WebDriver) -> WebDriverResult<()> {
     click(browser, "#nodes tr:nth-child(2) button").await?;
     wait_for_text(browser, "#selected-node", "The dashboard of node-2").await?;
     browser.enter_frame(0).await?;
+
     for (selector, text) in [
         ("#title", "node-2"),
         ("#status", "✓ ready"),
@@ -155,6 +165,7 @@ async fn check_embedded_dashboard(browser: &WebDriver) -> WebDriverResult<()> {
     ] {
         wait_for_text(browser, selector, text).await?;
     }
+
     browser.enter_default_frame().await
 }
 
@@ -189,6 +200,7 @@ async fn take_screenshot(browser: &WebDriver, file: &Path) -> WebDriverResult<()
     sleep(Duration::from_secs(10)).await;
     browser.screenshot(file).await?;
     click(browser, "#kill-4").await?;
+
     wait_for_text(browser, "#invariants", "invariants hold").await
 }
 
@@ -201,9 +213,11 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
     let mut cluster = programs::example("cluster");
     let screenshot = env::var_os("GREENROOM_SCREENSHOT");
     cluster.args(["--port", "0"]);
+
     if screenshot.is_none() {
         cluster.args(["--load", "1"]);
     }
+
     let (_cluster, link) = ProcessGuard::start(&mut cluster, "dashboard listening on ")?;
     let (address, _) = link.split_once('#').ok_or("the link has no token")?;
 
@@ -218,16 +232,20 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
     browser.goto(&link).await?;
     wait_for_text(&browser, "#nodes", "★").await?;
     wait_for_text(&browser, "#latency", "p50 ").await?;
+
     if let Some(file) = screenshot {
         take_screenshot(&browser, Path::new(&file)).await?;
     }
+
     press_with_keyboard(&browser, "kill-3").await?;
+
     // No state is conveyed by color alone.
     wait_for_text(&browser, "#kill-3[aria-pressed=true]", "").await?;
     wait_for_text(&browser, "#nodes tr:nth-child(3)", "✗ node-3").await?;
     wait_for_text(&browser, "#nodes tr:nth-child(3)", "seen by 0").await?;
     wait_for_text(&browser, "#events", "fault injected: kill node-3").await?;
     assert_high_contrast(&browser).await?;
+
     // Overlapping faults on one node, cleared in the order of injection rather than in reverse.
     for pressed in [true, false] {
         for fault in ["pause-2", "upgrade-2", "kill-2"] {
@@ -235,6 +253,7 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
             wait_for_text(&browser, &format!("#{fault}[aria-pressed={pressed}]"), "").await?;
         }
     }
+
     click(&browser, "#nodes tr:nth-child(3) button").await?;
     wait_for_text(&browser, "#selected-node", "node-3 is not responding").await?;
     click(&browser, "#nodes tr:nth-child(1) button").await?;
@@ -253,6 +272,7 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
         403,
         "a request without a token must be rejected"
     );
+
     let (_, targets) = http_request(&browser, "GET", "targets", "").await?;
     let targets: Value = serde_json::from_str(&targets)?;
     let node = targets[0]["targets"][4]
@@ -260,5 +280,6 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
         .ok_or("expected five targets")?;
     browser.goto(format!("http://{node}/metrics")).await?;
     wait_for_text(&browser, "pre", "greenroom_mailbox_max_utilization_ratio").await?;
+
     Ok(browser.quit().await?)
 }

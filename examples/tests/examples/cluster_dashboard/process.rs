@@ -24,6 +24,7 @@ impl ProcessGuard {
                 return Ok((guard, rest));
             }
         }
+
         Err(format!("the process exited without printing {marker:?}").into())
     }
 }

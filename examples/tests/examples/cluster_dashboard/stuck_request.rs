@@ -34,6 +34,7 @@ async fn screenshot(browser: &WebDriver, name: &str) -> TestResult {
             .screenshot(&Path::new(&directory).join(name))
             .await?;
     }
+
     Ok(())
 }
 
@@ -44,6 +45,7 @@ async fn submit(browser: &WebDriver, form: &str, values: &[&str]) -> TestResult 
         input.clear().await?;
         input.send_keys(*value).await?;
     }
+
     Ok(inputs[0].send_keys(Key::Enter).await?)
 }
 
@@ -63,6 +65,7 @@ async fn find_unpaid_order(browser: &WebDriver) -> TestResult {
     wait_for_text(browser, "#timeline", "\"paid\" waits for up to 900 s").await?;
     submit(browser, "find-entity", &["carts", "bob"]).await?;
     wait_for_text(browser, "#history", r#""item":"tea""#).await?;
+
     Ok(())
 }
 
@@ -78,9 +81,11 @@ async fn check_shop(browser: &WebDriver) -> TestResult {
             ("GREENROOM__ADMIN__TOKEN", TOKEN),
         ]);
         shop.envs(voters.map(|voters| ("GREENROOM__CLUSTER__VOTERS", voters)));
+
         let started = ProcessGuard::start(shop.stderr(std::process::Stdio::null()), "dashboard: ");
         started.map(|(process, url)| (process, url, api))
     };
+
     let free = greenroom_support::ports::reserve();
     let (waiting, url, _) = start("a", Some(format!("a={free},b=127.0.0.1:2,c=127.0.0.1:3")))?;
     browser.goto(format!("{url}/")).await?;
@@ -91,6 +96,7 @@ async fn check_shop(browser: &WebDriver) -> TestResult {
     let (shop, url, api) = start("n1", None)?;
     browser.goto(format!("http://{api}/items/tea")).await?;
     drop(waiting);
+
     for cart in ["ann", "bob"] {
         let path = format!("/carts/{cart}");
         let tea = r#"{"item": "tea", "quantity": 2}"#;
@@ -107,6 +113,7 @@ async fn check_shop(browser: &WebDriver) -> TestResult {
             200
         );
     }
+
     // The API has no icon.
     browser.browser_log().await?;
     browser.goto(&url).await?;
@@ -116,6 +123,7 @@ async fn check_shop(browser: &WebDriver) -> TestResult {
         !browser.source().await?.contains("bob"),
         "a key is shown without the token"
     );
+
     find_unpaid_order(browser).await?;
     screenshot(browser, "shop.png").await?;
     assert_high_contrast(browser).await?;
@@ -126,6 +134,7 @@ async fn check_shop(browser: &WebDriver) -> TestResult {
             .0,
         405
     );
+
     drop(shop);
     Ok(wait_for_text(browser, "#status", "the node does not respond").await?)
 }
@@ -166,10 +175,12 @@ async fn check_failures(browser: &WebDriver) -> TestResult {
     cluster
         .project(Projection::at_least_once("audit", audit))
         .await?;
+
     accounts.get(MARKUP).transfer().await?;
 
     browser.goto(serve(cluster.dashboard()).await?).await?;
     wait_for_text(browser, "#entities", "✗ 1").await?;
+
     for path in [
         "history?type=accounts&key=a",
         "parked",
@@ -185,6 +196,7 @@ async fn check_failures(browser: &WebDriver) -> TestResult {
             "{path}"
         );
     }
+
     submit(browser, "unlock", &["wrong"]).await?;
     wait_for_text(browser, "#token-error", "missing or wrong").await?;
     submit(browser, "unlock", &[TOKEN]).await?;
@@ -194,14 +206,17 @@ async fn check_failures(browser: &WebDriver) -> TestResult {
     wait_for_text(browser, "#tasks", &format!("accounts/{MARKUP}")).await?;
     wait_for_text(browser, "#tasks", "receipt").await?;
     wait_for_text(browser, "#tasks td:nth-child(4)", "1").await?;
+
     wait_for_text(browser, "#tasks td:nth-child(5)", MARKUP).await?;
     click(browser, "#parked button").await?;
+
     wait_for_text(
         browser,
         "#entity-tasks",
         &format!("receipt waiting or running 1 {MARKUP}"),
     )
     .await?;
+
     wait_for_text(browser, "#history", &format!("[{},{MARKUP:?}]", u64::MAX)).await?;
     wait_for_text(browser, "#entity-state", "events 11 to 60 of 60").await?;
     click(browser, "#entity-state button").await?;
@@ -210,6 +225,7 @@ async fn check_failures(browser: &WebDriver) -> TestResult {
     wait_for_text(browser, "#saga-state", "no running node has started").await?;
     screenshot(browser, "failures.png").await?;
     assert_high_contrast(browser).await?;
+
     Ok(cluster.system().shutdown().await?)
 }
 
@@ -238,14 +254,17 @@ async fn check_system(browser: &WebDriver) -> TestResult {
     let stock = spawn("stock").await?;
     let busy = spawn("busy").await?;
     busy.work(true).await?;
+
     tokio::spawn(async move {
         while busy.work(false).await.is_ok() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     });
+
     let relay = orders
         .relay(vec![stock, orders.clone()])
         .timeout(Duration::from_secs(600));
+
     let check = async {
         browser.goto(serve(system.dashboard(None)).await?).await?;
         wait_for_text(
@@ -254,16 +273,19 @@ async fn check_system(browser: &WebDriver) -> TestResult {
             "/user/orders → /user/stock → /user/orders",
         )
         .await?;
+
         let cell = |row, column| format!("#actors tr:nth-child({row}) td:nth-child({column})");
         wait_for_text(browser, &cell(3, 3), "1").await?;
         wait_for_text(browser, &cell(3, 7), "✗ /user/stock (cycle)").await?;
         wait_for_text(browser, &cell(5, 6), "1").await?;
+
         let rate = browser
             .query(By::Css(cell(5, 4)))
             .wait(super::WAIT_TIMEOUT, Duration::from_millis(200));
         rate.with_text(|text: &str| text.parse().is_ok_and(|rate: u32| rate > 0))
             .first()
             .await?;
+
         // An element that the page replaced would lose the focus, and could not be read here.
         let handled = browser.find(By::Css(cell(5, 5))).await?;
         let before = handled.text().await?;
@@ -273,6 +295,7 @@ async fn check_system(browser: &WebDriver) -> TestResult {
         screenshot(browser, "system.png").await?;
         assert_high_contrast(browser).await
     };
+
     tokio::select! {
         biased;
         checked = check => checked,
