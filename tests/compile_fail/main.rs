@@ -16,6 +16,7 @@ fn compile_errors_point_at_user_code() {
                 .is_some_and(|extension| extension == "rs")
         });
     assert!(has_cases, "`fail/*.rs` matches no file");
+
     trybuild::TestCases::new().compile_fail("fail/*.rs");
 }
 

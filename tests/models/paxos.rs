@@ -94,9 +94,11 @@ impl Model for Budget {
             chosen: BTreeSet::new(),
             remaining: *self,
         };
+
         for (index, value) in [(0, 'a'), (1, 'b')] {
             state.handle_input(index, Input::Propose(value), true);
         }
+
         vec![state]
     }
 
@@ -107,12 +109,14 @@ impl Model for Budget {
             .sent
             .iter()
             .filter(|(_, (_, to, _))| is_undecided(*to));
+
         for (key, _) in deliverable {
             actions.push(Action::Deliver(*key));
             if state.remaining.crashes > 0 {
                 actions.push(Action::DeliverAndCrash(*key));
             }
         }
+
         if state.remaining.timeouts > 0 {
             actions.extend((0..3).map(Action::Timeout));
         }
@@ -125,6 +129,7 @@ impl Model for Budget {
                 let (from, to, message) = state.sent[&key].clone();
                 let should_crash = matches!(action, Action::DeliverAndCrash(_));
                 state.handle_input(to, Input::Received(from, message), !should_crash);
+
                 if should_crash {
                     state.remaining.crashes -= 1;
                     state.nodes[to].0 = open(to, state.nodes[to].1.clone());
@@ -136,12 +141,14 @@ impl Model for Budget {
                 let now = paxos.poll_timeout()?;
                 paxos.handle_timeout(now);
                 state.drain_outputs(index, true);
+
                 if state.sent == previous.sent {
                     // The timeout only retransmitted earlier messages.
                     return None;
                 }
             }
         }
+
         (state != *previous).then_some(state)
     }
 

@@ -93,6 +93,7 @@ impl Node {
             // Keeps the election timeout far beyond the lease expiry, so that campaigning is a
             // separate action.
             .election_timeout_max(Duration::from_secs(1 << 16));
+
         let rng = ChaCha8Rng::seed_from_u64(0);
         let raft = Raft::open(now, GroupId(1), persisted.clone(), config, rng);
         let mut node = Self {
@@ -102,6 +103,7 @@ impl Node {
             now,
         };
         node.expire_leader_lease();
+
         node
     }
 
@@ -181,6 +183,7 @@ impl State {
             _ if self.replicates_entries => {}
             _ => return,
         }
+
         let mut hasher = DefaultHasher::new();
         message.hash(&mut hasher);
         self.network.insert(hasher.finish(), Arc::new(message));
@@ -219,6 +222,7 @@ impl Model for RaftModel {
                 PersistentState::bootstrap(GroupId(1), replica_id(node), members.clone());
             Arc::new(Node::start(Duration::ZERO, persisted))
         });
+
         let mut state = State {
             nodes: nodes.collect(),
             network: BTreeMap::new(),
@@ -229,6 +233,7 @@ impl Model for RaftModel {
             replicates_entries: self.replicates_entries,
             crashable_node: 0,
         };
+
         if self.replicates_entries {
             state.trigger_election(0);
             while let Some((_, next)) = self.next_steps(&state).pop() {
@@ -236,7 +241,9 @@ impl Model for RaftModel {
             }
             state.network.clear();
         }
+
         state.remaining = self.budget;
+
         // Crashes either the leader or a follower. Without a leader, all replicas are symmetric.
         let crashable_node = 0..1 + usize::from(self.replicates_entries);
         let states = crashable_node.map(|crashable_node| State {
@@ -251,12 +258,15 @@ impl Model for RaftModel {
         if state.remaining.duplicates > 0 {
             actions.extend(state.network.keys().copied().map(Action::Duplicate));
         }
+
         if !state.nodes[state.crashable_node].pending_writes.is_empty() {
             actions.push(Action::Persist);
         }
+
         if state.remaining.crashes > 0 {
             actions.push(Action::Crash);
         }
+
         for (index, node) in state.nodes.iter().enumerate() {
             if state.remaining.election_timeouts > 0 && !node.raft.is_leader() {
                 actions.push(Action::ElectionTimeout(index));
@@ -307,6 +317,7 @@ impl Model for RaftModel {
                 );
             }
         }
+
         // A delivery that changes nothing is equivalent to a lost message.
         let mut messages = state.network.keys();
         let has_new_messages = messages.any(|key| !previous.network.contains_key(key));
@@ -322,6 +333,7 @@ impl Model for RaftModel {
                 state.leaders.len() > 1
             }),
         ];
+
         if self.replicates_entries {
             let is_committed = |_: &Self, state: &State| {
                 let mut entries = state.committed.iter();
@@ -329,6 +341,7 @@ impl Model for RaftModel {
             };
             properties.push(Property::sometimes("a command is committed", is_committed));
         }
+
         properties
     }
 }

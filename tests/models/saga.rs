@@ -73,6 +73,7 @@ impl State {
         else {
             return None;
         };
+
         let effect = &mut self.effects[step];
         *effect = match (request, *effect) {
             (Output::Execute(_), Effect::None) if refuses => Effect::Refused,
@@ -82,6 +83,7 @@ impl State {
             }
             (_, unchanged) => unchanged,
         };
+
         Some(match (request, *effect) {
             (Output::Compensate(_), _) => Input::CompensationFinished(step, true),
             (_, Effect::Applied) => Input::StepFinished(step, StepOutcome::Completed(())),
@@ -114,6 +116,7 @@ impl Model for SagaModel {
             crashes: self.crashes,
             lost_replies: self.lost_replies,
         };
+
         state.drain_outputs();
         vec![state]
     }
@@ -121,25 +124,31 @@ impl Model for SagaModel {
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for (index, request) in state.pending_requests.iter().enumerate() {
             actions.push(Action::Reply(index, false));
+
             // A temporary refusal of a retriable step is equivalent to a lost reply.
             if let Output::Execute(step) = request
                 && self.definition.kind_of(*step) != Some(StepKind::Retriable)
             {
                 actions.push(Action::Reply(index, true));
             }
+
             if state.lost_replies > 0 {
                 actions.push(Action::LoseReply(index));
             }
         }
+
         if state.pending_write.is_some() {
             actions.push(Action::Persist);
         }
+
         if state.crashes > 0 && state.outcome.is_none() {
             actions.push(Action::Crash);
         }
+
         if state.saga.poll_timeout().is_some() {
             actions.push(Action::Timeout);
         }
+
         let is_open = |step: &usize| state.saga.signal(*step) == SignalState::Open;
         actions.extend((0..state.effects.len()).filter(is_open).map(Action::Signal));
     }
@@ -162,6 +171,7 @@ impl Model for SagaModel {
                     }
                     _ => return None,
                 };
+
                 state.saga.handle(state.now, input);
             }
             Action::Persist => {
@@ -171,12 +181,14 @@ impl Model for SagaModel {
             }
             Action::Crash => {
                 state.crashes -= 1;
+
                 // Pending steps may still be executed, but their replies are lost.
                 for request in std::mem::take(&mut state.pending_requests) {
                     if matches!(request, Output::Execute(_)) {
                         state.execute(&request, false);
                     }
                 }
+
                 state.pending_write = None;
                 state.now = Duration::ZERO;
                 state.saga = self.open(&state.persisted);
@@ -187,6 +199,7 @@ impl Model for SagaModel {
                 state.saga.handle_timeout(state.now);
             }
         }
+
         state.drain_outputs();
         (state != *previous).then_some(state)
     }
@@ -250,11 +263,13 @@ fn saga_completes_or_compensates_all_steps_in_every_state() {
         .step("flight", StepKind::Compensatable, [])
         .step("payment", StepKind::Pivot, ["hotel", "flight"])
         .step("tickets", StepKind::Retriable, ["payment"]);
+
     let order = StepGraph::builder("order")
         .step("reserve", StepKind::Compensatable, [])
         .step("approval", StepKind::Signal, ["reserve"])
         .step("payment", StepKind::Pivot, ["approval"])
         .step("review", StepKind::OptionalSignal, ["payment"]);
+
     for definition in [trip, order] {
         let model = SagaModel {
             definition: Arc::new(definition.build().expect("the definition is valid")),

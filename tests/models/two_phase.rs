@@ -97,6 +97,7 @@ impl State {
         if index != COORDINATOR {
             return self.drain_participant_outputs(index, is_durable);
         }
+
         while let Some(output) = self.coordinator.poll_output() {
             match output {
                 CoordinatorOutput::Send(to, message) => self.send(COORDINATOR, to, message),
@@ -138,6 +139,7 @@ impl State {
                         participant.log.apply(&entry);
                         participant.is_prepared = true;
                     }
+
                     ParticipantInput::Prepared(id, vote)
                 }
                 ParticipantOutput::Finish { record: entry, .. } => {
@@ -151,9 +153,11 @@ impl State {
                     {
                         self.violation = Some("a participant reversed its decision");
                     }
+
                     ParticipantInput::Finished(entry.id().clone())
                 }
             };
+
             participant.machine.handle(Duration::ZERO, input);
         }
     }
@@ -171,6 +175,7 @@ impl Model for TwoPhaseModel {
             is_prepared: false,
             decision: None,
         };
+
         let coordinator_log = CoordinatorLog::default();
         let mut state = State {
             coordinator: Coordinator::open(
@@ -189,10 +194,12 @@ impl Model for TwoPhaseModel {
             timeouts: self.timeouts,
             crashes: self.crashes,
         };
+
         let second = match self.second_votes_no {
             true => Vote::No(NoVoteReason::LockConflict),
             false => Vote::Yes,
         };
+
         let operations = [(1, Vote::Yes), (2, second)].into();
         let begin = CoordinatorInput::Begin {
             id: 0,
@@ -201,6 +208,7 @@ impl Model for TwoPhaseModel {
         };
         state.coordinator.handle(Duration::ZERO, begin);
         state.drain_outputs(COORDINATOR, true);
+
         vec![state]
     }
 
@@ -210,6 +218,7 @@ impl Model for TwoPhaseModel {
             actions.extend(state.sent.keys().copied().map(Action::DeliverAndCrash));
             actions.extend((0..3).map(Action::Crash));
         }
+
         if state.timeouts > 0 {
             actions.extend((0..3).map(Action::Timeout));
         }
@@ -231,8 +240,10 @@ impl Model for TwoPhaseModel {
                         participant.machine.handle(Duration::ZERO, received);
                     }
                 }
+
                 let should_crash = matches!(action, Action::DeliverAndCrash(_));
                 state.drain_outputs(to, !should_crash);
+
                 if should_crash {
                     state.crashes -= 1;
                     self.restart(&mut state, to);
@@ -254,9 +265,11 @@ impl Model for TwoPhaseModel {
                     let now = machine.poll_timeout()?;
                     machine.handle_timeout(now);
                 }
+
                 state.drain_outputs(index, true);
             }
         }
+
         (state != *previous).then_some(state)
     }
 
@@ -281,6 +294,7 @@ impl Model for TwoPhaseModel {
                 state.participants[0].decision == Some(Decision::Abort)
             }),
         ];
+
         if !self.second_votes_no {
             let is_committed = |_: &Self, state: &State| {
                 let mut participants = state.participants.iter();
@@ -288,6 +302,7 @@ impl Model for TwoPhaseModel {
             };
             properties.push(Property::sometimes("the transaction commits", is_committed));
         }
+
         properties
     }
 }
@@ -302,6 +317,7 @@ fn all_nodes_reach_the_same_decision_in_every_state() {
                 timeouts: 2,
                 crashes: 2,
             };
+
             let checker = model.checker().threads(2);
             let checker = checker.finish_when(HasDiscoveries::AnyFailures);
             checker.spawn_bfs().join().assert_properties();

@@ -93,6 +93,7 @@ async fn increment(State(api): State<Api>, Path(name): Path<String>, headers: He
             "the idempotency-key must have 1 to 64 ASCII characters",
         )),
     };
+
     Ok(value?.to_string())
 }
 
@@ -142,6 +143,7 @@ async fn write(
         Some(version) => KvCommand::CompareAndSwap(key, version, Some(value.into())),
         None => KvCommand::Put(key, value.into()),
     };
+
     match api.components()?.store.propose(&command).await {
         Ok(Ok(version)) => Ok(version.to_string()),
         Ok(Err(conflict)) => Err((StatusCode::CONFLICT, conflict.to_string())),

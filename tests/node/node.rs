@@ -61,6 +61,7 @@ fn system() -> Result<System> {
         let started = Instant::now();
         system = system.wall_clock(move || start_time + started.elapsed());
     }
+
     Ok(system.build())
 }
 
@@ -78,6 +79,7 @@ async fn start(
         let mut routes = fallback.get().cloned().unwrap_or_default();
         routes.call(request).await
     };
+
     let routes = api.routes().merge(cluster.routes()).fallback(fallback);
     serve(
         system,
@@ -85,6 +87,7 @@ async fn start(
         routes.merge(prometheus::install(&cluster)?),
     )
     .await?;
+
     let components = start_components(cluster.clone()).await?;
     _ = added.set(additions(cluster).await?);
     api.open(components);
@@ -106,6 +109,7 @@ async fn serve(system: &System, address: &str, routes: Router) -> Result<()> {
     let listener = TcpListener::bind(address).await;
     let listener = listener.with_context(|| format!("failed to bind {address} (see --http)"))?;
     println!("listening on http://{}", listener.local_addr()?);
+
     let (close, closing) = oneshot::channel::<()>();
     let server = axum::serve(listener, routes).with_graceful_shutdown(async { _ = closing.await });
     let server = tokio::spawn(server.into_future());
@@ -113,5 +117,6 @@ async fn serve(system: &System, address: &str, routes: Router) -> Result<()> {
         drop(close);
         _ = server.await;
     });
+
     Ok(())
 }

@@ -52,6 +52,7 @@ async fn start_additions(cluster: Cluster) -> Result<Router, ClusterError> {
     let prices = cluster.log_in_background::<KeyValue>("prices");
     let pages = cluster.durable(|_| Page).await?;
     cluster.singleton("janitor", |_| Janitor).await?;
+
     let visit = async move |Path(page): Path<String>| {
         let visits = pages.get(&page).visit().await;
         let visits = visits.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()));
@@ -61,6 +62,7 @@ async fn start_additions(cluster: Cluster) -> Result<Router, ClusterError> {
         Some(Ok(log)) if log.read(|_| ()).await.is_ok() => StatusCode::OK,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
+
     Ok(Router::new()
         .route("/visits/{page}", post(visit))
         .route("/prices", get(read)))

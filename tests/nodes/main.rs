@@ -37,6 +37,7 @@ impl NodeProcess {
         ] {
             write(dir.path().join(file), text).expect("the PEM file is written");
         }
+
         let mut child = Command::new(env!("CARGO_BIN_EXE_node"))
             .arg(name)
             .arg(dir.path())
@@ -46,10 +47,12 @@ impl NodeProcess {
             .stdout(Stdio::piped())
             .spawn()
             .expect("the node process starts");
+
         let mut address = String::new();
         let stdout = child.stdout.take().expect("stdout is piped");
         let read = BufReader::new(stdout).read_line(&mut address);
         read.expect("the node prints its address");
+
         Self {
             child,
             dir,
@@ -104,19 +107,23 @@ fn assert_all_accounted_for(system: &System, process: &NodeProcess, sent: u64) -
         Vec::from_iter(1..=recorded.len() as u64),
         "messages should be handled once and in order"
     );
+
     let dead_letters = system.dead_letter_counts();
     let recorded = recorded.len() as u64;
+
     // A `node_lost` message may have been handled, but an `unreachable` one cannot have been.
     assert!(
         recorded + dead_letters.unreachable <= sent,
         "{recorded} of {sent} messages were handled, including some reported as unreachable"
     );
+
     // Messages that the node had received but not yet handled are lost with it.
     let accounted = recorded + dead_letters.unreachable + dead_letters.node_lost;
     assert!(
         accounted >= sent,
         "only {accounted} of {sent} are accounted for"
     );
+
     accounted - sent
 }
 
@@ -124,6 +131,7 @@ fn assert_all_accounted_for(system: &System, process: &NodeProcess, sent: u64) -
 async fn killed_node_handles_each_message_once_or_sender_gets_dead_letter() {
     let ca = TestCa::new().expect("the CA is created");
     let mut process = NodeProcess::start(&ca, "there");
+
     let (system, _node, mut peer) = connect(&ca, &process).await;
     let recorder: ActorRef<RecorderMsg> = peer.lookup("recorder").await.expect("lookup succeeds");
     let mut sent = 0;
@@ -133,9 +141,11 @@ async fn killed_node_handles_each_message_once_or_sender_gets_dead_letter() {
             process.child.kill().expect("the process is running");
         }
     }
+
     while peer.state() != PeerState::Lost {
         peer.changed().await;
     }
+
     assert!(matches!(recorder.terminated().await, StopReason::NodeLost));
     let double_counted = assert_all_accounted_for(&system, &process, sent);
     assert!(
@@ -160,6 +170,7 @@ async fn killed_node_handles_each_message_once_or_sender_gets_dead_letter() {
 async fn briefly_paused_node_receives_every_message() {
     let ca = TestCa::new().expect("the CA is created");
     let process = NodeProcess::start(&ca, "there");
+
     let (system, _node, peer) = connect(&ca, &process).await;
     let recorder: ActorRef<RecorderMsg> = peer.lookup("recorder").await.expect("lookup succeeds");
     let mut sent = 0;
@@ -168,14 +179,18 @@ async fn briefly_paused_node_receives_every_message() {
             sent += 1;
             recorder.record(sent).await.expect("the send succeeds");
         }
+
         process.signal("-STOP");
+
         // Sends until the flow-control window is exhausted.
         let next = |sent| recorder.record(sent + 1).timeout(Duration::from_millis(50));
         while next(sent).await.is_ok() {
             sent += 1;
         }
+
         process.signal("-CONT");
     }
+
     assert_eq!(recorder.last().await.expect("the actor replies"), sent);
     assert_eq!(process.recorded(), Vec::from_iter(1..=sent));
     assert_eq!(system.dead_letter_counts().total(), 0);
@@ -186,6 +201,7 @@ async fn briefly_paused_node_receives_every_message() {
 async fn node_paused_until_marked_down_gets_no_duplicates_on_resume() {
     let ca = TestCa::new().expect("the CA is created");
     let process = NodeProcess::start(&ca, "there");
+
     let (system, _node, mut peer) = connect(&ca, &process).await;
     let recorder: ActorRef<RecorderMsg> = peer.lookup("recorder").await.expect("lookup succeeds");
     let mut sent = 0;
@@ -195,11 +211,14 @@ async fn node_paused_until_marked_down_gets_no_duplicates_on_resume() {
             process.signal("-STOP");
         }
     }
+
     assert!(matches!(recorder.terminated().await, StopReason::NodeLost));
     process.signal("-CONT");
+
     while peer.state() != PeerState::Connected {
         peer.changed().await;
     }
+
     let new_recorder: ActorRef<RecorderMsg> =
         peer.lookup("recorder").await.expect("lookup succeeds");
     new_recorder.last().await.expect("the backlog is handled");
@@ -210,6 +229,7 @@ async fn node_paused_until_marked_down_gets_no_duplicates_on_resume() {
 async fn five_nodes_connect_via_passed_references_and_survive_a_crash() {
     let ca = TestCa::new().expect("the CA is created");
     let names = ["n1", "n2", "n3", "n4", "n5"];
+
     let mut processes = names.map(|name| NodeProcess::start(&ca, name));
     let (_system, node, first) = connect(&ca, &processes[0]).await;
     let mut peers = vec![first];
@@ -217,30 +237,36 @@ async fn five_nodes_connect_via_passed_references_and_survive_a_crash() {
         let peer = node.connect(process.address.clone()).await;
         peers.push(peer.expect("connect succeeds"));
     }
+
     let mut recorders: Vec<ActorRef<RecorderMsg>> = Vec::new();
     for peer in &peers {
         recorders.push(peer.lookup("recorder").await.expect("lookup succeeds"));
     }
+
     // Each actor sends to the next. The nodes learn of each other only through these references.
     for (index, from) in recorders.iter().enumerate() {
         let to = recorders[(index + 1) % recorders.len()].clone();
         from.send_numbers(to, 500).await.expect("the send succeeds");
     }
+
     for (actor, process) in recorders.iter().zip(&processes) {
         while actor.last().await.expect("the actor replies") < 500 {
             tokio::task::yield_now().await;
         }
         assert_eq!(process.recorded(), Vec::from_iter(1..=500));
     }
+
     processes[2].child.kill().expect("the process is running");
     assert!(matches!(
         recorders[2].terminated().await,
         StopReason::NodeLost
     ));
+
     recorders[1]
         .send_numbers(recorders[3].clone(), 7)
         .await
         .expect("the send succeeds");
+
     while recorders[3].last().await.expect("the actor replies") != 7 {
         tokio::task::yield_now().await;
     }
@@ -261,8 +287,10 @@ async fn memory_stays_bounded_with_a_slow_receiver() {
     // The mailbox (1,024), the actor's batch (256) and the flow-control window (about 100) are
     // first full together when the actor has taken its second batch.
     const UNTIL_FULL: u32 = 1_800;
+
     // If they were kept, these would take 10 MB.
     const MEASURED: u32 = 1_000;
+
     let seconds = std::env::var("GREENROOM_SOAK_SECONDS");
     let seconds: u64 = seconds.map_or(2, |value| value.parse().expect("whole seconds"));
     let ca = TestCa::new().expect("the CA is created");
@@ -272,6 +300,7 @@ async fn memory_stays_bounded_with_a_slow_receiver() {
     let memory = || [std::process::id(), process.child.id()].map(resident_memory_kb);
     let text = "x".repeat(10_000);
     let start = tokio::time::Instant::now();
+
     let warmup = Duration::from_secs(seconds) / 10;
     let duration = Duration::from_secs(seconds);
     let mut baseline = None;
@@ -281,10 +310,12 @@ async fn memory_stays_bounded_with_a_slow_receiver() {
             .await
             .expect("the send does not time out");
         sent += 1;
+
         if baseline.is_none() && sent >= UNTIL_FULL && start.elapsed() >= warmup {
             baseline = Some(memory());
         }
     }
+
     let baseline = baseline.expect("the warmup finishes within the run");
     for (before, after) in baseline.into_iter().zip(memory()) {
         assert!(
@@ -292,6 +323,7 @@ async fn memory_stays_bounded_with_a_slow_receiver() {
             "memory grew from {before} kB to {after} kB over {sent} messages"
         );
     }
+
     eprintln!(
         "{sent} messages; kB before and after: {baseline:?}, {:?}",
         memory()

@@ -26,11 +26,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         file: file.try_clone().expect("the file handle can be cloned"),
         last: 0,
     };
+
     let recorder = system.spawn("recorder", recorder).await?;
     let node = Node::builder(name, "127.0.0.1:0").tls(identity);
     let node = node.start(&system).await?;
     node.publish("recorder", &recorder);
     node.publish("slow", &system.spawn("slow", || Slow).await?);
     writeln!(std::io::stdout(), "{}", node.address())?;
+
     Ok(system.shutdown_on_signal().await?)
 }

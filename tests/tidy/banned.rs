@@ -17,10 +17,12 @@ pub(crate) fn check_calls(source: &Source) -> Vec<String> {
     if source.is_snippet() || source.path.starts_with("tests/tidy/") {
         return Vec::new();
     }
+
     // It tests the build in which the seed controls tokio's RNG.
     if source.path == "cluster/tests/application/seeded_tokio.rs" {
         return Vec::new();
     }
+
     let mut violations = check_biased_select(source);
     if is_published(source) {
         for (line, code) in source.all_code() {
@@ -32,6 +34,7 @@ pub(crate) fn check_calls(source: &Source) -> Vec<String> {
             }
         }
     }
+
     violations
 }
 
@@ -42,10 +45,12 @@ pub(crate) fn check_unstable(source: &Source) -> Vec<String> {
     let is_example = (path.starts_with("examples/") && !source.is_test())
         || path.starts_with("cli/template/")
         || path.starts_with("tests/support/");
+
     // That one writes its own protocol.
     if !is_example || path == "examples/distributed/simulate_machine.rs" {
         return Vec::new();
     }
+
     let is_separator = |it: char| !it.is_alphanumeric() && it != '_';
     (source.text.lines().zip(1..))
         .filter(|(text, _)| text.split(is_separator).any(|word| word == "unstable"))
@@ -68,12 +73,14 @@ fn check_biased_select(source: &Source) -> Vec<String> {
         let Some(start) = code.find("select! {") else {
             continue;
         };
+
         let rest = &code[start + "select! {".len()..];
         let next = lines.get(index + 1).map_or("", |(_, code)| code.trim());
         if !rest.trim().starts_with("biased;") && !next.starts_with("biased;") {
             violations.push(format!("{}:{line}: `select!` lacks `biased;`", source.path));
         }
     }
+
     violations
 }
 

@@ -162,6 +162,7 @@ impl Manifest {
                 dependencies.push((name.trim(), value.trim()));
             }
         }
+
         dependencies
     }
 }
@@ -190,12 +191,14 @@ pub(crate) fn check_dependencies(manifests: &[Manifest]) -> Vec<String> {
             violations.push(format!("add `{package}` to `ALLOWED_DEPENDENCIES`"));
             continue;
         };
+
         for (dependency, _) in manifest.dependencies() {
             let name = dependency.split('.').next().unwrap_or(dependency);
             if SANS_IO_CRATES.contains(&package.as_str()) && NONDETERMINISTIC_CRATES.contains(&name)
             {
                 violations.push(format!("sans-I/O crate `{package}` may not use `{name}`"));
             }
+
             // A crate may depend on itself to enable features for its tests.
             let is_allowed = allowed.contains(&name) || name == package;
             if name.starts_with("greenroom") && !is_allowed {
@@ -203,6 +206,7 @@ pub(crate) fn check_dependencies(manifests: &[Manifest]) -> Vec<String> {
             }
         }
     }
+
     violations
 }
 
@@ -217,9 +221,11 @@ pub(crate) fn check_versions(manifests: &[Manifest]) -> Vec<String> {
                 "`{package}`: write each dependency on one line, so that this check can parse it"
             ));
         }
+
         for (name, value) in manifest.dependencies() {
             let is_inherited = name.ends_with(".workspace") && value == "true"
                 || value.contains("workspace = true");
+
             // Only a development dependency without a version may form a cycle.
             let is_cycle = name == package || name == "greenroom" && value.contains("path = ");
             if !is_inherited && !is_cycle {
@@ -229,6 +235,7 @@ pub(crate) fn check_versions(manifests: &[Manifest]) -> Vec<String> {
             }
         }
     }
+
     violations
 }
 
@@ -258,6 +265,7 @@ mod tests {
             ["`greenroom-resilience` may not depend on `greenroom`"]
         );
         assert!(check_dependencies(&manifest("greenroom-examples", tables)).is_empty());
+
         let tables = "[target.'cfg(unix)'.dev-dependencies]\n\
                       greenroom-benches = { workspace = true }\n";
         assert_eq!(
@@ -282,6 +290,7 @@ mod tests {
             let invalid = manifest("greenroom", &format!("[dependencies]\n{line}\n"));
             assert_eq!(check_versions(&invalid).len(), 1, "{line}");
         }
+
         let tables = "[dependencies.tokio]\nversion = \"1\"\n";
         assert_eq!(check_versions(&manifest("greenroom", tables)).len(), 1);
     }

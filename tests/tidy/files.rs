@@ -12,6 +12,7 @@ pub(crate) fn check_module_doc(source: &Source) -> Vec<String> {
     if has_doc || source.is_snippet() {
         return Vec::new();
     }
+
     vec![format!(
         "{}:1: missing module doc; start the file with a `//!` line",
         source.path
@@ -45,6 +46,7 @@ fn missing_module_doc_is_reported() {
             "{text:?}"
         );
     }
+
     assert!(check_module_doc(&Source::new("actor/src/a.rs", "//! A.\n")).is_empty());
     assert!(check_module_doc(&Source::new("tests/compile_fail/fail/a.rs", "")).is_empty());
 }

@@ -34,17 +34,20 @@ pub(crate) fn check_protocols(sources: &[Source], fixtures: &BTreeSet<String>) -
             }
         }
     }
+
     let tests = Vec::from_iter(
         sources
             .iter()
             .filter(|source| source.text.contains("::golden::")),
     );
+
     for name in fixtures {
         let literal = format!("\"{name}\"");
         if !tests.iter().any(|test| test.text.contains(&literal)) {
             violations.push(format!("{DIR}/{name}.txt: no test reads this fixture"));
         }
     }
+
     violations
 }
 

@@ -40,6 +40,7 @@ pub(crate) fn check_declarations(sources: &[Source]) -> Vec<String> {
         fs::write(path, Vec::from_iter(current).join("\n") + "\n").expect("the file is writable");
         return Vec::new();
     }
+
     let changed = recorded.difference(&current).map(|line| {
         format!("{FILE}: this has changed; see \"Stored formats\" in CONTRIBUTING.md\n{line}")
     });
@@ -57,6 +58,7 @@ fn declarations(sources: &[Source]) -> BTreeSet<String> {
         let Some(module) = module_of(&source.path) else {
             continue;
         };
+
         let lines = source.non_test_code().into_iter();
         let code = Vec::from_iter(lines.map(|(_, line)| line)).join("\n");
         let has_remote_actor = code.contains("remote = \"greenroom/");
@@ -65,12 +67,14 @@ fn declarations(sources: &[Source]) -> BTreeSet<String> {
             let items = declaration(rest.trim_start_matches(' '), has_remote_actor).into_iter();
             let items = items.chain(NAMES.iter().filter_map(|name| literal(line, name)));
             found.extend(items.map(|item| format!("{module}: {item}")));
+
             if without_visibility(line).starts_with("type ") {
                 aliases.push((module.clone(), normalize(until(rest, &[';']))));
             }
             rest = &rest[line.len()..];
         }
     }
+
     aliases.retain(|(module, alias)| {
         let name = words(alias).nth(1).unwrap_or_default();
         let mut own = found.iter().filter_map(|it| it.strip_prefix(module));
@@ -78,6 +82,7 @@ fn declarations(sources: &[Source]) -> BTreeSet<String> {
         let is_local = alias.contains("Future<") || alias.contains("Sender<");
         !is_local && own.any(|item| words(item).any(|word| word == name))
     });
+
     found.extend(aliases.iter().map(|(module, it)| format!("{module}: {it}")));
     found
 }
@@ -102,6 +107,7 @@ fn declaration(code: &str, has_remote_actor: bool) -> Option<String> {
             line.starts_with("const ") && CONSTANTS.iter().any(|constant| line.contains(constant));
         is_tag.then(|| until(code, &[';']))
     };
+
     item.map(normalize)
 }
 
@@ -124,8 +130,10 @@ fn normalize(item: &str) -> String {
         } else {
             text.push(next);
         }
+
         rest = without_visibility(&rest[length..]);
     }
+
     let text = Vec::from_iter(text.split_whitespace()).join(" ");
     // The result must not depend on where rustfmt breaks the lines.
     let text = text.replace("( ", "(").replace("< ", "<");
@@ -148,11 +156,13 @@ fn until<'a>(code: &'a str, ends: &[char]) -> &'a str {
     let mut parts = code.split_inclusive(|it: char| {
         is_quoted ^= it == '"' && !is_escaped;
         is_escaped = it == '\\' && !is_escaped;
+
         if !is_quoted {
             depth += i32::from("([{".contains(it)) - i32::from(")]}".contains(it));
         }
         !is_quoted && depth == 0 && ends.contains(&it)
     });
+
     parts.next().unwrap_or_default()
 }
 

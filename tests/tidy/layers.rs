@@ -197,11 +197,13 @@ pub(crate) fn check_imports(source: &Source) -> Vec<String> {
     let Some((file, layers)) = checked_path(source) else {
         return Vec::new();
     };
+
     let mut violations = check_super_paths(source, file);
     let targets = imports(source, file, &["crate::"])
         .into_iter()
         .filter_map(|(line, path)| Some((line, path.into_iter().next()?)));
     violations.extend(check_order(source, layers, top_level_module(file), targets));
+
     violations
 }
 
@@ -211,6 +213,7 @@ pub(crate) fn check_remote_imports(source: &Source) -> Vec<String> {
     else {
         return Vec::new();
     };
+
     check_order(
         source,
         REMOTE_LAYERS,
@@ -225,6 +228,7 @@ pub(crate) fn check_durable_imports(source: &Source) -> Vec<String> {
     else {
         return Vec::new();
     };
+
     let is_state = DURABLE_STATE_FILES.contains(&&source.path[DURABLE_DIR.len()..]);
     let may_use_runtime = DURABLE_TASK_FOLDERS.contains(&from) && !is_state;
     let targets = inner_imports(source, file, "durable");
@@ -240,6 +244,7 @@ pub(crate) fn check_durable_calls(sources: &[Source]) -> Vec<String> {
         let folder = inner_module(source, DURABLE_DIR)?;
         rank(folder).map(|_| (source, folder))
     });
+
     let mut owners = DURABLE_STATE_OWNERS.to_vec();
     for (source, folder) in files.clone() {
         owners.extend(
@@ -248,6 +253,7 @@ pub(crate) fn check_durable_calls(sources: &[Source]) -> Vec<String> {
                 .map(|hosted_method| (hosted_method, folder)),
         );
     }
+
     let mut violations = Vec::new();
     for (source, from) in files {
         // Joined, because a chain of calls can span lines.
@@ -256,6 +262,7 @@ pub(crate) fn check_durable_calls(sources: &[Source]) -> Vec<String> {
             .iter()
             .map(|(_, it)| it.trim())
             .collect();
+
         for &(name, owner) in owners.iter().filter(|(_, it)| rank(it) > rank(from)) {
             let calls = ["self", "host"].map(|it| format!("{it}.{name}("));
             let fields = ["state", "state.lock()"].map(|it| format!("{it}.{name}."));
@@ -268,6 +275,7 @@ pub(crate) fn check_durable_calls(sources: &[Source]) -> Vec<String> {
             }
         }
     }
+
     violations
 }
 
@@ -285,6 +293,7 @@ fn hosted_methods(source: &Source) -> Vec<&str> {
             names.extend(signature.split(['(', '<']).next());
         }
     }
+
     names
 }
 
@@ -330,6 +339,7 @@ fn check_order(
             )),
         }
     }
+
     violations.dedup();
     violations
 }
@@ -421,10 +431,12 @@ fn imports(source: &Source, file: &str, prefixes: &[&str]) -> Vec<(usize, Vec<St
         text.push_str(code);
         text.push('\n');
     }
+
     let line_of = |offset: usize| {
         let index = starts.partition_point(|(start, _)| *start <= offset);
         starts[index - 1].1
     };
+
     let mut paths = Vec::new();
     for (offset, _) in prefixes
         .iter()
@@ -441,6 +453,7 @@ fn imports(source: &Source, file: &str, prefixes: &[&str]) -> Vec<(usize, Vec<St
             paths.extend(resolved.map(|path| (line_of(offset), path)));
         }
     }
+
     paths.sort();
     paths
 }
@@ -457,6 +470,7 @@ fn resolve(file: &str, path: &[&str]) -> Vec<String> {
             name => resolved.push(name.to_owned()),
         }
     }
+
     resolved
 }
 
@@ -466,18 +480,22 @@ fn expand(text: &str) -> Vec<Vec<&str>> {
     if let Some(list) = text.strip_prefix('{') {
         return list_items(list).into_iter().flat_map(expand).collect();
     }
+
     let end = text.find(|c: char| c != '_' && c != '*' && !c.is_alphanumeric());
     let (name, rest) = text.split_at(end.unwrap_or(text.len()));
     if name.is_empty() {
         return Vec::new();
     }
+
     let mut paths = rest.strip_prefix("::").map(expand).unwrap_or_default();
     if paths.is_empty() {
         paths.push(Vec::new());
     }
+
     for path in &mut paths {
         path.insert(0, name);
     }
+
     paths
 }
 
@@ -500,6 +518,7 @@ fn list_items(list: &str) -> Vec<&str> {
             _ => {}
         }
     }
+
     items
 }
 
@@ -517,8 +536,10 @@ mod tests {
             ["actor/src/mailbox/post.rs:2: `mailbox` is below `runtime` and may not import it"];
         let text = "//! A.\nuse crate::runtime::Cell;\n";
         assert_eq!(violations("mailbox/post.rs", text), expected);
+
         let text = "//! A.\nfn a() { crate::runtime::b(); }\n";
         assert_eq!(violations("mailbox/post.rs", text), expected);
+
         let text = "//! A.\nuse crate::{\n    id::{ActorId, ActorPath},\n    runtime::Cell,\n};\n";
         assert_eq!(violations("mailbox/post.rs", text), expected);
     }
@@ -539,9 +560,11 @@ mod tests {
                 "{file}"
             );
         }
+
         let text = "use super::super::runtime::Cell;\n";
         assert_eq!(violations("mailbox/post.rs", text).len(), 1);
         assert!(violations("mailbox/a/b.rs", text).is_empty());
+
         let text = "use super::super::super::runtime::Cell;\n";
         assert_eq!(violations("mailbox/a/b.rs", text).len(), 1);
     }
@@ -570,6 +593,7 @@ mod tests {
             let module = |layer| Source::new(&format!("{dir}{layer}/mod.rs"), "");
             sources.extend(layers.iter().map(module));
         }
+
         assert!(check_layer_list(&sources).is_empty());
         sources.push(Source::new("actor/src/new.rs", ""));
         sources.remove(0);
@@ -646,6 +670,7 @@ mod tests {
         assert_eq!(count("shard/writes.rs", runtime), 0);
         assert_eq!(count("shard/table.rs", runtime), 1);
         assert_eq!(count("wire.rs", runtime), 1);
+
         let delivery = "use crate::durable::delivery::queues::ShardQueues;";
         assert_eq!(count("shard/writes.rs", delivery), 1);
         assert_eq!(count("entity/actor.rs", delivery), 0);
@@ -660,6 +685,7 @@ mod tests {
                 sources.map(|(it, text)| Source::new(&format!("{DURABLE_DIR}{it}"), text));
             check_durable_calls(&sources).len()
         };
+
         for text in ["self\n    .discard();", "self.state.lock().queues.park();"] {
             assert_eq!(count("shard/writes.rs", text), 1, "{text}");
             assert_eq!(count("entity/actor.rs", text), 0, "{text}");
@@ -673,6 +699,7 @@ mod tests {
             .map(|layer| Source::new(&format!("{REMOTE_DIR}{layer}/mod.rs"), ""))
             .collect();
         assert!(check_remote_layer_list(&sources).is_empty());
+
         sources[0] = Source::new("actor/src/remote/new.rs", "");
         assert_eq!(check_remote_layer_list(&sources).len(), 2);
     }

@@ -100,6 +100,7 @@ fn walk(dir: &Path, prefix: &str, sources: &mut Vec<Source>) {
         if name.starts_with('.') || name == "target" {
             continue;
         }
+
         let path = format!("{prefix}{name}");
         if entry.path().is_dir() {
             walk(&entry.path(), &format!("{path}/"), sources);
@@ -116,6 +117,7 @@ fn trailing_test_module_is_excluded_from_non_test_code() {
     let source = Source::new("actor/src/a.rs", text);
     assert_eq!(source.non_test_line_count(), 4);
     assert_eq!(source.non_test_code().last(), Some(&(4, "")));
+
     let declared = Source::new("actor/src/a.rs", "#[cfg(test)]\nmod tests;\nfn a() {}\n");
     assert_eq!(declared.non_test_line_count(), 3);
 }
@@ -131,6 +133,7 @@ fn test_files_are_recognized_by_path() {
     ] {
         assert!(Source::new(path, "").is_test(), "{path}");
     }
+
     assert!(!Source::new("actor/src/testkit/probe.rs", "").is_test());
 }
 

@@ -33,6 +33,7 @@ fn wide_line_is_reported() {
         violations("é".repeat(101)),
         ["a.rs:1: line has 101 columns, but the limit is 100"]
     );
+
     let cell = "a".repeat(100);
     assert_eq!(violations(format!("/// {cell}\n")).len(), 1);
     assert!(violations(format!("    /// | {cell} |\n")).is_empty());

@@ -30,6 +30,7 @@ async fn raft_commands_are_refused_on_etcd() {
     let etcd = Server::start();
     let nodes = [start(with_admin_api(node(&etcd, "n1"))).await];
     wait_until_ready(&nodes).await;
+
     for (method, route, status, part) in [
         (Method::GET, "members", 200, "\"is_embedded\":false"),
         (Method::PUT, "voters/n1", 409, "only to the embedded Raft"),
@@ -42,5 +43,6 @@ async fn raft_commands_are_refused_on_etcd() {
         assert_eq!(response.status(), status, "{route}");
         assert_contains(&response.text().await.unwrap(), &[part]);
     }
+
     stop(&nodes[0]).await;
 }

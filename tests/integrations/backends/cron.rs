@@ -74,6 +74,7 @@ fn unusable_schedules_are_explained() {
         ("0 0 9 1 1 * 2030", "UTC", "instead of a year"),
         ("0 0 30 2 *", "UTC", "no tick"),
     ];
+
     for (expression, zone, expected) in cases {
         let tick = Schedule::cron(expression, zone).and_then(|it| it.first_tick(UNIX_EPOCH));
         let error = tick.unwrap_err().to_string();

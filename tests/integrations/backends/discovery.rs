@@ -78,6 +78,7 @@ async fn failing_upstream() -> u16 {
     let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await;
     let socket = socket.expect("bind a port");
     let port = socket.local_addr().expect("a bound socket").port();
+
     tokio::spawn(async move {
         let mut packet = [0; 512];
         while let Ok((len, client)) = socket.recv_from(&mut packet).await {
@@ -89,6 +90,7 @@ async fn failing_upstream() -> u16 {
             let _ = socket.send_to(&packet[..len], client).await;
         }
     });
+
     port
 }
 
@@ -117,6 +119,7 @@ async fn wait_for_text(observe: impl AsyncFn() -> String, parts: &[&str]) {
         if parts.iter().all(|part| text.contains(part)) {
             return;
         }
+
         assert!(Instant::now() < deadline, "expected {parts:?} in {text}");
         sleep(Duration::from_millis(100)).await;
     }
@@ -152,6 +155,7 @@ async fn dns_forms_a_cluster_that_survives_every_kind_of_outage() {
     let port = free_port();
     let name = "my_shop.svc.cluster.local";
     let toml = dns.toml("dns", name);
+
     // The NXDOMAIN comes with an SOA record that allows caching it for an hour.
     let zone = "auth-server=ns.cluster.local,127.0.0.1 auth-zone=cluster.local auth-ttl=3600";
     dns.serve(zone.split(' '));
@@ -163,6 +167,7 @@ async fn dns_forms_a_cluster_that_survives_every_kind_of_outage() {
     let records = [2, 3, 4].map(|id| format!("host-record={name},127.0.0.{id},fd00::{id}"));
     dns.serve(&records);
     assert_intact(&nodes).await;
+
     let known = ["127.0.0.2:7000", "127.0.0.3:7000", "127.0.0.4:7000"];
     wait_for_addresses(&observer, &known).await;
 
@@ -179,6 +184,7 @@ async fn dns_forms_a_cluster_that_survives_every_kind_of_outage() {
         assert_eq!(observer.discovered_addresses(), known);
         assert_intact(&nodes).await;
     }
+
     stop_all(&nodes).await;
     stop(&observer).await;
 }
@@ -193,6 +199,7 @@ async fn dns_prefers_the_own_ip_version_and_follows_changes() {
         dns.serve(["local=/internal/", &record]);
     };
     serve(&mut dns, "10.0.0.2,fd00::2");
+
     let v4 = lone_node("10.0.0.1:7000", &toml).await;
     let v6 = lone_node("[fd00::1]:7001", &toml).await;
     wait_for_addresses(&v4, &["10.0.0.2:7000"]).await;
@@ -224,6 +231,7 @@ async fn dns_reports_a_server_that_is_down() {
 async fn srv_records_beyond_one_datagram_give_ports_and_no_root_target() {
     let mut dns = Dnsmasq::new();
     let name = "_greenroom._tcp.shop.internal";
+
     // Without a target, dnsmasq answers with ".".
     let mut options = vec!["local=/internal/".to_owned(), format!("srv-host={name}")];
     dns.serve(&options);
@@ -232,12 +240,14 @@ async fn srv_records_beyond_one_datagram_give_ports_and_no_root_target() {
 
     let mut expected = vec!["gone.shop.internal:7000".to_owned()];
     options.push(format!("srv-host={name},gone.shop.internal,7000"));
+
     for id in 100..160 {
         let host = format!("node-{id}.shop.internal");
         options.push(format!("srv-host={name},{host},7{id}"));
         options.push(format!("host-record={host},10.0.0.{id},fd00::{id}"));
         expected.push(format!("10.0.0.{id}:7{id}"));
     }
+
     dns.serve(&options);
     expected.sort();
     let expected: Vec<_> = expected.iter().map(String::as_str).collect();
@@ -254,6 +264,7 @@ async fn create_pod(server: &kubernetes::Server, name: &str, app: &str, status: 
         "spec": { "containers": [{ "name": "node", "image": "shop" }] },
     });
     server.create(PODS, &pod).await;
+
     let path = format!("{PODS}/{name}/status");
     let status = json!({ "status": status });
     server.patch(&path, &status).await;
@@ -280,6 +291,7 @@ async fn create_pods(server: &kubernetes::Server) {
         });
         create_pod(server, name, app, status).await;
     }
+
     create_pod(server, "unscheduled", "shop", json!({})).await;
     server.delete(&format!("{PODS}/terminating")).await;
 }
@@ -290,6 +302,7 @@ async fn allow_listing_pods(server: &kubernetes::Server) {
         "rules": [{ "apiGroups": [""], "resources": ["pods"], "verbs": ["list"] }],
     });
     server.create(&format!("{RBAC}/roles"), &role).await;
+
     let binding = json!({
         "metadata": { "name": "shop" },
         "subjects": [{ "kind": "ServiceAccount", "name": "shop", "namespace": "shop" }],
@@ -311,6 +324,7 @@ async fn pods_form_a_cluster_that_survives_the_loss_of_the_api() {
     let server = kubernetes::Server::start().await;
     let shop = json!({ "metadata": { "name": "shop" } });
     server.create("/api/v1/namespaces", &shop).await;
+
     let accounts = "/api/v1/namespaces/shop/serviceaccounts";
     server.create(accounts, &shop).await;
     let kubeconfig = server.kubeconfig_of("shop", "shop").await;
@@ -320,22 +334,26 @@ async fn pods_form_a_cluster_that_survives_the_loss_of_the_api() {
     let forbidden = ["namespace shop", "forbidden", "allows `list` on `pods`"];
     wait_for_reason(&observer, &forbidden).await;
     allow_listing_pods(&server).await;
+
     wait_for_reason(&observer, &["no running Pod in the namespace shop"]).await;
     wait_for_reason(&malformed, &["correct `discovery.pod_selector`"]).await;
 
     create_pods(&server).await;
     let known = ["127.0.0.2:7000", "127.0.0.3:7000", "127.0.0.4:7000"];
     wait_for_addresses(&observer, &known).await;
+
     let nodes = three_nodes(free_port(), &toml).await;
     assert_intact(&nodes).await;
 
     server.delete(&format!("{RBAC}/rolebindings/shop")).await;
     wait_for_reason(&observer, &forbidden).await;
     assert_intact(&nodes).await;
+
     server.kill();
     wait_for_reason(&observer, &["check the connection to the API server"]).await;
     assert_eq!(observer.discovered_addresses(), known);
     assert_intact(&nodes).await;
+
     stop_all(&nodes).await;
     stop_all(&[observer, malformed]).await;
 }

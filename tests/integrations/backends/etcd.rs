@@ -82,6 +82,7 @@ async fn nodes_find_each_other_and_share_actors_without_journals() {
         hosts.await.unwrap()
     }))
     .await;
+
     wait_until_ready(&nodes).await;
     eventually("n1 reaches an actor on each node", async || {
         let ask = async |key| hosts[0].get(&key).unwrap().name().await.unwrap_or_default();
@@ -89,6 +90,7 @@ async fn nodes_find_each_other_and_share_actors_without_journals() {
         (nodes.iter()).all(|cluster| names.iter().any(|name| name == cluster.node().name()))
     })
     .await;
+
     eventually("n2 reports all nodes and a leader", async || {
         let info = nodes[1].inspect().await;
         let leader = info.logs.get("greenroom.locks").cloned().flatten();
@@ -96,6 +98,7 @@ async fn nodes_find_each_other_and_share_actors_without_journals() {
     })
     .await;
     assert!(lock_token(&nodes[0]).await < lock_token(&nodes[2]).await);
+
     let files = fs::read_dir(dir.path().join("data")).unwrap();
     let files = Vec::from_iter(files.map(|file| file.unwrap().file_name()));
     assert_eq!(files, ["etcd-cluster"]);
@@ -103,10 +106,13 @@ async fn nodes_find_each_other_and_share_actors_without_journals() {
     let counters = nodes[0].durable(|_| Counter);
     let error = counters.await.err().unwrap().to_string();
     assert_contains(&error, &["`postgres.url`", "give a database"]);
+
     let backup = nodes[0].backup(Store::Replicated, tokio::io::sink()).await;
     assert_contains(&backup.unwrap_err().to_string(), &["etcdctl snapshot save"]);
+
     let error = nodes[0].paxos::<u64>("plan").await.unwrap_err().to_string();
     assert_contains(&error, &["`etcd.endpoints`", "needs voters with disks"]);
+
     join_all(nodes.iter().map(stop)).await;
 }
 
@@ -133,6 +139,7 @@ async fn replicator_has_one_majority_even_if_both_sides_reach_etcd() {
     let has_majority = async |(_, hits): &(Cluster, Replicator<u8, GCounter>)| {
         hits.update(0, 1, CrdtConsistency::Majority).await.is_ok()
     };
+
     let wait_for_voters = async |expected: &str| {
         let get = [
             "get",
@@ -141,6 +148,7 @@ async fn replicator_has_one_majority_even_if_both_sides_reach_etcd() {
         ];
         eventually(expected, async || etcd.etcdctl(&get).trim() == expected).await;
     };
+
     let old = join_all(["n1", "n2"].map(|name| start_replicator(&etcd, &west, name))).await;
     wait_for_voters("n1 n2").await;
 
@@ -149,6 +157,7 @@ async fn replicator_has_one_majority_even_if_both_sides_reach_etcd() {
     for _ in 0..3 {
         assert_eq!(join_all(new.iter().map(has_majority)).await, [false; 3]);
     }
+
     stop(&old[1].0).await;
     wait_for_voters("n1").await;
 
@@ -156,6 +165,7 @@ async fn replicator_has_one_majority_even_if_both_sides_reach_etcd() {
     eventually("n3 has a majority", async || has_majority(&new[0]).await).await;
     wait_for_voters("n3 n4 n5").await;
     assert!(!has_majority(&old[0]).await);
+
     join_all(new.iter().chain(&old[..1]).map(|(node, _)| stop(node))).await;
 }
 
@@ -165,6 +175,7 @@ async fn shutdown_frees_the_name_and_the_leadership_at_once() {
     let etcd = Server::start();
     let first = start(node(&etcd, "n1").toml(LONG_TTL)).await;
     let (leadership, old) = lead(&jobs(&first).await).await;
+
     let second = start(node(&etcd, "n2")).await;
     let log = jobs(&second).await;
     eventually("n2 knows the leader", async || {
@@ -175,10 +186,12 @@ async fn shutdown_frees_the_name_and_the_leadership_at_once() {
     })
     .await;
     assert!(log.leadership().is_none());
+
     stop(&first).await;
     assert_eq!(leadership.epoch(), None);
     assert_eq!(etcd.etcdctl(&["get", "/greenroom/shop/members/n1"]), "");
     assert!(lead(&log).await.1 > old);
+
     stop(&second).await;
 }
 
@@ -191,9 +204,11 @@ async fn name_of_a_crashed_node_can_be_reused() {
     let old = runtime.spawn(async { lead(&jobs(&start(builder).await).await).await.1 });
     let old = old.await;
     runtime.shutdown_background();
+
     // A longer TTL only makes the new node more patient.
     let restarted = start(node(&etcd, "n1").toml(LONG_TTL)).await;
     assert!(lead(&jobs(&restarted).await).await.1 > old.unwrap());
+
     stop(&restarted).await;
 }
 
@@ -205,11 +220,13 @@ async fn duplicate_name_and_changed_shard_count_are_refused() {
     let resharded = |name| node(&etcd, name).toml("sharding.shard_count = 8");
     let error = refusal(resharded("n2")).await;
     assert_contains(&error, &["`sharding.shard_count`", "back to 256"]);
+
     stop(&start(resharded("n1").cluster_name("other")).await).await;
 
     let address = first.node().address().to_string();
     let error = refusal(node(&etcd, "n1")).await;
     assert_contains(&error, &["`node.name`", &address, "is still running"]);
+
     wait_until_ready(std::slice::from_ref(&first)).await;
     stop(&first).await;
 }
@@ -221,6 +238,7 @@ async fn revoked_lease_or_detached_key_ends_the_term() {
     let cluster = start(node(&etcd, "n1").toml("etcd.lease_ttl = '10s'")).await;
     let log = jobs(&cluster).await;
     let (_, first) = lead(&log).await;
+
     let leads_after = async |old: Epoch<_>| {
         let epoch = || log.leadership().and_then(|it| it.epoch());
         eventually("a new term starts", async || epoch() > Some(old)).await;
@@ -250,6 +268,7 @@ async fn leadership_expires_while_etcd_hangs() {
     etcd.pause();
     timeout(DEADLINE, leadership.lost()).await.unwrap();
     assert_eq!(log.leader().await, Ok(None));
+
     eventually("readiness names etcd", async || {
         let problem = cluster.readiness().await.err();
         problem.is_some_and(|problem| problem.to_string().contains(etcd.url()))
@@ -257,6 +276,7 @@ async fn leadership_expires_while_etcd_hangs() {
     .await;
     etcd.resume();
     assert!(lead(&log).await.1 >= old);
+
     wait_until_ready(std::slice::from_ref(&cluster)).await;
     stop(&cluster).await;
 }
@@ -276,10 +296,12 @@ async fn login_and_tokens_outlast_compaction_and_a_restart() {
     ] {
         etcd.etcdctl(&command.split(' ').collect::<Vec<_>>());
     }
+
     let login = |password| {
         node(&etcd, "n1").toml(&format!("[etcd]\nuser = 'shop'\npassword = '{password}'"))
     };
     assert!(!format!("{:?}", login("s3cret")).contains("s3cret"));
+
     let other_keys = login("s3cret").cluster_name("other");
     for builder in [node(&etcd, "n1"), login("s3cret!"), other_keys] {
         let error = refusal(builder).await;
@@ -291,6 +313,7 @@ async fn login_and_tokens_outlast_compaction_and_a_restart() {
 
     let cluster = start(login("s3cret")).await;
     let before = lock_token(&cluster).await;
+
     let fields = etcd.etcdctl(&["--user=root:root", "get", "none", "--write-out=fields"]);
     let revision = fields
         .lines()
@@ -301,13 +324,16 @@ async fn login_and_tokens_outlast_compaction_and_a_restart() {
         "--physical",
         revision.unwrap(),
     ]);
+
     // This invalidates the node's token.
     etcd.restart();
     wait_until_ready(std::slice::from_ref(&cluster)).await;
     let after = lock_token(&cluster).await;
     stop(&cluster).await;
+
     let cluster = start(login("s3cret")).await;
     assert!(before < after && after < lock_token(&cluster).await);
+
     stop(&cluster).await;
 }
 
@@ -322,6 +348,7 @@ async fn mutual_tls_works_and_dead_endpoints_are_skipped() {
         fs::write(dir.path().join(name), text).unwrap();
         dir.path().join(name).display().to_string()
     };
+
     let ca = write("ca", &server.ca_certificate);
     let arguments = [
         ["--cert-file", &write("etcd.pem", &server.certificate)],
@@ -329,16 +356,19 @@ async fn mutual_tls_works_and_dead_endpoints_are_skipped() {
         ["--trusted-ca-file", &ca],
         ["--client-cert-auth", "--enable-grpc-gateway=false"],
     ];
+
     let etcd = Server::start_with("https", arguments.as_flattened());
     let certificate = write("pem", &client.certificate);
     let key = write("key", &client.key);
     let tls = format!("[etcd]\nca = '{ca}'\ncertificate = '{certificate}'\nkey = '{key}'");
+
     // It accepts connections and never responds.
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
     let hung_url = format!("https://{}", hung.local_addr().unwrap());
     let endpoints = [&hung_url, "https://127.0.0.1:1", etcd.url()];
     let cluster = start(node(&etcd, "n1").etcd(endpoints).toml(&tls).toml(LONG_TTL)).await;
     assert_eq!(lock_token(&cluster).await, 1);
+
     stop(&cluster).await;
 }
 
@@ -350,13 +380,16 @@ async fn deleted_prefix_needs_a_new_cluster_id() {
     let (_, old) = lead(&jobs(&cluster).await).await;
     let token = lock_token(&cluster).await;
     etcd.etcdctl(&["del", "--prefix", "/greenroom/"]);
+
     let lock = cluster.lock("import").await.expect("the node has started");
     assert!(
         lock.run(DEADLINE, async |_| ()).await.is_err(),
         "a token was issued again"
     );
+
     let error = fatal_error(&cluster).await;
     assert_contains(&error, &["deleted or restored", "higher cluster ID"]);
+
     let error = refusal(node(&etcd, "n2")).await;
     assert_contains(&error, &["`cluster.id`", "an ID above 0"]);
 
@@ -366,6 +399,7 @@ async fn deleted_prefix_needs_a_new_cluster_id() {
         &["`cluster.id`", "set it to 1"],
     );
     assert!(lock_token(&cluster).await > token.max(1 << 36));
+
     let (_, new) = lead(&jobs(&cluster).await).await;
     let mut guard = FenceGuard::new(*old.scope(), old.number().max(1 << 36));
     guard
@@ -442,6 +476,7 @@ async fn bad_settings_are_refused() {
         assert_contains(&error, parts);
         assert!(!error.contains("s3cret"), "{error}");
     }
+
     assert_contains(&refusal(unnamed()).await, &["`node.name`: not set"]);
     let error = refusal(Cluster::builder().toml("etcd.prefix = '/shop'")).await;
     assert_contains(&error, &["`etcd.endpoints`: not set"]);

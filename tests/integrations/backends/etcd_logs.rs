@@ -62,6 +62,7 @@ async fn fill(logs: &[Log], is_trimmed: impl AsyncFn() -> bool) -> u64 {
     let mut tickets = BTreeSet::from_iter(large);
     while !is_trimmed().await {
         assert!(tickets.len() < 10_000, "no entries were deleted");
+
         let clients = logs.iter().map(async |log| {
             let mut tickets = Vec::new();
             for _ in 0..20 {
@@ -69,14 +70,17 @@ async fn fill(logs: &[Log], is_trimmed: impl AsyncFn() -> bool) -> u64 {
             }
             tickets
         });
+
         for number in join_all(clients).await.concat() {
             assert!(tickets.insert(number), "ticket {number} was issued twice");
         }
     }
+
     let count = tickets.len() as u64;
     for log in logs {
         assert_eq!(log.read(|it| it.last).await, Ok(count));
     }
+
     count
 }
 
@@ -96,6 +100,7 @@ async fn check_session_tokens(writer: ConsistentLog<Tickets>, reader: Consistent
         assert_eq!(reader.read(level, &mut token, last).await, Ok(number));
         assert_eq!(reader.read(Eventual, &mut token, last).await, Ok(number));
     }
+
     let mut ahead: SessionToken = format!("{token}0")
         .parse()
         .expect("the token is well-formed");
@@ -115,6 +120,7 @@ async fn etcd_log_is_shared_and_trimmed() {
             .map(async |node| node.log("tickets").await.unwrap()),
     )
     .await;
+
     let prefix = "/greenroom/shop/logs/tickets/";
     let keys = |kind| etcd.etcdctl(&["get", "--keys-only", "--prefix", &format!("{prefix}{kind}")]);
     let count = fill(&logs, async || {
@@ -125,16 +131,20 @@ async fn etcd_log_is_shared_and_trimmed() {
         keys("chunks").matches(prefix).count() == 2
     })
     .await;
+
     // The nodes have raced for each leadership, and none may have overwritten the winner.
     let leaders = etcd.etcdctl(&["get", "--prefix", "/greenroom/shop/leaders/", "-w=fields"]);
     let versions = leaders
         .lines()
         .filter(|line| line.starts_with("\"Version\""));
     assert_eq!(BTreeSet::from_iter(versions), ["\"Version\" : 1"].into());
+
     nodes.push(join("n5").await);
     assert_restored(&nodes[4].log("tickets").await.unwrap(), count).await;
+
     let too_large = logs[0].propose(&vec![0; 1 << 20].into()).await;
     assert!(matches!(too_large, Err(ProposeError::TooLarge { .. })));
+
     let writer = nodes[0].consistent_log("sessions").await.unwrap();
     let reader = nodes[1].consistent_log("sessions").await.unwrap();
     check_session_tokens(writer, reader).await;
@@ -143,6 +153,7 @@ async fn etcd_log_is_shared_and_trimmed() {
     nodes.push(start(node(&etcd, "n6")).await);
     etcd.etcdctl(&["del", "--prefix", &format!("{prefix}entries")]);
     assert_contains(&fatal_error(&nodes[5]).await, &["has_lost_data=true"]);
+
     join_all(nodes.iter().map(fatal_error)).await;
 }
 
@@ -167,6 +178,7 @@ async fn postgres_log<A: StateMachine>(system: &System, url: &str, name: &str) -
     let lease = LeaderLease::new(Instant::now());
     lease.on_elected(Epoch::first(GroupId(1)));
     lease.extend(DEADLINE * 10);
+
     ReplicatedLog::from_store(system, name, store.expect("open"), Elected(lease), 0)
 }
 
@@ -195,6 +207,7 @@ async fn postgres_log_is_shared_trimmed_and_durable() {
     })
     .await;
     assert_restored(&open().await, count).await;
+
     let open_sessions = async || {
         let log = postgres_log(&system, &pooler.connection_string, "sessions").await;
         LogSet::new(&system)
@@ -207,6 +220,7 @@ async fn postgres_log_is_shared_trimmed_and_durable() {
     server.start_process();
     eventually("it reconnects", async || logs[0].read(|_| ()).await.is_ok()).await;
     assert_eq!(ticket(&logs[0], 0).await, count + 2);
+
     system.shutdown().await.unwrap();
 }
 
@@ -217,11 +231,13 @@ async fn replaced_entry_is_a_fatal_error() {
     let system = System::new("shop");
     let log: Log = postgres_log(&system, &server.connection_string(), "tickets").await;
     assert_eq!([ticket(&log, 0).await, ticket(&log, 0).await], [1, 2]);
+
     // As after a failover that has lost the second entry, once another node has appended one.
     let replace = "UPDATE greenroom_log_entries
         SET entry = (SELECT entry FROM greenroom_log_entries WHERE index = 1)";
     connect(&server).await.batch_execute(replace).await.unwrap();
     assert_eq!(log.propose(&Bytes::new()).await, Err(ProposeError::Stopped));
+
     let failure = timeout(DEADLINE, system.failed()).await.unwrap();
     assert_contains(&failure.to_string(), &["another entry at index 2"]);
 }
@@ -235,11 +251,13 @@ async fn entities_and_decisions_are_in_postgres_and_outlast_all_nodes() {
         let builder = node(&etcd, name).toml("sharding.lease_duration = '1s'");
         let cluster = start(builder.postgres(server.connection_string())).await;
         assert_eq!(add(&counters(&cluster).await, "runs", 1).await, run);
+
         let coordinator = timeout(DEADLINE, cluster.coordinator()).await;
         coordinator.unwrap().unwrap();
         wait_until_ready(std::slice::from_ref(&cluster)).await;
         stop(&cluster).await;
     }
+
     let query = "SELECT FROM greenroom_shop.greenroom_logs WHERE log = 'greenroom.decisions'";
     assert_eq!(
         connect(&server)
@@ -250,6 +268,7 @@ async fn entities_and_decisions_are_in_postgres_and_outlast_all_nodes() {
             .len(),
         1
     );
+
     let prefix = "/greenroom/shop/logs/greenroom.decisions";
     assert_eq!(etcd.etcdctl(&["get", "--prefix", prefix]), "");
 }
@@ -272,19 +291,24 @@ async fn database_can_be_added_until_decisions_are_in_etcd() {
         &refused.await.err().unwrap().to_string(),
         &["give a database"],
     );
+
     wait_until_ready(std::slice::from_ref(&forgetful)).await;
     let corrected = start(with("shop")).await;
     corrected.coordinator().await.unwrap();
+
     eventually("the node with the database leads its logs", async || {
         let leader = corrected.inspect().await.logs.remove("greenroom.decisions");
         leader.flatten().is_some_and(|it| it.node == "n2")
     })
     .await;
+
     // Its decisions would be in a log that no other node reads.
     assert!(forgetful.coordinator().await.is_err());
     assert_contains(&fatal_error(&forgetful).await, &["is in the PostgreSQL"]);
+
     let idle = start(without("shop")).await;
     assert_contains(&fatal_error(&idle).await, &["is in the PostgreSQL"]);
+
     stop(&corrected).await;
 
     let first = start(without("bank")).await;
@@ -292,6 +316,7 @@ async fn database_can_be_added_until_decisions_are_in_etcd() {
     let second = start(with("bank")).await;
     assert!(second.coordinator().await.is_err());
     assert_contains(&fatal_error(&second).await, &["is in the replicated logs"]);
+
     stop(&first).await;
 }
 
@@ -308,7 +333,9 @@ async fn postgres_log_leaves_a_standby_when_the_address_moves() {
         let postgres = Postgres::new(url).unwrap();
         PostgresLogStore::open(&postgres, "tickets").await.unwrap()
     };
+
     open(&new.connection_string()).await;
+
     // The link stands in for a DNS name that follows the primary with a delay.
     let link = dir.path().join("primary");
     symlink(socket_dir(&old), &link).unwrap();
@@ -319,12 +346,14 @@ async fn postgres_log_leaves_a_standby_when_the_address_moves() {
     fs::write(format!("{}/data/standby.signal", socket_dir(&old)), "").unwrap();
     old.kill();
     old.start_process();
+
     eventually("it refuses the standby", async || {
         read()
             .await
             .is_err_and(|error| error.to_string().contains("standby"))
     })
     .await;
+
     fs::remove_file(&link).unwrap();
     symlink(socket_dir(&new), &link).unwrap();
     eventually("it reads from the primary", async || read().await.is_ok()).await;
@@ -341,10 +370,12 @@ async fn replica_that_is_far_behind_catches_up_before_it_appends() {
     for _ in 0..200 {
         ticket(&busy, 0).await;
     }
+
     // Readers would not find an entry that is keyed by the start of the log.
     let late: Log = nodes[1].log("tickets").await.unwrap();
     assert_eq!(ticket(&late, 0).await, 201);
     assert_eq!(ticket(&busy, 0).await, 202);
+
     join_all(nodes.iter().map(stop)).await;
 }
 
@@ -355,11 +386,14 @@ async fn command_above_the_quota_is_unknown_and_the_log_recovers() {
     let cluster = start(node(&etcd, "n1").toml(LONG_TTL)).await;
     let log: Log = cluster.log("tickets").await.unwrap();
     assert_eq!(ticket(&log, 0).await, 1);
+
     // etcd can apply a write that it answers with "database space exceeded".
     let large = Bytes::from(vec![7; 1_000_000]);
     assert_eq!(log.propose(&large).await, Err(ProposeError::Unknown));
+
     etcd.etcdctl(&["alarm", "disarm"]);
     let last = log.read(|it| it.last).await.unwrap();
     assert_eq!(ticket(&log, 0).await, last + 1);
+
     stop(&cluster).await;
 }

@@ -82,6 +82,7 @@ async fn elections_on_a_real_api_server() {
         Box::pin(missing_permission_is_reported(&server)),
         Box::pin(shared_state_needs_voters(&server)),
     );
+
     let (cluster, election) = join(builder(&server.kubeconfig(), "outage", SECONDS)).await;
     let (leadership, _) = lead(&election).await;
     server.kill();
@@ -101,12 +102,14 @@ async fn shutdown_releases_the_lease(server: &Server) {
         json!({ "holderIdentity": "", "leaseDurationSeconds": 1 }),
     )
     .await;
+
     let mut previous = 0;
     for name in ["first", "second"] {
         let node = builder(&server.kubeconfig(), "release", 3_600).node_name(name);
         let (cluster, election) = join(node).await;
         let (leadership, token) = lead(&election).await;
         assert!(token > previous);
+
         previous = token;
         let leader = election.leader().await.expect("the node leads");
         assert_eq!((leader.node.as_str(), leader.term), (name, token));
@@ -114,10 +117,12 @@ async fn shutdown_releases_the_lease(server: &Server) {
             read(server, "release").await["spec"]["holderIdentity"],
             name
         );
+
         // The actors stop only after this phase.
         let (resume, resumed) = oneshot::channel::<()>();
         let hook = async move || drop(resumed.await);
         (cluster.system()).on_shutdown(ShutdownPhase::Drain, "requests", DEADLINE * 2, hook);
+
         tokio::join!(stop(&cluster), async {
             let is_free = async || read(server, "release").await["spec"]["holderIdentity"] != name;
             eventually("the Lease is released", is_free).await;
@@ -133,16 +138,19 @@ async fn drained_holder_hands_over_only_to_a_better_node(server: &Server) {
     let (first, holder) = join(with_admin_api(node("first"))).await;
     let (leadership, token) = lead(&holder).await;
     let (second, _) = join(with_admin_api(node("second"))).await;
+
     // The holder is last, because the other node is the better one until it is drained.
     for cluster in [&second, &first] {
         assert_eq!(call(cluster, Method::PUT, "drain").await.status(), 200);
     }
+
     sleep(DURATION).await;
     assert_eq!(lead(&holder).await.1, token);
 
     let (third, healthy) = join(node("third")).await;
     assert!(lead(&healthy).await.1 > token);
     assert_eq!(leadership.epoch(), None);
+
     for cluster in [first, second, third] {
         stop(&cluster).await;
     }
@@ -153,6 +161,7 @@ async fn deleted_lease_expires_and_tokens_keep_rising(server: &Server) {
     create(server, "deleted", spec).await;
     let (cluster, election) = join(builder(&server.kubeconfig(), "deleted", SECONDS)).await;
     let (_, token) = lead(&election).await;
+
     // A renewal without the UID would recreate the Lease with the same token.
     server.delete(&path("deleted")).await;
     lead_again(&election, token).await;
@@ -165,6 +174,7 @@ async fn deleted_lease_expires_and_tokens_keep_rising(server: &Server) {
     let (cluster, election) = join(builder(&server.kubeconfig(), "deleted", SECONDS)).await;
     assert!(lead(&election).await.1 > token);
     assert!(deleted_at.elapsed() >= DURATION);
+
     stop(&cluster).await;
 }
 
@@ -187,6 +197,7 @@ async fn edits_are_not_overwritten(server: &Server) {
     let is_known = async || election.leader().await.is_some_and(|l| l.node == "other");
     eventually("the node sees the new holder", is_known).await;
     assert!(election.leadership().is_none());
+
     sleep(DURATION * 3 / 2).await;
     stop(&cluster).await;
     assert_eq!(read(server, "edited").await, edited);
@@ -197,8 +208,10 @@ async fn expiry_ignores_timestamps(server: &Server) {
         let time = format!("{year}-01-01T00:00:00.000000Z");
         let spec = json!({ "holderIdentity": "gone", "renewTime": time });
         create(server, lease, spec).await;
+
         let started_at = Instant::now();
         let (cluster, election) = join(builder(&server.kubeconfig(), lease, SECONDS)).await;
+
         // A write that changes nothing keeps the resource version, so it is not a renewal.
         let unchanged = json!({ "metadata": { "name": lease } });
         let has_expired = async || {
@@ -207,6 +220,7 @@ async fn expiry_ignores_timestamps(server: &Server) {
         };
         eventually("the Lease has expired", has_expired).await;
         assert!(started_at.elapsed() >= DURATION);
+
         stop(&cluster).await;
     }
 }
@@ -215,6 +229,7 @@ async fn nodes_with_the_same_name_exclude_each_other(server: &Server) {
     create(server, "twins", json!({ "leaseDurationSeconds": 1 })).await;
     let (first, leader) = join(builder(&server.kubeconfig(), "twins", 3_600)).await;
     lead(&leader).await;
+
     let (second, follower) = join(builder(&server.kubeconfig(), "twins", SECONDS)).await;
     eventually("it has read the Lease", async || {
         follower.leader().await.is_some()
@@ -225,8 +240,10 @@ async fn nodes_with_the_same_name_exclude_each_other(server: &Server) {
             .await
             .is_err()
     );
+
     stop(&second).await;
     assert_eq!(read(server, "twins").await["spec"]["holderIdentity"], "pod");
+
     stop(&first).await;
 }
 
@@ -235,6 +252,7 @@ async fn missing_permission_is_reported(server: &Server) {
     server
         .create("/api/v1/namespaces/default/serviceaccounts", &account)
         .await;
+
     let kubeconfig = server.kubeconfig_of("default", "nobody").await;
     let cases = [
         (
@@ -246,6 +264,7 @@ async fn missing_permission_is_reported(server: &Server) {
             "namespaces \"typo\" not found",
         ),
     ];
+
     for (builder, reason) in cases {
         let cluster = start(builder).await;
         let readiness = async || format!("{}", cluster.readiness().await.expect_err("not ready"));
@@ -264,21 +283,25 @@ async fn shared_state_needs_voters(server: &Server) {
         cluster.readiness().await.is_ok()
     })
     .await;
+
     let errors = [
         cluster.durable(|_| Counter).await.map(drop),
         cluster.log::<KeyValue>("prices").await.map(drop),
         cluster.lock("import").await.map(drop),
         cluster.coordinator().await.map(drop),
     ];
+
     for error in errors {
         let error = error.expect_err("the component is refused").to_string();
         assert_contains(&error, &["`kubernetes.lease`", "`cluster.voters`"]);
     }
+
     let mut batch = WriteBatch::default();
     batch.put(0, 0, vec![1]);
     let error = cluster.journal("notes").write(batch).await;
     assert_contains(&format!("{error:?}"), &["only elections and singletons"]);
     assert!(!data.exists());
+
     let _ = cluster.system().shutdown().await;
 
     let voter = ("pod", greenroom_support::ports::reserve().to_string());
@@ -291,6 +314,7 @@ async fn shared_state_needs_voters(server: &Server) {
         lead(&election).await.1 > token,
         "the Lease elects, not Raft"
     );
+
     stop(&cluster).await;
 }
 
@@ -319,6 +343,7 @@ async fn invalid_settings_are_refused_at_the_start() {
             "`node.name`: not set",
         ),
     ];
+
     for (builder, expected) in cases {
         assert_contains(&refusal(builder).await, &[expected]);
     }
@@ -330,6 +355,7 @@ async fn client_certificates_load_without_a_global_crypto_provider() {
     let directory = tempfile::tempdir().unwrap();
     let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(directory.path().join("cert.pem"), identity.cert.pem()).unwrap();
+
     let key = BASE64_STANDARD.encode(identity.signing_key.serialize_pem());
     let node = |cluster: &str, user: &str| {
         let path = directory.path().join("kubeconfig");
@@ -339,8 +365,10 @@ async fn client_certificates_load_without_a_global_crypto_provider() {
              users: [{{name: c, user: {{{user}}}}}]\n"
         );
         std::fs::write(&path, text).unwrap();
+
         builder(&path, "shop", 15)
     };
+
     let ca = "certificate-authority: cert.pem";
     let certificate = "client-certificate: cert.pem";
     let unverified = refusal(node("insecure-skip-tls-verify: true", "token: t")).await;
@@ -354,5 +382,6 @@ async fn client_certificates_load_without_a_global_crypto_provider() {
     })
     .await;
     assert!(CryptoProvider::get_default().is_none());
+
     stop(&cluster).await;
 }

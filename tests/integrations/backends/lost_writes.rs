@@ -54,6 +54,7 @@ impl Shop {
     async fn start(server: &Server, scenario: Scenario) -> Self {
         let dir = TempDir::new().expect("a directory");
         let services = Services::default();
+
         let builder = Cluster::builder().data_dir(dir.path());
         let builder = builder.cluster_name(format!("{scenario:?}"));
         let cluster = start(builder.postgres(server.connection_string())).await;
@@ -64,6 +65,7 @@ impl Shop {
                 Component::Entity(counters(&cluster).await)
             }
         };
+
         Self {
             scenario,
             cluster,
@@ -111,13 +113,17 @@ impl Shop {
                 .await
                 .expect("the statement runs");
         };
+
         let copy = TABLES.map(|table| format!("CREATE TABLE old_{table} AS TABLE {table}"));
         execute(copy.join(";")).await;
+
         for index in 2..5 {
             assert!(self.write(index).await, "{scenario:?}");
         }
+
         let restore = TABLES
             .map(|table| format!("DELETE FROM {table}; INSERT INTO {table} TABLE old_{table}"));
+
         // Entities also write in the background, and begin with this table.
         let lock = "LOCK greenroom_writes IN EXCLUSIVE MODE";
         execute(format!("{lock}; {}", restore.join(";"))).await;
@@ -130,6 +136,7 @@ impl Shop {
                 sleep(Duration::from_millis(50)).await;
             }
         };
+
         let failure = tokio::select! {
             biased;
             failure = timeout(TIMEOUT, self.cluster.system().failed()) => {
@@ -137,12 +144,16 @@ impl Shop {
             }
             () = writes => panic!("{scenario:?} has continued after the loss"),
         };
+
         let expected = ["PostgreSQL has lost", "higher cluster ID"];
         assert_contains(&failure.to_string(), &expected);
+
         let error = failure.downcast_ref();
         assert!(matches!(error, Some(JournalError::Storage(it)) if it.is_data_loss()));
+
         let terminated = timeout(TIMEOUT, self.cluster.system().terminated()).await;
         assert!(terminated.is_ok(), "{scenario:?} is still running");
+
         self.services.check();
     }
 }
@@ -155,6 +166,7 @@ async fn connect(server: &Server) -> Client {
         .batch_execute("SET lock_timeout = 0")
         .await
         .expect("the setting applies");
+
     client
 }
 
@@ -168,10 +180,12 @@ async fn lost_writes_are_fatal_and_an_outage_is_not() {
         Scenario::ActiveEntity,
         Scenario::InactiveEntity,
     ];
+
     let shops = join_all(scenarios.map(|scenario| Shop::start(&server, scenario))).await;
     join_all(shops.iter().map(|shop| shop.write_eventually(0))).await;
     server.kill();
     server.start_process();
+
     let checks = shops.iter().map(async |shop| {
         shop.write_eventually(1).await;
         assert!(!shop.has_failed(), "{:?}", shop.scenario);

@@ -20,6 +20,7 @@ async fn apply(server: &Server) -> BTreeMap<String, Value> {
     let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });
     let namespace = json!({ "metadata": { "name": NAMESPACE, "labels": labels } });
     server.create("/api/v1/namespaces", &namespace).await;
+
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/kubernetes.yaml");
     let manifest = fs::read_to_string(path).expect("read the manifest");
     let mut objects = BTreeMap::new();
@@ -34,8 +35,10 @@ async fn apply(server: &Server) -> BTreeMap<String, Value> {
             .request("POST", &path, "application/yaml", document)
             .await;
         assert_eq!(status, 201, "{kind}: {object}");
+
         objects.insert(kind, object);
     }
+
     objects
 }
 
@@ -53,6 +56,7 @@ fn write_secret(secret: &str, directory: &Path, pod: &str, ca: &(String, Issuer<
         ],
         _ => panic!("unknown Secret {secret}"),
     };
+
     for (name, content) in files {
         fs::write(directory.join(name), content).expect("write the Secret");
     }
@@ -84,6 +88,7 @@ impl Kubelet {
     async fn create_pod(&self, name: &str, ip: &str) {
         let mut pod = self.template().clone();
         pod["metadata"]["name"] = json!(name);
+
         let volumes = pod["spec"]["volumes"].as_array_mut().expect("a list");
         for claim in items(&self.objects["statefulset"]["spec"]["volumeClaimTemplates"]) {
             let source = json!({ "claimName": name });
@@ -91,6 +96,7 @@ impl Kubelet {
                 json!({ "name": claim["metadata"]["name"], "persistentVolumeClaim": source }),
             );
         }
+
         let pods = format!("/api/v1/namespaces/{NAMESPACE}/pods");
         self.server.create(&pods, &pod).await;
         let status = json!({ "status": { "phase": "Running", "podIP": ip } });
@@ -112,22 +118,27 @@ impl Kubelet {
                 value.replace(path, &format!("{root}{path}"))
             })
         };
+
         for mount in items(&container["volumeMounts"]) {
             let directory = relocate(text(&mount["mountPath"]));
             fs::create_dir_all(&directory).expect("create the mount point");
+
             for volume in items(&spec["volumes"]).filter(|volume| volume["name"] == mount["name"]) {
                 if let Some(secret) = volume["secret"]["secretName"].as_str() {
                     write_secret(secret, directory.as_ref(), name, &self.ca);
                     continue;
                 }
+
                 let map = &self.objects["configmap"];
                 assert_eq!(volume["configMap"]["name"], map["metadata"]["name"]);
+
                 for (file, content) in map["data"].as_object().expect("files") {
                     let path = Path::new(&directory).join(file);
                     fs::write(path, relocate(text(content))).expect("write the ConfigMap");
                 }
             }
         }
+
         let mut env = BTreeMap::<&str, String>::new();
         for variable in items(&container["env"]) {
             let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
@@ -140,8 +151,10 @@ impl Kubelet {
             };
             env.insert(text(&variable["name"]), env.iter().fold(value, expand));
         }
+
         let account = text(&spec["serviceAccountName"]);
         let kubeconfig = self.server.kubeconfig_of(NAMESPACE, account).await;
+
         // The first start would otherwise wait 15 s for the Lease.
         let overrides = format!("[kubernetes]\nkubeconfig = {kubeconfig:?}\nlease_duration = '2s'");
         let builder = Cluster::builder().file(&env["SERVICE_CONFIG"]);
@@ -157,6 +170,7 @@ async fn stateful_set_is_accepted_and_its_pods_form_a_cluster() {
     let mut ca = CertificateParams::default();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.distinguished_name.push(rcgen::DnType::CommonName, "CA");
+
     let port = TcpListener::bind("0.0.0.0:0").unwrap().local_addr();
     let kubelet = Kubelet {
         objects: apply(&server).await,
@@ -165,6 +179,7 @@ async fn stateful_set_is_accepted_and_its_pods_form_a_cluster() {
         root: tempfile::tempdir().unwrap(),
         port: port.unwrap().port(),
     };
+
     let set = &kubelet.objects["statefulset"];
     let pods = (0..set["spec"]["replicas"].as_u64().unwrap()).map(async |index| {
         let name = format!("{}-{index}", text(&set["metadata"]["name"]));
@@ -172,21 +187,26 @@ async fn stateful_set_is_accepted_and_its_pods_form_a_cluster() {
         kubelet.create_pod(&name, &ip).await;
         kubelet.run_pod(&name, &ip).await
     });
+
     let nodes = join_all(pods).await;
     wait_until_ready(&nodes).await;
+
     let counters = join_all(nodes.iter().map(counters)).await;
     for (count, counters) in (1..).zip(&counters) {
         assert_eq!(add(counters, "visits", 1).await, count);
     }
+
     let election = nodes[0].election().await.unwrap();
     eventually("the Lease has a holder", async || {
         election.leader().await.is_some()
     })
     .await;
+
     let container = &kubelet.template()["spec"]["containers"][0];
     for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
         let path = text(&container[probe]["httpGet"]["path"]);
         eventually(probe, async || get(&nodes[0], path).await.0 == 200).await;
     }
+
     join_all(nodes.iter().map(stop)).await;
 }

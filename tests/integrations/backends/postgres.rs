@@ -43,6 +43,7 @@ async fn count_run(cluster: &Cluster) -> u64 {
     let mut batch = WriteBatch::default();
     batch.put(0, runs, Vec::new());
     journal.write(batch).await.expect("write the journal");
+
     runs + 1
 }
 
@@ -53,6 +54,7 @@ async fn late_refusal(builder: ClusterBuilder) -> String {
     let counters = timeout(Duration::from_secs(60), counters).await;
     let counters = counters.expect("the node is refused in time");
     assert!(counters.is_err(), "the entities have started");
+
     let failure = timeout(Duration::from_secs(60), cluster.system().failed()).await;
     let _ = cluster.system().shutdown().await;
     failure.expect("the system has failed").to_string()
@@ -68,6 +70,7 @@ async fn data_survives_restarts_and_clusters_do_not_share_it() {
         let cluster = start(node(&data, name).postgres(server.connection_string())).await;
         assert_eq!(add(&counters(&cluster).await, "runs", 1).await, run);
         assert_eq!(count_run(&cluster).await, run);
+
         stop(&cluster).await;
         assert!(!data.join("local").exists());
     }
@@ -76,11 +79,14 @@ async fn data_survives_restarts_and_clusters_do_not_share_it() {
     let new_logs = || node(&dir.path().join("2"), "other").postgres(server.connection_string());
     let error = late_refusal(new_logs()).await;
     assert_contains(&error, &["`postgres.url`", "a cluster with other logs"]);
+
     let remedy = error.split('`').find(|part| part.starts_with("UPDATE"));
     let client = connect(&server).await;
     client.batch_execute(remedy.unwrap()).await.unwrap();
+
     let cluster = start(new_logs()).await;
     assert_eq!(add(&counters(&cluster).await, "runs", 1).await, 2);
+
     stop(&cluster).await;
 }
 
@@ -90,12 +96,15 @@ async fn three_nodes_deliver_messages_and_outlast_a_database_restart() {
     let server = server();
     let mut deployment = Deployment::default();
     let url = server.connection_string();
+
     // The nodes race to create the schema.
     let nodes = join_all(VOTERS.map(|name| start(deployment.builder(name).postgres(&url)))).await;
     let handles = join_all(nodes.iter().map(counters)).await;
+
     for node in &nodes {
         assert_eq!(count_run(node).await, 1, "nodes share a journal");
     }
+
     let forward = handles[0].get("ann").forward("bob".to_owned(), 5);
     forward.timeout(Duration::from_secs(60)).await.unwrap();
     eventually("bob has it", async || add(&handles[1], "bob", 0).await == 5).await;
@@ -104,6 +113,7 @@ async fn three_nodes_deliver_messages_and_outlast_a_database_restart() {
     server.kill();
     let problem = nodes[0].readiness().await.unwrap_err().to_string();
     assert_contains(&problem, &["PostgreSQL"]);
+
     server.start_process();
     wait_until_ready(&nodes).await;
     assert_eq!(add(&handles[2], "bob", 1).await, 6);
@@ -112,6 +122,7 @@ async fn three_nodes_deliver_messages_and_outlast_a_database_restart() {
     // A new node has no record of its own, and would otherwise host empty entities.
     let error = late_refusal(deployment.builder("n4")).await;
     assert_contains(&error, &["`postgres.url`: the data is in the PostgreSQL"]);
+
     join_all(nodes.iter().map(|node| node.system().shutdown())).await;
 }
 
@@ -127,6 +138,7 @@ async fn changing_the_storage_is_refused() {
         &refusal(embedded().postgres(&url)).await,
         &["the data is in the replicated logs", "first start"],
     );
+
     stop(&start(embedded()).await).await;
 
     let shop = || node(&dir.path().join("shop"), "shop");
@@ -134,8 +146,10 @@ async fn changing_the_storage_is_refused() {
     let empty_database = url.replace("dbname=postgres", "dbname=template1");
     let error = refusal(shop()).await;
     assert_contains(&error, &["`postgres.url`: the data is in the PostgreSQL"]);
+
     let error = refusal(shop().postgres(empty_database)).await;
     assert_contains(&error, &["`postgres.url`", "it is empty"]);
+
     stop(&start(shop().postgres(&url)).await).await;
 }
 
@@ -152,6 +166,7 @@ async fn finished_sagas_are_found_after_a_restart_and_then_leave_no_rows() {
         let orders = services.orders(&cluster, 1).await;
         let runs = numbers.map(|order| orders.run(order.to_string(), order));
         assert!(join_all(runs).await.iter().all(Result::is_ok));
+
         // The outcomes and the logs, whose keys have the byte 0xff after the ID.
         let query = r"SELECT DISTINCT split_part(encode(key, 'escape'), '\377', 1)
             FROM greenroom_shop.greenroom_records WHERE get_byte(key || '\x0000', 2) = 3
@@ -161,6 +176,7 @@ async fn finished_sagas_are_found_after_a_restart_and_then_leave_no_rows() {
         eventually("only the retained sagas have rows", has_expired).await;
         stop(&cluster).await;
     }
+
     services.check();
 }
 
@@ -178,6 +194,7 @@ async fn unusable_settings_are_refused_without_the_password() {
         assert_contains(&error, &["`postgres.url`", expected]);
         assert!(!error.contains("secret"), "{error}");
     }
+
     let long_name = node(&dir.path().join("long"), &"n".repeat(54)).postgres("host=db");
     assert_contains(&refusal(long_name).await, &["`cluster.name`", "53 bytes"]);
 }

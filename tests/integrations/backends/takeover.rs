@@ -72,15 +72,18 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
         ..Services::default()
     };
     services.set_failing(&["ship"]);
+
     let url = server.connection_string();
     let nodes = join_all(VOTERS.map(|name| start(deployment.builder(name).postgres(&url)))).await;
     let orders = join_all(nodes.iter().map(|node| services.orders(node, 1))).await;
+
     // A start waits for its partition to get an owner. Those that queue behind it would be refused
     // if that is slow, so admit the whole burst.
     let admission = AdmissionConfig::default().concurrency(40..=40);
     for sagas in &orders {
         sagas.set_admission(&admission).unwrap();
     }
+
     start_all(&orders[0], 0..40).await;
 
     // With an equal weight, its random share of the shards can miss all partitions of the sagas.
@@ -90,6 +93,7 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
     process
         .run(async move { remote.orders(&start(builder).await, 1).await })
         .await;
+
     let has_sagas = async || {
         services
             .attempts
@@ -105,6 +109,7 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
     let claim = "UPDATE greenroom_greenroom.greenroom_shards SET token = ~token
         WHERE entity_type = 'greenroom.sagas.orders'";
     assert!(connect(&server).await.execute(claim, &[]).await.unwrap() > 1);
+
     server.psql(
         "SET search_path = greenroom_greenroom; SET lock_timeout = 0;
         SELECT greenroom_fence_v1(array_agg(writer)) FROM greenroom_writers",
@@ -112,6 +117,7 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
     server.kill();
     server.start_process();
     services.set_failing(&[]);
+
     let is_idle = async || {
         orders[1]
             .in_flight()
@@ -122,6 +128,7 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
     start_all(&orders[2], 0..40).await;
     check_shipments(&orders[1], 0..40).await;
     assert!(services.check() > 0);
+
     join_all(nodes.iter().map(|node| node.system().shutdown())).await;
 }
 
@@ -150,6 +157,7 @@ async fn participant_finishes_its_transactions_on_another_node() {
         .batch_execute("CREATE TABLE entries (); CREATE TABLE gate ()")
         .await
         .unwrap();
+
     let postgres = Postgres::new(&server.connection_string()).unwrap();
     let resource = || Arc::new(PostgresResource::<Insert>::new(&postgres));
     let [north, south] = ["north", "south"].map(ParticipantKey::from_static);
@@ -157,6 +165,7 @@ async fn participant_finishes_its_transactions_on_another_node() {
     let mut builder = |name| deployment.builder(name).voters([("n1", "n1:7000")]);
     let node = start(builder("n1").two_phase(config)).await;
     node.participant(&north, resource()).await.unwrap();
+
     let process = Process::new();
     let lost = (builder("n2"), south.clone(), resource());
     let run_lost = async move {
@@ -171,6 +180,7 @@ async fn participant_finishes_its_transactions_on_another_node() {
         .enlist(&north, &Insert(1))
         .enlist(&south, &Insert(0))
         .commit();
+
     let replace = async {
         let is_prepared = async || count(&client, "pg_prepared_xacts").await == 1;
         eventually("south has prepared", is_prepared).await;
@@ -179,13 +189,16 @@ async fn participant_finishes_its_transactions_on_another_node() {
             .batch_execute("INSERT INTO gate DEFAULT VALUES")
             .await
             .unwrap();
+
         let other = start(builder("n3")).await;
         other.participant(&south, resource()).await.unwrap();
         other
     };
+
     let (committed, other) = tokio::join!(commit, replace);
     committed.unwrap();
     eventually("both commit", async || count(&client, "entries").await == 2).await;
     assert_eq!(count(&client, "pg_prepared_xacts").await, 0);
+
     join_all([&other, &node].map(|node| node.system().shutdown())).await;
 }

@@ -83,6 +83,7 @@ async fn start_nodes(
     let carts = nodes[1].durable_client().await.unwrap();
     let gateway = move |_: &u8, _| Gateway(carts.clone());
     nodes[1].sharded_actors("gateways", gateway).await.unwrap();
+
     let is_first = Arc::new(Mutex::new(true));
     let ship = move |_| {
         let fails = std::mem::take(&mut *is_first.lock());
@@ -92,6 +93,7 @@ async fn start_nodes(
                 .ok_or_else(|| StepError::unknown("no van"))
         }
     };
+
     let order = SagaDefinition::<()>::builder("order")
         .compensatable("reserve", [], async |_| Ok(()), async |_| Ok(()))
         .wait_for(PAID, ["reserve"], 60 * MINUTE)
@@ -101,6 +103,7 @@ async fn start_nodes(
         .await
         .unwrap();
     nodes[2].durable(|_| Cart).await.unwrap();
+
     let gateways = nodes[0].sharded_client("gateways").await.unwrap();
     let orders = nodes[0].saga_client("orders").await.unwrap();
     (nodes, gateways, orders)
@@ -110,9 +113,11 @@ async fn run_request() {
     let mut deployment = Deployment::default();
     let epoch = Instant::now();
     let (nodes, gateways, _) = start_nodes(&mut deployment, epoch).await;
+
     // The message waits on its node until the shard has an owner.
     let buy = async { gateways.get(&1).unwrap().buy().timeout(MINUTE).await };
     assert!(buy.instrument(info_span!("request")).await.unwrap());
+
     gateways.get(&1).unwrap().deliver().await.unwrap();
     sleep(Duration::from_secs(1)).await;
     join_all(nodes.iter().map(stop)).await;
@@ -133,6 +138,7 @@ fn collector(runtime: &Runtime) -> (String, Arc<Mutex<Vec<Value>>>) {
         .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
         .unwrap();
     let url = format!("http://{}/v1/traces", listener.local_addr().unwrap());
+
     let spans = Arc::<Mutex<Vec<_>>>::default();
     let received = Arc::clone(&spans);
     let receive = async move |Json(batch): Json<Value>| {
@@ -142,6 +148,7 @@ fn collector(runtime: &Runtime) -> (String, Arc<Mutex<Vec<Value>>>) {
             .extend(batch.as_array().unwrap().iter().cloned());
         Json(json!({}))
     };
+
     let routes = Router::new().route("/v1/traces", post(receive));
     runtime.spawn(axum::serve(listener, routes).into_future());
     (url, spans)
@@ -155,9 +162,11 @@ fn describe(span: &Value, spans: &[Value]) -> String {
         assert_eq!(span["traceId"], parent["traceId"]);
         text += &format!(", child of {}", name(parent));
     }
+
     for link in span["links"].as_array().into_iter().flatten() {
         text += &format!(", linked to {}", name(find(&link["spanId"]).unwrap()));
     }
+
     match span["status"]["message"].as_str() {
         Some(error) if error.contains("no van") => text + ", failed",
         _ => text,
@@ -168,6 +177,7 @@ fn describe(span: &Value, spans: &[Value]) -> String {
 fn request_is_one_trace_across_nodes_and_a_restart() {
     let real_time = Runtime::new().unwrap();
     let (url, spans) = collector(&real_time);
+
     let exporter = SpanExporter::builder()
         .with_http()
         .with_protocol(Protocol::HttpJson);
@@ -176,6 +186,7 @@ fn request_is_one_trace_across_nodes_and_a_restart() {
         .with_batch_exporter(exporter)
         .build();
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("shop"));
+
     // With only one dispatcher, `tracing` lets another test's thread disable a callsite for all.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
@@ -187,10 +198,12 @@ fn request_is_one_trace_across_nodes_and_a_restart() {
         .build()
         .unwrap()
         .block_on(run_request());
+
     provider.shutdown().unwrap();
 
     let spans = spans.lock();
     let lines = spans.iter().map(|span| describe(span, &spans));
+
     // A call can be resent and a timer ticks twice, but the runtime's own actors add nothing.
     let lines: std::collections::BTreeSet<_> = lines.collect();
     let expected = [

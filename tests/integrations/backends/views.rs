@@ -58,6 +58,7 @@ async fn open_account(cluster: &Cluster) -> ActorResult {
     for cents in [5, 6] {
         ann.deposit(cents).request_id(cents.to_string()).await?;
     }
+
     ann.open().await?;
     Ok(())
 }
@@ -74,10 +75,12 @@ async fn start_sagas(cluster: &Cluster) -> ActorResult {
         },
         async |_| Ok(()),
     );
+
     let orders = cluster.sagas("orders", order.build()?).await?;
     for (input, id) in (0..).zip(["completed", "aborted", "running"]) {
         orders.start(id, input).await?;
     }
+
     let trial = SagaDefinition::<u64>::builder("trial").sleep("end", [], HOUR);
     let trials = cluster.sagas("trials", trial.build()?).await?;
     trials.start("waiting", 3).await?;
@@ -145,6 +148,7 @@ async fn views_show_events_timers_parked_messages_and_sagas() -> ActorResult {
         let expected = format!("{view} has {rows:?}, and not {:?}", server.query(&query));
         eventually(&expected, async || server.query(&query) == rows.join("\n")).await;
     }
+
     Ok(())
 }
 
@@ -218,6 +222,7 @@ async fn views_follow_a_task_that_is_retried_across_a_restart() -> ActorResult {
             .await;
         invoices.map(|invoice| (cluster, invoice.get("ann")))
     };
+
     let expect = async |columns: &str, view: &str, rows: &[&str]| {
         let query = format!("SELECT {columns} FROM greenroom_shop.greenroom_{view} ORDER BY 1");
         let expected = format!("{view} has {rows:?}, and not {:?}", server.query(&query));
@@ -226,6 +231,7 @@ async fn views_follow_a_task_that_is_retried_across_a_restart() -> ActorResult {
     let columns = "name, entity_type, key, kind, task_key, attempts, error,
         round(extract(epoch FROM started_at - now()) / 3600)::int,
         round(extract(epoch FROM due - now()) / 3600)::int, encode(payload, 'hex')";
+
     let bank = "acme".to_owned();
     let [hold, payment, reminder] = [
         ("hold", "wait||0||0|0", InvoiceCommand::Wait {}),
@@ -240,6 +246,7 @@ async fn views_follow_a_task_that_is_retried_across_a_restart() -> ActorResult {
 
     let (cluster, ann) = start_node(false).await?;
     ann.collect().await?;
+
     // The second task cancels the first. The handler fails, so that outcome stays in the queue.
     ann.hold().await?;
     ann.hold().await?;
@@ -252,5 +259,6 @@ async fn views_follow_a_task_that_is_retried_across_a_restart() -> ActorResult {
     let (_cluster, ann) = start_node(true).await?;
     expect(columns, "tasks", &[&hold, &reminder]).await;
     assert_eq!(ann.attempts().await?, [2]);
+
     Ok(())
 }

@@ -38,12 +38,14 @@ fn start(limit: Limit, server: &Server) -> (Pipeline, Running<Streaming<Message>
         .circuit_breaker(counting_breaker());
     let mut request = Request::new(message("a"));
     request.set_timeout(duration(Limit::SetTimeout));
+
     if limit == Limit::AttemptTimeout {
         pipeline = pipeline.attempt_timeout(MINUTE);
     } else if limit == Limit::Options {
         let options = CallOptions::new().timeout(MINUTE);
         request.extensions_mut().insert(options);
     }
+
     let pipeline = pipeline.build().expect("the pipeline is valid");
     let mut client = client(&pipeline, server.address);
     let call = async move { client.server_streaming(request).await };
@@ -65,6 +67,7 @@ async fn earliest_limit_is_sent_and_ends_a_call_without_a_response() {
         let (pipeline, call) = start(limit, &server);
         let attempt = server.next().await;
         assert_told(&attempt, MINUTE);
+
         skip(MINUTE).await;
         assert_eq!(
             call.error().await.code(),
@@ -72,6 +75,7 @@ async fn earliest_limit_is_sent_and_ends_a_call_without_a_response() {
             "{limit:?}"
         );
         assert_eq!(recorded(&pipeline), (1, 1), "{limit:?}");
+
         attempt.canceled().await;
     }
 }
@@ -84,9 +88,11 @@ async fn every_limit_also_ends_a_call_after_its_headers() {
         let replies = server.next().await.open();
         let mut stream = call.response().await;
         skip(MINUTE).await;
+
         let status = read(&mut stream).await.unwrap_err();
         assert_eq!(status.code(), Code::DeadlineExceeded, "{limit:?}");
         assert_eq!(recorded(&pipeline), (1, 1), "{limit:?}");
+
         within(replies.closed()).await;
     }
 }
@@ -97,6 +103,7 @@ async fn timeout_of_the_pipeline_is_reported_although_the_channel_also_enforces_
     let (_, call) = start(Limit::Timeout, &server);
     let _attempt = server.next().await;
     skip(2 * MINUTE).await;
+
     let status = call.error().await;
     let rejected: &Rejected = status.source().unwrap().downcast_ref().unwrap();
     assert_eq!(rejected.reason, RejectReason::Timeout(MINUTE));
@@ -109,6 +116,7 @@ async fn stream_ignores_the_deadline_of_the_scope_that_reads_it() {
     let call = subscribe(&client, message("a"));
     let attempt = server.next().await;
     assert_eq!(attempt.timeout(), None);
+
     attempt.reply("b");
     let mut stream = call.response().await;
     let text = Deadline::after(Duration::ZERO).scope(read(&mut stream));
@@ -121,6 +129,7 @@ async fn expired_deadline_sends_nothing() {
     let pipeline = counting().build().unwrap();
     let mut request = Request::new(message("a"));
     request.set_timeout(Duration::ZERO);
+
     let call = unary(&client(&pipeline, server.address), request);
     assert_eq!(call.error().await.code(), Code::DeadlineExceeded);
     assert_eq!(recorded(&pipeline), (0, 0));
@@ -132,12 +141,15 @@ async fn retry_after_an_attempt_timeout_is_told_the_remaining_time() {
     let pipeline = retrying().attempt_timeout(2 * MINUTE).idempotent();
     let mut request = Request::new(message("a"));
     request.set_timeout(3 * MINUTE);
+
     let call = unary(&client(&pipeline.build().unwrap(), server.address), request);
     let first = server.next().await;
     assert_told(&first, 2 * MINUTE);
+
     skip(2 * MINUTE).await;
     let second = server.next().await;
     assert_told(&second, MINUTE);
+
     second.reply("b");
     call.response().await;
 }
@@ -156,6 +168,7 @@ async fn time_in_the_bulkhead_and_in_poll_ready_is_deducted() {
         let mut client = client.clone();
         Running::spawn(async move { client.unary(message("a")).await })
     });
+
     until(|| pipeline.snapshot().bulkhead.unwrap().queued == 1).await;
     for minutes in [5, 4, 3] {
         let attempt = server.next().await;
@@ -163,6 +176,7 @@ async fn time_in_the_bulkhead_and_in_poll_ready_is_deducted() {
         skip(MINUTE).await;
         attempt.reply("b");
     }
+
     for call in calls {
         call.response().await;
     }
@@ -186,6 +200,7 @@ async fn attempt_that_timed_out_in_poll_ready_is_retried_even_if_not_idempotent(
 
     let attempt = server.next().await;
     assert_eq!(attempt.header("grpc-previous-rpc-attempts"), None);
+
     skip(MINUTE).await;
     assert_eq!(call.error().await.code(), Code::DeadlineExceeded);
 }
@@ -198,6 +213,7 @@ async fn set_timeout_covers_the_queue_inside_the_channel() {
     let _running = (unary(&client, message("a")), server.next().await);
     let mut request = Request::new(message("b"));
     request.set_timeout(Duration::from_millis(20));
+
     let status = unary(&client, request).error().await;
     assert_eq!(status.code(), Code::DeadlineExceeded);
 }
@@ -213,6 +229,7 @@ async fn timeout_of_the_endpoint_is_deadline_exceeded() {
     );
     let attempt = server.next().await;
     assert_eq!(attempt.timeout(), None);
+
     skip(MINUTE).await;
     assert_eq!(call.error().await.code(), Code::DeadlineExceeded);
     assert_eq!(recorded(&pipeline), (1, 1));
@@ -225,6 +242,7 @@ async fn timeout_of_a_tonic_server_is_a_failure_with_its_own_code() {
     let call = unary(&client(&pipeline, server.address), message("a"));
     let _attempt = server.next().await;
     skip(MINUTE).await;
+
     let status: Status = call.error().await;
     assert_eq!(status.code(), Code::Cancelled);
     assert_eq!(status.message(), "Timeout expired");

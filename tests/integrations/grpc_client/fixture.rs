@@ -188,6 +188,7 @@ impl Server {
             None => builder.add_service(echo),
         };
         tokio::spawn(router.serve_with_incoming(incoming.with_nodelay(Some(true))));
+
         Self { address, attempts }
     }
 
@@ -256,6 +257,7 @@ impl Handler {
             messages,
             reply: Some(reply),
         }));
+
         match replied.await {
             Ok(result) => result.map(Response::new),
             Err(_) => std::future::pending().await,

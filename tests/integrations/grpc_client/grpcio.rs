@@ -20,6 +20,7 @@ async fn start(pipeline: &Pipeline) -> (Child, Client) {
         .kill_on_drop(true)
         .spawn()
         .expect("Python is installed");
+
     let stdout = BufReader::new(server.stdout.take().expect("stdout is piped"));
     let line = within(stdout.lines().next_line()).await.ok().flatten();
     let port = line.and_then(|line| line.parse().ok());
@@ -38,6 +39,7 @@ fn scripted<T>(script: &str, body: T) -> Request<T> {
 #[ignore = "requires grpcio"]
 async fn all_four_kinds_of_method_are_retried() {
     const SCRIPT: &str = "fail,pushback 5,echo";
+
     let pipeline = retrying().idempotent().build().unwrap();
     let (_server, mut client) = start(&pipeline).await;
     let messages = || scripted(SCRIPT, stream::iter(["a", "b"].map(message)));
@@ -56,6 +58,7 @@ async fn all_four_kinds_of_method_are_retried() {
         let texts = response.unwrap().into_inner().map(|m| m.unwrap().text);
         assert_eq!(within(texts.collect::<String>()).await, expected);
     }
+
     assert_eq!(recorded(&pipeline), (12, 8));
 }
 
@@ -71,6 +74,7 @@ async fn headers_and_negative_pushback_stop_retries_and_preserve_the_status() {
         assert_eq!(status.details(), [8, 14]);
         assert_eq!(status.metadata().get("attempt").unwrap(), "0");
     }
+
     assert_eq!(recorded(&pipeline), (2, 2));
 }
 
@@ -112,6 +116,7 @@ async fn server_killed_during_a_stream_is_unavailable() {
     let response = within(client.bidirectional(scripted("echo", messages))).await;
     let mut stream = response.unwrap().into_inner();
     assert_eq!(read(&mut stream).await.unwrap().unwrap(), "a");
+
     server.kill().await.unwrap();
     let status = read(&mut stream).await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable, "{status}");

@@ -30,13 +30,16 @@ async fn hedged(winner: usize) -> (Hedged, [Attempt; 2]) {
     let client = EchoClient::new(layer.service(endpoint(server.address).connect_lazy()));
     let (requests, call) = chat(&client);
     requests.send(message("a")).expect("the call is running");
+
     let first = server.next().await;
     skip(MINUTE).await;
     let mut attempts = [first, server.next().await];
     assert_eq!(attempts[1].header("grpc-previous-rpc-attempts"), Some("1"));
+
     for attempt in &mut attempts {
         assert_eq!(attempt.read().await.as_deref(), Some("a"));
     }
+
     attempts.swap(0, winner);
     let hedged = Hedged {
         server,
@@ -73,6 +76,7 @@ async fn overflow_commits_the_call_to_one_attempt() {
     let (hedged, [mut first, mut second]) = hedged(0).await;
     let long = "x".repeat(100);
     hedged.requests.send(message(&long)).unwrap();
+
     let (winner, loser) = match (first.read().await, second.read().await) {
         (Some(text), None) if text == long => (first, second),
         (None, Some(text)) if text == long => (second, first),
@@ -88,20 +92,24 @@ async fn overflow_commits_the_call_to_one_attempt() {
 async fn fail_one(pushback: &'static str) -> (Hedged, Attempt) {
     let (mut hedged, [mut other, failing]) = hedged(0).await;
     failing.fail(with_pushback(Status::unavailable("down"), pushback));
+
     // On this single thread, three round trips outlast the delivery of the failure.
     let probe = Pipeline::builder("probe").build();
     let probe = client(
         &probe.expect("the pipeline is valid"),
         hedged.server.address,
     );
+
     for _ in 0..3 {
         let call = unary(&probe, message("ping"));
         hedged.server.next().await.reply("pong");
         call.response().await;
     }
+
     let sent = hedged.requests.send(message("b"));
     sent.expect("the call is running");
     assert_eq!(other.read().await.as_deref(), Some("b"));
+
     (hedged, other)
 }
 
@@ -114,9 +122,11 @@ async fn failure_starts_the_next_attempt_and_leaves_the_others_running() {
     assert_eq!(other.read().await.unwrap(), "b");
     assert_eq!(third.read().await.unwrap(), "a");
     assert_eq!(third.read().await.unwrap(), "b");
+
     third.reply("c");
     let mut stream = hedged.call.response().await;
     assert_eq!(read(&mut stream).await.unwrap().unwrap(), "c");
+
     other.canceled().await;
 }
 
@@ -139,10 +149,12 @@ async fn retry_waits_for_the_pushback_of_any_hedged_attempt() {
     let _call = unary(&client(&pipeline, server.address), message("a"));
     let first = server.next().await;
     skip(MINUTE).await;
+
     let second = server.next().await;
     let mut events = pipeline.subscribe();
     first.fail(with_pushback(Status::unavailable("busy"), "600000"));
     second.fail(Status::unavailable("down"));
+
     let event = within(events.recv()).await.unwrap();
     assert!(
         matches!(event.kind, EventKind::Retried { delay: MINUTE, .. }),
@@ -157,6 +169,7 @@ async fn winner_receives_the_whole_stream_when_attempts_race_on_several_threads(
     let pipeline = Pipeline::builder("echo").hedge(hedge.no_budget());
     let layer = pipeline.idempotent().build().unwrap().grpc_client_layer();
     let address = server.address;
+
     tokio::spawn(async move {
         loop {
             let mut attempt = server.next().await;
@@ -169,6 +182,7 @@ async fn winner_receives_the_whole_stream_when_attempts_race_on_several_threads(
             });
         }
     });
+
     // The limits range from no message to all of them.
     for limit in (0..400).step_by(8) {
         let layer = layer.clone().max_replay_bytes(limit);
@@ -181,6 +195,7 @@ async fn winner_receives_the_whole_stream_when_attempts_race_on_several_threads(
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+
         drop(requests);
         assert_eq!(call.error().await.message(), texts.concat(), "{limit}");
     }

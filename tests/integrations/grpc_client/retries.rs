@@ -23,6 +23,7 @@ async fn attempts_are_numbered_and_limited_only_by_the_pipeline() {
     let forwarded = "9".parse().unwrap();
     let metadata = request.metadata_mut();
     metadata.insert("grpc-previous-rpc-attempts", forwarded);
+
     let call = unary(&client, request);
     for previous in [None, Some("1"), Some("2"), Some("3"), Some("4"), Some("5")] {
         let mut attempt = server.next().await;
@@ -30,6 +31,7 @@ async fn attempts_are_numbered_and_limited_only_by_the_pipeline() {
         assert_eq!(attempt.read().await.unwrap(), "a");
         attempt.fail(Status::internal(previous.unwrap_or("0")));
     }
+
     assert_eq!(call.error().await.message(), "5");
 }
 
@@ -42,6 +44,7 @@ async fn idempotency_comes_from_the_request_or_else_the_method() {
         _ => CallOptions::new(),
     });
     let client = EchoClient::new(layer.service(endpoint(server.address).connect_lazy()));
+
     let with = |options: CallOptions| {
         let mut request = Request::new(message("a"));
         request.extensions_mut().insert(options);
@@ -77,6 +80,7 @@ async fn retry_replays_the_stream_and_response_headers_commit_the_call() {
         requests.send(message(text)).unwrap();
         assert_eq!(first.read().await.unwrap(), text);
     }
+
     first.fail(down());
 
     let mut second = server.next().await;
@@ -84,12 +88,15 @@ async fn retry_replays_the_stream_and_response_headers_commit_the_call() {
     let mut stream = call.response().await;
     requests.send(message("c")).unwrap();
     drop(requests);
+
     for text in [Some("a"), Some("b"), Some("c"), None] {
         assert_eq!(second.read().await.as_deref(), text);
     }
+
     replies.send(Err(with_pushback(down(), "0"))).unwrap();
     let status = read(&mut stream).await.unwrap_err();
     assert_eq!(status.message(), "down");
+
     let pushback = status.metadata().get("grpc-retry-pushback-ms");
     assert_eq!(pushback, None, "the call has had effects");
     assert_eq!(recorded(&pipeline), (2, 2));
@@ -105,9 +112,11 @@ async fn request_is_retried_only_if_it_fits_the_buffer() {
         let client = EchoClient::new(layer.max_replay_bytes(limit).service(channel));
         let call = unary(&client, message("abc"));
         server.next().await.fail(down());
+
         if is_retried {
             server.next().await.fail(Status::not_found("retried"));
         }
+
         let expected = if is_retried { "retried" } else { "down" };
         assert_eq!(call.error().await.message(), expected);
     }
@@ -121,10 +130,12 @@ async fn upload_larger_than_the_buffer_arrives_in_order() {
     let texts = || (0..100).map(|index| format!("{index:>20000}"));
     texts().for_each(|text| requests.send(message(&text)).unwrap());
     drop(requests);
+
     let mut attempt = server.next().await;
     for text in texts() {
         assert!(attempt.read().await == Some(text));
     }
+
     assert_eq!(attempt.read().await, None);
     attempt.fail(down());
     assert_eq!(call.error().await.message(), "down");
@@ -140,6 +151,7 @@ async fn negative_or_malformed_pushback_stops_retries() {
         server.next().await.fail(with_pushback(down(), pushback));
         assert_eq!(call.error().await.message(), "down");
     }
+
     assert_eq!(recorded(&pipeline), (5, 5));
 }
 
@@ -155,6 +167,7 @@ async fn pushback_replaces_a_longer_or_shorter_backoff_even_if_not_idempotent() 
         server.next().await.fail(with_pushback(busy, "30"));
         server.next().await.reply("b");
         call.response().await;
+
         let event = within(events.recv()).await.unwrap();
         assert!(
             matches!(event.kind, EventKind::Retried { delay, .. } if delay.as_millis() == 30),
@@ -170,10 +183,12 @@ async fn pushback_beyond_the_deadline_returns_the_status_at_once() {
     let pipeline = Pipeline::builder("echo").retry(retry).idempotent();
     let mut request = Request::new(message("a"));
     request.set_timeout(MINUTE);
+
     let call = unary(&client(&pipeline.build().unwrap(), server.address), request);
     server.next().await.fail(with_pushback(down(), "61000"));
     let status = call.error().await;
     assert_eq!(status.code(), Code::Unavailable);
+
     let pushback = status.metadata().get("grpc-retry-pushback-ms");
     assert_eq!(pushback.unwrap(), "61000");
 }

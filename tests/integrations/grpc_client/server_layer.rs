@@ -23,6 +23,7 @@ async fn refusal_by_the_server_layer_is_retried_even_if_not_idempotent() {
         .circuit_breaker(counting_breaker())
         .build()
         .unwrap();
+
     let client = client(&pipeline, server.address);
 
     let _first = unary(&client, message("a"));
@@ -51,6 +52,7 @@ async fn deadline_that_expires_at_the_server_is_not_retried_in_the_remaining_tim
     let pipeline = retrying().idempotent().build().unwrap();
     let mut request = Request::new(message("a"));
     request.set_timeout(100 * MINUTE);
+
     let call = unary(&client(&pipeline, server.address), request);
     expire_at_the_server_first(server.next().await).await;
     assert_eq!(call.error().await.code(), Code::DeadlineExceeded);
@@ -65,6 +67,7 @@ async fn short_deadline_of_a_client_is_not_a_failure_of_the_backend_of_a_gateway
     let mut client = EchoClient::new(gateway.grpc_server_layer().layer(forward));
     let mut request = Request::new(message("a"));
     request.set_timeout(100 * MINUTE);
+
     let call = Running::spawn(async move { client.unary(request).await });
     expire_at_the_server_first(server.next().await).await;
     assert_eq!(call.error().await.code(), Code::DeadlineExceeded);

@@ -34,16 +34,19 @@ async fn unavailable_responses_are_retried_with_a_timeout_and_open_the_breaker()
             assert!(attempt.timeout().is_some());
             attempt.fail(Status::unavailable("down"));
         }
+
         let status = call.error().await;
         assert_eq!(
             (status.code(), status.message()),
             (Code::Unavailable, "down")
         );
     }
+
     assert_eq!(pipeline.breaker().unwrap().state(), BreakerState::Open);
 
     let status = unary(&client, message("a")).error().await;
     assert_eq!(status.code(), Code::Unavailable);
+
     let rejected: &Rejected = status.source().unwrap().downcast_ref().unwrap();
     assert_eq!(rejected.reason, RejectReason::Breaker(BreakerState::Open));
 }
@@ -51,6 +54,7 @@ async fn unavailable_responses_are_retried_with_a_timeout_and_open_the_breaker()
 #[tokio::test]
 async fn every_status_is_preserved_and_classified_in_headers_and_in_trailers() {
     use Code::{Cancelled, DataLoss, DeadlineExceeded, Internal, ResourceExhausted, Unavailable};
+
     let failures = [
         Cancelled,
         Code::Unknown,
@@ -60,6 +64,7 @@ async fn every_status_is_preserved_and_classified_in_headers_and_in_trailers() {
         Unavailable,
         DataLoss,
     ];
+
     let mut server = Server::start();
     for code in (1..=16).map(Code::from_i32) {
         let pipeline = counting().build().unwrap();
@@ -74,8 +79,10 @@ async fn every_status_is_preserved_and_classified_in_headers_and_in_trailers() {
         let call = subscribe(&client, message("a"));
         let replies = server.next().await.open();
         replies.send(Ok(message("first"))).unwrap();
+
         let mut stream = call.response().await;
         assert_eq!(read(&mut stream).await.unwrap().unwrap(), "first");
+
         replies.send(Err(sent)).unwrap();
         let in_trailers = read(&mut stream).await.unwrap_err();
 
@@ -85,6 +92,7 @@ async fn every_status_is_preserved_and_classified_in_headers_and_in_trailers() {
             assert_eq!(status.metadata().get("shard").unwrap(), "7");
             assert!(status.source().is_none());
         }
+
         let failed = if failures.contains(&code) { 2 } else { 0 };
         assert_eq!(recorded(&pipeline), (2, failed), "{code:?}");
     }
@@ -103,6 +111,7 @@ async fn stream_holds_its_permit_until_it_ends_or_is_dropped() {
     let mut stream = call.response().await;
     let status = unary(&client, message("b")).error().await;
     assert_eq!(status.code(), Code::ResourceExhausted);
+
     drop(replies);
     assert_eq!(read(&mut stream).await.unwrap(), None);
     assert_eq!((in_use(), recorded(&pipeline)), (0, (1, 0)));
@@ -111,8 +120,10 @@ async fn stream_holds_its_permit_until_it_ends_or_is_dropped() {
     let replies = server.next().await.open();
     let stream = call.response().await;
     assert_eq!(in_use(), 1);
+
     drop(stream);
     assert_eq!((in_use(), recorded(&pipeline)), (0, (1, 0)));
+
     within(replies.closed()).await;
     within(requests.closed()).await;
 }
@@ -128,6 +139,7 @@ async fn classifier_overrides_the_default() {
     let client = EchoClient::new(layer.service(endpoint(server.address).connect_lazy()));
     let call = unary(&client, message("a"));
     server.next().await.fail(Status::aborted("conflict"));
+
     server.next().await.reply("b");
     assert_eq!(call.response().await.text, "b");
 }
@@ -157,6 +169,7 @@ async fn errors_of_the_caller_are_neither_counted_nor_retried() {
     let mut request = Request::new(message("a"));
     let metadata = request.metadata_mut();
     metadata.insert("grpc-timeout", "5s".parse().unwrap());
+
     let status = unary(&client, request).error().await;
     assert!(
         status.message().contains("invalid grpc-timeout"),
@@ -170,6 +183,7 @@ async fn errors_of_the_caller_are_neither_counted_nor_retried() {
     let attempt = server.next().await;
     handle.cancel();
     assert_eq!(call.error().await.code(), Code::Cancelled);
+
     attempt.canceled().await;
     assert_eq!(recorded(&pipeline), (0, 0));
 }
@@ -186,6 +200,7 @@ async fn interceptors_work_on_both_sides_of_the_pipeline() {
             Ok(request)
         }
     };
+
     let channel = endpoint(server.address).connect_lazy();
     let channel = tonic::service::InterceptorLayer::new(stamp("inner")).layer(channel);
     let channel = retrying()
@@ -195,10 +210,12 @@ async fn interceptors_work_on_both_sides_of_the_pipeline() {
         .grpc_client(channel);
     let mut client = EchoClient::with_interceptor(channel, stamp("outer"));
     let call = Running::spawn(async move { client.unary(message("a")).await });
+
     server.next().await.fail(Status::unavailable("down"));
     let attempt = server.next().await;
     assert_eq!(attempt.header("inner"), Some("1"));
     assert_eq!(attempt.header("outer"), Some("1"));
+
     attempt.reply("b");
     assert_eq!(call.response().await.text, "b");
 }

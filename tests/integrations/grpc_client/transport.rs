@@ -21,12 +21,14 @@ async fn call_http(status: u16, headers: Headers, body: &'static str) -> (Status
     let listener = TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("a port is free");
     let address = listener.local_addr().expect("the listener is bound");
+
     let router = axum::Router::new().fallback(async move |_: bytes::Bytes| {
         let status = StatusCode::from_u16(status).expect("the status is valid");
         let headers = axum::response::AppendHeaders(headers.iter().copied());
         (status, headers, axum::body::Body::from(body))
     });
     tokio::spawn(axum::serve(listener, router).into_future());
+
     let pipeline = retrying().build().expect("the pipeline is valid");
     let call = unary(&client(&pipeline, address), message("a"));
     (call.error().await, recorded(&pipeline))
@@ -46,6 +48,7 @@ async fn http_errors_are_classified_with_and_without_a_body() {
         (401, &[], Code::Unauthenticated, (1, 0)),
         (404, &[], Code::Unimplemented, (1, 0)),
     ];
+
     for (http_status, headers, code, expected) in cases {
         for body in ["", "<h1>Try again later</h1>"] {
             let (status, counts) = call_http(http_status, headers, body).await;
@@ -77,6 +80,7 @@ async fn refused_connection_is_retried_even_if_not_idempotent() {
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let pipeline = retrying().build().unwrap();
     let client = client(&pipeline, socket.local_addr().unwrap());
+
     // The request exceeds the replay buffer, but is never read.
     let status = unary(&client, message(&"x".repeat(300_000))).error().await;
     assert_eq!(status.code(), Code::Unavailable);
@@ -110,6 +114,7 @@ async fn fail_once(listener: TcpListener, frames: Vec<u8>, server: SocketAddr) -
     let (mut first, _) = listener.accept().await?;
     first.write_all(&frame(4, 0, &[])).await?;
     first.read_exact(&mut [0; 24]).await?;
+
     let mut header = [0; 9];
     // Reads up to the DATA frame with the END_STREAM flag.
     while header[3..5] != [0, 1] {
@@ -117,10 +122,12 @@ async fn fail_once(listener: TcpListener, frames: Vec<u8>, server: SocketAddr) -
         let length = u16::from_be_bytes([header[1], header[2]]);
         first.read_exact(&mut vec![0; length.into()]).await?;
     }
+
     first.write_all(&frames).await?;
     first.shutdown().await?;
     let (mut second, _) = listener.accept().await?;
     copy_bidirectional(&mut second, &mut TcpStream::connect(server).await?).await?;
+
     Ok(())
 }
 

@@ -38,12 +38,14 @@ async fn cause_of_a_handler_failure_is_not_sent_to_the_client() {
 
     let response = error.clone().into_response();
     assert_eq!(response.status(), 500);
+
     let body = axum::body::to_bytes(response.into_body(), 1_024).await;
     assert_eq!(body.unwrap(), "internal error");
 
     let status = Status::from(error);
     assert_eq!(status.code(), Code::Internal);
     assert_eq!(status.message(), "internal error");
+
     let source = status.source().unwrap().to_string();
     assert!(source.contains("the handler failed"), "{source}");
 }

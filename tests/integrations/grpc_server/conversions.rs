@@ -56,12 +56,14 @@ async fn pushback_is_kept_only_if_every_attempt_was_refused() {
 async fn rejection_between_attempts_keeps_the_last_status_and_is_not_a_refusal() {
     let breaker = CircuitBreakerConfig::consecutive_failures(1).open_duration(SHORT * 2);
     let retry = RetryConfig::constant(Duration::from_millis(1)).max_attempts(2);
+
     let pipeline = pipeline(|p| p.retry(retry).circuit_breaker(breaker).idempotent());
     let call = pipeline.call(|| ready(Err::<(), _>(Status::data_loss("own text"))));
     let error = call.await.unwrap_err();
     let CallError::Rejected(rejected, _) = &error else {
         panic!("expected the breaker to reject the retry: {error}");
     };
+
     let status = Status::from(rejected.clone());
     assert_eq!(status.code(), Code::Unknown);
     assert!(status.source().unwrap().is::<Rejected>());

@@ -19,6 +19,7 @@ async fn deadline_reaches_handlers_actors_nested_pipelines_and_streams() {
             assert!((1..=3960).contains(&millis), "{command}: {millis} ms");
         }
     }
+
     assert_eq!(server.unary("remaining").await.unwrap(), "none");
 }
 
@@ -42,6 +43,7 @@ async fn expiry_is_deadline_exceeded_and_not_a_failure_of_the_server() {
         assert_eq!(status.unwrap().code(), Code::DeadlineExceeded, "{text}");
         assert_eq!(permits_in_use(&pipeline), 0);
     }
+
     assert_eq!(counts(&pipeline), (0, 0));
 }
 
@@ -51,6 +53,7 @@ async fn nested_timeout_is_a_failure_only_well_before_the_deadline() {
     let server = Server::start(&pipeline).await;
     server.with_timeout("1S", "expire 80", false).await;
     assert_eq!(counts(&pipeline), (0, 0));
+
     server.with_timeout("60S", "expire 59000", false).await;
     assert_eq!(counts(&pipeline), (1, 1));
 }
@@ -85,6 +88,7 @@ async fn timeout_covers_the_wait_for_an_inner_concurrency_limit() {
         .layer(ConcurrencyLimitLayer::new(0))
         .add_service(EchoServer::new(Handlers::default()));
     tokio::spawn(router.serve_with_incoming(incoming));
+
     let mut client = EchoClient::new(connect(address).await);
     let status = within(client.unary(message("hello"))).await.unwrap_err();
     assert_eq!(status.code(), Code::DeadlineExceeded);
@@ -97,11 +101,13 @@ async fn zero_and_malformed_timeouts_do_not_reach_the_handler() {
         let (_, status) = server.with_timeout(value, "hello", false).await;
         assert_eq!(status.unwrap().code(), Code::DeadlineExceeded, "{value}");
     }
+
     for value in ["", "S", "5", "5s", "-5S", "1.5S", "123456789S"] {
         let status = server.with_timeout(value, "hello", false).await.1.unwrap();
         assert_eq!(status.code(), Code::Internal, "{value}");
         assert!(status.message().starts_with("invalid grpc-timeout header"));
     }
+
     assert_eq!(server.started(), 0);
 }
 

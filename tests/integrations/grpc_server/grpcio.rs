@@ -16,10 +16,12 @@ async fn call(server: &Server, method: &str, seconds: f64, text: &str, calls: u3
         .args(["-c", include_str!("client.py"), &server.address.to_string()])
         .args([method, &seconds.to_string(), text, &calls.to_string()])
         .kill_on_drop(true);
+
     let output = within(command.output()).await;
     let output = output.expect("GREENROOM_PYTHON should name a Python with grpcio");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "the client failed: {errors}");
+
     let lines = String::from_utf8_lossy(&output.stdout);
     lines.lines().map(String::from).collect()
 }
@@ -50,6 +52,7 @@ async fn refusal_is_retried_after_the_pushback_instead_of_the_backoff() {
     let limit = RateLimiterConfig::per(1, Duration::from_secs(2));
     let server = Server::start(&pipeline(|p| p.rate_limit(limit))).await;
     assert_eq!(call(&server, "Unary", 20.0, "a", 2).await, ["OK a"; 2]);
+
     let (_, last) = server.requests().pop().unwrap();
     assert!(last.contains_key("grpc-previous-rpc-attempts"));
     assert_eq!(server.started(), 2);
@@ -64,6 +67,7 @@ async fn lasting_overload_uses_all_attempts_with_a_delay() {
         call(&server, "Unary", 20.0, "a", 1).await,
         ["RESOURCE_EXHAUSTED"]
     );
+
     let attempts = &server.requests()[1..];
     assert_eq!(attempts.len(), 5);
     assert_eq!(attempts[4].1["grpc-previous-rpc-attempts"], "4");

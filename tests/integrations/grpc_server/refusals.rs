@@ -40,12 +40,14 @@ async fn overload_is_trailers_only_resource_exhausted_without_details() {
             .await
             .into_parts();
         assert!(tonic::codegen::Body::is_end_stream(&body));
+
         let headers = head.headers.iter().filter(|(name, _)| *name != "date");
         let mut headers: Vec<_> = headers
             .filter(|(name, _)| *name != "content-length")
             .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()))
             .collect();
         headers.sort();
+
         let expected = [
             "content-type: application/grpc",
             "grpc-message: service%20overloaded",
@@ -62,8 +64,10 @@ async fn open_breaker_is_unavailable_until_it_may_close() {
     let breaker = CircuitBreakerConfig::consecutive_failures(1).open_duration(LONG * 2);
     let server = Server::start(&pipeline(|p| p.circuit_breaker(breaker))).await;
     server.unary("fail 13").await.unwrap_err();
+
     let status = server.unary("hello").await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable);
+
     let millis: u64 = pushback(&status).unwrap().parse().unwrap();
     assert!((30_000..=60_000).contains(&millis), "{millis}");
 }
@@ -74,9 +78,11 @@ async fn delay_beyond_the_deadline_stops_retries_but_is_still_reported() {
     server.unary("hello").await.unwrap();
     let mut request = Request::new(message("hello"));
     request.set_timeout(LONG);
+
     let status = server.client().unary(request).await.unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert_eq!(pushback(&status), Some("-1"));
+
     let delay = Pushback::from_headers(status.metadata().as_ref())
         .unwrap()
         .delay();
@@ -89,6 +95,7 @@ async fn options_set_cost_and_criticality() {
         p.load_shed(LoadShedderConfig::signal(|| 0.95))
             .rate_limit(RateLimiterConfig::per(5, HOUR))
     });
+
     let layer = pipeline.grpc_server_layer().options(|request| {
         let critical = CallOptions::new().criticality(Criticality::CriticalPlus);
         match request.uri.path() {
@@ -99,6 +106,7 @@ async fn options_set_cost_and_criticality() {
             _ => critical,
         }
     });
+
     let server = Server::with_layer(layer).await;
     server.unary("hello").await.unwrap();
 
@@ -108,6 +116,7 @@ async fn options_set_cost_and_criticality() {
         .await
         .unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted);
+
     let stop = Pushback::from_headers(status.metadata().as_ref());
     assert_eq!(stop, Some(Pushback::Stop));
 
@@ -124,6 +133,7 @@ async fn health_checks_and_exempt_methods_bypass_the_pipeline_but_keep_the_deadl
     let layer = layer.exempt(|request| request.uri.path().ends_with("/Unary"));
     let server = Server::with_layer(layer).await;
     let _holder = server.stream("hang").await;
+
     // An unknown service is UNIMPLEMENTED, once the request has passed the layer.
     for (path, code) in [
         ("/grpc.health.v1.Health/Check", "12"),
@@ -131,6 +141,7 @@ async fn health_checks_and_exempt_methods_bypass_the_pipeline_but_keep_the_deadl
     ] {
         assert_eq!(post(&server, path).await.headers()["grpc-status"], code);
     }
+
     assert_eq!(server.unary("hello").await.unwrap(), "hello");
     let (_, status) = server.with_timeout("100m", "hang", false).await;
     assert_eq!(status.unwrap().code(), Code::DeadlineExceeded);

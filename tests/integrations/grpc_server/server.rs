@@ -176,6 +176,7 @@ impl Echo for Handlers {
         while let Some(next) = messages.message().await? {
             text += &next.text;
         }
+
         Ok(Response::new(message(text)))
     }
 
@@ -190,6 +191,7 @@ impl Echo for Handlers {
             let flood = stream::repeat(Ok(message("x".repeat(64 * 1024))));
             return Ok(Response::new(flood.boxed()));
         }
+
         let commands: Vec<_> = text.split(',').map(String::from).collect();
         let results = stream::iter(commands).then(|command| async move {
             // Sends what precedes this command first.
@@ -230,11 +232,13 @@ impl Server {
             request
         });
         let (incoming, address) = listen();
+
         let router = tonic::transport::Server::builder()
             .layer(record)
             .layer(layer)
             .add_service(EchoServer::new(handlers.clone()));
         tokio::spawn(router.serve_with_incoming(incoming));
+
         let channel = connect(address).await;
         Self {
             address,
@@ -267,6 +271,7 @@ impl Server {
     ) -> (Vec<String>, Option<Status>) {
         let value = HeaderValue::from_str(grpc_timeout).expect("the value is a valid header");
         let origin = format!("http://{}", self.address);
+
         let http = reqwest::Client::builder()
             .no_proxy()
             .http2_prior_knowledge();
@@ -279,6 +284,7 @@ impl Server {
             })
             .service(http.build().expect("the client is valid"))
             .map_response(http::Response::<reqwest::Body>::from);
+
         let mut client = EchoClient::with_origin(http, origin.parse().expect("a valid URI"));
         if is_streaming {
             return match within(client.server_streaming(message(text))).await {
@@ -286,6 +292,7 @@ impl Server {
                 Err(status) => (Vec::new(), Some(status)),
             };
         }
+
         match within(client.unary(message(text))).await {
             Ok(response) => (vec![response.into_inner().text], None),
             Err(status) => (Vec::new(), Some(status)),

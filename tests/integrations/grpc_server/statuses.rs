@@ -14,6 +14,7 @@ async fn status_in_headers_or_trailers_is_preserved_and_counted() {
     let pipeline = pipeline(|p| p.circuit_breaker(counter()));
     let server = Server::start(&pipeline).await;
     server.unary("hello").await.unwrap();
+
     let mut expected = (1, 0);
     for code in 1..=16 {
         let in_headers = server.unary(&format!("fail {code}")).await.unwrap_err();
@@ -22,6 +23,7 @@ async fn status_in_headers_or_trailers_is_preserved_and_counted() {
         assert_eq!(texts, ["a"]);
         assert_eq!(pushback(&in_headers), Some("7"));
         assert_eq!(pushback(&in_trailers), None, "the call has had effects");
+
         for status in [in_headers, in_trailers] {
             assert_eq!(status.code(), Code::from_i32(code));
             assert_eq!(status.message(), "own text");
@@ -29,6 +31,7 @@ async fn status_in_headers_or_trailers_is_preserved_and_counted() {
             expected.0 += 1;
             expected.1 += u32::from([1, 2, 4, 8, 13, 14, 15].contains(&code));
         }
+
         assert_eq!(counts(&pipeline), expected, "code {code}");
     }
 }

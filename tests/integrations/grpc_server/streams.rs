@@ -15,6 +15,7 @@ async fn streams_pass_through_in_order() {
 
     let response = server.client().client_streaming(messages()).await.unwrap();
     assert_eq!(response.into_inner().text, texts.concat());
+
     let response = server.client().bidirectional(messages()).await.unwrap();
     let (echoed, status) = read(response.into_inner()).await;
     assert!(echoed == texts && status.is_none(), "{status:?}");
@@ -28,6 +29,7 @@ async fn stream_holds_its_permit_until_the_client_cancels() {
     let mut stream = server.stream("a,hang").await;
     assert_eq!(stream.message().await.unwrap().unwrap().text, "a");
     assert_eq!(permits_in_use(&pipeline), 1);
+
     drop(stream);
     until(|| permits_in_use(&pipeline) == 0).await;
     assert_eq!(counts(&pipeline), (0, 0));
@@ -47,6 +49,7 @@ async fn client_that_stops_reading_loses_its_permit_at_the_timeout() {
     let server = Server::start(&pipeline).await;
     let unread = server.stream("flood").await;
     until(|| permits_in_use(&pipeline) == 0).await;
+
     let (texts, status) = read(unread).await;
     assert_eq!(status.unwrap().code(), Code::DeadlineExceeded);
     assert!(texts.len() < 64, "flow control should stop the stream");
@@ -58,6 +61,7 @@ async fn panic_releases_the_permit() {
     let server = Server::start(&pipeline).await;
     let (_, status) = read(server.stream("a,panic").await).await;
     assert_eq!(status.unwrap().code(), Code::Internal);
+
     server.unary("panic").await.unwrap_err();
     until(|| permits_in_use(&pipeline) == 0).await;
 }
@@ -79,10 +83,12 @@ async fn abandoned_upload_is_not_a_failure_of_the_server() {
             let request = http::Request::post(uri).body(()).unwrap();
             let (_response, mut upload) = client.send_request(request, false).unwrap();
             until(|| permits_in_use(&pipeline) == 1).await;
+
             match reset {
                 Some(reason) => upload.send_reset(reason),
                 None => connection.abort(),
             }
+
             until(|| permits_in_use(&pipeline) == 0).await;
             assert_eq!(counts(&pipeline).1, 0, "{method}, {reset:?}");
         }

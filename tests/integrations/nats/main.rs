@@ -65,6 +65,7 @@ impl Bank {
         let builder = Cluster::builder().toml("[sharding]\nshard_count = 4");
         let cluster = builder.data_dir(data.path()).start(&system).await?;
         let accounts = cluster.durable(|_| Account).await?;
+
         let delays = Duration::from_millis(20)..=Duration::from_millis(200);
         let projection = publisher::projection::<Account>(jetstream, SOURCE).retry_delays(delays);
         let projection = cluster.project(projection).await?;
@@ -88,6 +89,7 @@ impl Bank {
                 call.timeout(WAIT_TIMEOUT).await?;
             }
         }
+
         Ok(())
     }
 
@@ -103,6 +105,7 @@ impl Bank {
             if error.as_ref().is_some_and(|error| error.contains(text)) {
                 return Ok(());
             }
+
             assert!(Instant::now() < deadline, "expected {text:?} in {error:?}");
             sleep(Duration::from_millis(20)).await;
         }
@@ -116,6 +119,7 @@ impl Bank {
             let events: Vec<_> = (1..=self.deposits).map(|n| (n, 10 * n)).collect();
             expected.insert(key.clone(), events);
         }
+
         let state = stream.get_info().await?.state;
         let mut stored = BTreeMap::<String, Vec<(u64, u64)>>::new();
         for sequence in 1..=state.last_sequence {
@@ -125,8 +129,10 @@ impl Bank {
             assert_eq!(tokens, 3, "expected the key {key:?} to be one token");
             stored.entry(key).or_default().push((number, event));
         }
+
         assert_eq!(stored, expected, "{when}");
         assert_eq!(state.subjects_count, self.keys.len() as u64, "{when}");
+
         Ok(())
     }
 }
@@ -148,6 +154,7 @@ async fn each_event_is_stored_once_and_in_order_despite_outages_and_a_rebuild() 
     let client = server.connect().await;
     let jetstream = jetstream::new(client.clone());
     let stream = publisher::create_stream(&jetstream, SOURCE).await?;
+
     let longest = "é".repeat(512);
     let keys = [
         "ann",
@@ -159,6 +166,7 @@ async fn each_event_is_stored_once_and_in_order_despite_outages_and_a_rebuild() 
         "a\r\nb: c",
         &longest,
     ];
+
     let mut bank = Bank::start(&jetstream, &keys).await?;
     bank.deposit().await?;
     bank.check(&stream, "at first").await?;
@@ -180,16 +188,19 @@ async fn each_event_is_stored_once_and_in_order_despite_outages_and_a_rebuild() 
     bank.deposit().await?;
     bank.wait_for_error("maximum messages exceeded").await?;
     assert_eq!(stream.get_info().await?.state.last_sequence, limit);
+
     jetstream.update_stream(unlimited).await?;
     bank.check(&stream, "after the stream was full").await?;
 
     // A plain subscriber also sees the duplicates, which shows that all events are sent again.
     let mut publishes = client.subscribe(format!("{SOURCE}.>")).await?;
     bank.projection.control(ProjectionAction::Rebuild).await?;
+
     let mut ids = BTreeSet::new();
     while (ids.len() as u64) < bank.event_count() {
         ids.insert(next_publish(&mut publishes).await.1);
     }
+
     bank.check(&stream, "after a rebuild").await?;
     Ok(bank.cluster.system().shutdown().await?)
 }
@@ -203,21 +214,26 @@ async fn publish_with_an_unknown_outcome_is_repeated_before_the_next_one() -> Ac
     let mut publishes = client.subscribe(format!("{SOURCE}.>")).await?;
     let mut bank = Bank::start(&jetstream::new(client.clone()), &["ann"]).await?;
     bank.deposit().await?;
+
     let replies = [
         Some(r#"{"stream":"bank","seq":0,"duplicate":true}"#),
         Some(r#"{"error":{"code":409,"err_code":10158},"stream":"bank","seq":0}"#),
         None,
     ];
+
     let mut message = next_publish(&mut publishes).await.0;
     for reply in replies {
         if let Some(reply) = reply {
             let inbox = message.reply.clone().expect("the publisher awaits a reply");
             client.publish(inbox, reply.into()).await?;
         }
+
         let (next, id) = next_publish(&mut publishes).await;
         assert_eq!(id, "bank.accounts.ann.1", "after the reply {reply:?}");
+
         message = next;
     }
+
     Ok(bank.cluster.system().shutdown().await?)
 }
 
@@ -236,9 +252,11 @@ async fn existing_stream_is_used_only_with_limits_retention() -> ActorResult {
             ..Config::default()
         };
         jetstream.create_stream(config).await?;
+
         let created = publisher::create_stream(&jetstream, name).await;
         assert_eq!(created.is_ok(), is_used, "{name}");
     }
+
     Ok(())
 }
 
@@ -249,6 +267,7 @@ async fn example_passes_with_a_server_and_asks_for_one_without() -> ActorResult 
     let mut example = Command::from(programs::example("nats_feed"));
     example.args(["--headless", "--nats", &server.url()]);
     example.kill_on_drop(true);
+
     let output = timeout(WAIT_TIMEOUT, example.output()).await??;
     assert!(output.status.success(), "{output:?}");
 
@@ -257,5 +276,6 @@ async fn example_passes_with_a_server_and_asks_for_one_without() -> ActorResult 
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{output:?}");
     assert!(stderr.contains("start `nats-server"), "{stderr}");
+
     Ok(())
 }

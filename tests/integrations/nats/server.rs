@@ -58,6 +58,7 @@ async fn spawn(dir: &Path, port: &str) -> (Child, String) {
         .kill_on_drop(true)
         .spawn()
         .expect("nats-server is installed");
+
     // The pipe stays with the process, which would die of writing to a closed one.
     let stderr = process.stderr.as_mut().expect("stderr is piped");
     let mut stderr = BufReader::new(stderr);
@@ -66,6 +67,7 @@ async fn spawn(dir: &Path, port: &str) -> (Child, String) {
         let read = timeout(WAIT_TIMEOUT, stderr.read_line(&mut log)).await;
         assert!(matches!(read, Ok(Ok(1..))), "NATS did not start:\n{log}");
     }
+
     let port_in = |line: &str| {
         let (_, port) = line.split_once("client connections on 127.0.0.1:")?;
         Some(port.to_owned())

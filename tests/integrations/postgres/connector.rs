@@ -62,6 +62,7 @@ async fn start(options: &str) -> Result<(Server, Client), Failure> {
     client
         .batch_execute("CREATE TABLE items (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
         .await?;
+
     Ok((server, client))
 }
 
@@ -100,6 +101,7 @@ impl Shop {
     async fn open(url: &str, name: &str) -> Result<Self, Failure> {
         let (system, store) = open_store(url).await?;
         let postgres = Postgres::new(url)?;
+
         let coordinator = Coordinator::open(
             &system,
             name,
@@ -107,6 +109,7 @@ impl Shop {
             TwoPhaseConfig::default(),
         )
         .await?;
+
         let resource = || Arc::new(PostgresResource::new(&postgres));
         let north = NORTH
             .open(&system, resource(), TwoPhaseConfig::default())
@@ -114,6 +117,7 @@ impl Shop {
         SOUTH
             .open(&system, resource(), TwoPhaseConfig::default())
             .await?;
+
         Ok(Self {
             system,
             store,
@@ -148,6 +152,7 @@ async fn journals_and_coordinators_resume_after_a_server_crash() -> ActorResult 
             .await
             .is_err()
     );
+
     server.start_process();
     put(&journal, 0, 2).await?;
     shop.insert(2, "").await?;
@@ -164,15 +169,18 @@ async fn journal_write_with_lost_response_is_applied_once() -> ActorResult {
         .journal("orders");
     put(&journal, 0, 0).await?;
     require_standby(&admin, "absent").await?;
+
     // The commit is durable locally when its connection is cut.
     let terminate_sql = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
         WHERE wait_event = 'SyncRep' AND query = 'COMMIT'";
     let mut batch = WriteBatch::default();
     batch.put(0, 0, vec![1]);
+
     let mut written = journal.submit(batch).await?;
     wait_for_count(&admin, terminate_sql, 1).await?;
     let early = timeout(Duration::from_secs(1), &mut written).await;
     assert!(early.is_err(), "acknowledged without the standby");
+
     require_standby(&admin, "").await?;
     written.await?;
     put(&journal, 1, 1).await?;
@@ -180,8 +188,10 @@ async fn journal_write_with_lost_response_is_applied_once() -> ActorResult {
     admin
         .batch_execute("UPDATE greenroom_owners SET sequence = sequence - 1")
         .await?;
+
     let error = put(&journal, 2, 1).await.unwrap_err();
     assert!(error.to_string().contains("lost 1 acknowledged"), "{error}");
+
     Ok(())
 }
 
@@ -198,12 +208,15 @@ async fn a_process_that_has_read_a_journal_can_take_it_over() -> ActorResult {
         .await?
         .1
         .journal("orders");
+
     standby.read_all(0).await?;
     put(&active, 0, 1).await?;
     put(&standby.claim("test").await?, 1, 2).await?;
+
     // Reading the owner does not lift the fence.
     active.read_all(u8::MAX).await?;
     assert!(put(&active, 1, 1).await.is_err());
+
     Ok(())
 }
 
@@ -217,23 +230,27 @@ async fn a_small_range_does_not_scan_the_whole_journal() -> ActorResult {
     (0..20_000).for_each(|index| batch.put(0, index, vec![1]));
     journal.write(batch).await?;
     admin.batch_execute("ANALYZE greenroom_journal").await?;
+
     for index in 0..50 {
         assert_eq!(journal.read(0, index..=index).await?.len(), 1);
         let mut batch = WriteBatch::default();
         batch.delete_range(0, index..=index);
         journal.write(batch).await?;
     }
+
     // A backend publishes its statistics when it exits.
     system.shutdown().await?;
     let table = "relname = 'greenroom_journal'";
     let deleted = format!("SELECT n_tup_del FROM pg_stat_user_tables WHERE {table}");
     wait_for_count(&admin, &deleted, 50).await?;
+
     let scanned = format!(
         "SELECT seq_tup_read + idx_blks_hit FROM pg_stat_user_tables
             JOIN pg_statio_user_tables USING (relname) WHERE {table}"
     );
     let scanned: i64 = admin.query_one(&scanned, &[]).await?.get(0);
     assert!(scanned < 200_000, "{scanned}");
+
     Ok(())
 }
 
@@ -249,8 +266,10 @@ async fn while_cancelling<T>(admin: &Client, work: impl Future<Output = T>) -> O
             }
             sleep(Duration::from_millis(200)).await;
         }
+
         ActorResult::Ok(())
     };
+
     tokio::select! {
         biased;
         result = work => Some(result),
@@ -286,8 +305,10 @@ async fn commit_whose_wait_for_the_standby_is_cancelled_is_not_acknowledged() ->
     let log = PostgresLogStore::open(&postgres, "log").await?;
     let journal = open_store(url).await?.1.journal("orders");
     put(&journal, 0, 0).await?;
+
     let claims = [(0, owner)];
     let start = Position::default();
+
     let writes = [Arc::new(ShardWrite {
         entity_type: "a".into(),
         owner,
@@ -296,13 +317,16 @@ async fn commit_whose_wait_for_the_standby_is_cancelled_is_not_acknowledged() ->
     })];
 
     require_standby(&admin, "absent").await?;
+
     // The second attempt finds the effect of the first.
     for _ in 0..2 {
         assert_unreplicated(while_cancelling(&admin, entities.claim("a", 1, &claims)).await);
         assert_unreplicated(while_cancelling(&admin, entities.write(&writes)).await);
     }
+
     assert_unreplicated(while_cancelling(&admin, log.sync(start, Some("a".into()))).await);
     assert_unreplicated(while_cancelling(&admin, log.sync(start, None)).await);
+
     let mut written = Box::pin(put(&journal, 1, 1));
     assert!(while_cancelling(&admin, &mut written).await.is_none());
 
@@ -310,6 +334,7 @@ async fn commit_whose_wait_for_the_standby_is_cancelled_is_not_acknowledged() ->
     written.await?;
     assert_eq!(entities.write(&writes).await?, [Ok(())]);
     assert_eq!(log.sync(start, None).await?.last_index, 1);
+
     Ok(())
 }
 
@@ -320,17 +345,20 @@ async fn participant_reports_nothing_whose_wait_for_the_standby_is_cancelled() -
     let north = Arc::new(PostgresResource::<Sql>::new(&Postgres::new(
         &server.connection_string(),
     )?));
+
     let id = |number| TransactionId {
         coordinator: "bank".into(),
         epoch: 1,
         number,
     };
+
     let info = PrepareInfo {
         low_watermark: 0,
         conflict_retries: 0,
         presumption: Presumption::Abort,
         other_participants: [].into(),
     };
+
     let prepared = ParticipantRecord::Prepared(id(1), info);
     let committed =
         |it| ParticipantRecord::Finished(id(it), BranchOutcome::Decided(Decision::Commit));
@@ -338,6 +366,7 @@ async fn participant_reports_nothing_whose_wait_for_the_standby_is_cancelled() -
     for step in 0..3 {
         north.recover("north").await?;
         require_standby(&admin, "absent").await?;
+
         let this = Arc::clone(&north);
         let work = async {
             match step {
@@ -347,8 +376,10 @@ async fn participant_reports_nothing_whose_wait_for_the_standby_is_cancelled() -
             }
         };
         assert_unreplicated(while_cancelling(&admin, work).await);
+
         require_standby(&admin, "").await?;
     }
+
     wait_for_count(&admin, COUNT_ITEMS, 2).await
 }
 
@@ -358,11 +389,13 @@ async fn check_passes_once_the_database_is_writable_again() -> ActorResult {
     let (server, admin) = start("").await?;
     let list = [(Postgres::new(&server.connection_string())?, "0-0".parse()?)];
     Databases::open(&list, 1, None).await?;
+
     let alter = "ALTER DATABASE postgres SET default_transaction_read_only";
     admin.batch_execute(&format!("{alter} = on")).await?;
     let databases = Databases::open(&list, 1, None).await?;
     let error = databases.list()[0].check().await.unwrap_err();
     assert!(error.to_string().contains("read-only"), "{error}");
+
     admin.batch_execute(&format!("{alter} = off")).await?;
     Ok(databases.list()[0].check().await?)
 }
@@ -379,6 +412,7 @@ async fn checks_that_time_out_sooner_than_a_connection_attempt_pass_eventually()
     let others = "FROM pg_stat_activity WHERE datname = 'postgres' AND pid <> pg_backend_pid()";
     let terminate = format!("SELECT count(pg_terminate_backend(pid)) {others}");
     wait_for_count(&admin, &terminate, 0).await?;
+
     let check = async || timeout(Duration::from_millis(400), databases.list()[0].check()).await;
     let poll = async { while !matches!(check().await, Ok(Ok(()))) {} };
     Ok(timeout(Duration::from_secs(30), poll).await?)
@@ -392,9 +426,11 @@ async fn require_standby(admin: &Client, name: &str) -> ActorResult {
         ))
         .await?;
     admin.batch_execute("SELECT pg_reload_conf()").await?;
+
     let loaded =
         format!("SELECT count(*) WHERE current_setting('synchronous_standby_names') = '{name}'");
     wait_for_count(admin, &loaded, 1).await?;
+
     // The checkpointer publishes this setting.
     Ok(admin.batch_execute("CHECKPOINT").await?)
 }
@@ -407,15 +443,18 @@ async fn behind_pgbouncer_a_second_owner_fences_the_first() -> ActorResult {
     let (system, first) = open_store(&pooler.connection_string).await?;
     let first = first.journal("orders").claim("test").await?;
     put(&first, 0, 1).await?;
+
     let second = open_store(&pooler.connection_string)
         .await?
         .1
         .journal("orders");
     let busy = first.clone();
     tokio::spawn(async move { while put(&busy, 0, 1).await.is_ok() {} });
+
     let second = second.claim("test").await?;
     put(&second, 1, 2).await?;
     assert!(put(&first, 1, 1).await.is_err());
+
     let error = system.failed().await.to_string();
     assert!(error.contains(r#"taken over journal "orders""#), "{error}");
     assert_eq!(second.read_all(0).await?, [(0, vec![1]), (1, vec![2])]);
@@ -432,8 +471,10 @@ async fn behind_pgbouncer_a_second_owner_fences_the_first() -> ActorResult {
             .to_string()
             .contains("is fenced")
     );
+
     second.insert(3, "").await?;
     wait_for_count(&admin, COUNT_ITEMS, 4).await?;
+
     wait_for_count(
         &admin,
         "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'",
@@ -450,16 +491,20 @@ async fn behind_pgbouncer_writes_are_durable_despite_asynchronous_commit() -> Ac
     let postgres = Postgres::new(&pooler.connection_string)?;
     let entities = PostgresEntityStore::open(&System::new("shop"), &postgres).await?;
     run_conformance_suite(&entities).await;
+
     let journal = open_store(&pooler.connection_string)
         .await?
         .1
         .journal("orders");
+
     for index in 0..30 {
         put(&journal, index, 1).await?;
     }
+
     server.kill();
     server.start_process();
     assert_eq!(journal.read_all(0).await?.len(), 30);
+
     Ok(())
 }
 
@@ -487,10 +532,12 @@ async fn settings_changed_after_the_start_do_not_cut_phase_two_short() -> ActorR
     let (server, admin) = start("").await?;
     prepare_orphan(&admin).await?;
     let shop = Shop::open(&server.connection_string(), "bank").await?;
+
     for setting in ["statement_timeout = '1s'", "synchronous_commit = off"] {
         let alter = format!("ALTER SYSTEM SET {setting}");
         admin.batch_execute(&alter).await?;
     }
+
     assert_commit_waits_for_standby(&shop, &admin).await
 }
 
@@ -500,14 +547,17 @@ async fn a_serializable_transaction_is_recovered_after_a_crash() -> ActorResult 
     let (server, admin) = start("-c default_transaction_isolation=serializable").await?;
     let shop = Shop::open(&server.connection_string(), "bank").await?;
     shop.system.shutdown().await?;
+
     let outcome = "BEGIN;
         INSERT INTO greenroom_transactions VALUES ('north', 'gone', 1, 0, 0, 'committed')";
     admin.batch_execute(outcome).await?;
     prepare_orphan(&admin).await?;
     server.kill();
     server.start_process();
+
     let shop = Shop::open(&server.connection_string(), "bank").await?;
     assert_eq!(shop.north.in_doubt().await?.len(), 1);
+
     Ok(())
 }
 
@@ -516,11 +566,13 @@ async fn a_serializable_transaction_is_recovered_after_a_crash() -> ActorResult 
 async fn a_participant_replaces_connections_that_have_become_read_only() -> ActorResult {
     let (server, admin) = start("").await?;
     let shop = Shop::open(&server.connection_string(), "bank").await?;
+
     // Like a connection to a primary that was demoted without a restart.
     shop.insert(1, "SET default_transaction_read_only = on")
         .await?;
     let error = shop.insert(2, "").await.unwrap_err();
     assert!(error.to_string().contains("read-only"), "{error}");
+
     shop.insert(3, "").await?;
     wait_for_count(&admin, COUNT_ITEMS, 4).await
 }
@@ -541,10 +593,12 @@ async fn assert_commit_waits_for_standby(shop: &Shop, admin: &Client) -> ActorRe
     shop.north
         .resolve_heuristically(id, Decision::Commit)
         .await?;
+
     let waiting = "SELECT count(*) FROM pg_stat_activity
         WHERE wait_event = 'SyncRep' AND now() - query_start > '2s'";
     wait_for_count(admin, waiting, 1).await?;
     require_standby(admin, "").await?;
+
     wait_for_count(admin, COUNT_ITEMS, 1).await
 }
 
@@ -553,6 +607,7 @@ async fn assert_commit_waits_for_standby(shop: &Shop, admin: &Client) -> ActorRe
 async fn abort_or_recovery_during_blocked_prepare_leaves_nothing() -> ActorResult {
     let (server, admin) = start("").await?;
     let url = server.connection_string().replace("500ms", "60s");
+
     let blocker = connect(&server).await?;
     let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
     let mut shop = Shop::open(&url, "bank").await?;
@@ -562,6 +617,7 @@ async fn abort_or_recovery_during_blocked_prepare_leaves_nothing() -> ActorResul
             .batch_execute("BEGIN; INSERT INTO items VALUES (1)")
             .await?;
         assert!(shop.insert(1, "SELECT 1 / 0").await.is_err());
+
         wait_for_count(&admin, waiting, 1).await?;
         if restarts {
             shop.system.shutdown().await?;
@@ -572,10 +628,12 @@ async fn abort_or_recovery_during_blocked_prepare_leaves_nothing() -> ActorResul
         } else {
             blocker.batch_execute("ROLLBACK").await?;
         }
+
         shop.north.wait_idle().await?;
         wait_for_count(&admin, COUNT_PREPARED, 0).await?;
         wait_for_count(&admin, COUNT_ITEMS, 0).await?;
     }
+
     Ok(())
 }
 
@@ -594,6 +652,7 @@ async fn transaction_that_cannot_be_prepared_is_refused() -> ActorResult {
         let error = shop.insert(1, sql).await.unwrap_err();
         assert!(error.to_string().contains(cause), "{sql}: {error}");
     }
+
     shop.insert(1, "").await?;
     let serializable = Sql("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE".into());
     shop.coordinator
@@ -602,6 +661,7 @@ async fn transaction_that_cannot_be_prepared_is_refused() -> ActorResult {
         .commit()
         .await?;
     wait_for_count(&admin, COUNT_PREPARED, 0).await?;
+
     wait_for_count(&admin, COUNT_ITEMS, 2).await
 }
 
@@ -626,6 +686,7 @@ async fn sslmode_verification_matches_libpq() -> ActorResult {
         "hostaddr=127.0.0.1 port={port} user=greenroom dbname=postgres"
     ))
     .await?;
+
     let file = tempfile::NamedTempFile::new()?;
     for (host, mode, root, connects) in [
         ("localhost", "verify-full", &trusted, true),
@@ -640,6 +701,7 @@ async fn sslmode_verification_matches_libpq() -> ActorResult {
             host,
             &format!("sslmode={mode}&sslrootcert={}", file.path().display()),
         );
+
         match open_store(&url).await {
             Ok(_) => assert!(connects, "{url}"),
             Err(error) => assert!(
@@ -648,6 +710,7 @@ async fn sslmode_verification_matches_libpq() -> ActorResult {
             ),
         }
     }
+
     Ok(())
 }
 
@@ -657,6 +720,7 @@ async fn sslmode_require_accepts_a_version_1_certificate() -> ActorResult {
     let port = greenroom_support::ports::reserve().port();
     let server = Server::start_with_options(&format!("-h 127.0.0.1 -p {port}"))
         .expect("PostgreSQL is installed");
+
     // A test certificate with its RSA key, from `openssl x509 -req` without extensions.
     let pem = include_str!("postgres_x509_v1.pem");
     server.enable_tls(pem, pem);
@@ -664,6 +728,7 @@ async fn sslmode_require_accepts_a_version_1_certificate() -> ActorResult {
         "postgres://greenroom@localhost:{port}/postgres?sslmode=require"
     ))
     .await?;
+
     Ok(())
 }
 
@@ -685,6 +750,7 @@ async fn opening_reports_the_cause_of_a_failure() -> ActorResult {
         error.to_string().contains(r#""typo" does not exist"#),
         "{error}"
     );
+
     Ok(())
 }
 
@@ -695,10 +761,12 @@ async fn participant_errors_keep_the_server_error_as_their_source() -> ActorResu
     let postgres = Postgres::new(&server.connection_string())?;
     let resource = Arc::new(PostgresResource::<Sql>::new(&postgres));
     resource.recover("north").await?;
+
     let reject_writes = "
         ALTER TABLE greenroom_owners ADD CONSTRAINT frozen CHECK (false) NOT VALID;
         ALTER TABLE greenroom_transactions ADD CONSTRAINT frozen CHECK (false) NOT VALID";
     admin.batch_execute(reject_writes).await?;
+
     let assert_has_cause = |failure: Failure| {
         assert!(format!("{failure:#}").contains("frozen"), "{failure:#}");
         let cause = failure.downcast_ref::<DbError>();
@@ -721,5 +789,6 @@ async fn participant_errors_keep_the_server_error_as_their_source() -> ActorResu
     let error = opened.unwrap_err();
     assert!(error.to_string().contains("frozen"), "{error}");
     assert_has_cause(error.into());
+
     Ok(())
 }

@@ -24,10 +24,12 @@ async fn write_waits_for_the_new_password_from_a_file_or_a_callback() -> ActorRe
     let (server, url) = start();
     let directory = tempfile::tempdir()?;
     server.require_password("shop");
+
     let path = directory.path().join("password");
     let with_file = format!("{url} password_file={}", path.display());
     let missing = Postgres::new(&with_file).unwrap_err().to_string();
     assert!(missing.contains(&path.display().to_string()), "{missing}");
+
     fs::write(&path, "first\n")?;
     let token = path.clone();
     let with_callback = Postgres::new(&url)?.password_with(move |_| {
@@ -46,13 +48,16 @@ async fn write_waits_for_the_new_password_from_a_file_or_a_callback() -> ActorRe
         server.psql(
             "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'shop'",
         );
+
         let mut batch = WriteBatch::default();
         batch.put(0, 0, vec![1]);
         let mut written = journals.journal(next).submit(batch).await?;
         assert!(timeout(Duration::from_secs(1), &mut written).await.is_err());
+
         fs::write(&path, next)?;
         written.await?;
     }
+
     Ok(())
 }
 
@@ -72,8 +77,10 @@ async fn missing_privilege_on_the_schema_is_named() -> ActorResult {
         let remedy = r#"run `GRANT USAGE ON SCHEMA "Shop" TO shop`"#;
         assert!(error.to_string().contains(remedy), "{error}");
     }
+
     server.psql(r#"GRANT USAGE ON SCHEMA "Shop" TO shop"#);
     let error = Databases::open(&list, 1, Some(&id)).await.unwrap_err();
     assert!(error.to_string().contains("permission denied"), "{error}");
+
     Ok(())
 }

@@ -116,22 +116,27 @@ async fn new_owner_waits_for_in_flight_write_and_fences_old_owner() -> ActorResu
         while count(&admin, "SELECT count(*) FROM pg_locks WHERE NOT granted").await < connections {
         }
     };
+
     let takeover = async {
         wait_for_blocked(1).await;
         let claiming = pin!(claim(&new, SECOND));
         let both_blocked = pin!(wait_for_blocked(2));
+
         // The claim must block too. If it returns now, it misses the write that commits next.
         let waited = select(claiming, both_blocked).await;
         let released = admin.batch_execute("ROLLBACK").await;
         released.expect("the SQL succeeds");
+
         match waited {
             Either::Left((claimed, _)) => claimed,
             Either::Right(((), claiming)) => claiming.await,
         }
     };
+
     let (written, claimed) = join(write(&old, FIRST, 1), takeover).await;
     assert_eq!((written?, claimed?), (Ok(()), Ok(1)));
     assert_eq!(write(&old, FIRST, 2).await?, Err(Rejection::Fenced(2)));
+
     Ok(())
 }
 
@@ -150,9 +155,11 @@ async fn of_two_concurrent_owners_with_one_epoch_only_one_writes() -> ActorResul
             let claims = shards.map(|shard| (shard, owner));
             store.claim("accounts", 8, &claims).await
         });
+
         for claimed in join_all(claims).await {
             assert_eq!(claimed?, [Ok(sequence - 1); 3]);
         }
+
         let writes = owners.map(|(store, owner, shards)| async move {
             let writes = shards.map(|shard| put(shard, owner, sequence));
             store.write(&writes).await
@@ -161,9 +168,11 @@ async fn of_two_concurrent_owners_with_one_epoch_only_one_writes() -> ActorResul
         let winner = usize::from(results[1].clone()?[0].is_ok());
         assert_eq!(results.remove(winner)?, [Ok(()); 3]);
         assert_eq!(results.remove(0)?, [Err(Rejection::Fenced(sequence)); 3]);
+
         let last = read(&stores[0], None).await?.records.pop();
         assert_eq!(last, Some((vec![sequence as u8], vec![winner as u8])));
     }
+
     Ok(())
 }
 
@@ -173,17 +182,20 @@ async fn concurrent_calls_see_whole_writes_and_report_no_loss() -> ActorResult {
     let (server, _admin) = start().await?;
     let store = open(&server).await?;
     assert_eq!(claim(&store, FIRST).await?, Ok(0));
+
     let writing = async {
         for sequence in 1..=100 {
             assert_eq!(write(&store, FIRST, sequence).await, Ok(Ok(())));
         }
     };
+
     let claiming = async {
         for _ in 0..100 {
             let claimed = store.claim("accounts", 8, &[(1, FIRST)]).await;
             assert_eq!(claimed, Ok(vec![Ok(0)]));
         }
     };
+
     let reading = async {
         for _ in 0..200 {
             let page = read(&store, None).await.expect("no write is lost");
@@ -191,6 +203,7 @@ async fn concurrent_calls_see_whole_writes_and_report_no_loss() -> ActorResult {
         }
     };
     join(join(writing, claiming), reading).await;
+
     Ok(())
 }
 
@@ -201,9 +214,11 @@ async fn every_call_reports_lost_writes() -> ActorResult {
     let store = open(&server).await?;
     assert_eq!(claim(&store, FIRST).await?, Ok(0));
     assert_eq!(write(&store, FIRST, 1).await?, Ok(()));
+
     let restore = "DELETE FROM greenroom_records;
         DELETE FROM greenroom_writes WHERE sequences[1] = 1";
     admin.batch_execute(restore).await?;
+
     for error in [
         write(&store, FIRST, 2).await.unwrap_err(),
         claim(&store, SECOND).await.unwrap_err(),
@@ -212,6 +227,7 @@ async fn every_call_reports_lost_writes() -> ActorResult {
         assert!(error.is_data_loss(), "{error}");
         assert!(error.to_string().contains("lost 1 acknowledged"), "{error}");
     }
+
     Ok(())
 }
 
@@ -223,6 +239,7 @@ async fn standby_that_is_behind_is_not_data_loss() -> ActorResult {
     assert_eq!(claim(&store, FIRST).await?, Ok(0));
     assert_eq!(write(&store, FIRST, 1).await?, Ok(()));
     assert_eq!(write(&store, FIRST, 2).await?, Ok(()));
+
     // The server restarts as a standby that lacks the second write.
     let demote = "DELETE FROM greenroom_writes WHERE sequences[1] = 2;
         COPY (SELECT) TO PROGRAM 'cat > standby.signal'";
@@ -230,6 +247,7 @@ async fn standby_that_is_behind_is_not_data_loss() -> ActorResult {
     server.kill();
     server.start_process();
     assert_eq!(read(&store, Some(1)).await?.sequence, 1);
+
     for error in [
         read(&store, Some(2)).await.unwrap_err(),
         read(&store, None).await.unwrap_err(),
@@ -237,6 +255,7 @@ async fn standby_that_is_behind_is_not_data_loss() -> ActorResult {
     ] {
         assert!(!error.is_data_loss(), "{error}");
     }
+
     Ok(())
 }
 
@@ -247,18 +266,22 @@ async fn lost_connection_is_reported_and_reopened() -> ActorResult {
     let store = open(&server).await?;
     assert_eq!(claim(&store, FIRST).await?, Ok(0));
     assert_eq!(write(&store, FIRST, 1).await?, Ok(()));
+
     let terminate_sql =
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid <> pg_backend_pid()";
     admin.batch_execute(terminate_sql).await?;
+
     // The first write may fail, because it is the one that detects the lost connection.
     if let Err(error) = write(&store, FIRST, 2).await {
         assert!(!error.is_data_loss(), "{error}");
         assert_eq!(write(&store, FIRST, 2).await?, Ok(()));
     }
+
     assert_eq!(read(&store, None).await?.sequence, 2);
     server.kill();
     let error = write(&store, FIRST, 3).await.unwrap_err();
     assert!(!error.is_data_loss(), "{error}");
+
     Ok(())
 }
 
@@ -267,15 +290,18 @@ async fn lost_connection_is_reported_and_reopened() -> ActorResult {
 async fn resetting_the_epochs_admits_a_new_coordinator() -> ActorResult {
     let (server, admin) = start().await?;
     let store = open(&server).await?;
+
     // This epoch is negative in the database.
     let epoch = u64::MAX;
     assert_eq!(claim(&store, FIRST).await?, Ok(0));
     assert_eq!(write(&store, FIRST, 1).await?, Ok(()));
     assert_eq!(claim(&store, Owner { epoch, token: 0 }).await?, Ok(1));
     assert_eq!(claim(&store, FIRST).await?, Err(Rejection::Fenced(epoch)));
+
     let reset = "UPDATE greenroom_shards SET epoch = 0";
     admin.batch_execute(reset).await?;
     assert_eq!(claim(&store, FIRST).await?, Ok(1));
+
     Ok(())
 }
 
@@ -287,11 +313,13 @@ async fn role_without_create_privilege_uses_existing_tables() -> ActorResult {
         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO app";
     let setup_sql = format!("{}; {grants}", PostgresEntityStore::SCHEMA_SQL);
     admin.batch_execute(&setup_sql).await?;
+
     let url = server.connection_string();
     let store = open_at(&url.replace("user=greenroom", "user=app")).await?;
     assert_eq!(claim(&store, FIRST).await?, Ok(0));
     assert_eq!(write(&store, FIRST, 1).await?, Ok(()));
     assert_eq!(read(&store, None).await?.records.len(), 1);
+
     Ok(())
 }
 
@@ -300,6 +328,7 @@ async fn role_without_create_privilege_uses_existing_tables() -> ActorResult {
 async fn writes_override_unsafe_defaults_of_the_server() -> ActorResult {
     let (server, admin) = start().await?;
     admin.batch_execute(PostgresEntityStore::SCHEMA_SQL).await?;
+
     let check = "
         CREATE FUNCTION check_settings() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
             ASSERT current_setting('synchronous_commit') = 'on';
@@ -310,6 +339,7 @@ async fn writes_override_unsafe_defaults_of_the_server() -> ActorResult {
         END $$;
         CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON greenroom_records
             INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION check_settings()";
+
     admin.batch_execute(check).await?;
     for (sequence, setting) in (1..).zip([
         "synchronous_commit=off",
@@ -326,6 +356,7 @@ async fn writes_override_unsafe_defaults_of_the_server() -> ActorResult {
         assert_eq!(claim(&store, FIRST).await?, Ok(sequence - 1));
         assert_eq!(write(&store, FIRST, sequence).await?, Ok(()), "{setting}");
     }
+
     Ok(())
 }
 
@@ -334,17 +365,22 @@ async fn writes_override_unsafe_defaults_of_the_server() -> ActorResult {
 #[ignore = "requires PostgreSQL"]
 async fn appends_survive_takeovers_merges_and_cancelled_calls() -> ActorResult {
     const WRITES: u64 = 300;
+
     let (server, admin) = start().await?;
     let stores = [open(&server).await?, open(&server).await?];
+
     let append = async |store: &PostgresEntityStore, shard, owner, sequence: u64, len| {
         let mut write = put(shard, owner, sequence);
         Arc::make_mut(&mut write).appended = vec![sequence as u8; len];
+
         let writes = [write];
         if sequence.is_multiple_of(7) && len == 1 {
             drop(timeout(Duration::ZERO, store.write(&writes)).await);
         }
+
         store.write(&writes).await.expect("the server runs")[0]
     };
+
     let run = async |(store, shard): (&PostgresEntityStore, u32)| {
         let own = async {
             assert_eq!(
@@ -355,6 +391,7 @@ async fn appends_survive_takeovers_merges_and_cancelled_calls() -> ActorResult {
                 assert_eq!(append(store, shard, FIRST, sequence, 1).await, Ok(()));
             }
         };
+
         let contested = async {
             for token in (u64::from(shard)..).step_by(2) {
                 let owner = Owner { epoch: 1, token };
@@ -362,14 +399,18 @@ async fn appends_survive_takeovers_merges_and_cancelled_calls() -> ActorResult {
                 while last < 100 && append(store, 0, owner, last + 1, 1).await.is_ok() {
                     last += 1;
                 }
+
                 if last == 100 {
                     return;
                 }
+
                 sleep(Duration::from_millis(token % 20)).await;
             }
         };
+
         join(own, contested).await;
     };
+
     join_all(stores.iter().zip(1..).map(run)).await;
     for (shard, count) in [(0, 100), (1, WRITES), (2, WRITES)] {
         let scans = [Scan {
@@ -379,6 +420,7 @@ async fn appends_survive_takeovers_merges_and_cancelled_calls() -> ActorResult {
             sequence: None,
             skip: None,
         }];
+
         let page = stores[0].read("accounts", &scans).await?.remove(0);
         assert_eq!(page.sequence, count);
         assert_eq!(
@@ -386,14 +428,17 @@ async fn appends_survive_takeovers_merges_and_cancelled_calls() -> ActorResult {
             Vec::from_iter((1..=count).map(|it| it as u8))
         );
     }
+
     for sequence in WRITES + 1..=WRITES + 10 {
         assert_eq!(
             append(&stores[0], 1, FIRST, sequence, 1 << 20).await,
             Ok(())
         );
     }
+
     let unmerged = "SELECT count(*) FROM greenroom_writes WHERE shards = '{1}'";
     assert!(count(&admin, unmerged).await <= 4);
+
     Ok(())
 }
 
@@ -403,6 +448,7 @@ async fn write_updates_no_row_and_fails_with_its_commit() -> ActorResult {
     let (server, admin) = start().await?;
     let store = open(&server).await?;
     assert_eq!(claim(&store, FIRST).await?, Ok(0));
+
     // An update would leave a dead row for each later write to pass while a snapshot is open.
     let versions = "SELECT xmin, xmax FROM greenroom_shards
         UNION ALL SELECT xmin, xmax FROM greenroom_writers";
@@ -416,6 +462,7 @@ async fn write_updates_no_row_and_fails_with_its_commit() -> ActorResult {
     let error = write(&store, FIRST, 2).await.unwrap_err();
     assert!(!error.is_data_loss(), "{error}");
     assert_eq!(read(&store, None).await?.sequence, 1);
+
     Ok(())
 }
 
@@ -424,13 +471,16 @@ async fn write_updates_no_row_and_fails_with_its_commit() -> ActorResult {
 async fn calls_do_not_read_the_rows_of_all_earlier_writes() -> ActorResult {
     let (server, admin) = start().await?;
     let store = open(&server).await?;
+
     // The plans are made for the empty tables, and then kept.
     admin.batch_execute("ANALYZE").await?;
     assert_eq!(claim(&store, FIRST).await?, Ok(0));
+
     for sequence in 1..=200 {
         assert_eq!(write(&store, FIRST, sequence).await?, Ok(()));
         store.read("accounts", &[]).await?;
     }
+
     // A backend reports its statistics when it exits.
     drop(store);
     let statistic = |name| {
@@ -438,8 +488,10 @@ async fn calls_do_not_read_the_rows_of_all_earlier_writes() -> ActorResult {
     };
     let reported = async { while count(&admin, &statistic("idx_scan")).await < 400 {} };
     timeout(Duration::from_secs(30), reported).await?;
+
     let rows = count(&admin, &statistic("idx_tup_read")).await;
     assert!(rows < 800, "{rows}");
+
     Ok(())
 }
 
@@ -451,13 +503,16 @@ async fn write_to_a_locked_record_does_not_hold_up_claims() -> ActorResult {
     let store = open_at(&url.replace("lock_timeout=500ms", "lock_timeout=1h")).await?;
     assert_eq!(claim(&store, FIRST).await?, Ok(0));
     assert_eq!(write(&store, FIRST, 1).await?, Ok(()));
+
     let lock = "BEGIN; SELECT FROM greenroom_records FOR UPDATE";
     admin.batch_execute(lock).await?;
     let mut writes = [put(0, FIRST, 1)];
     Arc::make_mut(&mut writes[0]).sequence = 2;
+
     let both = join(store.write(&writes), store.claim("other", 8, &[(0, FIRST)]));
     let (blocked, claimed) = timeout(Duration::from_secs(60), both).await?;
     assert!(blocked.unwrap_err().to_string().contains("lock timeout"));
     assert_eq!(claimed?, [Ok(0)]);
+
     Ok(())
 }

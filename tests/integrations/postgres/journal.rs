@@ -43,16 +43,19 @@ fn acknowledged_batches_survive_a_server_crash_atomically() {
     let server = Server::start().expect("PostgreSQL is installed");
     let runtime = Runtime::new().expect("the runtime starts");
     let _guard = runtime.enter();
+
     let key = |index| RecordKey {
         journal: 1,
         keyspace: 0,
         index,
     };
+
     let mut written = 0;
     for round in 1..=5 {
         let mut storage = open(&server);
         let records = storage.read(key(0)..=key(u64::MAX), usize::MAX);
         let records = records.expect("the read succeeds");
+
         // Each batch writes its number to three keys.
         let batch_numbers: Vec<u64> = records
             .iter()
@@ -67,6 +70,7 @@ fn acknowledged_batches_survive_a_server_crash_atomically() {
             last == written || last == written + 1,
             "recovered batch {last}, but batch {written} was acknowledged"
         );
+
         written = last;
         let (kill_tx, kill_rx) = channel();
         thread::scope(|scope| {
@@ -76,20 +80,24 @@ fn acknowledged_batches_survive_a_server_crash_atomically() {
                 kill_rx.recv().expect("the writer sends the kill signal");
                 server.kill();
             });
+
             loop {
                 let record = [&(written + 1).to_le_bytes()[..], &[9; 3_000]].concat();
                 let ops = [1, 500, 90_000].map(|index| WriteOp::Put(key(index), record.clone()));
                 if storage.write(ops.to_vec()).is_err() {
                     break;
                 }
+
                 written += 1;
                 if written >= round * 20 {
                     // Only the first signal is received.
                     let _ = kill_tx.send(());
                 }
             }
+
             drop(kill_tx);
         });
+
         server.start_process();
     }
 }
@@ -104,11 +112,13 @@ fn a_read_during_an_outage_fails_when_the_runtime_shuts_down() {
     let mut storage = storage.expect("the storage opens");
     let handle = runtime.handle().clone();
     server.kill();
+
     let reader = thread::spawn(move || {
         let _guard = handle.enter();
         let key = RecordKey::new("orders", 0, 0);
         storage.read(key..=key, 0)
     });
+
     // Usually lets the read reach its backoff. The result is the same if it does not.
     runtime.block_on(async { tokio::time::sleep(Duration::from_millis(200)).await });
     drop(runtime);
@@ -128,6 +138,7 @@ async fn new_writer_fences_the_old_one_and_sees_its_records() {
         batch.put(0, index, vec![1]);
         store.journal(1).write(batch).await
     };
+
     let open = async |name| {
         let storage = PostgresStorage::open(&postgres(&server)).await;
         let storage = storage.expect("the storage opens");
@@ -135,23 +146,28 @@ async fn new_writer_fences_the_old_one_and_sees_its_records() {
         let store = JournalStore::open(&system, "journals", storage).await;
         (system, store.expect("the store opens"))
     };
+
     let (first, store) = open("first").await;
     write(&store, 1).await.expect("the write succeeds");
     let (_second, second_store) = open("second").await;
     write(&second_store, 2)
         .await
         .expect("the later process takes over");
+
     let error = write(&store, 3)
         .await
         .expect_err("the first writer is fenced");
     assert!(error.to_string().contains("is fenced"), "{error}");
+
     first.shutdown().await.expect_err("being fenced is fatal");
     let (_third, store) = open("third").await;
     write(&store, 2)
         .await
         .expect("the newest writer is not fenced");
+
     let records = store.journal(1).read_all(0).await;
     assert_eq!(records, Ok(vec![(1, vec![1]), (2, vec![1])]));
+
     server.kill();
     let error = write(&store, 3).await.expect_err("the server is down");
     assert!(matches!(error, JournalError::Storage(_)), "{error}");

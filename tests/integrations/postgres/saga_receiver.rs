@@ -44,6 +44,7 @@ async fn functions_of_the_saga_guide_follow_its_rules_in_any_order() {
         let key = format!("{order} {balance}");
         let mut outcome = None;
         add(client, &key, balance).await;
+
         for position in 0..4 {
             if order >> position & 1 == 1 {
                 call(client, "undo_debit", &key).await;
@@ -53,8 +54,10 @@ async fn functions_of_the_saga_guide_follow_its_rules_in_any_order() {
                 let expected = outcome.get_or_insert(first);
                 assert_eq!(call(client, "debit", &key).await, *expected, "{key}");
             }
+
             add(client, &key, if position == 0 { 100 } else { 0 }).await;
         }
+
         let debited = if outcome == Some("done") { 10 } else { 0 };
         assert_eq!(add(client, &key, 0).await, balance + 100 - debited, "{key}");
     }
@@ -64,6 +67,7 @@ async fn functions_of_the_saga_guide_follow_its_rules_in_any_order() {
         let mut names = ["debit", "debit", "undo_debit", "undo_debit"];
         add(client, &key, 100).await;
         names.rotate_left(round % 4);
+
         join_all(
             clients
                 .iter()

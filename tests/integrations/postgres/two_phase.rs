@@ -25,12 +25,14 @@ impl SqlOperation for Adjust {
         let Self(account, cents) = self;
         let upsert_sql = "INSERT INTO accounts VALUES ($1, $2)
             ON CONFLICT (name) DO UPDATE SET cents = accounts.cents + excluded.cents";
+
         if *cents == 0 {
             client
                 .query("SELECT * FROM accounts WHERE name = $1", &[account])
                 .await?;
             return Ok(());
         }
+
         let debit_sql =
             "UPDATE accounts SET cents = cents + $2 WHERE name = $1 AND cents + $2 >= 0";
         match cents {
@@ -63,10 +65,12 @@ async fn create_resource(server: &Server, name: &str) -> PostgresResource<Adjust
     let client = connect(server.connection_string())
         .await
         .expect("connect succeeds");
+
     // Ignores the error, because the database may already exist.
     let _ = client
         .execute(&format!("CREATE DATABASE {name}"), &[])
         .await;
+
     let address = address(server, name);
     let client = connect(address.clone()).await.expect("connect succeeds");
     let create_table_sql =
@@ -75,6 +79,7 @@ async fn create_resource(server: &Server, name: &str) -> PostgresResource<Adjust
         .batch_execute(create_table_sql)
         .await
         .expect("the table is created");
+
     PostgresResource::new(&Postgres::new(&address).expect("the URL is valid"))
 }
 
@@ -89,17 +94,21 @@ fn transfers_conserve_money_across_process_crashes() {
         let journal = store.expect("the store opens").journal(1);
         let coordinator =
             Coordinator::open(system, "bank", journal, TwoPhaseConfig::default()).await;
+
         let mut participants = Vec::new();
         for key in &keys {
             let resource = Arc::new(create_resource(&server, key.name()).await);
             let participant = key.open(system, resource, TwoPhaseConfig::default()).await;
             participants.push(participant.expect("the participant name is free"));
         }
+
         let participants: [_; 2] = participants.try_into().expect("there are two keys");
         (coordinator.expect("the coordinator opens"), participants)
     };
+
     let adjust = |account: &str, cents| Adjust(account.to_owned(), cents);
     crate::transfers::run_transfers_with_crashes(&keys, adjust, Duration::from_millis(500), &open);
+
     Runtime::new().expect("the runtime starts").block_on(async {
         let mut sum = 0;
         for key in &keys {
@@ -112,6 +121,7 @@ fn transfers_conserve_money_across_process_crashes() {
                 .expect("the query succeeds");
             sum += row.get::<_, i64>(0);
         }
+
         assert_eq!(sum, 5_000);
     });
 }
@@ -128,6 +138,7 @@ async fn disabled_prepared_transactions_error_names_the_setting() {
         Arc::new(create_resource(&server, key.name()).await),
         TwoPhaseConfig::default(),
     );
+
     let error = opened
         .await
         .map(drop)
@@ -173,6 +184,7 @@ async fn recovery_ignores_transactions_of_other_participants() {
     let foreign_prepare_sql = "CREATE TABLE other (); BEGIN; INSERT INTO other DEFAULT VALUES;
         PREPARE TRANSACTION 'greenroom/southern/bank/1/0/0/a/'";
     let resource = create_resource(&server, "north").await;
+
     let north = connect(address(&server, "north"))
         .await
         .expect("connect succeeds");
@@ -180,16 +192,19 @@ async fn recovery_ignores_transactions_of_other_participants() {
         .batch_execute(foreign_prepare_sql)
         .await
         .expect("the transaction is prepared");
+
     let system = System::new("bank");
     let key = ParticipantKey::<Adjust>::new("south".to_owned());
     let participant = key
         .open(&system, Arc::new(resource), TwoPhaseConfig::default())
         .await;
+
     participant
         .expect("the participant opens")
         .wait_idle()
         .await
         .expect("the participant is running");
+
     let count_sql = "SELECT count(*) FROM pg_prepared_xacts";
     let row = client
         .query_one(count_sql, &[])
@@ -208,6 +223,7 @@ async fn resource_recovers_after_its_connections_are_terminated() {
     let coordinator =
         Coordinator::open(&system, "bank", store.journal(1), TwoPhaseConfig::default()).await;
     let coordinator = coordinator.expect("the coordinator opens");
+
     let keys = ["north", "south"].map(ParticipantKey::<Adjust>::from_static);
     for key in &keys {
         let resource = Arc::new(create_resource(&server, key.name()).await);
@@ -215,18 +231,21 @@ async fn resource_recovers_after_its_connections_are_terminated() {
             .await
             .expect("the participant opens");
     }
+
     let [north, south] = &keys;
     let adjust = |name: &str, delta| Adjust(name.to_owned(), delta);
     let pay = async |cents: i64| {
         let transfer = coordinator.begin().enlist(north, &adjust("ann", -cents));
         transfer.enlist(south, &adjust("bob", cents)).commit().await
     };
+
     coordinator
         .begin()
         .enlist(north, &adjust("ann", 1_000))
         .commit()
         .await
         .expect("the initial deposit commits");
+
     let mut paid = 0;
     for round in 0..20 {
         if round % 5 == 4 {
@@ -238,6 +257,7 @@ async fn resource_recovers_after_its_connections_are_terminated() {
             let (transfer, _) = tokio::join!(pay(7), client.execute(terminate_sql, &[]));
             paid += if transfer.is_ok() { 7 } else { 0 };
         }
+
         match pay(7).await {
             Ok(()) => paid += 7,
             // The participants have not reconnected yet.
@@ -245,6 +265,7 @@ async fn resource_recovers_after_its_connections_are_terminated() {
             Err(error) => panic!("{error}"),
         }
     }
+
     assert!(paid >= 100, "only {paid} cents were paid");
     let balances = (
         balance(&server, "north", "ann").await,

@@ -59,6 +59,7 @@ async fn conflict_waits_for_retry_after_and_does_not_open_the_breaker() {
         (result.as_ref().ok()?.status() == 409).then_some(Classification::Conflict)
     });
     let client = stack(Client::builder()).with(middleware).build();
+
     let server = server.await;
     let start = Instant::now();
     let response = client.post(&server.url).send().await.unwrap();
@@ -75,6 +76,7 @@ async fn readme_recipe_fails_at_once_if_retry_after_exceeds_the_timeout() {
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
         .attempt_timeout(Duration::from_secs(10))
         .non_idempotent();
+
     let client = client(warehouse);
     for status in [429, 503] {
         let server = Server::start(move |_, _| async move { retry_after(status, "25") }).await;
@@ -117,6 +119,7 @@ async fn rejection_by_an_inner_pipeline_does_not_open_the_outer_breaker() {
         .with(outer)
         .with(inner.middleware())
         .build();
+
     for _ in 0..2 {
         let error = client.get(&server.url).send().await.unwrap_err();
         assert_eq!(error.rejected().unwrap().pipeline(), "inner");
@@ -133,6 +136,7 @@ async fn override_replaces_only_the_classifications_that_it_returns() {
             _ => None,
         }
     });
+
     let client = stack(Client::builder()).with(middleware).build();
     for (status, gets, posts) in [(429, 3, 3), (501, 1, 1), (500, 3, 1)] {
         let server = Server::with_status(status).await;

@@ -56,6 +56,7 @@ async fn task_deadline_cancels_a_running_attempt() {
 async fn later_task_deadline_does_not_extend_timeouts() {
     let server = Server::silent().await;
     let deadline = Deadline::after(LONG);
+
     let configured = client(Pipeline::builder("shop").timeout(SHORT)).get(&server.url);
     let per_request = client(retrying()).get(&server.url);
     let per_request = per_request.with_extension(CallOptions::new().timeout(SHORT));
@@ -102,6 +103,7 @@ async fn stalled_body_fails_at_any_timeout_or_deadline() {
         let response = Deadline::after(*deadline).scope(client.get(&server.url).send());
         response.await.unwrap().text().await.unwrap_err()
     });
+
     for error in finishes(join_all(reads)).await {
         assert!(error.is_timeout(), "{error:?}");
         assert_eq!(
@@ -118,6 +120,7 @@ async fn endless_body_fails_at_the_timeout_even_if_data_is_ready() {
     let request = client(Pipeline::builder("shop").timeout(MEDIUM)).get(&server.url);
     let mut response = request.send().await.unwrap();
     tokio::time::sleep(MEDIUM + SHORT).await;
+
     let error = response.chunk().await.unwrap_err();
     assert!(error.is_timeout(), "{error:?}");
 }

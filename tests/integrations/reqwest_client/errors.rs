@@ -26,6 +26,7 @@ async fn error_chain_is_the_same_as_without_a_pipeline() {
     let plain = plain_client();
     let expected = chain(plain.get(DEAD_HOST).send().await.unwrap_err());
     assert!(expected.last().unwrap().contains("refused"), "{expected:?}");
+
     let error = client(retrying()).get(DEAD_HOST).send().await.unwrap_err();
     assert!(
         error.is_connect() && error.rejected().is_none(),
@@ -114,6 +115,7 @@ fn track_responses<'a>(
         .and_then(std::sync::Weak::upgrade);
     let token = token.expect("the test holds the token");
     assert_eq!(Arc::strong_count(&token), 2, "no response should be alive");
+
     Box::pin(async move {
         let mut response = next.run(request, extensions).await?;
         response.extensions_mut().insert(token);

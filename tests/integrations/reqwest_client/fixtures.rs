@@ -48,6 +48,7 @@ impl Server {
             handler(number, request).await.into_response()
         });
         tokio::spawn(axum::serve(listener, router).into_future());
+
         Self { url, requests }
     }
 

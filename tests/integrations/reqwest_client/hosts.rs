@@ -17,6 +17,7 @@ async fn breaker_is_shared_only_by_urls_with_the_same_scheme_host_and_port() {
     let hosts = KeyedPipeline::new(with_breaker(Pipeline::builder("hosts")), 10).unwrap();
     let client = stack(Client::builder()).with(hosts.middleware()).build();
     client.get(&failing.url).send().await.unwrap();
+
     for (url, is_rejected) in [
         (format!("{}/other?page=2", failing.url), true),
         (failing.url.replace("//", "//user:secret@"), true),
@@ -41,6 +42,7 @@ async fn hosts_are_bounded_and_keyed_by_origin() {
         let error = request.send().await.unwrap_err();
         assert_eq!(error.rejected().is_some(), port > 2, "{error}");
     }
+
     assert_eq!((hosts.len(), hosts.rejected()), (2, 2));
     let breaker = hosts.get("http://127.0.0.1:1").breaker().unwrap();
     assert_eq!(breaker.state(), BreakerState::Open);

@@ -36,6 +36,7 @@ fn frame(kind: u8, stream: u32, words: &[u32]) -> Vec<u8> {
             .chain(words)
             .flat_map(|word| word.to_be_bytes()),
     );
+
     frame
 }
 
@@ -48,15 +49,18 @@ async fn serve(
     let mut preface = [0; 24];
     socket.read_exact(&mut preface).await?;
     socket.write_all(&frame(SETTINGS, 0, &[])).await?;
+
     loop {
         let [_, high, low, kind] = socket.read_u32().await?.to_be_bytes();
         let _flags = socket.read_u8().await?;
         let stream = socket.read_u32().await?;
         let mut payload = vec![0; u16::from_be_bytes([high, low]).into()];
         socket.read_exact(&mut payload).await?;
+
         if kind != HEADERS {
             continue;
         }
+
         requests.fetch_add(1, SeqCst);
         let reply = match failure {
             Failure::RefusedStream => frame(RST_STREAM, stream, &[REFUSED_STREAM]),
@@ -64,6 +68,7 @@ async fn serve(
             Failure::GoAwayAfter => frame(GOAWAY, 0, &[stream, 0]),
         };
         socket.write_all(&reply).await?;
+
         if matches!(failure, Failure::GoAwayAfter) {
             socket.shutdown().await?;
         }
@@ -80,11 +85,13 @@ async fn count_requests(builder: ClientBuilder, method: Method, failure: Failure
             tokio::spawn(serve(socket, failure, Arc::clone(&counter)));
         }
     });
+
     // Without a pool, no request can be assigned to a connection that is closing.
     let builder = builder.http2_prior_knowledge().pool_max_idle_per_host(0);
     let client = stack(builder).with(middleware(retrying())).build();
     let result = finishes(client.request(method, url).send()).await;
     result.expect_err("the server fails every request");
+
     requests.load(SeqCst)
 }
 

@@ -21,6 +21,7 @@ async fn method_decides_even_if_the_pipeline_is_idempotent() {
         ("POST", 1),
         ("PATCH", 1),
     ];
+
     for status in [429, 500, 503] {
         let server = Server::with_status(status).await;
         for (method, requests) in methods {
@@ -41,6 +42,7 @@ async fn post_with_idempotency_key_is_resent_unchanged() {
         let status = if number < 3 { 500 } else { 200 };
         (StatusCode::from_u16(status).unwrap(), [("key", key)], body)
     });
+
     let server = server.await;
     let request = client(retrying()).post(&server.url).body("order");
     let response = request.header("Idempotency-Key", "7").send().await.unwrap();
@@ -86,6 +88,7 @@ async fn streaming_body_is_sent_once() {
         tokio::time::sleep(SHORT * 2).await;
         (StatusCode::SERVICE_UNAVAILABLE, body)
     });
+
     let server = server.await;
     let client = client(retrying().hedge(HedgeConfig::delay(SHORT)).idempotent());
     let body = Body::wrap_stream(stream::iter(["a", "b"].map(Ok::<_, io::Error>)));
@@ -101,6 +104,7 @@ async fn failed_get_is_hedged_at_once_and_post_is_not() {
     let client = client(Pipeline::builder("shop").hedge(hedge).idempotent());
     finishes(client.get(&server.url).send()).await.unwrap();
     assert_eq!(server.take_requests(), 2);
+
     client.post(&server.url).send().await.unwrap();
     assert_eq!(server.take_requests(), 1);
 }
@@ -116,6 +120,7 @@ async fn get_is_hedged_and_post_is_not() {
     let client = client(Pipeline::builder("shop").hedge(hedge).idempotent());
     finishes(client.get(&server.url).send()).await.unwrap();
     assert_eq!(server.take_requests(), 2);
+
     client.post(&server.url).send().await.unwrap();
     assert_eq!(server.take_requests(), 1);
 }

@@ -38,13 +38,16 @@ async fn post_redirected_to_its_own_url_is_not_resent_after_the_server_stops() {
     tokio::spawn(async move {
         let mut stream = BufReader::new(listener.accept().await.unwrap().0);
         drop(listener);
+
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             assert_ne!(stream.read_line(&mut head).await.unwrap(), 0);
         }
+
         let response = "HTTP/1.1 303 See Other\r\nlocation: /\r\nconnection: close\r\n\r\n";
         stream.write_all(response.as_bytes()).await.unwrap();
     });
+
     // A retry would end in a rejection by the breaker.
     let client = client(with_breaker(retrying()));
     let error = client.post(&url).send().await.unwrap_err();
@@ -62,6 +65,7 @@ async fn post_is_not_resent_if_the_target_of_its_redirect_is_busy() {
                 _ => retry_after(status, "0"),
             }
         });
+
         let server = server.await;
         let response = client.post(&server.url).send().await.unwrap();
         assert_eq!(response.status(), status);

@@ -48,6 +48,7 @@ async fn serialization_failure_retries_the_whole_transaction() -> Result<()> {
             "{kind:?}: the connection is reused"
         );
     }
+
     Ok(())
 }
 
@@ -62,6 +63,7 @@ async fn serialization_failure_at_commit_is_retried() -> Result<()> {
              UPDATE stock SET count = count + 1; COMMIT",
         ),
     ];
+
     for kind in ALL {
         let db = Database::new().await?;
         let pipeline = pipeline().build()?;
@@ -74,6 +76,7 @@ async fn serialization_failure_at_commit_is_retried() -> Result<()> {
             (3, Some("40001")),
             "{kind:?}"
         );
+
         // Only the error of `COMMIT` has no statement as its context.
         let message = run.error().to_string();
         assert!(
@@ -91,6 +94,7 @@ async fn serialization_failure_at_commit_is_retried() -> Result<()> {
             .await;
         assert!(run.result.is_ok() && run.bodies == 1, "{kind:?}: {run:?}");
     }
+
     Ok(())
 }
 
@@ -104,6 +108,7 @@ async fn deadlock_is_retried() -> Result<()> {
         let other = db.client().await?;
         let lock = "BEGIN; SET deadlock_timeout = '1h'; UPDATE stock SET count = 1 WHERE id = 1";
         other.batch_execute(lock).await?;
+
         // The server looks for a deadlock only once, so the other session must be waiting first.
         db.admin.batch_execute("BEGIN; LOCK orders").await?;
         let script: &[Step] = &[
@@ -111,6 +116,7 @@ async fn deadlock_is_retried() -> Result<()> {
             INSERT,
             Sql(UPDATE),
         ];
+
         let scripts = [script, &[INSERT]];
         let (run, other, admin) = tokio::join!(
             driver.run(&db, pipeline.transaction(ReadCommitted), &scripts),
@@ -128,10 +134,12 @@ async fn deadlock_is_retried() -> Result<()> {
                 anyhow::Ok(db.admin.batch_execute("COMMIT").await?)
             },
         );
+
         other.and(admin)?;
         assert!(run.result.is_ok() && run.bodies == 2, "{kind:?}: {run:?}");
         assert_eq!(db.orders().await?, 1, "{kind:?}");
     }
+
     Ok(())
 }
 
@@ -146,6 +154,7 @@ async fn lock_timeout_ends_a_commit_that_waits_for_a_deferred_constraint() -> Re
         db.admin
             .batch_execute("BEGIN; INSERT INTO orders VALUES (1)")
             .await?;
+
         let script = [INSERT, Sql("SET LOCAL lock_timeout = '5ms'")];
         let mut driver = Driver::new(kind, &db).await?;
         let run = driver
@@ -158,5 +167,6 @@ async fn lock_timeout_ends_a_commit_that_waits_for_a_deferred_constraint() -> Re
         );
         assert!(!is_open(&pipeline).await, "{kind:?}");
     }
+
     Ok(())
 }

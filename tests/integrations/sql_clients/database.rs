@@ -69,12 +69,14 @@ impl Database {
     pub(crate) async fn new() -> Result<Self> {
         // The reference is weak because statics are not dropped, and the server must be stopped.
         static SHARED: Mutex<Weak<Server>> = Mutex::new(Weak::new());
+
         let server = {
             let mut shared = SHARED.lock().expect("the server started");
             let server = shared
                 .upgrade()
                 .unwrap_or_else(|| Arc::new(start_server("")));
             *shared = Arc::downgrade(&server);
+
             server
         };
         Self::on(server, 5432).await
@@ -83,15 +85,18 @@ impl Database {
     /// Creates a schema on `server`, whose Unix socket is named after `port`.
     pub(crate) async fn on(server: Arc<Server>, port: u16) -> Result<Self> {
         static SCHEMAS: AtomicU32 = AtomicU32::new(0);
+
         let name = format!("test_{}", SCHEMAS.fetch_add(1, Ordering::Relaxed));
         let mut config: Config = server.connection_string().parse()?;
         let admin = connect(config.port(port).options(format!("-c search_path={name}"))).await?;
+
         let schema = format!(
             "CREATE SCHEMA {name}; CREATE TABLE orders (id int);
              CREATE TABLE stock (id int PRIMARY KEY, count int);
              INSERT INTO stock VALUES (1, 0), (2, 0)"
         );
         admin.batch_execute(&schema).await?;
+
         let proxy = start_proxy(&config).await?;
         Ok(Self {
             name,
@@ -114,6 +119,7 @@ impl Database {
         db.proxy = start_proxy(&pgbouncer.connection_string.parse()?).await?;
         db.port = db.proxy.port;
         db.pgbouncer = Some(pgbouncer);
+
         Ok(db)
     }
 
@@ -121,6 +127,7 @@ impl Database {
         let mut config = Config::new();
         config.host("127.0.0.1").port(self.port).user(&self.user);
         config.dbname("postgres").application_name(&self.name);
+
         if self.pgbouncer.is_none() {
             config.options(format!("-c search_path={}", self.name));
         }
@@ -145,6 +152,7 @@ impl Database {
             .username(&self.user)
             .database("postgres")
             .application_name(&self.name);
+
         let options = match self.pgbouncer {
             Some(_) => options.extra_float_digits(None),
             None => options.options([
@@ -152,6 +160,7 @@ impl Database {
                 ("client_connection_check_interval", "50ms"),
             ]),
         };
+
         let pool = PgPoolOptions::new().max_connections(1);
         pool.acquire_timeout(acquire_timeout)
             .connect_lazy_with(options)
@@ -182,6 +191,7 @@ impl Database {
             "SELECT count(*) FROM pg_stat_get_activity(NULL)
              WHERE application_name = $1 AND {condition}"
         );
+
         let poll = async {
             // The view is otherwise fixed for the duration of a transaction.
             let refresh = || self.admin.batch_execute("SELECT pg_stat_clear_snapshot()");
@@ -195,8 +205,10 @@ impl Database {
                 sleep(Duration::from_millis(5)).await;
                 refresh().await?;
             }
+
             Ok(())
         };
+
         let waited = timeout(PATIENCE, poll).await;
         waited.with_context(|| format!("expected {count} sessions with {condition}"))?
     }

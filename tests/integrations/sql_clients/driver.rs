@@ -60,6 +60,7 @@ impl Run {
         let CallError::Inner(error, _) = self.error() else {
             return None;
         };
+
         error
             .chain()
             .find_map(|error| match error.downcast_ref::<sqlx::Error>() {
@@ -113,6 +114,7 @@ impl Driver {
                 call.await
             }
         };
+
         let bodies = bodies.into_inner();
         Run { result, bodies }
     }
@@ -147,5 +149,6 @@ async fn play(db: &Database, script: &[Step], mut connection: Connection<'_>) ->
             Step::Fail => anyhow::bail!("out of stock"),
         }
     }
+
     Ok(())
 }

@@ -17,6 +17,7 @@ async fn connection_lost_before_commit_is_replaced() -> Result<()> {
         let db = Database::new().await?;
         let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
+
         // The second body does not notice the loss.
         let scripts: [&[Step]; 3] = [&[INSERT, TERMINATE_SELF], &[INSERT, Terminate], &[INSERT]];
         let run = driver
@@ -35,6 +36,7 @@ async fn connection_lost_before_commit_is_replaced() -> Result<()> {
         );
         assert!(is_open(&pipeline).await, "{kind:?}");
     }
+
     Ok(())
 }
 
@@ -56,6 +58,7 @@ async fn lost_client_is_not_retried_and_reports_the_cause() -> Result<()> {
         .await;
     assert_eq!((run.bodies, run.error().outcome()), (0, Outcome::Refused));
     assert!(!is_open(&pipeline).await, "each call made one attempt");
+
     Ok(())
 }
 
@@ -67,6 +70,7 @@ async fn lost_reply_to_commit_is_unknown_and_not_retried() -> Result<()> {
         let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         db.proxy.cut_next_commit();
+
         let run = driver
             .run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]])
             .await;
@@ -77,6 +81,7 @@ async fn lost_reply_to_commit_is_unknown_and_not_retried() -> Result<()> {
         );
         assert_eq!(db.orders().await?, 1, "{kind:?}");
     }
+
     Ok(())
 }
 
@@ -88,6 +93,7 @@ async fn lost_reply_to_commit_is_retried_if_idempotent() -> Result<()> {
         let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         db.proxy.cut_next_commit();
+
         let transaction = pipeline.transaction(ReadCommitted).idempotent();
         let run = driver.run(&db, transaction, &[&[INSERT]]).await;
         assert!(
@@ -95,6 +101,7 @@ async fn lost_reply_to_commit_is_retried_if_idempotent() -> Result<()> {
             "{kind:?}: {run:?}"
         );
     }
+
     Ok(())
 }
 
@@ -106,6 +113,7 @@ async fn termination_during_commit_is_unknown() -> Result<()> {
         let pipeline = pipeline().build()?;
         db.on_commit("PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(30)")
             .await?;
+
         let mut driver = Driver::new(kind, &db).await?;
         let run = driver
             .run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]])
@@ -117,5 +125,6 @@ async fn termination_during_commit_is_unknown() -> Result<()> {
         );
         assert_eq!(run.sqlstate().as_deref(), Some("57P01"), "{kind:?}");
     }
+
     Ok(())
 }

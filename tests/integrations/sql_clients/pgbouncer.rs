@@ -33,6 +33,7 @@ async fn each_outcome_is_reported() -> Result<()> {
         assert_eq!(run.error().outcome(), Outcome::Unknown, "{kind:?}");
         assert_eq!(db.orders().await?, 2, "{kind:?}");
     }
+
     for kind in POOLS {
         db.admin.batch_execute("DELETE FROM orders").await?;
         let pipeline = pipeline().build()?;
@@ -46,6 +47,7 @@ async fn each_outcome_is_reported() -> Result<()> {
             "{kind:?}: {run:?}"
         );
     }
+
     Ok(())
 }
 
@@ -62,5 +64,6 @@ async fn abandoned_statement_is_canceled() -> Result<()> {
         }
         waited = db.wait_for_sessions(1, SLEEPING) => waited?,
     }
+
     db.wait_for_sessions(0, "state <> 'idle'").await
 }

@@ -32,6 +32,7 @@ impl Proxy {
             port: listener.local_addr()?.port(),
             state: Arc::default(),
         };
+
         let state = Arc::clone(&proxy.state);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
@@ -39,6 +40,7 @@ impl Proxy {
                 tokio::spawn(forward(client, socket.clone(), Arc::clone(&state)));
             }
         });
+
         Ok(proxy)
     }
 
@@ -56,6 +58,7 @@ impl Proxy {
 async fn forward(mut client: TcpStream, socket: PathBuf, state: Arc<State>) -> io::Result<()> {
     client.set_nodelay(true)?;
     let mut server = UnixStream::connect(socket).await?;
+
     let mut request = [0; 4096];
     let mut reply = [0; 4096];
     let mut is_cut = false;

@@ -20,6 +20,7 @@ async fn assert_rolls_back(script: &[Step], sqlstate: Option<&str>) -> Result<()
         let pipeline = pipeline().build()?;
         let unique = "ALTER TABLE orders ADD UNIQUE (id) INITIALLY DEFERRED";
         db.admin.batch_execute(unique).await?;
+
         let mut driver = Driver::new(kind, &db).await?;
         for _ in 0..3 {
             let transaction = pipeline.transaction(ReadCommitted).idempotent();
@@ -31,6 +32,7 @@ async fn assert_rolls_back(script: &[Step], sqlstate: Option<&str>) -> Result<()
             );
             assert_eq!(run.error().outcome(), Outcome::Done, "{kind:?}");
         }
+
         assert!(!is_open(&pipeline).await, "{kind:?}");
         let run = driver
             .run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]])
@@ -42,6 +44,7 @@ async fn assert_rolls_back(script: &[Step], sqlstate: Option<&str>) -> Result<()
             "{kind:?}"
         );
     }
+
     Ok(())
 }
 
@@ -84,6 +87,7 @@ async fn body_can_recover_with_a_savepoint() -> Result<()> {
         Swallow(DUPLICATE),
         Sql("ROLLBACK TO a"),
     ];
+
     for kind in ALL {
         let db = Database::new().await?;
         let pipeline = pipeline().build()?;
@@ -96,6 +100,7 @@ async fn body_can_recover_with_a_savepoint() -> Result<()> {
             "{kind:?}: {run:?}"
         );
     }
+
     Ok(())
 }
 
@@ -113,7 +118,9 @@ async fn leaked_nested_transaction_is_not_reported_as_a_commit() -> Result<()> {
             Ok::<_, sqlx::Error>(())
         });
     assert_eq!(call.await.unwrap_err().outcome(), Outcome::Done);
+
     db.wait_for_sessions(0, "state <> 'idle'").await?;
     assert_eq!(db.orders().await?, 0);
+
     Ok(())
 }

@@ -31,17 +31,23 @@ where
 {
     let description = format!("{:?}", result.as_ref().err());
     assert_eq!(classify(&result), expected, "{description}");
+
     let result = result.map_err(AppError::Source);
     assert_eq!(classify(&result), expected, "as a source: {description}");
+
     let Err(AppError::Source(error)) = result else {
         panic!("expected an error");
     };
+
     let result = Err::<(), _>(AppError::Transparent(error));
     assert_eq!(classify(&result), expected, "transparent: {description}");
+
     let result = result.context("loading the order");
     assert_eq!(classify(&result), expected, "in anyhow: {description}");
+
     let result = result.map_err(Box::<dyn Error + Send + Sync>::from);
     assert_eq!(classify(&result), expected, "boxed: {description}");
+
     let result = result.map_err(|error| -> Box<dyn Error> { error });
     assert_eq!(
         classify(&result),
@@ -55,6 +61,7 @@ where
 async fn server_errors_are_classified_by_sqlstate() -> Result<()> {
     let db = Database::new().await?;
     db.admin.batch_execute("BEGIN; LOCK orders").await?;
+
     let client = db.client().await?;
     let pool = db.sqlx(PATIENCE);
     for (sql, expected) in [
@@ -74,6 +81,7 @@ async fn server_errors_are_classified_by_sqlstate() -> Result<()> {
         assert_classified(client.batch_execute(sql).await, expected);
         assert_classified(pool.execute(sql).await, expected);
     }
+
     assert_classified(client.batch_execute("SELECT 1").await, Unknown);
     Ok(())
 }
@@ -92,8 +100,10 @@ async fn client_errors_are_classified_by_kind() -> Result<()> {
 
     db.proxy.cut_next_commit();
     assert_classified(client.batch_execute("COMMIT").await, Unknown);
+
     db.proxy.cut_next_commit();
     assert_classified(pool.execute("COMMIT").await, Unknown);
+
     let missing_socket = "host=/nonexistent user=greenroom".parse()?;
     assert_classified(connect(&missing_socket).await, Refused);
     assert_classified(db.sqlx(Duration::ZERO).acquire().await, Refused);
@@ -101,6 +111,7 @@ async fn client_errors_are_classified_by_kind() -> Result<()> {
     let pool = db.deadpool()?;
     let _only_connection = pool.get().await?;
     assert_classified(pool.timeout_get(&Timeouts::wait_millis(0)).await, Refused);
+
     Ok(())
 }
 
@@ -117,15 +128,18 @@ async fn statement_whose_reply_is_lost_is_not_repeated() -> Result<()> {
             .classify(classify)
             .call(move || pool.execute(sql))
     };
+
     for _ in 0..3 {
         assert!(run("INSERT INTO stock VALUES (1, 0)").await.is_err());
     }
+
     assert!(!is_open(&pipeline).await);
     db.proxy.cut_next_commit();
     let error = run("INSERT INTO orders VALUES (1) -- COMMIT")
         .await
         .unwrap_err();
     assert_eq!((error.outcome(), db.orders().await?), (Outcome::Unknown, 1));
+
     Ok(())
 }
 
@@ -137,6 +151,7 @@ async fn statement_error_that_is_converted_to_a_pool_error_is_not_refused() -> R
     let query_one =
         async |sql| -> Result<_, PoolError> { Ok(pool.get().await?.query_one(sql, &[]).await?) };
     assert_classified(query_one("INSERT INTO orders VALUES (1)").await, Ignored);
+
     let client = pool.get().await?;
     db.proxy.cut_next_commit();
     let lost = client
@@ -144,6 +159,7 @@ async fn statement_error_that_is_converted_to_a_pool_error_is_not_refused() -> R
         .await;
     assert_classified(lost.map_err(PoolError::from), Unknown);
     assert_eq!(db.orders().await?, 2);
+
     Ok(())
 }
 

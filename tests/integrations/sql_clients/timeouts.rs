@@ -45,9 +45,11 @@ async fn timeout_before_commit_stops_the_statement_and_is_retried() -> Result<()
         );
         let (run, ()) = tokio::join!(run, expire_when(&db, SLEEPING));
         assert!(run.result.is_ok() && run.bodies == 2, "{kind:?}: {run:?}");
+
         db.wait_for_sessions(0, "state <> 'idle'").await?;
         assert_eq!(db.orders().await?, 1, "{kind:?}");
     }
+
     Ok(())
 }
 
@@ -57,6 +59,7 @@ async fn timeout_before_commit_is_refused_and_uses_its_rate_limit_permit() -> Re
     for kind in POOLS {
         let db = Database::new().await?;
         let limit = RateLimiterConfig::per(1, TIMEOUT * 100);
+
         let pipeline = Pipeline::builder("db").rate_limit(limit).build()?;
         let mut driver = Driver::new(kind, &db).await?;
         let options = CallOptions::new().timeout(TIMEOUT);
@@ -67,6 +70,7 @@ async fn timeout_before_commit_is_refused_and_uses_its_rate_limit_permit() -> Re
         );
         let (run, ()) = tokio::join!(run, expire_when(&db, SLEEPING));
         assert_eq!(run.error().outcome(), Outcome::Refused, "{kind:?}");
+
         db.wait_for_sessions(0, "state <> 'idle'").await?;
 
         let run = driver
@@ -75,8 +79,10 @@ async fn timeout_before_commit_is_refused_and_uses_its_rate_limit_permit() -> Re
         let CallError::Rejected(rejected, ..) = run.error() else {
             panic!("{kind:?}: expected a rejection, got {run:?}");
         };
+
         assert_eq!(rejected.reason, RejectReason::RateLimit, "{kind:?}");
     }
+
     Ok(())
 }
 
@@ -93,9 +99,11 @@ async fn retry_on_a_client_waits_for_the_abandoned_statement() -> Result<()> {
         expire_when(&db, "wait_event = 'relation'").await;
         db.admin.batch_execute("COMMIT").await
     });
+
     unlocked?;
     assert!(run.result.is_ok() && run.bodies == 2, "{run:?}");
     assert_eq!(db.orders().await?, 1);
+
     Ok(())
 }
 
@@ -106,6 +114,7 @@ async fn timeout_during_commit_is_unknown_and_does_not_cancel_it() -> Result<()>
         let db = Database::new().await?;
         db.on_commit("LOCK stock").await?;
         db.admin.batch_execute("BEGIN; LOCK stock").await?;
+
         let pipeline = pipeline().attempt_timeout(TIMEOUT).build()?;
         let mut driver = Driver::new(kind, &db).await?;
         let script: &[Step] = &[Sql("SET client_connection_check_interval = 0"), INSERT];
@@ -117,6 +126,7 @@ async fn timeout_during_commit_is_unknown_and_does_not_cancel_it() -> Result<()>
             (1, Outcome::Unknown),
             "{kind:?}"
         );
+
         sleep(Duration::from_millis(200)).await; // A cancel request would be sent by now.
         db.admin.batch_execute("COMMIT").await?;
         db.wait_for_sessions(0, "state <> 'idle'").await?;
@@ -126,6 +136,7 @@ async fn timeout_during_commit_is_unknown_and_does_not_cancel_it() -> Result<()>
             "{kind:?}"
         );
     }
+
     Ok(())
 }
 
@@ -143,14 +154,17 @@ async fn dropped_transaction_is_not_committed_by_the_next_one() -> Result<()> {
             }
             waited = db.wait_for_sessions(1, SLEEPING) => waited?,
         }
+
         let run = driver.run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]]);
         let run = timeout(PATIENCE, run).await?;
         assert!(
             run.result.is_ok() && db.orders().await? == 1,
             "{kind:?}: {run:?}"
         );
+
         db.wait_for_sessions(0, SLEEPING).await?;
     }
+
     Ok(())
 }
 
@@ -160,6 +174,7 @@ async fn client_gets_no_cancel_request() -> Result<()> {
     let db = Database::new().await?;
     let pipeline = pipeline().build()?;
     db.admin.batch_execute("BEGIN; LOCK stock").await?;
+
     let mut driver = Driver::new(Kind::Client, &db).await?;
     let scripts: [&[Step]; 1] = [&[INSERT, Sql("LOCK stock")]];
     tokio::select! {
@@ -169,6 +184,7 @@ async fn client_gets_no_cancel_request() -> Result<()> {
         }
         waited = db.wait_for_sessions(1, "wait_event = 'relation'") => waited?,
     }
+
     // A cancel request would be sent by now. If it were delayed, it would stop the next statement.
     sleep(Duration::from_millis(300)).await;
     db.admin.batch_execute("COMMIT").await?;
@@ -177,6 +193,7 @@ async fn client_gets_no_cancel_request() -> Result<()> {
         .await;
     assert!(run.result.is_ok(), "{run:?}");
     assert_eq!((db.orders().await?, db.proxy.connections()), (1, 1));
+
     Ok(())
 }
 
@@ -186,20 +203,24 @@ async fn statement_of_the_previous_user_of_a_connection_is_not_canceled() -> Res
     let db = Database::new().await?;
     let pipeline = pipeline().build()?;
     db.admin.batch_execute("BEGIN; LOCK orders").await?;
+
     let pool = db.deadpool()?;
     let previous = pool.get().await?;
     let insert = previous.batch_execute("INSERT INTO orders VALUES (1)");
     assert!(insert.now_or_never().is_none());
+
     db.wait_for_sessions(1, "wait_event = 'relation'").await?;
     drop(previous);
 
     let mut driver = Driver::Deadpool(pool);
     let run = driver.run(&db, pipeline.transaction(ReadCommitted), &[&[]]);
     assert!(timeout(Duration::from_millis(50), run).await.is_err());
+
     sleep(Duration::from_millis(300)).await; // A cancel request would be sent by now.
     db.admin.batch_execute("COMMIT").await?;
     db.wait_for_sessions(0, "state <> 'idle'").await?;
     assert_eq!((db.orders().await?, db.proxy.connections()), (1, 1));
+
     Ok(())
 }
 
@@ -214,6 +235,7 @@ async fn statement_is_canceled_over_tls() -> Result<()> {
         &certified.cert.pem(),
         &certified.signing_key.serialize_pem(),
     );
+
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certified.cert.der().clone())?;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -226,6 +248,7 @@ async fn statement_is_canceled_over_tls() -> Result<()> {
     db.port = port;
     let mut config = db.config();
     config.ssl_mode(SslMode::Require);
+
     let pool = Pool::builder(Manager::new(config, tls.clone())).build()?;
     let pipeline = Pipeline::builder("db").timeout(TIMEOUT).build()?;
     let mut driver = Driver::Deadpool(pool);
@@ -235,6 +258,7 @@ async fn statement_is_canceled_over_tls() -> Result<()> {
         &[STALL],
     );
     tokio::join!(run, expire_when(&db, SLEEPING));
+
     db.wait_for_sessions(0, "true").await
 }
 
@@ -245,6 +269,7 @@ async fn statement_timeout_is_refused_and_opens_the_breaker() -> Result<()> {
         INSERT,
         Sql("SET LOCAL statement_timeout = 20; SELECT pg_sleep(1000)"),
     ];
+
     for kind in ALL {
         let db = Database::new().await?;
         let pipeline = pipeline().build()?;
@@ -260,6 +285,7 @@ async fn statement_timeout_is_refused_and_opens_the_breaker() -> Result<()> {
         assert_eq!(run.error().outcome(), Outcome::Refused, "{kind:?}");
         assert!(is_open(&pipeline).await, "{kind:?}");
     }
+
     Ok(())
 }
 
@@ -275,6 +301,7 @@ async fn transaction_is_not_hedged() -> Result<()> {
             .build()?;
         let mut driver = Driver::new(kind, &db).await?;
         let mut events = pipeline.subscribe();
+
         let run = driver.run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]]);
         let (run, unlocked) = tokio::join!(run, async {
             expire_when(&db, "wait_event = 'relation'").await;
@@ -288,5 +315,6 @@ async fn transaction_is_not_hedged() -> Result<()> {
         );
         assert_eq!(db.orders().await?, 1, "{kind:?}");
     }
+
     Ok(())
 }

@@ -23,6 +23,7 @@ async fn assert_refused(db: &Database, mut driver: Driver) -> Result<Run> {
         .await;
     assert_eq!(run.error().outcome(), Outcome::Refused, "{run:?}");
     assert!(is_open(&pipeline).await, "{run:?}");
+
     Ok(run)
 }
 
@@ -35,10 +36,12 @@ async fn assert_cannot_connect(db: &Database, sqlstate: Option<&str>) -> Result<
         classify(&connect(&db.config()).await),
         Classification::Refused
     );
+
     let result = sqlx::query("SELECT 1")
         .execute(&db.sqlx(ACQUIRE_TIMEOUT))
         .await;
     assert_eq!(classify(&result), Classification::Refused, "{result:?}");
+
     Ok(())
 }
 
@@ -58,6 +61,7 @@ async fn failed_authentication_and_too_many_connections_are_refused() -> Result<
     let mut db = Database::new().await?;
     db.user.clone_from(&db.name);
     assert_cannot_connect(&db, Some("28000")).await?;
+
     let create = format!("CREATE USER {} CONNECTION LIMIT 0", db.user);
     db.admin.batch_execute(&create).await?;
     assert_cannot_connect(&db, Some("53300")).await
@@ -72,6 +76,7 @@ async fn standby_and_starting_server_refuse_writes() -> Result<()> {
     std::fs::write(Path::new(&data).join("standby.signal"), "")?;
     server.kill();
     server.start_process();
+
     for kind in POOLS {
         let before = db.proxy.connections();
         let run = assert_refused(&db, Driver::new(kind, &db).await?).await?;

@@ -40,6 +40,7 @@ async fn order(
         ..10 => Ok(count),
         _ => Err(ShopError::SoldOut(name.to_owned())),
     };
+
     match driver {
         Driver::Client(client) => {
             let call = transaction.run_tokio_postgres(client, async |tx| {
@@ -65,9 +66,11 @@ async fn order(
                         .fetch_one(&mut *tx)
                         .await?,
                 )?;
+
                 sqlx::query(ORDER).bind(id).execute(tx).await?;
                 Ok(count)
             });
+
             call.await
         }
     }
@@ -82,6 +85,7 @@ async fn concurrent_tasks_keep_an_invariant() -> Result<()> {
         .retry(retry.no_budget())
         .circuit_breaker(CircuitBreakerConfig::consecutive_failures(1))
         .build()?;
+
     let mut tasks = JoinSet::new();
     for kind in ALL.repeat(2) {
         let pipeline = pipeline.clone();
@@ -98,10 +102,12 @@ async fn concurrent_tasks_keep_an_invariant() -> Result<()> {
             }
         });
     }
+
     let mut counts = tasks.join_all().await.concat();
     counts.sort_unstable();
     assert_eq!(counts, Vec::from_iter(0..10));
     assert_eq!(db.orders().await?, 10);
+
     Ok(())
 }
 
@@ -111,6 +117,7 @@ async fn server_error_is_in_the_chain_of_the_call_error() -> Result<()> {
     let db = Database::new().await?;
     let pipeline = pipeline().build()?;
     db.on_commit("RAISE 'closed for the day'").await?;
+
     let mut driver = Driver::Client(db.client().await?);
     let error = order(&pipeline, &mut driver, "tea").await.unwrap_err();
     let cause = error
@@ -118,5 +125,6 @@ async fn server_error_is_in_the_chain_of_the_call_error() -> Result<()> {
         .and_then(Error::source)
         .and_then(|e| e.downcast_ref::<DbError>());
     assert_eq!(cause.map(DbError::message), Some("closed for the day"));
+
     Ok(())
 }

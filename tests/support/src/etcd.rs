@@ -58,11 +58,13 @@ impl Server {
             arguments: arguments.iter().map(|&text| text.to_owned()).collect(),
             process: Mutex::new(None),
         });
+
         // No member is ready before a majority runs.
         servers.iter().for_each(Self::spawn);
         if let Err(log) = servers.iter().try_for_each(Self::wait_until_ready) {
             panic!("etcd did not start:\n{log}");
         }
+
         servers
     }
 
@@ -112,6 +114,7 @@ impl Server {
         } = self.run_etcdctl(arguments);
         let stderr = String::from_utf8_lossy(&stderr);
         assert!(status.success(), "etcdctl {arguments:?} failed: {stderr}");
+
         String::from_utf8_lossy(&stdout).into_owned()
     }
 
@@ -120,6 +123,7 @@ impl Server {
         self.kill();
         let data = self.dir.path().join("data");
         fs::remove_dir_all(&data).expect("remove the data directory");
+
         let [name, cluster, peer] = &self.identity;
         self.etcdctl(&[
             "snapshot",
@@ -130,6 +134,7 @@ impl Server {
             cluster,
             peer,
         ]);
+
         self.start_process();
     }
 
@@ -161,6 +166,7 @@ impl Server {
             .args(&self.arguments)
             .stderr(File::create(self.dir.path().join("log")).expect("create the log file"))
             .spawn();
+
         *self.process() = Some(process.expect("etcd is installed"));
     }
 
@@ -171,14 +177,18 @@ impl Server {
         for _ in 0..6_000 {
             let status = self.process().as_mut().map(Child::try_wait);
             log = fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
+
             if !matches!(status, Some(Ok(None))) {
                 break;
             }
+
             if READY.iter().any(|line| log.contains(line)) {
                 return Ok(());
             }
+
             sleep(Duration::from_millis(20));
         }
+
         Err(log)
     }
 

@@ -31,6 +31,7 @@ pub fn check(name: &str, formats: &[(&str, Format)]) {
             errors.push(format!("{path}:{number}: {error}"));
         }
     }
+
     for (label, _) in formats {
         if !file
             .lines()
@@ -39,6 +40,7 @@ pub fn check(name: &str, formats: &[(&str, Format)]) {
             errors.push(format!("{path}: no line has the label `{label}`"));
         }
     }
+
     let errors = errors.join("\n");
     assert!(
         errors.is_empty(),

@@ -47,14 +47,17 @@ impl Client {
         } else {
             Method::GET
         };
+
         let request = Request::builder()
             .method(method)
             .uri(format!("http://{}{path}", self.address))
             .header(header::CONTENT_TYPE, "application/json")
             .body(Body::from(body.unwrap_or_default()))?;
+
         let exchange = async {
             let response = self.http.request(request).await?;
             let status = response.status();
+
             let retry_after = response.headers().get(header::RETRY_AFTER);
             let retry_after = retry_after.and_then(|value| Some(value.to_str().ok()?.to_owned()));
             let bytes = response.into_body().collect().await?.to_bytes();
@@ -64,6 +67,7 @@ impl Client {
                 body: serde_json::from_slice(&bytes).unwrap_or(Value::Null),
             })
         };
+
         timeout(Duration::from_secs(10), exchange).await?
     }
 
@@ -106,10 +110,12 @@ impl Client {
             Ok::<_, BoxError>(())
         };
         timeout(Duration::from_secs(20), settled).await??;
+
         let mut total = 0;
         for account in accounts {
             total += self.balance(account).await?;
         }
+
         Ok(total)
     }
 }

@@ -34,6 +34,7 @@ impl Server {
             .tls_danger_accept_invalid_certs(true)
             .pool_max_idle_per_host(0)
             .timeout(Duration::from_secs(60));
+
         let server = Self {
             dir: tempfile::tempdir().expect("create a temporary directory"),
             port: ports::reserve().port(),
@@ -41,6 +42,7 @@ impl Server {
             http: http.build().expect("create an HTTP client"),
             etcd: etcd::Server::start(),
         };
+
         let tokens = format!("{ADMIN_TOKEN},admin,1,system:masters\n");
         fs::write(server.dir.path().join("tokens.csv"), tokens).expect("write the tokens");
         server.start_process().await;
@@ -82,9 +84,11 @@ impl Server {
             self.url(),
             self.dir.path().join("apiserver.crt").display(),
         );
+
         if !path.exists() {
             fs::write(&path, text).expect("write the kubeconfig");
         }
+
         path
     }
 
@@ -194,6 +198,7 @@ impl Server {
             ])
             .stderr(File::create(&log).expect("create the log file"))
             .spawn();
+
         *self.process() = Some(process.expect("kube-apiserver is installed"));
         let is_ok = async |path| matches!(self.send("GET", path, "", "").await, Ok((200, _)));
         for _ in 0..1_500 {
@@ -201,11 +206,14 @@ impl Server {
             if !matches!(status, Some(Ok(None))) {
                 break;
             }
+
             if is_ok("/readyz").await && is_ok("/api/v1/namespaces/default").await {
                 return Ok(());
             }
+
             sleep(Duration::from_millis(200)).await;
         }
+
         self.kill();
         Err(fs::read_to_string(log).unwrap_or_default())
     }

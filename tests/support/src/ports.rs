@@ -14,10 +14,12 @@ pub fn reserve() -> SocketAddr {
     socket.set_reuse_address(true).expect("set an option");
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     socket.bind(&any_port.into()).expect("find a free port");
+
     let address = socket.local_addr().expect("the socket is bound");
     if cfg!(target_os = "linux") {
         #[expect(clippy::mem_forget, reason = "the port stays reserved")]
         std::mem::forget(socket);
     }
+
     address.as_socket().expect("it is an IP address")
 }

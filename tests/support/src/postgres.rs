@@ -55,6 +55,7 @@ impl Server {
                 "running as root requires a user named postgres"
             );
         }
+
         Some(Self {
             dir,
             bin_dir,
@@ -88,6 +89,7 @@ impl Server {
             "ALTER SYSTEM SET synchronous_standby_names = '{names}'"
         ));
         self.psql("SELECT pg_reload_conf()");
+
         // The checkpointer publishes this setting.
         self.psql("CHECKPOINT");
     }
@@ -145,6 +147,7 @@ impl Server {
             .output()
             .expect("run psql");
         assert!(output.status.success(), "{output:?}");
+
         String::from_utf8_lossy(&output.stdout)
             .trim_end()
             .to_owned()
@@ -176,6 +179,7 @@ impl Server {
             .lines()
             .next()
             .expect("the file starts with the process ID");
+
         // First, so that it starts no further children.
         send_signal("STOP", parent);
         let mut ids = parent.to_owned();
@@ -186,6 +190,7 @@ impl Server {
                 ids += &format!(" {}", process.file_name().display());
             }
         }
+
         send_signal("STOP", &ids);
         Paused(ids)
     }
@@ -209,6 +214,7 @@ impl Server {
             "--command",
             &clear,
         ];
+
         self.run_client("psql", &arguments, dump.file.path());
     }
 
@@ -238,6 +244,7 @@ impl Server {
                 .and_then(|()| chown(&path, Some(owner), None))
                 .expect(name);
         }
+
         self.kill();
         self.start_process();
     }
@@ -258,6 +265,7 @@ impl Server {
         );
         let path = self.dir.path().join("pgbouncer.ini");
         fs::write(&path, config).expect("the directory is writable");
+
         let debian = Some("/usr/sbin/pgbouncer").filter(|path| Path::new(path).exists());
         let mut process = Command::new(debian.unwrap_or("pgbouncer"))
             .args(is_root().then_some("--user=postgres"))
@@ -265,6 +273,7 @@ impl Server {
             .stderr(Stdio::piped())
             .spawn()
             .expect("PgBouncer is installed");
+
         let mut log = BufReader::new(process.stderr.take().expect("stderr is piped"))
             .lines()
             .map_while(Result::ok);
@@ -276,6 +285,7 @@ impl Server {
             log.any(|line| line.contains("process up")),
             "PgBouncer did not start"
         );
+
         thread::spawn(move || log.for_each(drop));
         pooler
     }

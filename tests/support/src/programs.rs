@@ -14,5 +14,6 @@ pub fn example(name: &str) -> Command {
         "{} is missing: run `cargo build --workspace --examples` first",
         program.display()
     );
+
     Command::new(program)
 }

@@ -58,6 +58,7 @@ impl ScenarioRunner {
             let rounds = self.rounds;
             println!("{name}: all checks passed; rounds: {rounds}");
         }
+
         !is_finished
     }
 }

@@ -146,6 +146,7 @@ async fn sagas(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
     let orders = join_all(nodes.iter().map(|node| services.orders(node, 1))).await;
     orders[0].set_timeout(DEADLINE);
     crate::orders::run_order(&orders[0], run).await?;
+
     let outcomes = try_join_all((0..=run).map(|id| orders[0].outcome(id.to_string()))).await?;
     Ok(outcomes.iter().flatten().count() as u64)
 }
@@ -154,12 +155,14 @@ async fn two_phase(nodes: &[Cluster]) -> Result<u64, Failure> {
     let table = Arc::new(TransactionalTable::new(nodes[0].journal("table")));
     let key = ParticipantKey::from_static("table");
     let participant = nodes[0].participant(&key, Arc::clone(&table)).await?;
+
     let coordinator = nodes[0].coordinator().await?;
     coordinator
         .begin()
         .enlist(&key, &Increment)
         .commit()
         .await?;
+
     let is_finished = async || participant.in_doubt().await.is_ok_and(|it| it.is_empty());
     eventually("the participant has committed", is_finished).await;
     Ok(table.rows().await["count"])
@@ -178,6 +181,7 @@ async fn pbft(nodes: &[Cluster]) -> Result<u64, Failure> {
         node.pbft::<Sum>("group", NODES.into_iter().fold(config, add))
     });
     let groups = try_join_all(groups).await?;
+
     // Two commands are in a snapshot, and one is in the log.
     groups[0].propose(&1).await?;
     groups[0].propose(&1).await?;
@@ -189,6 +193,7 @@ async fn replicator(nodes: &[Cluster]) -> Result<u64, Failure> {
     let start = |node| Cluster::replicator::<u8, GCounter>(node, "hits", config());
     let hits = try_join_all(nodes.iter().map(start)).await?;
     hits[0].update(0, 1, CrdtConsistency::Local).await?;
+
     let has_majority = async || hits[0].keys(CrdtConsistency::Majority).await.is_ok();
     eventually("the replicator has a majority", has_majority).await;
     Ok(hits[0].get(0, CrdtConsistency::Local).await?.value())
@@ -208,6 +213,7 @@ async fn run_cluster(
 ) -> Values {
     let mut components = COMPONENTS.to_vec();
     components.retain(|(name, _)| !refuses.contains(name));
+
     let network = MemoryNetwork::default();
     let nodes = NODES.map(|name| {
         let network = network.clone();
@@ -215,19 +221,23 @@ async fn run_cluster(
         let builder = builder.node_name(name).listen(format!("{name}:7000"));
         let builder = builder.data_dir(directory.join(name));
         let builder = builder.two_phase(TwoPhaseConfig::default().prepare_timeout(DEADLINE));
+
         // The components start only once the nodes are ready.
         let builder = builder.toml("health.allow_stranded = true");
         let builder = backend(builder).configure_node(move |node| node.with_network(&network));
         start_in(system(), builder)
     });
+
     let nodes = join_all(nodes).await;
     wait_until_ready(&nodes).await;
+
     let values = components.iter().map(async |(name, advance)| {
         match timeout(DEADLINE, advance(&nodes, run)).await {
             Ok(Ok(value)) => ((*name).to_owned(), value),
             failed => panic!("{name} failed in run {run}: {failed:?}"),
         }
     });
+
     let values = join_all(values).await;
     join_all(nodes.iter().map(stop)).await;
     Values::from_iter(values)
@@ -272,6 +282,7 @@ async fn released_formats_of_all_components_stay_readable() {
         command.args(options).arg(&archive).arg(".");
         assert!(command.current_dir(directory).status().unwrap().success());
     };
+
     let run = async |directory: &TempDir, run: u64| {
         // The dates are fixed, so that no timer fires and no saga expires between the runs.
         let date = UNIX_EPOCH + Duration::from_secs(1_800_000_000 + 300 * run);
@@ -280,12 +291,14 @@ async fn released_formats_of_all_components_stay_readable() {
         let system = || System::builder("shop").wall_clock(clock).build();
         run_cluster(directory.path(), run, &system, &embedded, &[]).await
     };
+
     if env::var("GREENROOM_GOLDEN").is_ok_and(|it| it == "write") && !archive.exists() {
         let directory = TempDir::new().unwrap();
         let values = serde_json::to_vec(&run(&directory, 0).await).unwrap();
         fs::write(directory.path().join("values.json"), values).unwrap();
         tar(&directory, &["--owner=0", "--group=0", "-czf"]);
     }
+
     let directory = TempDir::new().unwrap();
     tar(&directory, &["-xzf"]);
     let before = fs::read(directory.path().join("values.json")).unwrap();
@@ -335,6 +348,7 @@ async fn etcd_alone() {
         "PBFT",
         "replicator",
     ];
+
     let refuses = [&need_database[..], &["Paxos"]].concat();
     check(|builder| builder.etcd([etcd.url()]), &refuses).await;
 }

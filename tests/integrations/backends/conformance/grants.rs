@@ -56,6 +56,7 @@ impl Grants {
                 thread::park_timeout(Duration::from_millis(10));
             }
         });
+
         Self(state)
     }
 
@@ -75,6 +76,7 @@ impl Grants {
             token: Box::new(token),
             work: Arc::downgrade(&work),
         });
+
         state.check();
         work
     }

@@ -55,6 +55,7 @@ impl Node {
         };
         let election = Arc::new(OnceLock::new());
         let node_system = system.clone();
+
         let started = Arc::clone(&election);
         let (crash, crashed) = oneshot::channel();
         let thread = thread::Builder::new().name(format!("n{}/{}", id.0, id.1));
@@ -62,16 +63,20 @@ impl Node {
             // The test harness prints these if the test fails.
             let logs = tracing_subscriber::fmt().with_test_writer();
             let _logs = tracing::subscriber::set_default(logs.with_thread_names(true).finish());
+
             let run = async {
                 let run = async {
                     let cluster = builder.start(&node_system).await?;
                     compete(&cluster, id, has_state, &grants, &started).await
                 };
+
                 if let Err(error) = run.await {
                     let _ = started.set(Err(error));
                 }
+
                 pending::<()>().await;
             };
+
             runtime.block_on(async {
                 tokio::select! {
                     biased;
@@ -79,8 +84,10 @@ impl Node {
                     () = run => {}
                 }
             });
+
             runtime.shutdown_background();
         });
+
         Self {
             system,
             runtime: handle,
@@ -107,6 +114,7 @@ impl Node {
             let _ = resumed.recv();
         });
         let _ = paused.await;
+
         resume
     }
 
@@ -139,9 +147,11 @@ async fn compete(
         _running: singletons.add(Resource::Singleton, id, token(leadership)),
     };
     cluster.singleton("worker", singleton).await?;
+
     if has_state {
         compete_for_state(cluster, id, grants).await?;
     }
+
     let election = cluster.election().await?;
     let _ = started.set(Ok(election.clone()));
     let lead = async |leadership| {
@@ -149,6 +159,7 @@ async fn compete(
         pending::<()>().await;
     };
     election.while_leading(lead).await;
+
     Ok(())
 }
 
@@ -162,6 +173,7 @@ async fn compete_for_state(
         _running: shards.add(Resource::Shard, id, move || Some(lease.epoch()?.number())),
     };
     let workers = cluster.sharded_actors("workers", worker).await?;
+
     tokio::spawn(async move {
         loop {
             if let Ok(worker) = workers.get(&"only".to_owned()) {
@@ -170,6 +182,7 @@ async fn compete_for_state(
             sleep(LOCK_TTL / 10).await;
         }
     });
+
     let lock = cluster.lock("only").await?;
     let grants = grants.clone();
     tokio::spawn(async move {
@@ -184,5 +197,6 @@ async fn compete_for_state(
             sleep(LOCK_TTL / 10).await;
         }
     });
+
     Ok(())
 }

@@ -44,6 +44,7 @@ impl<'a> Suite<'a> {
         if has_state {
             resources.extend([Resource::Lock, Resource::Shard]);
         }
+
         let mut suite = Self {
             configure,
             resources,
@@ -53,6 +54,7 @@ impl<'a> Suite<'a> {
         };
         (0..NODES).for_each(|node| suite.start_node(node));
         suite.settle().await;
+
         suite
     }
 
@@ -73,11 +75,13 @@ impl<'a> Suite<'a> {
                 let (Some(election), Some(holder)) = (node.election(), holder) else {
                     return false;
                 };
+
                 let leader = election.leader().await;
                 leader.is_some_and(|leader| leader.node == format!("n{}", holder.node))
             };
             eventually(&format!("n{index} knows the leader"), knows_leader).await;
         }
+
         for &resource in &self.resources {
             let is_held = async || {
                 self.grants.holder(resource).is_some() && self.grants.running(resource) == 1
@@ -96,6 +100,7 @@ impl<'a> Suite<'a> {
             found.get().is_some()
         };
         eventually(&format!("{resource:?} has the expected holder"), is_found).await;
+
         found.get().expect("the holder was found")
     }
 
@@ -108,6 +113,7 @@ impl<'a> Suite<'a> {
             remaining.retain(|&other| self.grants.holder(other).is_none_or(|h| h.node != victim));
             let node = self.nodes.remove(&victim).expect("the holder is running");
             println!("{fault:?} of n{victim}, which holds {resource:?}");
+
             // The pause must end before the node is dropped, also if an assertion fails.
             let mut paused = None;
             match fault {
@@ -115,13 +121,16 @@ impl<'a> Suite<'a> {
                 Fault::Crash => drop(node),
                 Fault::Shutdown => node.shut_down().await,
             }
+
             for &resource in &self.resources {
                 self.holder(resource, |holder| holder.node != victim).await;
             }
+
             match paused {
                 Some((_resume, node)) => drop(self.nodes.insert(victim, node)),
                 None => self.start_node(victim),
             }
+
             self.settle().await;
         }
     }
@@ -131,6 +140,7 @@ impl<'a> Suite<'a> {
         for fault in [Fault::Pause, Fault::Crash, Fault::Shutdown] {
             self.fail_holders(fault).await;
         }
+
         self.nodes.clear();
         (0..NODES).for_each(|node| self.start_node(node));
         self.settle().await;
@@ -160,6 +170,7 @@ async fn embedded_raft() {
                 MemoryStorage::with_disk(local),
             )
     };
+
     // The nodes are the backend, so restarting all of them restarts it.
     Suite::start(&configure, true).await.fail_nodes().await;
 }
@@ -197,6 +208,7 @@ async fn etcd_and_postgres() {
             .toml(SHARDING)
             .toml("etcd.lease_ttl = '2s'")
     };
+
     let mut suite = Suite::start(&configure, true).await;
     etcd.kill();
     postgres.kill();
@@ -216,6 +228,7 @@ async fn etcd_leader_change_delays_the_takeover_safely() {
     use tokio::time::{Duration, Instant, sleep};
 
     const TTL: Duration = Duration::from_secs(2);
+
     let etcd = etcd::Cluster::start();
     let configure = |_| {
         Cluster::builder()
@@ -223,6 +236,7 @@ async fn etcd_leader_change_delays_the_takeover_safely() {
             .toml(SHARDING)
             .toml(&format!("etcd.lease_ttl = '{TTL:?}'"))
     };
+
     let mut suite = Suite::start(&configure, true).await;
     let replaces = |old: Holder| move |new: Holder| new.node != old.node && new.token > old.token;
 
@@ -230,24 +244,29 @@ async fn etcd_leader_change_delays_the_takeover_safely() {
     for attempt in 1.. {
         let old = suite.holder(Resource::Election, |_| true).await;
         let resume = suite.nodes[&old.node].pause().await;
+
         let end = Instant::now() + 2 * TTL;
         while Instant::now() < end {
             etcd.move_leader();
             sleep(TTL / 4).await;
         }
+
         let holder = suite.grants.holder(Resource::Election);
         let keys = etcd
             .leader()
             .etcdctl(&["get", "--prefix", "--keys-only", "/"]);
         let has_lease = keys.contains(&format!("/members/n{}", old.node));
+
         // The paused node has given up on time, and the others wait for etcd.
         assert!(!has_lease || holder.is_none(), "{holder:?} leads");
         suite.holder(Resource::Election, replaces(old)).await;
         drop(resume);
         suite.settle().await;
+
         if has_lease {
             break;
         }
+
         assert!(attempt < 5, "the lease never outlived its TTL");
     }
 

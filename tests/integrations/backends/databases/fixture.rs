@@ -94,6 +94,7 @@ impl Shop {
             }
             async { Ok(()) }
         });
+
         Node {
             audit: cluster.project(audit).await.expect("start the projection"),
             orders: self.services.orders(&cluster, 1).await,
@@ -109,6 +110,7 @@ impl Shop {
             let failure = futures::FutureExt::now_or_never(node.cluster.system().failed());
             assert!(failure.is_none(), "{failure:?}");
         }
+
         join_all(nodes.iter().map(|node| node.cluster.system().shutdown())).await;
         self.services.check();
     }
@@ -141,6 +143,7 @@ impl Shop {
             .timeout(TIMEOUT)
             .await
             .expect("the message is stored");
+
         to
     }
 
@@ -155,11 +158,13 @@ impl Shop {
             .wait_for(key, TIMEOUT)
             .await
             .expect("the projection catches up");
+
         let history = node
             .counters
             .history(key, 0, 10_000)
             .await
             .expect("read the history");
+
         let projected = self.projected.lock();
         for event in history {
             assert_eq!(
@@ -185,12 +190,15 @@ impl Shop {
             let timer = self.nodes[0].counters.get(&keys[0]);
             let timer = timer.add_after(Duration::from_millis(10), 1);
             timer.timeout(TIMEOUT).await.expect("the timer is stored");
+
             for to in ranges {
                 keys.push(self.send(from, to).await);
             }
+
             self.expect_outcome(self.order(from)).await;
             join_all(keys.iter().map(|key| self.expect_one(key))).await;
         });
+
         join_all(checks).await;
     }
 }

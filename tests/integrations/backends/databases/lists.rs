@@ -20,10 +20,12 @@ fn node(dir: &Path, list: &str) -> ClusterBuilder {
 async fn changed_lists_are_refused_and_nothing_is_written() {
     let server = server();
     let dir = TempDir::new().unwrap();
+
     let mut urls = Vec::new();
     for name in ["a", "b", "c", "empty", "other_a", "other_b", "other_c"] {
         urls.push(create_database(&server, name).await);
     }
+
     let [a, b, c, empty, other_a, other_b, other_c] = [0, 1, 2, 3, 4, 5, 6].map(|it| &*urls[it]);
     let thirds = |a: &str, b: &str, c: &str| list(&[(a, "0-3"), (b, "4-7"), (c, "8-11")]);
     let used = dir.path().join("used");
@@ -56,6 +58,7 @@ async fn changed_lists_are_refused_and_nothing_is_written() {
             ["for shards 0-3", "the server runs"],
         ),
     ];
+
     let new = dir.path().join("new");
     for (list, expected) in &cases {
         for dir in [&used, &new] {
@@ -67,6 +70,7 @@ async fn changed_lists_are_refused_and_nothing_is_written() {
             );
         }
     }
+
     let alias = format!("{empty} application_name=alias");
     for (dir, entries, expected) in [
         (&used, vec![(empty, "0-11")], "it is empty"),
@@ -87,6 +91,7 @@ async fn changed_lists_are_refused_and_nothing_is_written() {
     let query = "SELECT FROM pg_namespace WHERE nspname LIKE 'greenroom%'";
     let schemas = connect(empty).await.query(query, &[]).await.unwrap();
     assert!(schemas.is_empty());
+
     stop(&start(node(&used, &thirds(a, b, c))).await).await;
 }
 
@@ -123,6 +128,7 @@ async fn malformed_lists_are_refused_without_the_password() {
             assert!(!error.contains("secret"), "{error}");
         }
     }
+
     let both = node(dir.path(), &list(&[(url, "0-11")])).postgres(url);
     assert_contains(&refusal(both).await, &["remove one"]);
 }

@@ -41,6 +41,7 @@ async fn move_until(urls: [&str; 2], shards: &str, last: Option<MoveStep>) -> Re
             reached.notify_one();
         }
     };
+
     tokio::select! {
         biased;
         () = reached.notified() => Ok(()),
@@ -60,6 +61,7 @@ impl Load {
         let call = counters.get(&self.0).add(1).request_id(next.to_string());
         let count = call.timeout(Duration::from_secs(2)).await;
         assert_eq!(count.map_err(|it| it.to_string())?, next, "{}", self.0);
+
         self.1.store(next, Ordering::Relaxed);
         Ok(())
     }
@@ -82,12 +84,14 @@ async fn move_under_load(
 ) {
     let shards = &format!("{}-{}", moved.start(), moved.end());
     let counters = &shop.nodes[0].counters;
+
     // Its events take more than one page.
     let long = shop.key(&moved);
     for _ in 0..11 {
         let adds = (0..100).map(|_| counters.get(&long).add(1).timeout(TIMEOUT));
         try_join_all(adds).await.expect("store the events");
     }
+
     shop.services.set_failing(&["reserve"]);
     let order = shop.order(&moved);
     let orders = &shop.nodes[0].orders;
@@ -95,12 +99,14 @@ async fn move_under_load(
         .start(order.to_string(), order)
         .await
         .expect("start the saga");
+
     let loads = [&moved, &kept].map(|it| Load(shop.key(it), AtomicU64::new(0)));
     let load = join_all(loads.iter().map(async |load| {
         loop {
             drop(load.increment(counters).await);
         }
     }));
+
     let interrupted = async {
         loads[0].progresses().await;
         for step in STEPS {
@@ -109,11 +115,13 @@ async fn move_under_load(
                 .expect("the step succeeds");
             loads[1].progresses().await;
         }
+
         for _ in 0..2 {
             move_until(urls, shards, None)
                 .await
                 .expect("the move completes");
         }
+
         // The source is empty now, which must not look like an entity without events.
         let read = counters.history(&long, 0, 1).await.map(drop);
         let added = counters.get(&shop.key(&moved)).add(1).await.map(drop);
@@ -121,8 +129,10 @@ async fn move_under_load(
             let error = result.expect_err("the shard has moved");
             assert_contains(&error.to_string(), &["moved to another database"]);
         }
+
         shop.send(&kept, &moved).await
     };
+
     let waiting = tokio::select! {
         biased;
         waiting = interrupted => waiting,
@@ -134,17 +144,21 @@ async fn move_under_load(
 
     let counters = &shop.nodes[1].counters;
     let orders = &shop.nodes[1].orders;
+
     for load in &loads {
         eventually("it continues", async || {
             load.increment(counters).await.is_ok()
         })
         .await;
     }
+
     let history = counters.history(&long, 0, 2_000).await;
     assert_eq!(history.expect("read the history").len(), 1_100);
     assert_eq!(add(counters, &long, 0).await, 1_100);
+
     let outcome = orders.outcome(order.to_string()).await;
     assert!(outcome.expect("the saga has moved").is_some());
+
     shop.expect_one(&waiting).await;
     shop.exercise(&[moved, kept]).await;
 }
@@ -158,8 +172,10 @@ async fn shards_move_under_load_despite_interruptions() {
     let b = &*create_database(&server, "b").await;
     let c = &*create_database(&server, "c").await;
     shop.start(&VOTERS, &format!("postgres.url = {a:?}")).await;
+
     let mut batch = WriteBatch::default();
     batch.put(0, 0, vec![7]);
+
     shop.nodes[0]
         .cluster
         .journal("runs")
@@ -175,8 +191,10 @@ async fn shards_move_under_load_despite_interruptions() {
     };
     move_under_load(&mut shop, [a, b], [6..=11, 0..=5], &config(a)).await;
     move_under_load(&mut shop, [a, c], [0..=5, 6..=11], &config(c)).await;
+
     let records = shop.nodes[0].cluster.journal("runs").read_all(0).await;
     assert_eq!(records.unwrap(), [(0, vec![7])]);
+
     shop.stop().await;
     for table in ["shards", "records", "journal", "journal_shards"] {
         let query = format!("SELECT FROM greenroom_greenroom.greenroom_{table}");
@@ -196,12 +214,14 @@ async fn only_one_database_gets_the_shards_and_their_log() {
         let databases = Databases::open(&[(postgres(url), range("0-11"))], 12, None).await;
         databases.map_err(|error| error.to_string())
     };
+
     let open_log = async |url| {
         let postgres = open(url).await.unwrap().unsharded();
         PostgresLogStore::open(&postgres, "decisions")
             .await
             .unwrap()
     };
+
     let append = async |log: &PostgresLogStore| {
         let page = log.sync(Position::default(), Some("entry".into())).await;
         page.map(|it| it.entries.len()).ok()
@@ -214,6 +234,7 @@ async fn only_one_database_gets_the_shards_and_their_log() {
         .unwrap();
     assert_eq!(append(&log).await, None);
     assert_contains(&open(lost).await.unwrap_err(), &["is not complete"]);
+
     for (urls, shards, expected) in [
         (
             [a, b],
@@ -228,6 +249,7 @@ async fn only_one_database_gets_the_shards_and_their_log() {
             &[expected],
         );
     }
+
     // Another target takes the move over, after which the first one cannot finish it.
     move_until([a, b], "0-11", Some(MoveStep::Released))
         .await
@@ -238,6 +260,7 @@ async fn only_one_database_gets_the_shards_and_their_log() {
     assert_eq!(append(&log).await, None);
     assert_contains(&open(a).await.unwrap_err(), &["they have moved"]);
     assert_contains(&open(lost).await.unwrap_err(), &["is not complete"]);
+
     let error = move_until([b, lost], "0-5", None).await.unwrap_err();
     assert_contains(&error, &["move all of its shards, or their upper part"]);
 }

@@ -44,6 +44,7 @@ async fn outage(shop: &mut Shop, servers: &[Server; 3], down: usize, hangs: bool
     if !hangs {
         servers[down].kill();
     }
+
     let mut live = RANGES.to_vec();
     let dead = live.remove(down);
     let waiting = shop.send(&live[0], &dead).await;
@@ -52,11 +53,13 @@ async fn outage(shop: &mut Shop, servers: &[Server; 3], down: usize, hangs: bool
     call.timeout(Duration::from_millis(500))
         .await
         .expect_err("the database is down");
+
     let orders = shop.nodes[0].orders.clone();
     tokio::spawn(async move { orders.start(order.to_string(), order).await });
     let journal = shop.nodes[0].cluster.journal(name);
     let mut batch = WriteBatch::default();
     batch.put(0, 0, Vec::new());
+
     let written = tokio::spawn(async move { journal.write(batch).await });
 
     shop.start(&[name], &config(servers)).await;
@@ -69,6 +72,7 @@ async fn outage(shop: &mut Shop, servers: &[Server; 3], down: usize, hangs: bool
     if !hangs {
         servers[down].start_process();
     }
+
     shop.expect_one(&waiting).await;
     shop.expect_outcome(order).await;
     written
@@ -91,12 +95,14 @@ async fn shards_of_other_databases_serve_during_an_outage() {
         outage(&mut shop, &servers, 0, hangs, "n4").await;
         outage(&mut shop, &servers, 2, hangs, "n5").await;
         shop.stop().await;
+
         for (server, shards) in servers.iter().zip(&RANGES) {
             let client = connect(&server.connection_string()).await;
             let query = "SELECT DISTINCT shard FROM greenroom_greenroom.greenroom_records";
             let rows = client.query(query, &[]).await.unwrap();
             let is_own = |shard: i64| shards.contains(&(shard as u32));
             assert!(!rows.is_empty() && rows.iter().all(|it| is_own(it.get(0))));
+
             let clear = "SET lock_timeout = 0; DROP SCHEMA greenroom_greenroom CASCADE";
             client.batch_execute(clear).await.unwrap();
         }
@@ -121,12 +127,15 @@ async fn node_on_etcd_is_ready_until_all_databases_are_down() {
     let second = [node("n2").await];
     let key = Shop::default().key(&RANGES[1]);
     assert_eq!(add(&counters(&second[0]).await, &key, 1).await, 1);
+
     wait_until_ready(&second).await;
     servers[1].kill();
     wait_until_ready(&second).await;
     servers[2].kill();
+
     let problem = second[0].readiness().await.unwrap_err().to_string();
     assert_contains(&problem, &["shards 0-3", "shards 4-7", "shards 8-11"]);
+
     servers.iter().for_each(Server::start_process);
     second[0].coordinator().await.unwrap();
     stop(&second[0]).await;

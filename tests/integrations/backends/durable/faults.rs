@@ -60,6 +60,7 @@ impl Load {
             self.completed.fetch_add(1, Relaxed);
             sleep(PAUSE).await;
         }
+
         count
     }
 
@@ -69,11 +70,13 @@ impl Load {
         for _ in 0..TIMEOUT.as_secs() / WINDOW.as_secs() {
             let before = self.completed.load(Relaxed);
             sleep(WINDOW).await;
+
             match self.completed.load(Relaxed) - before {
                 count if count >= minimum => return count,
                 count => counts.push(count),
             }
         }
+
         panic!("expected {minimum} commands in a window {when}, but got {counts:?}");
     }
 }
@@ -137,13 +140,16 @@ impl Client {
             parked.is_ok_and(|parked| parked.len() >= FAULTS.len())
         })
         .await;
+
         let parked = runtime.parked(100).await.expect("read the store");
         let mut senders: Vec<_> = parked.iter().map(|it| it.from.clone()).collect();
         senders.sort();
         assert_eq!(senders, FAULTS.map(|(key, _)| format!("peers/{key}")));
+
         for message in &parked {
             assert_eq!(runtime.discard_parked(&message.id).await, Ok(true));
         }
+
         assert_eq!(runtime.parked(100).await, Ok(Vec::new()));
     }
 }
@@ -152,16 +158,19 @@ impl Client {
 async fn inject_faults(nodes: &mut Nodes, client: &Client, load: &Load) {
     let mut baseline = 0_u64;
     let mut burst_messages = 0;
+
     // The first window includes the activation of the entities.
     for _ in 0..2 {
         let count = load.wait_for_throughput(STEADY.len() as u64, "at the start");
         baseline = baseline.max(count.await);
     }
+
     for (key, fault) in FAULTS {
         // The hub's node is the one that has messages on their way to it.
         let victim = client.host(HUB).await;
         let flood = client.peers.get(&key).flood(BURST).timeout(TIMEOUT);
         assert_eq!(flood.await, Ok(()));
+
         burst_messages += BURST;
         match fault {
             Fault::BurstOnly => {}
@@ -169,16 +178,19 @@ async fn inject_faults(nodes: &mut Nodes, client: &Client, load: &Load) {
             Fault::NodeCrash => nodes.kill(&victim).await,
             Fault::StoreCrash => nodes.crash_store().await,
         }
+
         if matches!(fault, Fault::Handoff | Fault::NodeCrash) {
             assert_ne!(client.host(HUB).await, victim);
             nodes.start_missing();
         }
+
         client.wait_until_all_voters_host().await;
         let when = format!("after {fault:?}");
         let sent = load.completed.load(Relaxed) + burst_messages;
         client.wait_for_messages(sent, &when).await;
         load.wait_for_throughput(baseline * 2 / 3, &when).await;
     }
+
     load.is_stopped.store(true, Relaxed);
 }
 
@@ -186,6 +198,7 @@ async fn check(mut nodes: Nodes) {
     let client = Client::start(&nodes).await;
     let load = Arc::new(Load::default());
     client.wait_until_all_voters_host().await;
+
     // These are tasks, because restarting the database blocks this thread.
     let callers = STEADY.map(|key| tokio::spawn(Arc::clone(&load).run(client.peers.get(&key))));
     let callers = try_join_all(callers);

@@ -41,8 +41,10 @@ impl Nodes {
             let address = port.local_addr().expect("the port is bound");
             config.push(format!("cluster.voters.{name} = '{address}'"));
         }
+
         let url = database.as_ref().map(Server::connection_string);
         config.extend(url.map(|url| format!("postgres.url = {url:?}")));
+
         let mut nodes = Self {
             processes: BTreeMap::new(),
             shared_config: config.join("\n"),
@@ -50,6 +52,7 @@ impl Nodes {
             directory: TempDir::new().expect("create a directory"),
         };
         nodes.start_missing();
+
         nodes
     }
 
@@ -66,6 +69,7 @@ impl Nodes {
             if self.processes.contains_key(name) {
                 continue;
             }
+
             let process = Command::new(env::current_exe().expect("the test binary has a path"))
                 .args(["durable::nodes::child_process", "--exact", "--nocapture"])
                 .env(CONFIG, self.config(name))
@@ -73,6 +77,7 @@ impl Nodes {
                 .stdout(Stdio::null())
                 .kill_on_drop(true)
                 .spawn();
+
             let process = process.expect("start a process");
             self.processes.insert(name.to_owned(), process);
         }
@@ -125,11 +130,13 @@ async fn child_process() {
     let Ok(config) = env::var(CONFIG) else {
         return;
     };
+
     let (close, closed) = oneshot::channel::<()>();
     thread::spawn(move || {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         drop(close);
     });
+
     let system = System::new("shop");
     let run = async {
         let cluster = start_in(system.clone(), Cluster::builder().toml(&config)).await;
@@ -137,12 +144,15 @@ async fn child_process() {
         let config = DurableConfig::default().max_attempts(2);
         let peers = cluster.durable_with(config, move |_| Peer { node: node.clone() });
         peers.await.unwrap();
+
         system.failed().await
     };
+
     tokio::select! {
         biased;
         _ = closed => {}
         failure = run => panic!("the node has failed: {failure:#}"),
     }
+
     timeout(TIMEOUT, system.shutdown()).await.unwrap().unwrap();
 }

@@ -30,6 +30,7 @@ async fn items_take_effect_once_across_a_stop_and_crashes_of_the_node() {
     let blocker = connect(&shop.server.connection_string()).await;
     let lock = format!("BEGIN; LOCK {ENTITY_SCHEMA}.greenroom_writes IN EXCLUSIVE MODE");
     blocker.batch_execute(&lock).await.unwrap();
+
     let before = shop.log().await.len();
     shop.handler.set_mode(Mode::Normal);
     eventually("it commits", async || shop.log().await.len() > before).await;
@@ -63,6 +64,7 @@ async fn failing_item_is_retried_and_holds_up_only_what_follows_in_its_shard() {
         for key in other_shards.iter().chain([poisoned, poisoned]) {
             shop.add(key, 1).await;
         }
+
         let expected = shop.expected_log();
         shop.add(poisoned, POISON).await;
         shop.add(poisoned, 1).await;
@@ -87,6 +89,7 @@ async fn items_count_as_handled_only_once_their_commit_is_replicated() {
     let shop = Shop::start_on(server(), Store::Embedded).await;
     shop.server.require_standby(true);
     shop.add("key0", 1).await;
+
     // After the first, each attempt finds the offset that it has stored.
     for _ in 0..3 {
         let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity
@@ -96,6 +99,7 @@ async fn items_count_as_handled_only_once_their_commit_is_replicated() {
         shop.wait_for_error(1, "synchronous standby was cancelled")
             .await;
     }
+
     shop.server.require_standby(false);
     shop.assert_exactly_once().await;
 }

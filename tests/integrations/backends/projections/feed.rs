@@ -36,6 +36,7 @@ async fn prepared_transaction_does_not_delay_the_first_start() {
 async fn concurrent_writers_do_not_reorder_the_events_of_an_entity() {
     let shop = Shop::start().await;
     let keys = keys();
+
     // Two writers start at each of the first keys, and all of them visit each key.
     let write = async |writer: usize| {
         for key in keys.iter().cycle().skip(writer / 2).take(3 * keys.len()) {
@@ -70,13 +71,16 @@ async fn restore_into_a_fresh_server_skips_nothing() {
     shop.assert_exactly_once().await;
     shop.control(ProjectionAction::Pause).await;
     shop.write(2).await;
+
     shop.stop_node().await;
 
     let dumps = [ENTITY_SCHEMA, SCHEMA].map(|schema| shop.server.dump(schema));
     shop.server = server();
+
     for dump in &dumps {
         shop.server.restore(dump);
     }
+
     shop.start_node().await;
     shop.write(2).await;
     shop.control(ProjectionAction::Resume).await;
@@ -90,6 +94,7 @@ async fn tables_have_no_trigger_that_prevents_two_phase_commit() {
     let shop = Shop::start().await;
     let triggers = "SELECT tgname FROM pg_trigger WHERE NOT tgisinternal";
     assert!(shop.query(triggers).await.is_empty());
+
     let prepare = format!(
         "BEGIN;
          INSERT INTO {ENTITY_SCHEMA}.greenroom_records VALUES ('other', 0, '', '');
@@ -119,6 +124,7 @@ async fn advisory_lock_of_a_prepared_transaction_blocks_no_append() {
 async fn immediate_stop_of_the_server_causes_no_gap_or_repeat() {
     let shop = Shop::start().await;
     shop.write_and_hold().await;
+
     let crash = async {
         shop.server.kill();
         shop.handler.set_mode(Mode::Normal);

@@ -72,6 +72,7 @@ pub(super) async fn connect(url: &str) -> Client {
     let connected = tokio_postgres::connect(url, NoTls).await;
     let (client, connection) = connected.expect("a connection");
     tokio::spawn(connection);
+
     let setting = client.batch_execute("SET lock_timeout = '60s'").await;
     setting.expect("the setting applies");
     client
@@ -106,6 +107,7 @@ impl Shop {
             replies: Mutex::default(),
         };
         shop.execute(CREATE).await;
+
         shop.start_node().await;
         shop.write(1).await;
         shop.assert_exactly_once().await;
@@ -121,10 +123,12 @@ impl Shop {
                 MemoryStorage::with_disk(&self.disks.0),
                 MemoryStorage::with_disk(&self.disks.1),
             );
+
         let builder = match self.store {
             Store::Postgres => builder.postgres(&url),
             Store::Embedded => builder,
         };
+
         let projection = Arc::clone(&self.handler).projection(&url);
         let (crash, crashed) = oneshot::channel();
         let (report, started) = oneshot::channel();
@@ -137,10 +141,13 @@ impl Shop {
                 let projection = cluster.project(projection).await;
                 let projection = projection.expect("start the projection");
                 let _ = report.send((cluster, counters, projection));
+
                 let _ = crashed.await;
             });
+
             runtime.shutdown_background();
         });
+
         let (cluster, counters, projection) = started.await.expect("the node starts");
         self.node = Some(Node {
             cluster,
@@ -235,6 +242,7 @@ impl Shop {
             *number += 1;
             log.push((key, *number, total));
         }
+
         log
     }
 

@@ -25,6 +25,7 @@ async fn twelve_projections_work_with_a_pool_of_two() {
         .storage(MemoryStorage::default(), MemoryStorage::default());
     let cluster = start(builder).await;
     let counters = counters(&cluster).await;
+
     let mut projections = Vec::new();
     let postgres = Postgres::new(&pooler.connection_string).unwrap();
     for number in 0..12_i32 {
@@ -40,19 +41,23 @@ async fn twelve_projections_work_with_a_pool_of_two() {
 
     let keys: Vec<_> = (0..40).map(|it| format!("key{it}")).collect();
     join_all(keys.iter().map(|key| add(&counters, key, 1))).await;
+
     for projection in &projections {
         for key in &keys {
             let caught_up = projection.wait_for(key, Duration::from_secs(60));
             caught_up.await.unwrap();
         }
     }
+
     let client = connect(&server.connection_string()).await;
     let count = client.query_one("SELECT count(*) FROM seen", &[]).await;
     assert_eq!(count.unwrap().get::<_, i64>(0), 12 * 40);
+
     // A deadlock would end with a timeout, and a retry.
     let statistics = cluster.inspect().await.statistics.remove("projections");
     let samples = statistics.unwrap().into_values().flatten();
     let failures = samples.filter(|sample| sample.name == "greenroom_projection_failures_total");
     assert_eq!(Vec::from_iter(failures.map(|it| it.value)), [0; 12]);
+
     stop(&cluster).await;
 }

@@ -90,6 +90,7 @@ impl Handler {
         let Change::Event(amount) = item.change else {
             return Err(Failure::message("no counter is deleted"));
         };
+
         let added = amount.cast_signed();
         let number = item.number.cast_signed();
         let parameters: [&(dyn ToSql + Sync); 3] = [&item.key, &added, &number];
@@ -97,16 +98,19 @@ impl Handler {
             Mode::Fail | Mode::IgnoreError if amount != POISON => Mode::Normal,
             mode => mode,
         };
+
         if mode == Mode::Savepoints {
             transaction.batch_execute("SAVEPOINT attempt").await?;
             transaction.execute(APPLY, &parameters).await?;
             let _ = transaction.batch_execute(INVALID).await;
             transaction.batch_execute("ROLLBACK TO attempt").await?;
         }
+
         transaction.execute(APPLY, &parameters).await?;
         if mode != Mode::Normal {
             self.hits.fetch_add(1, Ordering::SeqCst);
         }
+
         match mode {
             Mode::Normal => {}
             Mode::Savepoints => transaction.batch_execute("RELEASE attempt").await?,
@@ -118,6 +122,7 @@ impl Handler {
             Mode::Fail => return Err(Failure::message("poisoned")),
             Mode::IgnoreError => drop(transaction.batch_execute(INVALID).await),
         }
+
         Ok(())
     }
 }

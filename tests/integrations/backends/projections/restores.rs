@@ -11,6 +11,7 @@ async fn rebuild_and_check(shop: &Shop) {
     shop.execute(CLEAR).await;
     shop.write(1).await;
     assert!(shop.log().await.is_empty(), "the projection is paused");
+
     shop.control(ProjectionAction::Rebuild).await;
     shop.assert_exactly_once().await;
 }
@@ -44,6 +45,7 @@ async fn restored_read_model_is_caught_up() {
     shop.stop_node().await;
     shop.server.restore(&dump);
     shop.start_node().await;
+
     let is_complete = async || shop.log().await.len() >= shop.expected_log().len();
     eventually("the lost items are handled again", is_complete).await;
     shop.assert_exactly_once().await;
@@ -53,6 +55,7 @@ async fn restored_read_model_is_caught_up() {
 #[ignore = "requires PostgreSQL"]
 async fn read_model_that_is_ahead_of_restored_entities_is_refused_until_rebuilt() {
     const LOST: u64 = 2;
+
     let mut shop = Shop::start().await;
     // The feed ends before the offset of the read model, at it, and after it.
     for written in [0, LOST, LOST + 1] {
@@ -63,6 +66,7 @@ async fn read_model_that_is_ahead_of_restored_entities_is_refused_until_rebuilt(
         shop.control(ProjectionAction::Resume).await;
         shop.write(LOST).await;
         shop.assert_exactly_once().await;
+
         let log = shop.log().await;
 
         // Only sagas and coordinators would need a higher cluster ID.

@@ -93,8 +93,10 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
             throttle_task: None,
             status: None,
         });
+
         let temp_dir = data_dir.is_none().then(TempDir::new).transpose()?;
         data_dir.iter().try_for_each(fs::create_dir_all)?;
+
         let data_dir = data_dir.or_else(|| Some(temp_dir.as_ref()?.path().to_owned()));
         Ok(Self {
             nodes: nodes.collect(),
@@ -131,15 +133,18 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         if self.nodes[node].process.is_some() {
             return Ok(());
         }
+
         let peer_addresses = (0..self.nodes.len()).map(|to| self.net.address(node, to));
         let spec = [node.to_string(), self.net.listen_address(node)];
         let spec: Vec<_> = spec.into_iter().chain(peer_addresses).collect();
         let mut child = self.net.command(node, &self.program);
+
         // A separate process group keeps Ctrl-C from reaching the nodes. The parent stops them.
         #[cfg(unix)]
         child.process_group(0);
         #[cfg(windows)]
         child.creation_flags(0x200); // CREATE_NEW_PROCESS_GROUP
+
         let mut child = child
             .env(NODE_SPEC_ENV, spec.join(" "))
             .current_dir(&self.data_dir)
@@ -147,15 +152,18 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn()?;
+
         let piped = || io::Error::other("stdin and stdout of the node are not piped");
         let stdin = child.stdin.take().ok_or_else(piped)?;
         let mut lines = BufReader::new(child.stdout.take().ok_or_else(piped)?).lines();
         let address = lines.next_line().await?.unwrap_or_default();
         self.net.set_target(node, address.parse()?);
         self.nodes[node].process = Some((child, stdin));
+
         let status_tx = self.status_tx.clone();
         let (mut exiting, is_running) = oneshot::channel();
         self.nodes[node].is_running = Some(is_running);
+
         tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
                 let status = serde_json::from_str(&line).ok();
@@ -167,9 +175,11 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
                     () = exiting.closed() => {}
                 }
             }
+
             // The cluster may have been dropped.
             let _ = status_tx.send((node, None)).await;
         });
+
         Ok(())
     }
 
@@ -177,6 +187,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
     pub async fn kill(&mut self, node: usize) -> io::Result<()> {
         self.set_slow(node, false).await;
         self.nodes[node].is_paused = false;
+
         match self.nodes[node].process.take() {
             Some((mut child, _)) => child.kill().await,
             None => Ok(()),
@@ -193,11 +204,13 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         for node in nodes {
             self.set_slow(node, false).await;
             self.set_paused(node, false)?;
+
             if let Some((child, stdin)) = self.nodes[node].process.take() {
                 drop((stdin, self.nodes[node].is_running.take()));
                 children.push(child);
             }
         }
+
         for mut child in children {
             let result = timeout(SHUTDOWN_TIMEOUT, child.wait()).await;
             let exit_status = result.map_err(|_| "timed out waiting for a node to exit")??;
@@ -205,6 +218,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
                 return Err(format!("a node failed during shutdown: {exit_status}").into());
             }
         }
+
         Ok(())
     }
 
@@ -212,11 +226,13 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
     pub fn set_paused(&mut self, node: usize, is_paused: bool) -> io::Result<()> {
         let handle = &mut self.nodes[node];
         let pid = handle.process.as_ref().and_then(|(child, _)| child.id());
+
         // Always send SIGCONT, because `is_paused` is not set for a node that paused itself.
         if let Some(pid) = pid.filter(|_| !is_paused || !handle.is_paused) {
             signal::set_paused(pid, is_paused)?;
             handle.is_paused = is_paused;
         }
+
         Ok(())
     }
 
@@ -226,6 +242,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         if handle.throttle_task.is_some() == is_slow {
             return;
         }
+
         let pid = handle.process.as_ref().and_then(|(child, _)| child.id());
         if let Some(throttle_task) = handle.throttle_task.take() {
             throttle_task.abort();
@@ -266,12 +283,14 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
                 .get(index)
                 .is_some_and(|handle| handle.is_isolated)
         };
+
         let is_partitioned = |from: usize, to| {
             self.nodes
                 .get(from)
                 .is_some_and(|handle| handle.is_partitioned_from_next)
                 && (from + 1) % count == to
         };
+
         for from in 0..=count {
             for to in 0..count {
                 let is_blocked = is_isolated(from) || is_isolated(to);
@@ -279,6 +298,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
                 self.net.set_blocked(from, to, is_blocked)?;
             }
         }
+
         Ok(())
     }
 
@@ -292,6 +312,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
             'c' => self.set_isolated(node, !handle.is_isolated)?,
             _ => {}
         }
+
         Ok(())
     }
 
@@ -348,6 +369,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
                 return Err(format!("{} exited unexpectedly: {exit_status}", handle.name).into());
             }
         }
+
         Ok(())
     }
 
@@ -367,6 +389,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
                 self.recv_status(max_wait).await;
             }
         };
+
         let found = timeout(max_wait, wait).await;
         found.map_err(|_| format!("cluster condition not met within {max_wait:?}"))?
     }

@@ -32,6 +32,7 @@ pub async fn run_job(job: &impl Serialize) -> Result<Option<String>, Box<dyn Err
         .stderr(Stdio::inherit())
         .output();
     let output = output.await?;
+
     // A process that was killed by a signal has no exit code.
     match output.status.code() {
         None => Ok(None),

@@ -28,6 +28,7 @@ impl Namespaces {
         let address = namespaces.address(count);
         ip(&format!("link add {bridge} type bridge"))?;
         ip(&format!("addr add {address}/24 dev {bridge}"))?;
+
         ip(&format!("link set {bridge} up"))?;
         for host in 0..count {
             let name = namespaces.namespace_name(host);
@@ -39,6 +40,7 @@ impl Namespaces {
             ip(&format!("-n {name} link set eth0 up"))?;
             ip(&format!("-n {name} link set lo up"))?;
         }
+
         Ok(namespaces)
     }
 
@@ -69,6 +71,7 @@ impl Namespaces {
         if from == to || !has_changed {
             return Ok(());
         }
+
         let target = self.address(to);
         let bridge = &self.prefix;
         let device = match from == self.count {
@@ -78,6 +81,7 @@ impl Namespaces {
                 self.namespace_name(from)
             ),
         };
+
         match is_blocked {
             // Map the target to an unused MAC address, so that its packets are dropped.
             true => ip(&format!("{device} lladdr 02:00:00:00:00:01 nud permanent")),
@@ -103,6 +107,7 @@ fn ip(arguments: &str) -> io::Result<()> {
     if output.status.success() {
         return Ok(());
     }
+
     let stderr = String::from_utf8_lossy(&output.stderr);
     Err(io::Error::other(format!(
         "ip {arguments}: {}",

@@ -24,6 +24,7 @@ impl Relay {
             target: watch::Sender::new(None),
             is_blocked: watch::Sender::new(false),
         };
+
         let targets = relay.target.subscribe();
         let is_blocked = relay.is_blocked.subscribe();
         tokio::spawn(async move {
@@ -37,6 +38,7 @@ impl Relay {
                 }
             }
         });
+
         Ok(relay)
     }
 }
@@ -54,6 +56,7 @@ async fn forward(
         outbound.set_nodelay(true)?;
         copy_bidirectional(&mut inbound, &mut outbound).await
     };
+
     tokio::select! {
         biased;
         result = blocked => result.map(drop).map_err(io::Error::other),

@@ -17,5 +17,6 @@ pub async fn serve_requests<Q: DeserializeOwned, R: Serialize>(
         let response = handler(serde_json::from_str(&line)?).await?;
         println!("{}", serde_json::to_string(&response)?);
     }
+
     Ok(())
 }
