@@ -23,12 +23,14 @@ fn bench(criterion: &mut Criterion<RssMeasurement>) {
     let runtime = BenchRuntime::new();
     let system = System::new("memory");
     let mut group = criterion.benchmark_group("memory");
+
     // Short runs already spawn a few hundred thousand actors, and all of them stay alive.
     group
         .sampling_mode(SamplingMode::Flat)
         .sample_size(10)
         .warm_up_time(Duration::from_millis(100))
         .measurement_time(Duration::from_millis(500));
+
     let mut next = 0;
     group.bench_function("idle_actor", |bencher| {
         bencher.iter_custom(|actors| {
@@ -37,6 +39,7 @@ fn bench(criterion: &mut Criterion<RssMeasurement>) {
             runtime.run(measure_rss_growth(system.clone(), numbers))
         });
     });
+
     group.finish();
 }
 
@@ -44,12 +47,14 @@ fn bench(criterion: &mut Criterion<RssMeasurement>) {
 async fn measure_rss_growth(system: System, numbers: Range<u64>) -> Result<u64, BoxError> {
     let expected = Count::from_range(numbers.clone());
     let before = rss::bytes()?;
+
     let mut count = Count::default();
     for number in numbers {
         let factory = move || Counter::with_count(Count::from_range(number..number + 1));
         let actor = system.spawn(format!("actor-{number}"), factory).await?;
         count = count.merge(actor.ask(CounterMsg::Take).await?);
     }
+
     let after = rss::bytes()?;
     count.verify(expected)?;
     Ok(after.saturating_sub(before))

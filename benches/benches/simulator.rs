@@ -17,11 +17,13 @@ fn main() {
     let mut criterion = Criterion::default().configure_from_args();
     let mut group = criterion.benchmark_group("simulator");
     group.throughput(Throughput::Elements(1));
+
     for nodes in [5, 1_000] {
         group.bench_function(format!("steps_of_{nodes}_nodes"), |bencher| {
             bencher.iter_custom(|steps| run(nodes, steps));
         });
     }
+
     group.finish();
     criterion.final_summary();
 }
@@ -38,6 +40,7 @@ fn run(nodes: u32, steps: u64) -> Duration {
             to_send: None,
         });
     }
+
     for node in 0..nodes * MESSAGES_PER_NODE {
         let token = Received::Message {
             from: NodeId(0),
@@ -45,10 +48,12 @@ fn run(nodes: u32, steps: u64) -> Duration {
         };
         world.input(NodeId(node % nodes), token);
     }
+
     let started = clock::now();
     while world.coverage()["step"] < steps {
         world.run(Duration::from_millis(100));
     }
+
     let elapsed = clock::now().duration_since(started);
     let steps_run = world.coverage()["step"];
     elapsed.mul_f64(steps as f64 / steps_run as f64)

@@ -27,5 +27,6 @@ pub fn cpu_time() -> Result<Duration, BoxError> {
     for field in fields.split_whitespace().skip(11).take(2) {
         ticks += field.parse::<u64>()?;
     }
+
     Ok(Duration::from_millis(10 * ticks))
 }

@@ -44,6 +44,7 @@ pub fn acceptor(issued: &IssuedCertificate) -> Result<TlsAcceptor, BoxError> {
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key)?;
+
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 

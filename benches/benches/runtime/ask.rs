@@ -15,11 +15,13 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     let runtime = BenchRuntime::new();
     let mut group = criterion.benchmark_group("ask");
     group.throughput(Throughput::Elements(ASKS_PER_ROUND));
+
     for askers in [1, 16] {
         group.bench_function(format!("{askers}_to_1"), |bencher| {
             bencher.iter_custom(|rounds| runtime.run(measure_asks(rounds, askers)));
         });
     }
+
     group.finish();
 }
 
@@ -37,9 +39,11 @@ async fn measure_asks(rounds: u64, askers: u64) -> Result<Duration, BoxError> {
         for asker in askers {
             replies = replies.merge(asker.await??);
         }
+
         elapsed += clock::now().duration_since(started);
         replies.verify(expected)?;
     }
+
     system.shutdown().await?;
     Ok(elapsed)
 }

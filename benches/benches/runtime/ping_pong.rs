@@ -28,21 +28,25 @@ async fn measure_ping_pong(rounds: u64) -> Result<Duration, BoxError> {
     let pong = system.spawn("pong", Player::default).await?;
     ping.tell(PlayerMsg::SetPeer(pong.clone())).await?;
     pong.tell(PlayerMsg::SetPeer(ping.clone())).await?;
+
     let expected = Count::from_range(0..MESSAGES_PER_ROUND);
     let mut elapsed = Duration::ZERO;
     for _ in 0..rounds {
         let started = clock::now();
         ping.ask(PlayerMsg::Start).timeout(ROUND_TIMEOUT).await?;
         elapsed += clock::now().duration_since(started);
+
         let ping_count = ping.ask(PlayerMsg::Take).await?;
         let pong_count = pong.ask(PlayerMsg::Take).await?;
         ping_count.merge(pong_count).verify(expected)?;
+
         check_eq(
             "messages received by one player",
             ping_count.messages(),
             MESSAGES_PER_ROUND / 2,
         )?;
     }
+
     system.shutdown().await?;
     Ok(elapsed)
 }
@@ -95,6 +99,7 @@ impl Actor for Player {
             }
             PlayerMsg::Take(reply) => reply.send(std::mem::take(&mut self.received)),
         }
+
         Ok(())
     }
 }

@@ -18,10 +18,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     let runtime = BenchRuntime::new();
     let mut group = criterion.benchmark_group("pool");
     group.throughput(Throughput::Elements(MESSAGES));
+
     let by_key = Routing::by_key(|message: &CounterMsg| match message {
         CounterMsg::Add(number) => number % KEYS,
         CounterMsg::Take(_) => 0,
     });
+
     for (name, routing) in [
         ("round_robin", Routing::round_robin()),
         ("random", Routing::random()),
@@ -32,6 +34,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             bencher.iter_custom(|rounds| runtime.run(measure_routing(rounds, routing.clone())));
         });
     }
+
     group.finish();
 }
 
@@ -41,6 +44,7 @@ async fn measure_routing(rounds: u64, routing: Routing<CounterMsg>) -> Result<Du
         .pool("counters", WORKERS, Counter::default)
         .routing(routing)
         .await?;
+
     let expected = Count::from_range(0..MESSAGES);
     let mut elapsed = Duration::ZERO;
     for _ in 0..rounds {
@@ -48,13 +52,16 @@ async fn measure_routing(rounds: u64, routing: Routing<CounterMsg>) -> Result<Du
         for number in 0..MESSAGES {
             pool.tell(CounterMsg::Add(number)).await?;
         }
+
         let mut count = Count::default();
         for counter in pool.workers() {
             count = count.merge(counter.ask(CounterMsg::Take).await?);
         }
+
         elapsed += clock::now().duration_since(started);
         count.verify(expected)?;
     }
+
     system.shutdown().await?;
     Ok(elapsed)
 }

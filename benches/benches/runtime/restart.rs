@@ -14,12 +14,14 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     let runtime = BenchRuntime::new();
     let mut group = criterion.benchmark_group("restart");
     group.throughput(Throughput::Elements(1));
+
     group.bench_function("one_for_one", |bencher| {
         bencher.iter_custom(|failures| {
             runtime.run(measure_restarts(Strategy::one_for_one(), 1, failures))
         });
     });
     group.throughput(Throughput::Elements(SIBLINGS));
+
     group.bench_function("one_for_all_of_10", |bencher| {
         bencher.iter_custom(|failures| {
             runtime.run(measure_restarts(
@@ -29,6 +31,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             ))
         });
     });
+
     group.finish();
 }
 
@@ -44,6 +47,7 @@ async fn measure_restarts(
         .backoff(Backoff::constant(Duration::ZERO).jitter(Jitter::None));
     let system = System::builder("restart").supervision(strategy).build();
     let mut actors = Vec::new();
+
     for number in 0..children {
         let mut instance = 0;
         let factory = move || {
@@ -52,8 +56,10 @@ async fn measure_restarts(
         };
         actors.push(system.spawn(format!("fragile-{number}"), factory).await?);
     }
+
     let first = actors.first().ok_or("expected at least one child")?;
     let started = clock::now();
+
     for failure in 1..=failures {
         first.tell(FailingMsg::Fail).await?;
         for actor in &actors {
@@ -61,6 +67,7 @@ async fn measure_restarts(
             check_eq("instance number", instance, failure + 1)?;
         }
     }
+
     let elapsed = clock::now().duration_since(started);
     system.shutdown().await?;
     Ok(elapsed)

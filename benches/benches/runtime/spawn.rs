@@ -16,6 +16,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     group.bench_function("spawn_and_stop", |bencher| {
         bencher.iter_custom(|actors| runtime.run(measure_spawn_and_stop(actors)));
     });
+
     group.finish();
 }
 
@@ -24,9 +25,11 @@ async fn measure_spawn(actors: u64) -> Result<Duration, BoxError> {
     let system = System::new("spawn");
     let mut count = Count::default();
     let started = clock::now();
+
     for number in 0..actors {
         count = count.merge(spawn_and_ask(&system, number).await?.1);
     }
+
     let elapsed = clock::now().duration_since(started);
     count.verify(Count::from_range(0..actors))?;
     system.shutdown().await?;
@@ -39,16 +42,19 @@ async fn measure_spawn_and_stop(actors: u64) -> Result<Duration, BoxError> {
     let mut count = Count::default();
     let mut stopped = 0;
     let started = clock::now();
+
     for number in 0..actors {
         let (actor, first) = spawn_and_ask(&system, number).await?;
         count = count.merge(first);
         actor.stop();
         stopped += u64::from(matches!(actor.terminated().await, StopReason::Stopped));
     }
+
     let elapsed = clock::now().duration_since(started);
     count.verify(Count::from_range(0..actors))?;
     check_eq("stopped actors", stopped, actors)?;
     system.shutdown().await?;
+
     Ok(elapsed)
 }
 

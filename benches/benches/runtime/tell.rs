@@ -23,11 +23,13 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     let runtime = BenchRuntime::new();
     let mut group = criterion.benchmark_group("tell");
     group.throughput(Throughput::Elements(FAN_IN_MESSAGES));
+
     for senders in [1, 4, 16] {
         group.bench_function(format!("{senders}_to_1"), |bencher| {
             bencher.iter_custom(|rounds| runtime.run(fan_in(rounds, senders)));
         });
     }
+
     group
         .sample_size(10)
         .throughput(Throughput::Elements(FAN_OUT_MESSAGES));
@@ -50,10 +52,12 @@ async fn fan_in(rounds: u64, senders: u64) -> Result<Duration, BoxError> {
         for producer in producers {
             producer.await??;
         }
+
         let count = counter.ask(CounterMsg::Take).await?;
         elapsed += clock::now().duration_since(started);
         count.verify(expected)?;
     }
+
     system.shutdown().await?;
     Ok(elapsed)
 }
@@ -68,6 +72,7 @@ async fn send_all(counter: ActorRef<CounterMsg>, numbers: Range<u64>) -> Result<
 async fn fan_out(rounds: u64) -> Result<Duration, BoxError> {
     let system = System::new("fan-out");
     let spawned = (0..ACTORS).map(|n| system.spawn(format!("counter-{n}"), Counter::default));
+
     let counters = try_join_all(spawned.map(IntoFuture::into_future)).await?;
     let expected = Count::from_range(0..FAN_OUT_MESSAGES);
     let mut elapsed = Duration::ZERO;
@@ -76,13 +81,16 @@ async fn fan_out(rounds: u64) -> Result<Duration, BoxError> {
         for (number, counter) in (0..FAN_OUT_MESSAGES).zip(counters.iter().cycle()) {
             counter.tell(CounterMsg::Add(number)).await?;
         }
+
         let mut count = Count::default();
         for counter in &counters {
             count = count.merge(counter.ask(CounterMsg::Take).await?);
         }
+
         elapsed += clock::now().duration_since(started);
         count.verify(expected)?;
     }
+
     system.shutdown().await?;
     Ok(elapsed)
 }

@@ -26,11 +26,13 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     group.bench_function("set_and_cancel", |bencher| {
         bencher.iter_custom(|rounds| runtime.run(measure_set_and_cancel(rounds)));
     });
+
     for actors in [1, 1_000] {
         group.bench_function(format!("fire_in_{actors}"), |bencher| {
             bencher.iter_custom(|rounds| runtime.run(measure_firing(rounds, actors)));
         });
     }
+
     group.finish();
 }
 
@@ -47,6 +49,7 @@ async fn measure_set_and_cancel(rounds: u64) -> Result<Duration, BoxError> {
         elapsed += clock::now().duration_since(started);
         count.verify(expected)?;
     }
+
     system.shutdown().await?;
     Ok(elapsed)
 }
@@ -55,6 +58,7 @@ async fn measure_set_and_cancel(rounds: u64) -> Result<Duration, BoxError> {
 async fn measure_firing(rounds: u64, actors: u64) -> Result<Duration, BoxError> {
     let system = System::new("timer-fire");
     let spawned = (0..actors).map(|n| system.spawn(format!("timers-{n}"), TimerActor::default));
+
     let timer_actors = try_join_all(spawned.map(IntoFuture::into_future)).await?;
     let expected = Count::from_range(0..TIMERS);
     let mut elapsed = Duration::ZERO;
@@ -66,9 +70,11 @@ async fn measure_firing(rounds: u64, actors: u64) -> Result<Duration, BoxError> 
             .map(|(actor, keys)| actor.ask(|reply| TimerActorMsg::SetAndWait(keys, reply)));
         let counts = try_join_all(asks.map(IntoFuture::into_future)).await?;
         elapsed += clock::now().duration_since(started);
+
         let count = counts.into_iter().fold(Count::default(), Count::merge);
         count.verify(expected)?;
     }
+
     system.shutdown().await?;
     Ok(elapsed)
 }
@@ -96,10 +102,12 @@ impl Actor for TimerActor {
                 for key in keys.clone() {
                     ctx.set_timer(key, LONG_DELAY, TimerActorMsg::Tick(key))?;
                 }
+
                 let mut canceled = self.fired;
                 for key in keys.filter(|key| ctx.cancel_timer(*key)) {
                     canceled.add(key);
                 }
+
                 reply.send(canceled);
             }
             TimerActorMsg::SetAndWait(keys, reply) => {
@@ -116,6 +124,7 @@ impl Actor for TimerActor {
                 }
             }
         }
+
         Ok(())
     }
 }

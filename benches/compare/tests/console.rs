@@ -64,6 +64,7 @@ impl Actor for Worker {
             }
             Job::Block(channel) => while channel.recv().is_ok() {},
         }
+
         task::yield_now().await;
         self.released.wait_for(|released| *released).await?;
         self.reports.send((ctx.path().to_string(), task::id()))?;
@@ -85,6 +86,7 @@ async fn receive(
         let (path, id) = report.expect("every handler reports its task");
         assert_eq!(ids.insert(path, id), None, "expected one report per actor");
     }
+
     ids
 }
 
@@ -105,15 +107,18 @@ impl Console {
                 Err(_) => sleep(INTERVAL).await,
             }
         };
+
         let response = client.watch_updates(InstrumentRequest {}).await;
         let mut updates = response
             .expect("the subscriber accepts clients")
             .into_inner();
         let (sender, view) = watch::channel(Self::default());
+
         tokio::spawn(async move {
             while let Some(update) = updates.message().await.expect("the connection stays open") {
                 let update = update.task_update.unwrap_or_default();
                 assert_eq!(update.dropped_events, 0, "expected no lost events");
+
                 sender.send_modify(|console| {
                     for task in update.new_tasks {
                         console
@@ -124,6 +129,7 @@ impl Console {
                 });
             }
         });
+
         view
     }
 
@@ -173,6 +179,7 @@ impl State {
             last_poll_ended,
             ..
         } = stats.poll_stats.unwrap_or_default();
+
         let [started, ended] = [last_poll_started, last_poll_ended]
             .map(|time| time.map(|time| (time.seconds, time.nanos)));
         let is_live = stats.dropped_at.is_none();
@@ -204,6 +211,7 @@ async fn observe_actors(socket: &Path, workers: &Handle) {
         let _entered = workers.enter();
         System::builder("console").stop_grace(TIMEOUT).build()
     };
+
     let start = |name: &str, job| {
         let _entered = workers.enter();
         let worker = worker.clone();
@@ -214,9 +222,11 @@ async fn observe_actors(socket: &Path, workers: &Handle) {
     for index in 0..STUCK_ACTORS {
         start(&format!("stuck-{index}"), Job::Wait);
     }
+
     start("parent", Job::WaitWithChild);
     let mut before = receive(&mut reported, STUCK_ACTORS + 2).await;
     assert!(before.contains_key("/user/parent/child"));
+
     for path in before.keys() {
         wait_until(&mut console, path, State::Idle).await;
     }
@@ -233,13 +243,16 @@ async fn observe_actors(socket: &Path, workers: &Handle) {
 
     drop(unblock);
     release.send_replace(true);
+
     for (path, id) in receive(&mut reported, before.len()).await {
         assert_eq!(id, before[&path], "expected {path} to keep its task");
     }
+
     system.shutdown().await.expect("all handlers have returned");
     for path in before.keys() {
         wait_until(&mut console, path, State::Completed).await;
     }
+
     console.borrow().assert_one_task_each(&before);
 }
 
@@ -251,6 +264,7 @@ fn each_actor_is_one_task_named_by_its_path() {
         .server_addr(socket.as_path())
         .publish_interval(INTERVAL)
         .init();
+
     let workers = Builder::new_multi_thread()
         .worker_threads(3)
         .enable_all()

@@ -42,6 +42,7 @@ fn items(count: u64) -> impl Iterator<Item = Bytes> + Send {
 fn check_item(index: u64, item: &[u8]) -> Result<(), BoxError> {
     check_eq("item size", item.len() as u64, ITEM_SIZE as u64)?;
     check_eq("first byte", item[0].into(), index % DISTINCT_ITEMS)?;
+
     check_eq(
         "last byte",
         item[ITEM_SIZE - 1].into(),
@@ -74,6 +75,7 @@ async fn receive_stream(feed: ActorRef<FeedMsg>, count: u64) -> Result<Duration,
         check_item(received, &item)?;
         received += 1;
     }
+
     check_eq("items", received, count)?;
     Ok(start.elapsed())
 }
@@ -85,12 +87,14 @@ async fn serve_raw(listener: TcpListener, acceptor: TlsAcceptor) -> Result<(), B
         socket.set_nodelay(true)?;
         let mut socket = acceptor.accept(socket).await?;
         let count = socket.read_u64().await?;
+
         // The frames are built in advance, so that the baseline needs one write and no copy each.
         let frame = |item: Bytes| [&(item.len() as u32).to_be_bytes()[..], &item].concat();
         let frames: Vec<_> = items(DISTINCT_ITEMS).map(frame).collect();
         for frame in frames.iter().cycle().take(count as usize) {
             socket.write_all(frame).await?;
         }
+
         socket.flush().await?;
     }
 }
@@ -102,6 +106,7 @@ async fn receive_raw(
 ) -> Result<Duration, BoxError> {
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
+
     // Without a buffer, rustls reads from the socket in small pieces.
     let socket = BufReader::with_capacity(ITEM_SIZE, socket);
     let connector = tls::connector(&issued)?;
@@ -110,12 +115,14 @@ async fn receive_raw(
     let start = clock::now();
     socket.write_u64(count).await?;
     socket.flush().await?;
+
     let mut item = Vec::new();
     for index in 0..count {
         item.resize(socket.read_u32().await? as usize, 0);
         socket.read_exact(&mut item).await?;
         check_item(index, &item)?;
     }
+
     Ok(start.elapsed())
 }
 
@@ -126,6 +133,7 @@ fn report(name: &str, count: u64, mut rounds: Vec<Duration>) -> f64 {
     let [max, median, min] = [0, rounds.len() / 2, rounds.len() - 1]
         .map(|index| mebibytes / rounds[index].as_secs_f64());
     println!("{name}: median {median:.0} MiB/s, min {min:.0}, max {max:.0}");
+
     median
 }
 
@@ -136,15 +144,18 @@ fn main() -> Result<(), BoxError> {
     let client_cert = ca.issue("client")?;
     let server = BenchRuntime::new();
     let client = BenchRuntime::new();
+
     let (_server_system, server_node, raw_address) = server.run(async move {
         let (system, node) = start_node("server", &server_cert).await?;
         let feed = system.spawn("feed", || Feed).await?;
         node.publish("feed", &feed);
+
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let raw_address = listener.local_addr()?.to_string();
         tokio::spawn(serve_raw(listener, tls::acceptor(&server_cert)?));
         Ok((system, node, raw_address))
     });
+
     let address = server_node.address();
     let issued = client_cert.clone();
     let (_client_system, _client_node, feed) = client.run(async move {
@@ -153,15 +164,18 @@ fn main() -> Result<(), BoxError> {
         let feed: ActorRef<FeedMsg> = peer.lookup("feed").await?;
         Ok((system, node, feed))
     });
+
     let round = || {
         let raw = client.run(receive_raw(raw_address.clone(), client_cert.clone(), items));
         (raw, client.run(receive_stream(feed.clone(), items)))
     };
+
     // The first round is a warm-up.
     round();
     let (raw, streams) = (0..rounds).map(|_| round()).unzip();
     let raw = report("raw_tls", items, raw);
     let ratio = report("remote_stream", items, streams) / raw;
     println!("remote_stream / raw_tls: {ratio:.2}");
+
     Ok(())
 }

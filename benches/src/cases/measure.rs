@@ -48,14 +48,18 @@ where
                 operation(state.clone(), task, latencies.len()).await?;
                 latencies.record(call_started.elapsed().as_nanos() as u64)?;
             }
+
             Ok::<_, BoxError>(latencies)
         };
+
         async move { tokio::spawn(worker).await? }
     });
+
     let mut latencies = Histogram::<u64>::new(3)?;
     for task_latencies in try_join_all(workers).await? {
         latencies.add(task_latencies)?;
     }
+
     let elapsed_secs = started.elapsed().as_secs_f64();
     let quantile_ms = |quantile| latencies.value_at_quantile(quantile) as f64 / 1e6;
     Ok(Summary {
@@ -73,6 +77,7 @@ impl Summary {
             values.sort_by(f64::total_cmp);
             values[values.len() / 2]
         };
+
         Self {
             ops_per_sec: median(|summary| summary.ops_per_sec),
             p50_ms: median(|summary| summary.p50_ms),

@@ -69,8 +69,10 @@ impl Args {
                 summaries.push(BenchRuntime::new().run((case.run)(*tasks, duration)));
             }
         }
+
         println!("| case | in flight | ops/s | p50 | p99 |");
         println!("| --- | --: | --: | --: | --: |");
+
         for ((case, tasks), summaries) in cases.iter().zip(&rounds) {
             let Summary {
                 ops_per_sec: rate,

@@ -70,12 +70,14 @@ impl<A: Actor> Adapter<A> {
                     handler(actor, ctx).map(|value| reply.send(value)).boxed()
                 })
             });
+
             tokio::select! {
                 biased;
                 () = token.cancelled() => Err(RuntimeError::Cancelled),
                 result = ask => result.map_err(|error| runtime_error(&error)),
             }
         });
+
         let (sender, receiver) = oneshot::channel();
         // dactor enqueues an ask during the call, and Greenroom during the first poll.
         match unconstrained(&mut answer).now_or_never() {
@@ -83,6 +85,7 @@ impl<A: Actor> Adapter<A> {
             Some(result) => drop(sender.send(result)),
             None => drop(tokio::spawn(async { drop(sender.send(answer.await)) })),
         }
+
         Ok(AskReply::new(receiver))
     }
 }
@@ -170,6 +173,7 @@ impl<A: Actor> dactor::ActorRef<A> for Adapter<A> {
         let reply = self.request(SendMode::Reduce, cancel, |actor, ctx| {
             actor.handle_reduce(StreamReceiver::new(items), ctx)
         })?;
+
         tokio::spawn(async move {
             while let Some(item) = input.next().await {
                 if sender.send(item).await.is_err() {
@@ -177,6 +181,7 @@ impl<A: Actor> dactor::ActorRef<A> for Adapter<A> {
                 }
             }
         });
+
         Ok(reply)
     }
 
@@ -202,6 +207,7 @@ impl<A: Actor> dactor::ActorRef<A> for Adapter<A> {
                 actor.on_transform_complete(&sender, ctx).await;
             })
         })?;
+
         Ok(StreamReceiver::new(output).into_stream())
     }
 }

@@ -140,6 +140,7 @@ async fn only_greenroom_times_out_an_ask() {
         log.ask(slow, None).unwrap().await
     });
     assert!(matches!(greenroom, Err(RuntimeError::Timeout)));
+
     dactor.unwrap();
 }
 

@@ -46,6 +46,7 @@ impl Cluster {
             .start(&first_system)
             .await?;
         let address = first.address().to_string();
+
         let store = JournalStore::open(&first_system, "journals", MemoryStorage::default()).await?;
         let log = ReplicatedLog::<ShardMap<MemberId>>::builder(&first, "shards");
         let log = log.initial_member(NODE_NAMES[0].parse()?, MemberKind::Voter, address.clone());
@@ -61,17 +62,20 @@ impl Cluster {
             first.coordinator_log(&log).start(&first_system).await?,
             second.start(&second_system).await?,
         ];
+
         let counters = async |node_sharding: &Sharding| {
             node_sharding
                 .sharded_actors("counters", |_: &u64, _| Counter::default())
                 .await
         };
+
         let counters = [counters(&sharding[0]).await?, counters(&sharding[1]).await?];
         let cluster = Self {
             sharding,
             counters,
             shard_count,
         };
+
         // A node that has not learned of its shards yet would leave without handing them off.
         while NODE_NAMES
             .iter()
@@ -80,6 +84,7 @@ impl Cluster {
         {
             sleep(Duration::from_millis(10)).await;
         }
+
         Ok(cluster)
     }
 

@@ -62,6 +62,7 @@ impl Load {
             Workload::Messages => ledger.share((number + 1) % self.entities, entry(number)),
         };
         call.await?;
+
         Ok(())
     }
 
@@ -79,6 +80,7 @@ impl Load {
             }
             check_eq("entries", ledger.entries().await?, expected)
         };
+
         self.ledgers.for_each(0..entities, check).await
     }
 }
@@ -96,13 +98,16 @@ async fn measure_commands(
         entities: if workload == Workload::Hot { 1 } else { 1_000 },
         commands: AtomicU64::new(0),
     });
+
     let started = clock::now();
     let cpu_before = clock::cpu_time()?;
     let summary = measure(tasks, duration, 1, Arc::clone(&load), Load::send).await?;
+
     let commands = load.commands.load(Ordering::Relaxed);
     if workload == Workload::Messages {
         load.ledgers.wait_for_deliveries(commands).await?;
     }
+
     let cost = Cost::new(commands, started.elapsed(), clock::cpu_time()? - cpu_before);
     load.verify().await?;
     Ok((summary, cost))

@@ -84,16 +84,19 @@ impl Ledgers {
         for (name, _) in &voters {
             let mut builder = Cluster::builder().voters(voters.clone());
             builder = builder.node_name(name).data_dir(dir.path().join(name));
+
             if let Some(url) = &postgres {
                 builder = builder.postgres(url);
             }
             starts.push(start_node(builder, Arc::clone(&deliveries)));
         }
+
         let ledgers = Self {
             nodes: try_join_all(starts).await?,
             deliveries,
             _dir: dir,
         };
+
         let started = clock::now();
         while !ledgers.is_balanced().await {
             if started.elapsed() > WAIT_TIMEOUT {
@@ -101,11 +104,13 @@ impl Ledgers {
             }
             sleep(Duration::from_millis(10)).await;
         }
+
         // Waits for the shards to open, which is not part of any measurement.
         let read = |ledger: EntityRef<Ledger>, _| async move {
             check_eq("entries", ledger.entries().timeout(WAIT_TIMEOUT).await?, 0)
         };
         ledgers.for_each(0..1_000, read).await?;
+
         Ok(ledgers)
     }
 
@@ -120,6 +125,7 @@ impl Ledgers {
                 return false;
             }
         }
+
         true
     }
 
@@ -150,9 +156,11 @@ impl Ledgers {
                 Ok::<_, BoxError>(())
             }));
         }
+
         for caller in callers {
             caller.await??;
         }
+
         Ok(())
     }
 
@@ -180,6 +188,7 @@ fn voters(count: usize) -> Result<Vec<(String, String)>, BoxError> {
         let address = listeners[number].local_addr()?;
         voters.push((node_name(number), address.to_string()));
     }
+
     Ok(voters)
 }
 

@@ -77,8 +77,10 @@ fn main() {
         let (active, passivated) = BenchRuntime::new().run(single_node::memory());
         println!("memory per keyed actor: {active} bytes active, {passivated} bytes passivated\n");
     }
+
     args.measure(CASES);
     println!("\n| case | ops/s | CPU per operation |\n| --- | --: | --: |");
+
     for (name, workload) in WORKLOADS {
         let round = || BenchRuntime::new().run(durable::on_three_nodes(workload, args.duration()));
         print_cost(&args, name, round);
@@ -90,6 +92,7 @@ fn print_cost(args: &Args, name: &str, round: impl Fn() -> Cost) {
     if !args.is_selected(name) {
         return;
     }
+
     let mut rounds: Vec<_> = (0..args.rounds()).map(|_| round()).collect();
     rounds.sort_by(|a, b| a.cpu_us.total_cmp(&b.cpu_us));
     let median = &rounds[rounds.len() / 2];

@@ -41,6 +41,7 @@ pub async fn cold(
     // More keys than a round can use.
     let keys: Arc<Vec<_>> = Arc::new(cluster.keys_on(owner_node).take(1_000_000).collect());
     let state = (cluster.counters[0].clone(), keys, tasks);
+
     let add =
         async |(counters, keys, tasks): (KeyedActors<u64, CounterMsg>, Arc<Vec<u64>>, usize),
                task: usize,
@@ -57,12 +58,14 @@ pub async fn handoff() -> Result<Summary, BoxError> {
     let moved = cluster.owned_shards("two") as f64;
     let started = clock::now();
     cluster.sharding[1].leave().await;
+
     let elapsed_secs = started.elapsed().as_secs_f64();
     check_eq(
         "shards still owned by the departed node",
         cluster.owned_shards("two") as u64,
         0,
     )?;
+
     Ok(Summary {
         ops_per_sec: moved / elapsed_secs,
         p50_ms: elapsed_secs * 1e3,

@@ -47,6 +47,7 @@ pub async fn cold(tasks: usize, duration: Duration) -> Result<Summary, BoxError>
         let key = iteration << 16 | task as u64;
         check_eq("counter value", counters.get(&key)?.add(1).await?, 1)
     };
+
     measure(
         tasks,
         duration,
@@ -60,23 +61,28 @@ pub async fn cold(tasks: usize, duration: Duration) -> Result<Summary, BoxError>
 /// Returns the bytes per active actor and per passivated actor that is still referenced.
 pub async fn memory() -> Result<(u64, u64), BoxError> {
     const COUNT: u64 = 200_000;
+
     let counters = spawn_counters(Duration::from_millis(400)).await?;
     let before = rss::bytes()?;
+
     let mut refs = Vec::with_capacity(COUNT as usize);
     for key in 0..COUNT {
         let counter = counters.get(&key)?;
         check_eq("counter value", counter.add(1).await?, 1)?;
         refs.push(counter);
     }
+
     let active = (rss::bytes()? - before) / COUNT;
     while counters.active_count() > 0 {
         sleep(Duration::from_millis(10)).await;
     }
+
     // Passivation returns only part of the memory to the OS, so measure new actors that were
     // never activated.
     let before = rss::bytes()?;
     for key in COUNT..2 * COUNT {
         refs.push(counters.get(&key)?);
     }
+
     Ok((active, (rss::bytes()? - before) / COUNT))
 }

@@ -32,10 +32,12 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     testbed.nodes.pop();
     fs::remove_dir_all(testbed.data_dir(2))?;
     testbed.settle()?;
+
     let before = testbed.fill(options.events, options.callers)?;
     let timeout = Duration::from_secs(options.timeout.into());
     let (during, joined) = testbed.under_load(options.callers, |it| join(it, timeout))?;
     testbed.verify()?;
+
     let mut row = row! {
         "events": options.events,
         "appends_per_s_before": before.per_second,
@@ -43,6 +45,7 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
         "failed": testbed.total.failed,
     };
     row.extend(joined);
+
     Ok(vec![row])
 }
 
@@ -50,6 +53,7 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
 fn join(testbed: &mut Testbed, timeout: Duration) -> Result<Row, BoxError> {
     let started = clock::now();
     testbed.spawn_next()?;
+
     let voter = &testbed.nodes[2];
     while let Some(problem) = voter.problem(timeout)? {
         if started.elapsed() > timeout {
@@ -57,6 +61,7 @@ fn join(testbed: &mut Testbed, timeout: Duration) -> Result<Row, BoxError> {
         }
         pause(Duration::from_millis(50));
     }
+
     let elapsed = started.elapsed();
     let usage = voter.usage()?;
     let [_, disk]: [f64; 2] = voter.call(&Request::Size(testbed.data_dir(2)))?;

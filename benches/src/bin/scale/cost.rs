@@ -50,9 +50,11 @@ impl Meter {
         let has_many_types = kinds.contains(&Kind::ManyTypes);
         meter.ask_all(|_| Request::StartWorkloads { has_many_types })?;
         meter.testbed.settle()?;
+
         for kind in kinds {
             meter.run(*kind, ACTIVE, CALLERS)?;
         }
+
         Ok(meter)
     }
 
@@ -84,9 +86,11 @@ impl Meter {
         for node in &self.testbed.nodes {
             nodes += node.usage()?.cpu_seconds;
         }
+
         let Some(server) = self.testbed.servers.first() else {
             return Ok([nodes, 0.0, 0.0]);
         };
+
         let wal = server
             .query("SELECT pg_current_wal_lsn() - '0/0'")
             .parse()?;
@@ -103,6 +107,7 @@ impl Meter {
         let before = self.totals()?;
         let started = clock::now();
         work()?;
+
         let elapsed = started.elapsed();
         let after = self.totals()?;
         let [nodes, database, wal] = [0, 1, 2].map(|it| (after[it] - before[it]) / count as f64);
@@ -146,12 +151,14 @@ pub fn sql(options: &Options) -> Result<Vec<Row>, BoxError> {
         Layout::new(1, 1),
         &[APPEND, Kind::WithRequestId, Kind::ManyTypes],
     )?;
+
     let server = &meter.testbed.servers[0];
     server.psql(
         "CREATE TABLE events (
             key bigint, number bigserial, event bytea, PRIMARY KEY (key, number)
         )",
     );
+
     let compare = |callers, count, loads: &[(&str, Option<Kind>)]| {
         let count = count / callers * callers;
         let measure = |(name, kind)| {
@@ -160,15 +167,18 @@ pub fn sql(options: &Options) -> Result<Vec<Row>, BoxError> {
                 None => pgbench(server, count, callers),
             })
         };
+
         let rows = report::rounds(options.rounds, loads, measure)?;
         Ok::<_, BoxError>(with_ratios(rows, "database_cpu_us"))
     };
+
     let many = [
         ("INSERT, 64 callers", None),
         ("command, 64 callers", Some(APPEND)),
         ("with request IDs", Some(Kind::WithRequestId)),
         ("over 20 types", Some(Kind::ManyTypes)),
     ];
+
     let one = [
         ("INSERT, one caller", None),
         ("command, one caller", Some(APPEND)),
@@ -184,6 +194,7 @@ fn pgbench(server: &Server, count: u64, clients: u64) -> Result<(), BoxError> {
         "x".repeat(EVENT_SIZE)
     );
     fs::write(&script, format!("\\set key random(1, {ACTIVE})\n{insert}"))?;
+
     let output = server
         .client("pgbench")
         .args(["--no-vacuum", "--protocol=prepared", "--file"])
@@ -194,6 +205,7 @@ fn pgbench(server: &Server, count: u64, clients: u64) -> Result<(), BoxError> {
         ])
         .arg(server.connection_string())
         .output()?;
+
     match output.status.success() {
         true => Ok(()),
         false => Err(format!(
@@ -233,6 +245,7 @@ pub fn commands(options: &Options) -> Result<Vec<Row>, BoxError> {
         let meter = Meter::start(Layout::new(nodes, 0), &loads.map(|(_, kind)| kind))?;
         rows.extend(meter.compare(options, &loads)?);
     }
+
     Ok(rows)
 }
 
@@ -261,6 +274,7 @@ pub fn timers(options: &Options) -> Result<Vec<Row>, BoxError> {
             meter.testbed.servers[0]
                 .psql("BEGIN; SELECT txid_current(); PREPARE TRANSACTION 'old'");
         }
+
         let tick = |count| meter.run(Kind::Ticks(count / ACTIVE), ACTIVE, CALLERS);
         let measure = |age| {
             let name = format!("{store}, {age}");
@@ -269,10 +283,12 @@ pub fn timers(options: &Options) -> Result<Vec<Row>, BoxError> {
                 .measure(&name, count, || tick(count))
                 .inspect(report::progress)
         };
+
         let first = measure("first")?;
         tick((options.size / 2).saturating_sub(options.requests))?;
         rows.extend(with_ratios(vec![first, measure("later")?], "total_cpu_us"));
     }
+
     Ok(rows)
 }
 
@@ -281,6 +297,7 @@ pub fn allocations(options: &Options) -> Result<Vec<Row>, BoxError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+
     let directory = tempfile::tempdir()?;
     let data_dir = json!(directory.path());
     let config = format!("[node]\nlisten = \"127.0.0.1:0\"\ndata_dir = {data_dir}");
@@ -290,6 +307,7 @@ pub fn allocations(options: &Options) -> Result<Vec<Row>, BoxError> {
         let workloads = Workloads::start(&cluster, cluster.durable(|_| Ledger).await?, false);
         Ok::<_, BoxError>((system, workloads.await?))
     })?;
+
     let loads = [("put", Kind::LogPut), ("command", APPEND)];
     report::rounds(options.rounds, &loads, |(name, kind)| {
         let run = Run {

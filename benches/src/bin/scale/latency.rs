@@ -60,8 +60,10 @@ async fn mean_ms(
                 .await;
             total += started.elapsed();
         }
+
         total
     };
+
     let total: Duration = join_all((0..CALLERS).map(caller)).await.into_iter().sum();
     total.as_secs_f64() * 1e3 / (CALLERS * CALLS) as f64
 }
@@ -78,11 +80,13 @@ pub fn run() -> Vec<Row> {
             let crashes = || (0..nodes as usize).map(ClusterFault::Crash);
             crashes().for_each(|crash| cluster.inject(crash));
             sleep(Duration::from_millis(10)).await;
+
             let restarted = Instant::now();
             crashes().for_each(|crash| cluster.heal(&crash));
             cluster
                 .retry(async |app| app.ledgers.get(&0).append(ledger::event(0)).await)
                 .await;
+
             rows.borrow_mut().push(row! {
                 "nodes": nodes,
                 "command_ms": command,
@@ -91,7 +95,9 @@ pub fn run() -> Vec<Row> {
                 "restart_s": restarted.elapsed().as_secs_f64(),
             });
         });
+
         report::median(&rows.take())
     };
+
     vec![measure(1), measure(3)]
 }

@@ -64,10 +64,12 @@ impl Running {
                     if number >= end {
                         return outcomes;
                     }
+
                     let index = match is_growing {
                         true => ledger::growing_index(number),
                         false => number % ACTIVE,
                     };
+
                     let ledger = ledgers.get(&ledger::key(index));
                     match ledger.append(ledger::event(number)).await {
                         Ok(_) => outcomes.appended += 1,
@@ -81,6 +83,7 @@ impl Running {
                 }
             });
         }
+
         Self { callers, next, end }
     }
 
@@ -118,11 +121,13 @@ pub async fn open_loop(
         if due > clock::now() {
             sleep_until(due.into()).await;
         }
+
         let ledger = ledgers.get(&ledger::key(ledger::growing_index(number)));
         appends.spawn(async move {
             let event = ledger::event(number);
             let event_id = ledger::event_id(&event);
             ledger.append(event).await?;
+
             Ok(Timed {
                 event_id,
                 due,
@@ -130,6 +135,7 @@ pub async fn open_loop(
             })
         });
     }
+
     appends.join_all().await.into_iter().collect()
 }
 

@@ -104,6 +104,7 @@ fn main() -> Result<(), BoxError> {
         Command::TransferStep(step) => return transfer::step(step),
         Command::Serve { config } => return node::serve(config),
     };
+
     report::print(&rows);
     args.save
         .map_or(Ok(()), |directory| report::save(&rows, &directory, case))

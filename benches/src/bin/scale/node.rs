@@ -74,6 +74,7 @@ struct Node {
 pub fn serve(config: String) -> Result<(), BoxError> {
     let logs = tracing_subscriber::fmt().with_max_level(LevelFilter::WARN);
     logs.with_writer(io::stderr).try_init()?;
+
     let runtime = BenchRuntime::new();
     let mut node = runtime.run(async move {
         let system = System::new("bench");
@@ -88,6 +89,7 @@ pub fn serve(config: String) -> Result<(), BoxError> {
             observer: Observer::default(),
         })
     });
+
     for line in io::stdin().lines() {
         let request = serde_json::from_str(&line?)?;
         node = runtime.run(async move {
@@ -95,6 +97,7 @@ pub fn serve(config: String) -> Result<(), BoxError> {
             Ok(node)
         });
     }
+
     Ok(())
 }
 

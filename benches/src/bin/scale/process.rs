@@ -34,6 +34,7 @@ impl NodeProcess {
         let (sender, answers) = mpsc::sync_channel(1);
         let mut lines = stdout.lines().map_while(Result::ok);
         thread::spawn(move || lines.try_for_each(|line| sender.send(line)));
+
         Ok(Self {
             name,
             child,

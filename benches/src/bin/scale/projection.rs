@@ -54,6 +54,7 @@ fn round(options: &Options, store: Store) -> Result<Row, BoxError> {
     let peak = testbed.fill(options.events, options.callers)?.per_second;
     let events = testbed.verify()?;
     let rebuild = events as f64 / testbed.nodes[0].call::<f64>(&Request::Rebuild(events))?;
+
     let rate = peak / 2.0;
     let numbers = testbed.grow(((rate * options.seconds) as u64).max(1));
     let lag: Lag = testbed.nodes[0].call(&Request::Lag { numbers, rate })?;
@@ -99,15 +100,18 @@ impl Observer {
         let handler = move |item: FeedItem<Ledger>| {
             let mut handled = observer.handled();
             handled.count += 1;
+
             if let (Some(times), Change::Event(event)) = (&mut handled.times, &item.change) {
                 times.push((ledger::event_id(event), clock::now()));
             }
             ready(Ok(()))
         };
+
         let projection = Projection::at_least_once("observer", handler);
         let projection = cluster.project(projection).await?;
         self.take(events).await?;
         projection.control(ProjectionAction::Pause).await?;
+
         let started = clock::now();
         projection.control(ProjectionAction::Rebuild).await?;
         self.take(events).await?;
@@ -126,12 +130,14 @@ impl Observer {
         let handled = self.take(appends.len() as u64).await?;
         let times: HashMap<_, _> = handled.times.into_iter().flatten().collect();
         check_eq("distinct events", times.len() as u64, handled.count)?;
+
         let p99_ms = |start: fn(&Timed) -> Instant| {
             let lag = |it: &Timed| times[&it.event_id].saturating_duration_since(start(it));
             let mut lags: Vec<_> = appends.iter().map(lag).collect();
             lags.sort_unstable();
             lags[lags.len() * 99 / 100].as_secs_f64() * 1e3
         };
+
         Ok(Lag {
             from_reply_ms: p99_ms(|it| it.replied),
             from_due_ms: p99_ms(|it| it.due),
@@ -144,6 +150,7 @@ impl Observer {
         while self.handled().count < count && started.elapsed() < WAIT_TIMEOUT {
             sleep(Duration::from_millis(2)).await;
         }
+
         let handled = std::mem::take(&mut *self.handled());
         check_eq("handled events", handled.count, count)?;
         Ok(handled)

@@ -33,6 +33,7 @@ pub fn rounds<T: Copy>(
             rows.push(measure(*setup).inspect(progress)?);
         }
     }
+
     Ok(results.iter().map(|rows| median(rows)).collect())
 }
 
@@ -47,6 +48,7 @@ pub fn median(rows: &[Row]) -> Row {
         };
         rows[rank][index].clone()
     };
+
     rows[0].iter().enumerate().map(cell).collect()
 }
 

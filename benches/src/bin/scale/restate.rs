@@ -49,6 +49,7 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
         }
         _ => measure(system, Restate::start()?.port, options),
     };
+
     let mut rows = report::rounds(options.rounds, &["greenroom", "restate"], measure)?;
     let peer = rows[1].clone();
     for row in &mut rows {
@@ -60,6 +61,7 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
             "loop_ratio": ratios[2],
         });
     }
+
     Ok(rows)
 }
 
@@ -74,23 +76,28 @@ struct Outcome {
 fn measure(system: &str, port: u16, options: &Options) -> Result<Row, BoxError> {
     let load = |path, first, keys| wrk(port, (path, first, keys), options.seconds);
     let warm_up = load("/counter/%d/append", 0, ACTIVE)?;
+
     let counter = load("/counter/%d/append", 0, ACTIVE)?;
     let mut stored = 0;
     for key in 0..ACTIVE {
         stored += call(port, &format!("/counter/{key}/entries"), "null")?.parse::<u64>()?;
     }
+
     // The requests that failed, or were in flight at the end of a run, may have taken effect.
     let ok = warm_up.ok + counter.ok;
     let unknown = warm_up.failed + counter.failed + 2 * CALLERS;
     if !(ok..=ok + unknown).contains(&stored) {
         return Err(format!("{system} has counted {stored} of {ok} requests").into());
     }
+
     load("/saga/%d/run", 0, IDS_PER_RUN)?;
     let saga = load("/saga/%d/run", IDS_PER_RUN, IDS_PER_RUN)?;
     load("/loop/%d/run", 0, IDS_PER_RUN)?;
+
     let steps = load("/loop/%d/run", IDS_PER_RUN, IDS_PER_RUN)?;
     let sum: u64 = call(port, &format!("/loop/{}/run", 2 * IDS_PER_RUN), "null")?.parse()?;
     greenroom_benches::check_eq("steps of a loop", sum, LOOP_STEPS)?;
+
     Ok(row! {
         "system": system,
         "counter_per_s": counter.per_second,
@@ -115,16 +122,19 @@ fn wrk(
         &format!("-d{seconds}s"),
         "--timeout=60s",
     ]);
+
     wrk.args([
         "-s",
         &format!("{FILES}/load.lua"),
         &format!("http://127.0.0.1:{port}"),
     ]);
+
     let output = wrk
         .args(["--", path, &first.to_string(), &keys.to_string()])
         .output();
     let output = output.map_err(|error| format!("cannot run wrk: {error}; install it"))?;
     let report = String::from_utf8(output.stdout)?;
+
     let [ok, failed, micros, p99]: [u64; 4] =
         serde_json::from_str(report.lines().last().unwrap_or_default()).map_err(|_| {
             format!(
@@ -132,6 +142,7 @@ fn wrk(
                 String::from_utf8_lossy(&output.stderr)
             )
         })?;
+
     Ok(Outcome {
         ok,
         failed,
@@ -145,16 +156,19 @@ fn call(port: u16, path: &str, json: &str) -> Result<String, BoxError> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     let mut response = String::new();
     stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+
     let headers = format!(
         "content-type: application/json\r\ncontent-length: {}",
         json.len()
     );
     stream.write_all(format!("POST {path} HTTP/1.0\r\n{headers}\r\n\r\n{json}").as_bytes())?;
     stream.read_to_string(&mut response)?;
+
     let is_ok = response
         .split(' ')
         .nth(1)
         .is_some_and(|status| status.starts_with('2'));
+
     match response.split_once("\r\n\r\n") {
         Some((_, body)) if is_ok => Ok(body.to_owned()),
         _ => Err(format!("POST {path} has failed: {response}").into()),
@@ -194,8 +208,10 @@ pub async fn serve(
     sagas: Sagas<String>,
 ) -> Result<u16, BoxError> {
     type Response = Result<String, ErrorResponse>;
+
     let writer = ledgers.clone();
     let reader = ledgers.clone();
+
     let append = async move |Key(index), entry: Bytes| -> Response {
         Ok(writer
             .get(&ledger::key(index))
@@ -203,19 +219,23 @@ pub async fn serve(
             .await?
             .to_string())
     };
+
     let entries = async move |Key(index)| -> Response {
         Ok(reader.get(&ledger::key(index)).entries().await?.to_string())
     };
+
     let run = async move |Key(id): Key<String>, input: String| -> Response {
         let result = sagas.run(id, input).await?;
         Ok(result
             .map(|()| String::new())
             .map_err(|_| axum::http::StatusCode::CONFLICT)?)
     };
+
     let loops = cluster.durable(|_| Steps).await?;
     let run_loop = async move |Key(id): Key<String>, _: Bytes| -> Response {
         let steps = loops.get(&id);
         steps.begin().await?;
+
         let mut updates = steps.subscribe();
         loop {
             if let Update::State(Some(count)) = updates.next().await? {
@@ -223,6 +243,7 @@ pub async fn serve(
             }
         }
     };
+
     let routes = Router::new()
         .route("/loop/{id}/run", post(run_loop))
         .route("/counter/{key}/append", post(append))
@@ -231,6 +252,7 @@ pub async fn serve(
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let port = listener.local_addr()?.port();
     tokio::spawn(axum::serve(listener, routes).into_future());
+
     Ok(port)
 }
 
@@ -248,11 +270,14 @@ impl Restate {
             .replace("aarch64", "arm64");
         let package = format!("@restatedev/restate-server-linux-{architecture}");
         let program = format!("{FILES}/node_modules/{package}/bin/restate-server");
+
         if !Path::new(&program).exists() {
             return Err(format!("Restate is missing; run `npm install` in {FILES}").into());
         }
+
         let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
         let ports: Vec<_> = (24_000..32_000).filter(is_free).take(4).collect();
+
         let [port, admin, fabric, service] = ports[..].try_into()?;
         let processes = Vec::new();
         let data = tempfile::tempdir()?;
@@ -261,34 +286,41 @@ impl Restate {
             processes,
             data,
         };
+
         let mut server = Command::new(program);
         server.arg("--base-dir").arg(this.data.path()).envs([
             ("RESTATE_BIND_ADDRESS", format!("127.0.0.1:{fabric}")),
             ("RESTATE_ADMIN__BIND_ADDRESS", format!("127.0.0.1:{admin}")),
             ("RESTATE_INGRESS__BIND_ADDRESS", format!("127.0.0.1:{port}")),
         ]);
+
         server.envs([
             ("RESTATE_ADVERTISED_HOST", "127.0.0.1"),
             ("RESTATE_DISABLE_TELEMETRY", "true"),
             ("RESTATE_LISTEN_MODE", "tcp"),
             ("RESTATE_LOG_FILTER", "error,octocrab=off"),
         ]);
+
         let mut node = Command::new("node");
         node.args([format!("{FILES}/service.cjs"), service.to_string()]);
+
         for command in [&mut server, node.env("RESTATE_LOGGING", "ERROR")] {
             let child = command.stdout(Stdio::null()).spawn();
             this.processes
                 .push(child.map_err(|error| format!("cannot run {command:?}: {error}"))?);
         }
+
         retry(
             admin,
             "/deployments",
             &format!(r#"{{"uri": "http://127.0.0.1:{service}"}}"#),
         )?;
+
         // Waits for the partitions, which is not part of any measurement.
         for key in 0..200 {
             retry(port, &format!("/counter/{key}/entries"), "null")?;
         }
+
         Ok(this)
     }
 }
@@ -301,6 +333,7 @@ fn retry(port: u16, path: &str, json: &str) -> Result<(), BoxError> {
         }
         pause(Duration::from_millis(200));
     }
+
     Ok(())
 }
 

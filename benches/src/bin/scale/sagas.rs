@@ -57,11 +57,14 @@ impl Work {
                 Self::StartWaiting => sagas.start(id, input).await.map(Ok),
                 Self::Approve => sagas.signal(id, APPROVED, ()).await.map(Ok),
             };
+
             let Err(SagaError::Overloaded { retry_after }) = result else {
                 return Ok(result??);
             };
+
             tokio::time::sleep(retry_after).await;
         }
+
         Err(format!("saga {number} was refused {MAX_ATTEMPTS} times; use fewer --callers").into())
     }
 }
@@ -71,20 +74,24 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     let mut testbed = Testbed::start(Layout::new(1, 0))?;
     let start = Request::Sagas(Work::StartWaiting, 0..options.waiting, FILL_CALLERS);
     testbed.nodes[0].call::<u64>(&start)?;
+
     let size = Request::Size(testbed.data_dir(0));
     let [rss, disk]: [f64; 2] = testbed.nodes[0].call(&size)?;
     testbed.nodes.clear();
     testbed.spawn_next()?;
+
     let approved = options.waiting.min(1_000);
     let approve = Request::Sagas(Work::Approve, 0..approved, options.callers.get());
     let waiting: u64 = testbed.nodes[0].call(&approve)?;
     greenroom_benches::check_eq("waiting sagas", waiting, options.waiting - approved)?;
+
     row.extend(row! {
         "waiting": options.waiting,
         "waiting_rss_mb": rss / 1e6,
         "waiting_disk_mb": disk / 1e6,
         "restart_cpu_ms": testbed.nodes[0].usage()?.cpu_seconds * 1e3,
     });
+
     Ok(vec![row])
 }
 
@@ -95,9 +102,11 @@ fn measure_cost(options: &Options) -> Result<Row, BoxError> {
     let run =
         |numbers| node.call::<u64>(&Request::Sagas(Work::Run, numbers, options.callers.get()));
     run(count..count + count / 10)?;
+
     let before = node.usage()?;
     let started = clock::now();
     run(0..count)?;
+
     let elapsed = started.elapsed();
     let usage = node.usage()?.per(count, before);
     Ok(row! {
@@ -135,6 +144,7 @@ impl Workload {
         if matches!(work, Work::StartWaiting) {
             sagas.set_admission(&AdmissionConfig::default().concurrency(callers..=callers))?;
         }
+
         let caller = |index| {
             let sagas = sagas.clone();
             let numbers = numbers.clone();
@@ -145,10 +155,12 @@ impl Workload {
                 Ok::<_, BoxError>(())
             })
         };
+
         for result in try_join_all((0..callers).map(caller)).await? {
             result?;
         }
         while !sagas.in_flight().await?.is_empty() {}
+
         Ok(cluster.inspect().await.sagas["waits"].waiting)
     }
 }

@@ -35,6 +35,7 @@ pub fn databases(options: &Options) -> Result<Vec<Row>, BoxError> {
     let mut rows = report::rounds(options.rounds, &setups, |it| round(options, it))?;
     add_ratio(&mut rows, "busiest_node_cpu_us", "node_ratio");
     add_ratio(&mut rows, "busiest_database_cpu_us", "database_ratio");
+
     Ok(rows)
 }
 
@@ -56,6 +57,7 @@ fn round(options: &Options, (layout, callers): (Layout, u64)) -> Result<Row, Box
     let cpu_us: Vec<f64> = cpu_us.map(per_command).collect();
     let (nodes, databases) = cpu_us.split_at(layout.nodes);
     testbed.verify()?;
+
     let busiest = |cpu_us: &[f64]| cpu_us.iter().copied().fold(0.0, f64::max);
     let mut row = row! {
         "nodes": layout.nodes,
@@ -65,12 +67,14 @@ fn round(options: &Options, (layout, callers): (Layout, u64)) -> Result<Row, Box
         "all_nodes_cpu_us": nodes.iter().sum::<f64>(),
         "busiest_node_cpu_us": busiest(nodes),
     };
+
     if layout.databases > 0 {
         row.extend(row! {
             "databases": layout.databases,
             "busiest_database_cpu_us": busiest(databases),
         });
     }
+
     Ok(row)
 }
 
@@ -95,6 +99,7 @@ pub fn server_cpu_seconds(server: &Server) -> Result<f64, BoxError> {
         let Some((_, fields)) = stat.rsplit_once(')') else {
             continue;
         };
+
         let parent = fields.split_whitespace().nth(1);
         if process.file_name() == *postmaster || parent == Some(&postmaster) {
             for time in fields.split_whitespace().skip(11).take(4) {
@@ -102,5 +107,6 @@ pub fn server_cpu_seconds(server: &Server) -> Result<f64, BoxError> {
             }
         }
     }
+
     Ok(ticks as f64 / 100.0)
 }

@@ -33,6 +33,7 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     if options.sizes.contains(&0) || !options.sizes.is_sorted_by(|a, b| a < b) {
         return Err("`--sizes` must be above 0 and ascending".into());
     }
+
     let mut testbed = Testbed::start(Layout::new(1, 0))?;
     let mut rows = Vec::new();
     let mut stored = 0;
@@ -40,9 +41,11 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
         let window = (size / 3).max(MIN_WINDOW).min(size - stored);
         testbed.settle()?;
         testbed.fill(size - stored - window, options.fill_callers)?;
+
         let before = testbed.nodes[0].usage()?;
         let appends = testbed.fill(window, options.callers)?;
         let append = testbed.nodes[0].usage()?.per(appends.appended, before);
+
         let [rss, disk]: [f64; 2] = testbed.nodes[0].call(&Request::Size(testbed.data_dir(0)))?;
         let restarts = (0..RESTARTS).map(|_| restart(&mut testbed));
         let restarts = restarts.collect::<Result<Vec<_>, _>>()?;
@@ -58,11 +61,13 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
             // Only the first restart follows a load, so it may have more to replay.
             "first_restart_cpu_ms": report::number(&restarts[0], "restart_cpu_ms"),
         };
+
         row.extend(report::median(&restarts));
         report::progress(&row);
         rows.push(row);
         stored = size;
     }
+
     testbed.verify()?;
     Ok(rows)
 }
@@ -72,9 +77,11 @@ fn restart(testbed: &mut Testbed) -> Result<Row, BoxError> {
     testbed.nodes.clear();
     let started = clock::now();
     testbed.spawn_next()?;
+
     if testbed.nodes[0].call::<u64>(&Request::CountEvents(1))? == 0 {
         return Err("an entity has no events after a restart".into());
     }
+
     let elapsed = started.elapsed();
     let usage = testbed.nodes[0].usage()?;
     Ok(row! {

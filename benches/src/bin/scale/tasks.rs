@@ -51,6 +51,7 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     let [rss, _]: [f64; 2] = testbed.nodes[0].call(&size)?;
     testbed.nodes.clear();
     testbed.spawn_next()?;
+
     testbed.nodes[0].call::<f64>(&Request::ProbeTasks(0..options.probes))?;
     let [restarted_rss, _]: [f64; 2] = testbed.nodes[0].call(&size)?;
     Ok(vec![row! {
@@ -70,6 +71,7 @@ fn start(nodes: usize, backlog: u64) -> Result<Testbed, BoxError> {
     for node in &testbed.nodes {
         node.call::<()>(&Request::QueueTasks(0))?;
     }
+
     testbed.settle()?;
     testbed.nodes[0].call::<()>(&Request::QueueTasks(backlog))?;
     Ok(testbed)
@@ -78,12 +80,14 @@ fn start(nodes: usize, backlog: u64) -> Result<Testbed, BoxError> {
 fn measure_delay(backlog: u64, probes: u32) -> Result<Row, BoxError> {
     let mut testbed = start(3, backlog)?;
     let probe = |round| Request::ProbeTasks(round * probes..(round + 1) * probes);
+
     // The shards of the new type spread over the nodes meanwhile.
     testbed.nodes[0].call::<f64>(&probe(0))?;
     let steady: f64 = testbed.nodes[0].call(&probe(1))?;
     testbed.nodes[0].send(&probe(2))?;
     pause(PROBE_INTERVAL * probes / 10);
     testbed.nodes.pop();
+
     Ok(row! {
         "backlog": backlog,
         "p99_ms": steady,
@@ -139,6 +143,7 @@ pub async fn queue(webhooks: DurableEntities<Webhook>, count: u64) -> Result<(),
             let webhook = webhooks.get(&format!("busy-{first}"));
             webhook.queue(first..count.min(first + TASKS_PER_ENTITY))
         });
+
     Ok(stream::iter(calls)
         .buffer_unordered(16)
         .try_collect()
@@ -160,6 +165,7 @@ pub async fn probe(
         let call = webhook.probe().timeout(Duration::from_secs(55));
         calls.spawn(async move { call.await.map(|()| (webhook, due)) });
     }
+
     let mut delays = Vec::new();
     for call in calls.join_all().await {
         let (webhook, due) = call?;
@@ -170,6 +176,7 @@ pub async fn probe(
             }
         });
     }
+
     delays.sort();
     Ok(delays[delays.len() * 99 / 100].as_secs_f64() * 1e3)
 }

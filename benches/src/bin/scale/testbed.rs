@@ -65,6 +65,7 @@ impl Testbed {
         let server =
             |_| Server::start_with_options("-c max_connections=300 -c max_prepared_transactions=1");
         let servers: Option<_> = (0..layout.databases).map(server).collect();
+
         // An outgoing connection could take an ephemeral port while its node is down.
         let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
         let mut testbed = Self {
@@ -82,9 +83,11 @@ impl Testbed {
             entities: ACTIVE,
             total: Outcomes::default(),
         };
+
         for _ in 0..layout.nodes {
             testbed.spawn_next()?;
         }
+
         testbed.settle()?;
         Ok(testbed)
     }
@@ -105,6 +108,7 @@ impl Testbed {
     pub fn replace_cluster(&mut self, shards: usize) -> Result<(), BoxError> {
         self.cluster_id = self.cluster_id + 1;
         self.shards = shards;
+
         for server in &self.servers {
             server.psql("DROP SCHEMA greenroom_greenroom CASCADE");
         }
@@ -124,10 +128,12 @@ impl Testbed {
             json!(self.data_dir(index)),
             u8::from(index < self.hosts),
         );
+
         let voters = if self.ports.len() < 3 { 1 } else { 3 };
         for (voter, port) in self.ports.iter().take(voters).enumerate() {
             writeln!(config, "{} = \"127.0.0.1:{port}\"", name(voter))?;
         }
+
         let url = |server: &Server| json!(server.connection_string());
         match &self.servers[..] {
             [] => {}
@@ -141,9 +147,11 @@ impl Testbed {
                     let last = shards.end - 1;
                     writeln!(config, "{{ url = {url}, shards = \"{first}-{last}\" }},")?;
                 }
+
                 config += "]\n";
             }
         }
+
         Ok(config)
     }
 
@@ -156,6 +164,7 @@ impl Testbed {
             }
             pause(Duration::from_millis(100));
         }
+
         // Waits for the shards to open, which is not part of any measurement.
         self.nodes[0].call::<u64>(&Request::CountEvents(ACTIVE))?;
         Ok(())
@@ -167,15 +176,18 @@ impl Testbed {
                 return Ok(Some(format!("{}: {problem}", name(index))));
             }
         }
+
         for (index, node) in self.nodes[..self.hosts].iter().enumerate() {
             let owners: Vec<Option<String>> = node.call(&Request::Owners)?;
             let name = name(index);
             let owned = owners.iter().flatten().filter(|it| **it == name).count();
+
             // A share is rounded down once more if it is part of a database's range.
             if owners.contains(&None) || owned + 1 < self.shards * 9 / 10 / self.hosts {
                 return Ok(Some(format!("shards are moving, and {name} has {owned}")));
             }
         }
+
         Ok(None)
     }
 
@@ -231,18 +243,22 @@ impl Testbed {
                 is_growing,
             }))?;
         }
+
         Ok(started)
     }
 
     fn finish(&mut self, started: Instant, stop: bool) -> Result<Throughput, BoxError> {
         let hosts = &self.nodes[..self.hosts];
         let mut outcomes = Outcomes::default();
+
         for node in hosts {
             node.send(&Request::Finish { stop })?;
         }
+
         for node in hosts {
             outcomes.add(node.receive()?);
         }
+
         self.total.add(outcomes);
         Ok(Throughput {
             appended: outcomes.appended,

@@ -47,9 +47,11 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
             let file = directory.path().join("export");
             let [export_seconds, export_rss] = measure("export", &file, &testbed)?;
             testbed.replace_cluster(shards)?;
+
             let [import_seconds, import_rss] = measure("import", &file, &testbed)?;
             testbed.spawn_next()?;
             testbed.settle()?;
+
             let row = row! {
                 "store": if databases == 0 { "embedded" } else { "PostgreSQL" },
                 "new_shards": shards,
@@ -63,10 +65,12 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
                 "import_peak_rss_mb": import_rss / 1e6,
                 "failed": testbed.total.failed,
             };
+
             report::progress(&row);
             rows.push(row);
         }
     }
+
     Ok(rows)
 }
 
@@ -77,11 +81,13 @@ fn measure(action: &str, file: &Path, testbed: &Testbed) -> Result<[f64; 2], Box
         .args(["transfer-step", action])
         .arg(file)
         .arg(testbed.config(0)?);
+
     let started = clock::now();
     let output = command.stderr(Stdio::inherit()).output()?;
     if !output.status.success() {
         return Err(format!("the {action} has failed").into());
     }
+
     Ok([
         started.elapsed().as_secs_f64(),
         serde_json::from_slice(&output.stdout)?,
@@ -96,6 +102,7 @@ pub fn step(step: Step) -> Result<(), BoxError> {
         "export" => runtime.block_on(builder.export(step.file, Vec::new(), |_| {}))?,
         _ => runtime.block_on(builder.import(step.file, |_| {}))?,
     };
+
     println!("{}", rss::peak_bytes()?);
     Ok(())
 }

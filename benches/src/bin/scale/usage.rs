@@ -27,6 +27,7 @@ impl Usage {
             let value = value.and_then(|value| value.trim().parse().ok());
             value.ok_or_else(|| io::Error::other(format!("/proc/self/io has no {name}")))
         };
+
         Ok(Self {
             cpu_seconds: cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9,
             written: counter("wchar:")?,
@@ -55,6 +56,7 @@ pub fn disk_space(directory: &Path) -> io::Result<u64> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             entries => entries?,
         };
+
         for entry in entries.flatten() {
             match entry.metadata() {
                 Ok(file) if file.is_dir() => directories.push(entry.path()),
@@ -64,10 +66,12 @@ pub fn disk_space(directory: &Path) -> io::Result<u64> {
             }
         }
     }
+
     let open = fs::read_dir("/proc/self/fd")?.flatten();
     let open = open.filter_map(|entry| fs::metadata(entry.path()).ok());
     let unnamed = open.filter(|file| file.is_file() && file.nlink() == 0);
     blocks.extend(unnamed.map(|file| (file.ino(), file.blocks())));
+
     Ok(512 * blocks.values().sum::<u64>())
 }
 
@@ -78,13 +82,17 @@ fn hard_links_count_once() -> io::Result<()> {
     let directory = tempfile::tempdir()?;
     let path = directory.path();
     fs::create_dir(path.join("nested"))?;
+
     let empty = disk_space(path)?;
     let mut file = fs::File::create(path.join("nested/file"))?;
     file.write_all(&[1; 10_000])?;
     file.sync_all()?;
+
     let with_file = disk_space(path)?;
     assert!(with_file > empty);
+
     fs::hard_link(path.join("nested/file"), path.join("link"))?;
     assert_eq!(disk_space(path)?, with_file);
+
     Ok(())
 }

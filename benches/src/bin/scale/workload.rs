@@ -162,6 +162,7 @@ impl Workloads {
                 vec![$(Box::pin(Numbered::<$number>::start(cluster)).await?),*]
             };
         }
+
         let handled = Arc::<AtomicU64>::default();
         let ticks = Arc::clone(&handled);
         let events = Arc::clone(&handled);
@@ -171,6 +172,7 @@ impl Workloads {
             ready(Ok(()))
         });
         cluster.project(projection).await?;
+
         let ticker = move |_: &u64| Ticker {
             handled: Arc::clone(&ticks),
         };
@@ -178,6 +180,7 @@ impl Workloads {
         let worker = move |_: &u64| Worker {
             handled: Arc::clone(&outcomes),
         };
+
         Ok(Arc::new(Self {
             workers: cluster.durable(worker).await?,
             ledgers,
@@ -199,6 +202,7 @@ impl Workloads {
             numbers,
             callers,
         } = run;
+
         let effects = match kind {
             Kind::Projected | Kind::Task => 1,
             Kind::Ticks(ticks) => ticks + 1,
@@ -206,6 +210,7 @@ impl Workloads {
         };
         let handled = || self.handled.load(Ordering::Relaxed);
         let expected = handled() + effects * (numbers.end - numbers.start);
+
         let mut tasks = JoinSet::new();
         let next = Arc::new(AtomicU64::new(numbers.start));
         for _ in 0..callers {
@@ -220,11 +225,13 @@ impl Workloads {
                 }
             });
         }
+
         tasks
             .join_all()
             .await
             .into_iter()
             .collect::<Result<(), _>>()?;
+
         let done = async {
             while handled() < expected {
                 sleep(Duration::from_millis(5)).await;
@@ -256,6 +263,7 @@ impl Workloads {
             Kind::ManyTypes => self.types[key as usize % self.types.len()](key, event),
             Kind::Projected => (self.projected)(key, event),
         };
+
         call.timeout(Duration::from_secs(55)).await?;
         Ok(())
     }

@@ -79,8 +79,10 @@ mod tests {
                 Ok(Measurement::time(std::time::Duration::ZERO, load.count()))
             })
         });
+
         let allocations = Allocations::count(&round).expect("the round succeeds");
         assert_eq!((allocations.blocks, allocations.bytes), (1.0, 8.0));
+
         let parsed = Allocations::from_line(&allocations.to_line());
         assert_eq!(parsed.expect("`to_line` output parses"), allocations);
     }

@@ -65,6 +65,7 @@ impl Cli {
             Scenario::Savina(_) if self.savina => true,
             _ => self.scenarios.contains(scenario) || self.scenarios.is_empty() && !self.savina,
         };
+
         Scenario::all()
             .iter()
             .copied()

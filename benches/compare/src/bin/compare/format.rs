@@ -68,6 +68,7 @@ pub(crate) fn thousands(number: u64) -> String {
         }
         formatted.push(digit);
     }
+
     formatted
 }
 

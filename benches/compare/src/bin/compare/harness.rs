@@ -28,9 +28,11 @@ where
         .split(senders)
         .map(|range| tokio::spawn(send_all(target.clone(), range)))
         .collect();
+
     for producer in producers {
         producer.await??;
     }
+
     totals.finish(started, load, 1).await
 }
 
@@ -65,10 +67,12 @@ where
         .split(tasks.count())
         .map(|range| tokio::spawn(call_all(target.clone(), range)))
         .collect();
+
     let mut sum = 0;
     for caller in callers {
         sum += caller.await??;
     }
+
     let elapsed = clock::now().duration_since(started);
     check_eq("sum of call results", sum, load.sum())?;
     Ok(Measurement::time(elapsed, load.count()))
@@ -88,10 +92,12 @@ where
         .split(clients)
         .map(|range| tokio::spawn(write(log.clone(), range.end - range.start)))
         .collect();
+
     let mut applied = 0;
     for client in clients {
         applied = client.await??.max(applied);
     }
+
     let elapsed = clock::now().duration_since(started);
     check_eq("applied commands", applied, load.count())?;
     Ok(Measurement::time(elapsed, load.count()))
@@ -113,6 +119,7 @@ where
     let elapsed = clock::now().duration_since(started);
     check_eq("sum of first replies", sum, load.sum())?;
     drop(actors);
+
     Ok(Measurement::time(elapsed, load.count()))
 }
 
@@ -129,6 +136,7 @@ where
     let after = rss::bytes()?;
     check_eq("sum of first replies", sum, load.sum())?;
     drop(actors);
+
     Ok(Measurement::memory(
         after.saturating_sub(before),
         load.count(),

@@ -14,6 +14,7 @@ pub(crate) fn description() -> String {
         .map_or("unknown CPU", |rest| {
             rest.trim_start_matches([' ', '\t', ':'])
         });
+
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load = load
         .split(' ')

@@ -19,19 +19,23 @@ fn line(series: &Series) -> String {
         "max": series.max(),
         "rounds": series.measurements.len(),
     });
+
     let (median_key, count_key) = match series.measurements[0] {
         Measurement::Time { .. } => ("ns_per_op", "ops"),
         Measurement::Memory { .. } => ("bytes_per_actor", "actors"),
     };
     object[median_key] = json!(series.median());
     object[count_key] = json!(series.count());
+
     if let Some(percentiles) = series.percentiles() {
         object["p50_p99_p999"] = json!(percentiles);
     }
+
     if let Some(allocations) = series.allocations {
         object["allocs_per_op"] = json!(allocations.blocks);
         object["bytes_per_op"] = json!(allocations.bytes);
     }
+
     object.to_string()
 }
 
@@ -52,12 +56,14 @@ mod tests {
             measurements: vec![measurement],
             allocations,
         };
+
         let allocations = Allocations {
             blocks: 2.0,
             bytes: 48.0,
         };
         let ns_per_op = 7.0;
         let bytes_per_actor = 998.0;
+
         let time = Measurement::Time {
             ns_per_op,
             ops: 5,
@@ -67,11 +73,13 @@ mod tests {
             bytes_per_actor,
             actors: 3,
         };
+
         let text = render(&[series(time, Some(allocations)), series(memory, None)]);
         let lines: Vec<Value> = text
             .lines()
             .map(|line| serde_json::from_str(line).expect("each line is valid JSON"))
             .collect();
+
         let common = |value: f64| {
             json!({
                 "scenario": "ask", "system": "greenroom", "min": value, "max": value, "rounds": 1,
@@ -81,6 +89,7 @@ mod tests {
         expected[0]["ns_per_op"] = json!(ns_per_op);
         expected[0]["ops"] = json!(5);
         expected[0]["allocs_per_op"] = json!(2.0);
+
         expected[0]["bytes_per_op"] = json!(48.0);
         expected[1]["bytes_per_actor"] = json!(bytes_per_actor);
         expected[1]["actors"] = json!(3);

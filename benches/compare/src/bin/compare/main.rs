@@ -46,6 +46,7 @@ fn run(cli: &Cli) -> Result<(), BoxError> {
             .build()?;
         return runtime.block_on(systems::serve(system));
     }
+
     if let Some(system) = cli.one_round {
         let scenario = cli
             .scenarios
@@ -53,16 +54,20 @@ fn run(cli: &Cli) -> Result<(), BoxError> {
             .ok_or("--one-round requires a scenario")?;
         return round::run(*scenario, system, cli.messages, cli.count_allocations);
     }
+
     let machine = host_info::description();
     let series = runner::run(&cli.scenarios(), &cli.systems(), cli.rounds, cli.messages)?;
+
     if cli.messages.is_some() {
         println!("all rounds passed verification; --messages prints no measurements");
         return Ok(());
     }
+
     if cli.json {
         print!("{}", json_lines::render(&series));
     } else {
         print!("{}", table::render(&series, &machine, cli.rounds));
     }
+
     Ok(())
 }

@@ -149,6 +149,7 @@ mod tests {
             let parsed = Measurement::from_line(&measurement.to_line());
             assert_eq!(parsed.expect("`to_line` output parses"), measurement);
         }
+
         assert!(Measurement::from_line("{}").is_err());
     }
 }

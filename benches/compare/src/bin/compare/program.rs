@@ -101,6 +101,7 @@ impl Program {
                     balances[from] -= amount;
                     balances[to] += amount;
                 }
+
                 (1..).zip(balances).map(|(weight, it)| weight * it).sum()
             }
             Self::Sieve => {

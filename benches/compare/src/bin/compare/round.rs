@@ -25,14 +25,17 @@ pub(crate) fn run(
         .benchmark(scenario)
         .ok_or_else(|| format!("{} does not support scenario {scenario}", system.name))?;
     let _watchdog = start_watchdog();
+
     if count_allocations {
         println!("{}", Allocations::count(&benchmark)?.to_line());
         return Ok(());
     }
+
     let load = load.map(|messages| scenario.smoke_test_load(messages));
     let load = load.unwrap_or_else(|| scenario.load(system.memory_actors));
     let measurement = (system.block_on)(benchmark(load))?;
     println!("{}", measurement.to_line());
+
     Ok(())
 }
 
@@ -49,5 +52,6 @@ fn start_watchdog() -> Sender<()> {
             process::exit(1);
         }
     });
+
     done_tx
 }

@@ -35,12 +35,14 @@ pub(crate) fn run(
                 allocations: None,
             })
             .collect();
+
         for round in 0..rounds {
             for turn in 0..series.len() {
                 let next = (round as usize + turn) % series.len();
                 let series = &mut series[next];
                 let measurement = measure_round(scenario, series.system, load)?;
                 series.measurements.push(measurement);
+
                 let summary = if load.is_some() {
                     "ok".to_owned()
                 } else {
@@ -50,13 +52,16 @@ pub(crate) fn run(
                 eprintln!("{scenario} {}/{rounds} {name}: {summary}", round + 1);
             }
         }
+
         if let (Scenario::Calls(..), None) = (scenario, load) {
             for series in &mut series {
                 series.allocations = Some(count_allocations(scenario, series.system)?);
             }
         }
+
         results.append(&mut series);
     }
+
     Ok(results)
 }
 
@@ -105,6 +110,7 @@ fn run_child_process(
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())
         .output()?;
+
     if !output.status.success() {
         let name = system.name;
         return Err(format!(
@@ -113,5 +119,6 @@ fn run_child_process(
         )
         .into());
     }
+
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }

@@ -41,6 +41,7 @@ impl Series {
             .measurements
             .iter()
             .map(|measurement| measurement.percentiles());
+
         let rounds: Vec<LatencyPercentiles> = rounds.collect::<Option<_>>()?;
         Some([0, 1, 2].map(|index| {
             let mut sorted: Vec<_> = rounds.iter().map(|round| round[index]).collect();
@@ -107,6 +108,7 @@ mod tests {
             ops: 1,
             percentiles: None,
         };
+
         Series {
             scenario: Scenario::Ask,
             system: &systems::ALL[0],

@@ -13,9 +13,11 @@ pub(crate) fn render(series: &[Series], machine: &str, rounds: u32) -> String {
         "{machine}. {WORKER_THREADS} worker threads; medians of {rounds} rounds, each in its own \
          process.\n",
     );
+
     for scenario in series::scenarios(series) {
         text.push_str(&section(scenario, &series::ranking(series, scenario)));
     }
+
     text.push_str(&savina_summary(series));
     text.push_str(LEGEND);
     text.push_str(&setups(series));
@@ -37,6 +39,7 @@ fn savina_summary(series: &[Series]) -> String {
         Some(ranked.iter().find(is_peer)?.median() / series::greenroom(&ranked)?.median())
     };
     let programs = series::scenarios(series).into_iter();
+
     let programs = programs.filter(|program| matches!(program, Scenario::Savina(_)));
     let speedups: Vec<_> = programs.filter_map(speedup).collect();
     let mean = speedups.iter().map(|speedup| speedup.ln()).sum::<f64>() / speedups.len() as f64;
@@ -52,6 +55,7 @@ fn savina_summary(series: &[Series]) -> String {
 fn section(scenario: Scenario, ranked: &[&Series]) -> String {
     let mut columns = columns(scenario, ranked);
     columns.retain(|column| column.cells.iter().any(|cell| !cell.is_empty()));
+
     let mut text = format!("\n### {scenario}: {}\n\n", scenario.title());
     let widths: Vec<usize> = columns.iter().map(Column::width).collect();
     let row = |text: &mut String, cells: Vec<&str>| {
@@ -64,12 +68,15 @@ fn section(scenario: Scenario, ranked: &[&Series]) -> String {
             };
             written.expect("writing to a `String` cannot fail");
         }
+
         text.push_str("|\n");
     };
+
     row(
         &mut text,
         columns.iter().map(|column| column.header).collect(),
     );
+
     let rules: Vec<String> = widths
         .iter()
         .enumerate()
@@ -79,6 +86,7 @@ fn section(scenario: Scenario, ranked: &[&Series]) -> String {
         })
         .collect();
     row(&mut text, rules.iter().map(String::as_str).collect());
+
     for line in 0..ranked.len() {
         row(
             &mut text,
@@ -88,6 +96,7 @@ fn section(scenario: Scenario, ranked: &[&Series]) -> String {
                 .collect(),
         );
     }
+
     text
 }
 
@@ -114,6 +123,7 @@ fn columns(scenario: Scenario, ranked: &[&Series]) -> Vec<Column> {
         header,
         cells: ranked.iter().map(|series| cell(series)).collect(),
     };
+
     let ratio_to_best = |header, kind| {
         let best = series::best_competitor(ranked, kind).map(Series::median);
         column(header, &|series| {
@@ -121,6 +131,7 @@ fn columns(scenario: Scenario, ranked: &[&Series]) -> Vec<Column> {
                 .unwrap_or_default()
         })
     };
+
     vec![
         column("system", &|series| series.system.name.to_owned()),
         column("mailbox", &|series| match scenario {
@@ -184,5 +195,6 @@ fn setups(series: &[Series]) -> String {
             text.push_str(&format!("- {}: {}.\n", system.name, system.setup));
         }
     }
+
     text
 }

@@ -97,6 +97,7 @@ impl TallyReceiver {
             combined.messages += report.counter.messages;
             combined.sum = combined.sum.wrapping_add(report.counter.sum);
         }
+
         check_eq("handled messages", combined.messages, load.count())?;
         check_eq("sum of message values", combined.sum, load.sum())?;
         Ok(Measurement::time(
@@ -116,6 +117,7 @@ mod tests {
         let (mut tally, reports) = Tally::new(load.count());
         values.for_each(|value| tally.record(value));
         drop(tally);
+
         tokio::runtime::Builder::new_current_thread()
             .build()?
             .block_on(reports.finish(clock::now(), load, 1))

@@ -32,6 +32,7 @@ async fn run(tasks: usize, duration: Duration, storage: impl Storage) -> Result<
     let system = System::new("bench");
     let cluster = Cluster::builder().storage(storage, MemoryStorage::default());
     let cluster = cluster.start(&system).await?;
+
     let reserve = async |ctx: StepContext<u64>| Ok::<_, StepError>(*ctx.input());
     let cancel = async |_: StepContext<u64>| Ok(());
     let mut definition =
@@ -39,8 +40,10 @@ async fn run(tasks: usize, duration: Duration, storage: impl Storage) -> Result<
     for pair in STEPS.windows(2) {
         definition = definition.compensatable(pair[1], [pair[0]], reserve, cancel);
     }
+
     let trips = cluster.sagas("trips", definition.build()?).await?;
     trips.set_admission(&AdmissionConfig::default().concurrency(tasks..=tasks))?;
+
     // Waits for the partitions.
     trips.in_flight().await?;
     let book = async |trips: Sagas<u64, u64>, task, iteration| {
@@ -49,6 +52,7 @@ async fn run(tasks: usize, duration: Duration, storage: impl Storage) -> Result<
             .await??;
         check_eq("result of a saga", result, iteration)
     };
+
     let summary = measure(tasks, duration, STEPS.len() as u64, trips, book).await;
     system.shutdown().await?;
     summary

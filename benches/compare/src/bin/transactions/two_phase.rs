@@ -60,6 +60,7 @@ pub async fn in_files(tasks: usize, duration: Duration) -> Result<Summary, BoxEr
         let storage = FileStorage::open(dir.path().join(name))?;
         Ok(JournalStore::open(&system, name, storage).await?.journal(1))
     };
+
     let journals = [
         open("bank").await?,
         open("first").await?,
@@ -80,6 +81,7 @@ async fn in_tables(
             .open(system, table, TwoPhaseConfig::default())
             .await?;
     }
+
     let coordinator = Coordinator::open(
         system,
         "bank",
@@ -119,12 +121,14 @@ async fn start_databases() -> Result<(Server, [String; 2]), BoxError> {
         *address = server
             .connection_string()
             .replace("dbname=postgres", &format!("dbname={address}"));
+
         let create_table_sql = "CREATE TABLE numbers (task bigint PRIMARY KEY, number bigint)";
         connect(address.clone())
             .await?
             .batch_execute(create_table_sql)
             .await?;
     }
+
     Ok((server, addresses))
 }
 
@@ -137,6 +141,7 @@ pub async fn in_postgres(tasks: usize, duration: Duration) -> Result<Summary, Bo
         key.open(&system, Arc::new(resource), TwoPhaseConfig::default())
             .await?;
     }
+
     let dir = tempfile::tempdir()?;
     let config = TwoPhaseConfig::default();
     let storage = FileStorage::open(dir.path().join("bank"))?;
@@ -160,6 +165,7 @@ pub async fn without_two_phase_commit(
             connect(south).await?,
         ]));
     }
+
     let add = async |clients: Arc<Vec<tokio::sync::Mutex<[Client; 2]>>>, task: usize, _| {
         let clients = clients[task % clients.len()].lock().await;
         for client in &*clients {

@@ -53,6 +53,7 @@ pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResu
         _ = counts[sender as usize].fetch_add(1, Relaxed)
     })
     .await?;
+
     let counts = Arc::clone(&handled);
     let target = mailbox.clone();
     let (latencies, accepted) = spawn_blocking(move || {
@@ -66,8 +67,10 @@ pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResu
                     thread::yield_now();
                 }
             }
+
             accepted
         };
+
         thread::scope(|scope| {
             let senders = Vec::from_iter((0..SENDERS).map(|it| scope.spawn(move || flood(it))));
             let mut accepted = 0;
@@ -76,6 +79,7 @@ pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResu
                 started.elapsed()
             });
             is_done.store(true, Relaxed);
+
             let others = senders
                 .into_iter()
                 .map(|sender| sender.join().unwrap_or_default());
@@ -83,11 +87,13 @@ pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResu
         })
     })
     .await?;
+
     // The watchdog of the round reports a message that is lost.
     let total = || handled.iter().map(|it| it.load(Relaxed)).sum::<u64>();
     while total() < accepted {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+
     check_eq("handled messages", total(), accepted)?;
     if !is_full {
         check_eq(
@@ -96,6 +102,7 @@ pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResu
             load.count(),
         )?;
     }
+
     Ok(Measurement::tail_latency(latencies))
 }
 
@@ -108,12 +115,14 @@ pub(super) async fn quiet_actor<M: Mailbox>(load: Load) -> RoundResult {
         let mailbox = M::spawn(&system, |value| _ = std::hint::black_box(value)).await?;
         senders.spawn(async move { while mailbox.send(0).await {} });
     }
+
     let (times, handled_at) = mpsc::channel();
     let quiet = M::spawn(&system, move |_| _ = times.send(clock::now())).await?;
     let latencies = spawn_blocking(move || {
         let send = |started| Some(quiet.try_send(0).then(|| handled_at.recv())?.ok()? - started);
         probe(load, send).into_iter().collect::<Option<_>>()
     });
+
     let latencies = latencies.await?.ok_or("the quiet actor has stopped")?;
     match senders.try_join_next() {
         Some(_) => Err("a saturated actor has stopped".into()),
@@ -130,6 +139,7 @@ pub(super) async fn tell_with_asks(load: Load, threads: usize) -> RoundResult {
         thread::scope(|scope| (0..threads).for_each(|_| _ = scope.spawn(&burst)))
     })
     .await?;
+
     let started = clock::now();
     for value in load.values() {
         sum.add(value).await?;
@@ -137,6 +147,7 @@ pub(super) async fn tell_with_asks(load: Load, threads: usize) -> RoundResult {
             sum.get().await?;
         }
     }
+
     check_eq("sum", sum.get().await?, load.sum())?;
     Ok(Measurement::time(started.elapsed(), load.count()))
 }
@@ -207,6 +218,7 @@ impl Mailbox for Channel {
                 handle(value);
             }
         });
+
         Ok(sender)
     }
 

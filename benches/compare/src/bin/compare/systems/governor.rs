@@ -59,5 +59,6 @@ async fn call_all<C: Clock>(limiter: Arc<Limiter<C>>, values: Range<u64>) -> Res
         limiter.check().map_err(|_| "rate limit exceeded")?;
         sum += ready_call(value).await?;
     }
+
     Ok(sum)
 }

@@ -156,6 +156,7 @@ async fn ask_all(adder: ActorRef<Add>, values: Range<u64>) -> Result<u64, BoxErr
 async fn ping_pong(load: Load) -> RoundResult {
     let (tally, reports) = Tally::new(load.count() / 2);
     let system = Greenroom::new("bench");
+
     let player = Player {
         tally,
         total_messages: load.count(),
@@ -165,6 +166,7 @@ async fn ping_pong(load: Load) -> RoundResult {
     let ping = system.spawn("ping", move || player.clone()).await?;
     let pong = system.spawn("pong", move || second_player.clone()).await?;
     ping.tell(PlayerMsg::SetPeer(pong.clone())).await?;
+
     pong.tell(PlayerMsg::SetPeer(ping.clone())).await?;
     let started = clock::now();
     ping.tell(PlayerMsg::Ball(0)).await?;
@@ -193,6 +195,7 @@ async fn populate(
         sum += adder.ask(|reply| Add(number, reply)).await?;
         *slot = Some(adder);
     }
+
     Ok((slots, sum))
 }
 
@@ -248,6 +251,7 @@ impl Actor for Player {
                 }
             }
         }
+
         Ok(())
     }
 }

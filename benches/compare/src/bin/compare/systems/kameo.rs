@@ -88,6 +88,7 @@ async fn ask_all_untimed(adder: ActorRef<Adder>, values: Range<u64>) -> Result<u
 async fn ping_pong(load: Load) -> RoundResult {
     let (tally, reports) = Tally::new(load.count() / 2);
     let parent = Parent::spawn(Parent);
+
     let player = Player {
         tally,
         total_messages: load.count(),
@@ -97,6 +98,7 @@ async fn ping_pong(load: Load) -> RoundResult {
     let ping = start(&parent, "ping".to_owned(), move || player.clone()).await?;
     let pong = start(&parent, "pong".to_owned(), move || second_player.clone()).await?;
     ping.tell(SetPeer(pong.clone())).send().await?;
+
     pong.tell(SetPeer(ping.clone())).send().await?;
     let started = clock::now();
     ping.tell(Ball(0)).send().await?;
@@ -123,6 +125,7 @@ async fn populate(
         sum += adder.ask(number).reply_timeout(CALL_TIMEOUT).send().await?;
         *slot = Some(adder);
     }
+
     Ok((slots, sum))
 }
 
@@ -141,6 +144,7 @@ where
         .await;
     actor.register(name)?;
     actor.wait_for_startup().await;
+
     Ok(actor)
 }
 

@@ -37,6 +37,7 @@ async fn tell(load: Load, senders: u64) -> RoundResult {
             tally.record(value);
         }
     });
+
     harness::tell(load, senders, sender, reports, send_all).await
 }
 

@@ -161,16 +161,19 @@ impl SystemUnderTest {
             if tasks != Tasks::One && self.single_task_only.contains(&policy) {
                 return None;
             }
+
             let (_, calls) = *self
                 .policies
                 .iter()
                 .find(|(candidate, _)| *candidate == policy)?;
             return Some(Box::new(move |load| calls(load, tasks)));
         }
+
         if let Scenario::Savina(program) = scenario {
             let run = savina::benchmark(self.name)?;
             return Some(Box::new(move |load| run(program, load.count())));
         }
+
         let (_, benchmark) = *self
             .benchmarks
             .iter()
@@ -208,6 +211,7 @@ pub(crate) fn block_on_tokio(benchmark: BoxFuture<'static, RoundResult>) -> Roun
         .build()?;
     let result = runtime.block_on(async { tokio::spawn(benchmark).await })?;
     runtime.shutdown_background();
+
     result
 }
 
@@ -225,6 +229,7 @@ mod tests {
                 "{}",
                 system.name
             );
+
             for (policy, _) in system.policies {
                 let benchmarks = system
                     .policies
@@ -232,15 +237,18 @@ mod tests {
                     .filter(|(candidate, _)| candidate == policy);
                 assert_eq!(benchmarks.count(), 1, "{} in {policy:?}", system.name);
             }
+
             for &scenario in Scenario::all() {
                 if matches!(scenario, Scenario::Calls(..) | Scenario::Savina(_)) {
                     continue;
                 }
+
                 let benchmarks = system
                     .benchmarks
                     .iter()
                     .filter(|(candidate, _)| *candidate == scenario)
                     .count();
+
                 let is_tell = matches!(scenario, Scenario::Tell1To1 | Scenario::Tell4To1);
                 let expected = match system.kind {
                     _ if scenario.metric() == Metric::TailLatency => {

@@ -132,6 +132,7 @@ async fn call_all_limited(limiter: Arc<RateLimiter>, values: Range<u64>) -> Resu
         let _reservation = limiter.try_acquire(1)?;
         sum += ready_call(value).await?;
     }
+
     Ok(sum)
 }
 
@@ -142,6 +143,7 @@ async fn bench_open(load: Load, tasks: Tasks) -> RoundResult {
         let result = pipeline.call(async || Err::<u64, _>(ServiceDown)).await;
         drop(result.expect_err("the call always fails"));
     }
+
     harness::calls(load, tasks, pipeline, call_all_rejected).await
 }
 
@@ -157,5 +159,6 @@ async fn call_all_rejected(pipeline: Pipeline, values: Range<u64>) -> Result<u64
             other => return Err(format!("expected a rejection, got {other:?}").into()),
         }
     }
+
     Ok(sum)
 }

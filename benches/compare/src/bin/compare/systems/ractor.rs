@@ -89,9 +89,11 @@ async fn ping_pong(load: Load) -> RoundResult {
         parent.clone(),
     )
     .await?;
+
     let (pong, _) = Actor::spawn_linked(Some("pong".to_owned()), Player, arguments, parent).await?;
     ping.cast(PlayerMsg::SetPeer(pong.clone()))?;
     pong.cast(PlayerMsg::SetPeer(ping.clone()))?;
+
     let started = clock::now();
     ping.cast(PlayerMsg::Ball(0))?;
     reports.finish(started, load, 2).await
@@ -117,6 +119,7 @@ async fn populate(
         sum += call_t!(adder, Add, CALL_TIMEOUT.as_millis() as u64, number)?;
         *slot = Some(adder);
     }
+
     Ok((slots, sum))
 }
 
@@ -240,6 +243,7 @@ impl Actor for Player {
                 }
             }
         }
+
         Ok(())
     }
 }

@@ -53,6 +53,7 @@ async fn call_all(breaker: Arc<AsyncRecloser>, values: Range<u64>) -> Result<u64
             .await
             .map_err(|error| to_box_error(&error))?;
     }
+
     Ok(sum)
 }
 
@@ -75,6 +76,7 @@ async fn call_all_rejected(
             other => return Err(format!("expected a rejection, got {other:?}").into()),
         }
     }
+
     Ok(sum)
 }
 

@@ -134,10 +134,12 @@ async fn bench_open(load: Load, tasks: Tasks) -> RoundResult {
         u64::MAX => Err(ServiceDown),
         value => ready_call(value).await,
     });
+
     let service = (breaker!(context), inner).into_service();
     for _ in 0..200 {
         let _ = service.execute(u64::MAX).await;
     }
+
     harness::calls(load, tasks, service, |service, values| {
         call_all_rejected(service, values)
     })
@@ -155,5 +157,6 @@ where
             Ok(_) => return Err("expected a rejection, but the call succeeded".into()),
         }
     }
+
     Ok(sum)
 }

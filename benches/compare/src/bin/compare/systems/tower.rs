@@ -58,6 +58,7 @@ where
         let ready = service.ready().await.map_err(Into::into)?;
         sum += ready.call(value).await.map_err(Into::into)?;
     }
+
     Ok(sum)
 }
 

@@ -51,6 +51,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
                     .slow_call_duration_threshold(Duration::from_secs(1))
                     .slow_call_rate_threshold(0.5)
                     .build()?;
+
                 let service = layer.layer(service_fn(ready_call));
                 harness::calls(load, tasks, service, |service, values| {
                     call_all(service, values)
@@ -108,9 +109,11 @@ async fn bench_open(load: Load, tasks: Tasks) -> RoundResult {
         u64::MAX => Err(ServiceDown),
         value => ready_call(value).await,
     }));
+
     for _ in 0..200 {
         drop(service.ready().await?.call(u64::MAX).await);
     }
+
     harness::calls(load, tasks, service, |service, values| {
         call_all_rejected(service, values)
     })
@@ -130,5 +133,6 @@ where
             Ok(_) => return Err("expected a rejection, but the call succeeded".into()),
         }
     }
+
     Ok(sum)
 }

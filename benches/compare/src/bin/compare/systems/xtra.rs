@@ -94,6 +94,7 @@ async fn ping_pong(load: Load) -> RoundResult {
     let ping = start(player.clone());
     let pong = start(player);
     ping.send(SetPeer(pong.clone())).await?;
+
     pong.send(SetPeer(ping.clone())).await?;
     let started = clock::now();
     drop(ping.send(Ball(0)).detach().await?);
@@ -109,6 +110,7 @@ async fn populate(
         sum += timeout(CALL_TIMEOUT, adder.send(number)).await??;
         *slot = Some(adder);
     }
+
     Ok((slots, sum))
 }
 

@@ -79,6 +79,7 @@ fn available() -> Result<(), String> {
             return Err(format!("`{program}` is not on the PATH"));
         }
     }
+
     Ok(())
 }
 
@@ -92,6 +93,7 @@ fn run_module(
     let source = dir.0.join(module).with_extension("erl");
     fs::write(&source, code)?;
     run_command(Command::new("erlc").arg("-o").arg(&dir.0).arg(&source))?;
+
     let schedulers = format!("{WORKER_THREADS}:{WORKER_THREADS}");
     let mut vm = Command::new("erl");
     vm.env("ERL_CRASH_DUMP_SECONDS", "0")
@@ -101,6 +103,7 @@ fn run_module(
         .arg(&dir.0)
         .args(["-run", module, "main"])
         .args([scenario.name(), &count.to_string()]);
+
     run_command(&mut vm)
 }
 
@@ -109,6 +112,7 @@ pub(super) async fn run_savina(program: Program, size: u64) -> RoundResult {
     let ["savina", nanoseconds, result] = stdout.split_whitespace().collect::<Vec<_>>()[..] else {
         return Err(format!("unexpected output from Erlang: {stdout}").into());
     };
+
     check_eq("result", result.parse()?, program.expected_result(size))?;
     Ok(Measurement::time(
         Duration::from_nanos(nanoseconds.parse()?),

@@ -47,6 +47,7 @@ pub(super) async fn serve(identity: TlsIdentity) -> Result<(), BoxError> {
     let node = node.start(&system).await?;
     node.publish("adder", &adder);
     println!("{}", node.address());
+
     pending().await
 }
 

@@ -39,11 +39,13 @@ impl ServerProcess {
     fn spawn(system: &str) -> Result<Self, BoxError> {
         let ca = TestCa::new()?;
         let server_cert = ca.issue("server")?;
+
         let mut child = Command::new(env::current_exe()?)
             .args(["--serve", system])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
+
         let pem = serde_json::json!([
             server_cert.certificate,
             server_cert.key,
@@ -51,9 +53,11 @@ impl ServerProcess {
         ]);
         let stdin = child.stdin.as_mut().ok_or("child stdin is not piped")?;
         writeln!(stdin, "{pem}")?;
+
         let mut address = String::new();
         let stdout = child.stdout.take().ok_or("child stdout is not piped")?;
         BufReader::new(stdout).read_line(&mut address)?;
+
         Ok(Self {
             child,
             address: address.trim().to_owned(),
@@ -74,17 +78,20 @@ impl Drop for ServerProcess {
 pub(crate) async fn serve(system: &str) -> Result<(), BoxError> {
     let mut line = String::new();
     stdin().read_line(&mut line)?;
+
     let [certificate, key, authority]: [String; 3] = serde_json::from_str(&line)?;
     let issued = IssuedCertificate {
         certificate,
         key,
         ca_certificate: authority,
     };
+
     thread::spawn(|| {
         // Blocks until the parent process closes the pipe.
         let _ = stdin().read_line(&mut String::new());
         process::exit(0);
     });
+
     match system {
         "greenroom" => greenroom::serve(issued.identity()).await,
         // Run on a worker, like the other systems' actors, to avoid an extra cross-thread wakeup.
@@ -116,6 +123,7 @@ impl LatencyRecorder {
             ask(value).await?;
             local.record(u64::try_from(sent_at.elapsed().as_nanos())?)?;
         }
+
         let mut histogram = self.0.lock().map_err(|_| "histogram mutex is poisoned")?;
         Ok(histogram.add(local)?)
     }
@@ -158,6 +166,7 @@ async fn timed(load: Load, work: impl Future<Output = Result<Total, BoxError>>) 
     let elapsed = clock::now().duration_since(started);
     check_eq("received messages", messages, load.count())?;
     check_eq("sum of received values", sum, load.sum())?;
+
     Ok(Measurement::time(elapsed, load.count()))
 }
 

@@ -81,6 +81,7 @@ impl Actor for Adder {
             AdderMsg::GetCount(reply) => reply.send(total(*counter).0)?,
             AdderMsg::GetSum(reply) => reply.send(total(*counter).1)?,
         }
+
         Ok(())
     }
 }
@@ -96,6 +97,7 @@ async fn start_node(name: &str, port: u16) -> Result<ActorRef<NodeServerMessage>
 pub(super) async fn serve() -> Result<(), BoxError> {
     let (adder, _) = Actor::spawn(None, Adder, ()).await?;
     pg::join(GROUP.to_owned(), vec![adder.get_cell()]);
+
     // `NodeServer` does not report an ephemeral port, so pick one that is currently free.
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let _server = start_node("server", port).await?;
@@ -113,6 +115,7 @@ async fn with_adder<Fut: Future<Output = Result<(), BoxError>>>(
         // The server is not listening yet.
         sleep(Duration::from_millis(10)).await;
     }
+
     let group = GROUP.to_owned();
     let adder: ActorRef<AdderMsg> = loop {
         if let Some(member) = pg::get_members(&group).pop() {
@@ -120,6 +123,7 @@ async fn with_adder<Fut: Future<Output = Result<(), BoxError>>>(
         }
         sleep(Duration::from_millis(10)).await;
     };
+
     let timeout_ms = CALL_TIMEOUT.as_millis() as u64 * 100;
     timed(load, async {
         work(adder.clone()).await?;
@@ -164,6 +168,7 @@ async fn ask_all(
         )?;
         Ok(())
     };
+
     latencies.ask_sequentially(values, ask_one).await
 }
 

@@ -53,9 +53,11 @@ pub(super) async fn serve(issued: &IssuedCertificate) -> Result<(), BoxError> {
     println!("{}", listener.local_addr()?);
     let (stream, _) = listener.accept().await?;
     stream.set_nodelay(true)?;
+
     let stream = tls::acceptor(issued)?.accept(stream).await?;
     let (reader, writer) = tokio::io::split(stream);
     let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
+
     let mut writer = BufWriter::with_capacity(BUFFER_SIZE, writer);
     let mut counter = Counter::default();
     let mut body = Vec::new();
@@ -67,13 +69,16 @@ pub(super) async fn serve(issued: &IssuedCertificate) -> Result<(), BoxError> {
                 return Ok(());
             }
         }
+
         let value = reader.read_u64().await?;
         body.resize(usize::try_from(reader.read_u64().await?)?, 0);
         let wants_reply = reader.read_u64().await? == 1;
         reader.read_exact(&mut body).await?;
+
         if value != u64::MAX {
             counter.add(value);
         }
+
         if wants_reply {
             writer.write_u64(counter.messages).await?;
             writer.write_u64(counter.sum).await?;
@@ -119,6 +124,7 @@ async fn tell(load: Load, bytes: usize) -> RoundResult {
             write_header(&mut stream, [value, bytes as u64, 0]).await?;
             stream.write_all(&body).await?;
         }
+
         write_header(&mut stream, [u64::MAX, 0, 1]).await?;
         stream.flush().await?;
         read_total(&mut stream).await
@@ -136,16 +142,20 @@ async fn ask(load: Load, concurrency: u64) -> RoundResult {
         for first in load.values().step_by(usize::try_from(concurrency)?) {
             let batch = first..load.count().min(first + concurrency);
             let sent_at = clock::now();
+
             for value in batch.clone() {
                 write_header(&mut stream, [value, 0, 1]).await?;
             }
+
             stream.flush().await?;
             for _ in batch {
                 last = read_total(&mut stream).await?;
                 latencies.record(sent_at.elapsed())?;
             }
         }
+
         Ok(last)
     });
+
     latencies.attach_percentiles(result.await)
 }

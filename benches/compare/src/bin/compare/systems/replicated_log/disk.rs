@@ -39,12 +39,14 @@ fn bench_fsync(load: Load, tasks: u64) -> RoundResult {
     let records = load.count().div_ceil(tasks);
     let barrier = Barrier::new(NODE_NAMES.len());
     let started = clock::now();
+
     thread::scope(|scope| {
         let write = |name| write(dir.path().join(name), records, tasks, &barrier);
         let writers = NODE_NAMES.map(|name| scope.spawn(move || write(name)));
         let mut results = writers.into_iter().map(|writer| writer.join());
         results.try_for_each(|result| result.map_err(|_| "a writer thread panicked")?)
     })?;
+
     Ok(Measurement::time(started.elapsed(), load.count()))
 }
 
@@ -61,5 +63,6 @@ fn write(
         file.write_all(&record)?;
         file.sync_data()?;
     }
+
     Ok(())
 }

@@ -27,6 +27,7 @@ pub(in super::super) async fn bench_failover(load: Load) -> RoundResult {
     });
     let mut times = elections.await??;
     times.sort_unstable();
+
     let percentiles = [0.5, 0.99, 0.999].map(|quantile| {
         let time = times[(times.len() as f64 * quantile) as usize];
         time.as_nanos() as f64
@@ -37,6 +38,7 @@ pub(in super::super) async fn bench_failover(load: Load) -> RoundResult {
 async fn measure_failover(cluster: &TestCluster, seed: u64) -> Result<Duration, BoxError> {
     let logs = try_join_all(NODE_NAMES.map(|name| start_replica(cluster, name))).await?;
     let old_leader = wait_for_leader(&logs).await;
+
     // Vary the time of the crash within the heartbeat interval.
     sleep(Duration::from_secs(1) + Duration::from_millis(seed % 50)).await;
     cluster.kill(NODE_NAMES[old_leader]);
@@ -44,6 +46,7 @@ async fn measure_failover(cluster: &TestCluster, seed: u64) -> Result<Duration, 
     let mut survivors = logs;
     survivors.remove(old_leader);
     wait_for_leader(&survivors).await;
+
     Ok(killed_at.elapsed())
 }
 
@@ -54,11 +57,14 @@ async fn start_replica(
     let start = async |system, node: ::greenroom::remote::NodeBuilder| {
         let node = node.start(&system).await?;
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await?;
+
         let mut log = ReplicatedLog::builder(&node, "commands");
         for member in NODE_NAMES {
             log = log.initial_member(member.parse()?, MemberKind::Voter, member);
         }
+
         Ok(log.start(&system, store.journal(1)).await?)
     };
+
     cluster.start(name, start).await
 }

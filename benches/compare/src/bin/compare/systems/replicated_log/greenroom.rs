@@ -50,14 +50,17 @@ async fn commit_to<S: Storage>(
     for name in NODE_NAMES {
         let store_name = format!("journals of {name}");
         let store = JournalStore::open(&system, store_name, storage(name)?).await?;
+
         let node = Node::builder(name, "127.0.0.1:0").start(&system).await?;
         let mut log = ReplicatedLog::<CommandCounter>::builder(&node, "commands");
         for member in NODE_NAMES {
             log = log.initial_member(member.parse()?, MemberKind::Voter, "");
         }
+
         replicas.push(log);
         journals.push(store.journal(1));
     }
+
     // The nodes of openraft also call each other directly.
     ReplicatedLogBuilder::link_directly(&mut replicas);
     let starts = replicas.into_iter().zip(journals);

@@ -33,6 +33,7 @@ async fn bench_fsync(load: Load) -> RoundResult {
         let store = JournalStore::open(&system, name, storage).await?;
         journals.push(store.journal(1));
     }
+
     let started = clock::now();
     for index in 0..load.count() {
         let writes = journals.iter().map(|journal| {
@@ -42,5 +43,6 @@ async fn bench_fsync(load: Load) -> RoundResult {
         });
         try_join_all(writes).await?;
     }
+
     Ok(Measurement::time(started.elapsed(), load.count()))
 }

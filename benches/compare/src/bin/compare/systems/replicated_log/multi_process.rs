@@ -26,14 +26,17 @@ pub(in super::super) async fn commit(load: Load, clients: u64) -> RoundResult {
             &ca.issue(name)?,
         )?);
     }
+
     let (system, node) = start_node(local_name, &ca.issue(local_name)?).await?;
     let mut addresses = vec![node.address().to_string()];
     for member in &mut members {
         addresses.push(member.read_line()?);
     }
+
     for member in &mut members {
         member.send_line(&serde_json::json!(addresses))?;
     }
+
     let log = start_replica(&system, &node, &addresses, MemoryStorage::default()).await?;
     log.wait_for_leadership().await?;
     harness::commit(load, clients, log, propose_all).await

@@ -52,6 +52,7 @@ async fn commit(load: Load, clients: u64) -> RoundResult {
         snapshot_policy: SnapshotPolicy::Never,
         ..Config::default()
     };
+
     let config = Arc::new(config.validate()?);
     let network = Network::default();
     let ids = [0, 1, 2];
@@ -61,15 +62,18 @@ async fn commit(load: Load, clients: u64) -> RoundResult {
         let node = Raft::new(id, Arc::clone(&config), network.clone(), log, state_machine).await?;
         lock(&network.0).insert(id, node);
     }
+
     let leader = lock(&network.0)[&0].clone();
     leader
         .initialize(BTreeMap::from(ids.map(|id| (id, ()))))
         .await?;
+
     let election_timeout = Some(Duration::from_secs(10));
     leader
         .wait(election_timeout)
         .current_leader(0, "node 0 becomes the leader")
         .await?;
+
     harness::commit(load, clients, leader, propose_all).await
 }
 
@@ -107,11 +111,13 @@ impl RaftLogReader<TypeConfig> for MemoryLog {
                 .unwrap_or(usize::MAX)
                 .min(entries.len())
         };
+
         let first = match range.start_bound() {
             Bound::Included(first) => offset(*first),
             Bound::Excluded(before) => offset(before + 1),
             Bound::Unbounded => 0,
         };
+
         let end = match range.end_bound() {
             Bound::Included(last) => offset(last + 1),
             Bound::Excluded(end) => offset(*end),
@@ -196,8 +202,10 @@ impl RaftStateMachine<TypeConfig> for CounterStateMachine {
                     self.membership = StoredMembership::new(self.last_applied, membership);
                 }
             }
+
             self.applied
         });
+
         Ok(responses.collect())
     }
 

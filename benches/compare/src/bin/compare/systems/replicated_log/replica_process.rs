@@ -40,10 +40,12 @@ impl ReplicaProcess {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
+
         let stdout = BufReader::new(child.stdout.take().ok_or("stdout is not piped")?);
         let mut member = Self { child, stdout };
         let pem = [&issued.certificate, &issued.key, &issued.ca_certificate];
         member.send_line(&serde_json::json!([name, pem]))?;
+
         Ok(member)
     }
 
@@ -73,6 +75,7 @@ impl Drop for ReplicaProcess {
 pub(super) async fn start_child_node() -> Result<(Greenroom, Node, Vec<String>), BoxError> {
     let mut line = String::new();
     stdin().read_line(&mut line)?;
+
     let (name, [certificate, key, authority]): (String, [String; 3]) = serde_json::from_str(&line)?;
     let issued = IssuedCertificate {
         certificate,
@@ -82,12 +85,14 @@ pub(super) async fn start_child_node() -> Result<(Greenroom, Node, Vec<String>),
     let (system, node) = start_node(&name, &issued).await?;
     println!("{}", node.address());
     line.clear();
+
     stdin().read_line(&mut line)?;
     thread::spawn(|| {
         // Blocks until the parent process closes the pipe.
         let _ = stdin().read_line(&mut String::new());
         process::exit(0);
     });
+
     Ok((system, node, serde_json::from_str(&line)?))
 }
 
@@ -112,6 +117,7 @@ pub(super) async fn start_replica<A: StateMachine>(
     for (name, address) in NODE_NAMES.iter().zip(addresses) {
         log = log.initial_member(name.parse()?, MemberKind::Voter, address);
     }
+
     Ok(log.start(system, store.journal(1)).await?)
 }
 
@@ -129,6 +135,7 @@ pub(super) async fn hand_over_to_first<A: StateMachine>(
             raft.transfer_leader(first.ok_or("first node is not a member")?.0.clone())
                 .await?;
         }
+
         sleep(Duration::from_millis(100)).await;
     }
 }

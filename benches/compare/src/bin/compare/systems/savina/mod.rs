@@ -60,10 +60,12 @@ async fn measure<F: Future<Output = Result<u64, BoxError>>>(
 ) -> RoundResult {
     let (results, mut parts) = unbounded_channel();
     let started = clock::now();
+
     let mut result = 0;
     for _ in 0..start(Results(results)).await? {
         result += parts.recv().await.ok_or("the actors have stopped")?;
     }
+
     let elapsed = clock::now().duration_since(started);
     check_eq("result", result, program.expected_result(size))?;
     Ok(Measurement::time(elapsed, 1))

@@ -60,6 +60,7 @@ fn available() -> Result<(), String> {
         .next()
         .ok_or("`etcd --version` printed nothing")?;
     eprintln!("using {version}");
+
     Ok(())
 }
 
@@ -81,6 +82,7 @@ fn start_servers(
     fs::write(dir.join("ca.pem"), &issued.ca_certificate)?;
     fs::write(dir.join("cert.pem"), &issued.certificate)?;
     fs::write(dir.join("key.pem"), &issued.key)?;
+
     let mut listeners = Vec::new();
     let mut urls = Vec::new();
     for _ in 0..2 * NODE_NAMES.len() {
@@ -88,6 +90,7 @@ fn start_servers(
         urls.push(format!("https://{}", listener.local_addr()?));
         listeners.push(listener);
     }
+
     drop(listeners);
     let (client_urls, peer_urls) = urls.split_at(NODE_NAMES.len());
     let members = NODE_NAMES.iter().zip(peer_urls);
@@ -95,12 +98,14 @@ fn start_servers(
         .clone()
         .map(|(name, url)| format!("{name}={url}"))
         .collect();
+
     let tls = [
         "trusted-ca-file=ca.pem",
         "cert-file=cert.pem",
         "key-file=key.pem",
         "client-cert-auth",
     ];
+
     let mut servers = Vec::new();
     for ((name, peer_url), client_url) in members.zip(client_urls) {
         let shell = Command::new("sh")
@@ -130,8 +135,10 @@ fn start_servers(
                     .open(dir.join("log"))?,
             )
             .spawn()?;
+
         servers.push((Server(shell), client_url.clone()));
     }
+
     Ok(servers)
 }
 
@@ -148,6 +155,7 @@ async fn find_leader<'a>(servers: &'a [(Server, String)], options: &ConnectOptio
                 return url;
             }
         }
+
         sleep(Duration::from_millis(100)).await;
     }
 }
@@ -165,6 +173,7 @@ impl KvClient for etcd_client::KvClient {
         let Some(entry) = response.take_kvs().pop() else {
             return Ok(None);
         };
+
         let revision = entry.mod_revision().try_into()?;
         Ok(Some((entry.into_key_value().1, revision)))
     }
@@ -174,6 +183,7 @@ impl KvClient for etcd_client::KvClient {
 async fn run(load: Load, operation: Operation, connections: u64) -> RoundResult {
     let dir = tempfile::tempdir()?;
     let issued = TestCa::new()?.issue("127.0.0.1")?;
+
     let servers = start_servers(dir.path(), &issued)?;
     let tls = TlsOptions::new()
         .ca_certificate(Certificate::from_pem(&issued.ca_certificate))
@@ -183,6 +193,7 @@ async fn run(load: Load, operation: Operation, connections: u64) -> RoundResult 
         let log = fs::read_to_string(dir.path().join("log"))?;
         return Err(format!("etcd elected no leader in {STARTUP_TIMEOUT:?}:\n{log}").into());
     };
+
     let mut clients = Vec::new();
     for _ in 0..connections {
         let mut client = Client::connect([leader], Some(options.clone())).await?;
@@ -190,5 +201,6 @@ async fn run(load: Load, operation: Operation, connections: u64) -> RoundResult 
         timeout(STARTUP_TIMEOUT, client.status()).await??;
         clients.extend((0..CLIENTS / connections).map(|_| client.kv_client()));
     }
+
     workload::run(load, operation, clients).await
 }

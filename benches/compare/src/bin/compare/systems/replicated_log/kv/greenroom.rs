@@ -32,6 +32,7 @@ impl KvClient for Client {
             seq: self.seq,
             command: KvCommand::Put(key, value),
         };
+
         match self.store.propose(request).await?? {
             SessionResponse::Applied(revision) => Ok(revision?),
             other => Err(format!("a put returned {other:?}").into()),
@@ -59,9 +60,11 @@ pub(in crate::systems) async fn run(
         addresses.push(server.read_line()?);
         servers.push(server);
     }
+
     for server in &mut servers {
         server.send_line(&serde_json::json!(addresses))?;
     }
+
     // The first server prints a line when it has become the leader.
     servers[0].read_line()?;
     let mut nodes = Vec::new();
@@ -76,6 +79,7 @@ pub(in crate::systems) async fn run(
             let SessionResponse::Opened(session) = response else {
                 return Err(format!("opening a session returned {response:?}").into());
             };
+
             let store = store.clone();
             clients.push(Client {
                 store,
@@ -83,8 +87,10 @@ pub(in crate::systems) async fn run(
                 seq: 0,
             });
         }
+
         nodes.push((system, node));
     }
+
     workload::run(load, operation, clients).await
 }
 
@@ -97,9 +103,11 @@ pub(in crate::systems) async fn serve() -> Result<(), BoxError> {
         .spawn("kv", move || KvActor::new(served.clone()))
         .await?;
     node.publish("kv", &store);
+
     if node.name() != NODE_NAMES[0] {
         return hand_over_to_first(&log).await;
     }
+
     log.wait_for_leadership().await?;
     println!("leading");
     pending().await

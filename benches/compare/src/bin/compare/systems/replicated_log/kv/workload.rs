@@ -70,6 +70,7 @@ impl<C: KvClient> CheckedClient<C> {
                 if revision <= self.last_revision {
                     return Err(format!("the put of {} did not raise the revision", key()).into());
                 }
+
                 self.last_revision = revision;
                 self.written[slot] = (self.puts, revision);
             }
@@ -80,6 +81,7 @@ impl<C: KvClient> CheckedClient<C> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -94,6 +96,7 @@ impl<C: KvClient> CheckedClient<C> {
             self.request(operation, slot).await?;
             self.latencies.push(sent_at.elapsed());
         }
+
         Ok(self)
     }
 }
@@ -131,6 +134,7 @@ pub(super) async fn run<C: KvClient>(
             latencies: Vec::with_capacity(requests as usize),
         }
     });
+
     let each_key = |client: &CheckedClient<C>| client.written.len() as u64;
     let clients = run_phase(clients.collect(), Operation::Put, each_key).await?;
     let started = clock::now();
@@ -140,6 +144,7 @@ pub(super) async fn run<C: KvClient>(
     let mut latencies: Vec<Duration> = latencies.copied().collect();
     run_phase(clients, Operation::Get, each_key).await?;
     latencies.sort_unstable();
+
     let percentiles =
         [500, 990, 999].map(|rank| latencies[latencies.len() * rank / 1_000].as_nanos() as f64);
     Ok(Measurement::time(elapsed, latencies.len() as u64).with_percentiles(percentiles))
@@ -185,6 +190,7 @@ mod tests {
             crate::systems::block_on_tokio(Box::pin(round))
         };
         assert_eq!(round(4).unwrap().count(), 2 * CLIENTS);
+
         let error = round(3).unwrap_err().to_string();
         assert!(error.contains("missed the last put"), "{error}");
     }

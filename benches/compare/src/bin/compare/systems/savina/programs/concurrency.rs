@@ -10,6 +10,7 @@ pub(super) async fn philosophers(rounds: u64, rt: &Runtime, results: Results) ->
         exited: 0,
         results,
     };
+
     let arbitrator = rt.spawn(arbitrator).await?;
     let mut philosophers = Vec::new();
     for seat in 0..PHILOSOPHERS {
@@ -23,9 +24,11 @@ pub(super) async fn philosophers(rounds: u64, rt: &Runtime, results: Results) ->
             .await?,
         );
     }
+
     for philosopher in &philosophers {
         philosopher.tell(PhilosopherMsg::Start).await?;
     }
+
     Ok(1)
 }
 
@@ -50,11 +53,14 @@ impl Behavior for Philosopher {
             let hungry = ArbitratorMsg::Hungry(self.seat, ctx.myself());
             return self.arbitrator.tell(hungry).await;
         }
+
         self.arbitrator.tell(ArbitratorMsg::Done(self.seat)).await?;
         self.rounds -= 1;
+
         if self.rounds > 0 {
             return ctx.myself().tell(PhilosopherMsg::Start).await;
         }
+
         ctx.stop();
         self.arbitrator.tell(ArbitratorMsg::Exit).await
     }
@@ -84,6 +90,7 @@ impl Behavior for Arbitrator {
                 if forks(seat).iter().any(|fork| self.is_taken[*fork]) {
                     return philosopher.tell(PhilosopherMsg::Denied).await;
                 }
+
                 forks(seat)
                     .iter()
                     .for_each(|fork| self.is_taken[*fork] = true);
@@ -102,6 +109,7 @@ impl Behavior for Arbitrator {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -112,6 +120,7 @@ pub(super) async fn banking(count: u64, rt: &Runtime, results: Results) -> Start
         let account = Account(INITIAL_BALANCE, results.clone());
         accounts.push(rt.spawn(account).await?);
     }
+
     let teller = rt
         .spawn(Teller {
             accounts,
@@ -119,6 +128,7 @@ pub(super) async fn banking(count: u64, rt: &Runtime, results: Results) -> Start
         })
         .await?;
     teller.tell(TellerMsg::Start).await?;
+
     Ok(ACCOUNTS as u64)
 }
 
@@ -146,12 +156,14 @@ impl Behavior for Teller {
             }
             return Ok(());
         }
+
         self.unconfirmed -= 1;
         if self.unconfirmed == 0 {
             for (weight, account) in (1..).zip(&self.accounts) {
                 account.tell(AccountMsg::Report { weight }).await?;
             }
         }
+
         Ok(())
     }
 }
@@ -181,6 +193,7 @@ impl Behavior for Account {
             }
             AccountMsg::Report { weight } => self.1.report(weight * self.0)?,
         }
+
         Ok(())
     }
 }

@@ -18,6 +18,7 @@ pub(super) async fn ping_pong(pings: u64, rt: &Runtime, results: Results) -> Sta
         })
         .await?;
     ping.tell(0).await?;
+
     Ok(1)
 }
 
@@ -94,11 +95,13 @@ pub(super) async fn fork_join(messages: u64, rt: &Runtime, results: Results) -> 
     for _ in 0..FORK_JOIN_ACTORS {
         workers.push(rt.spawn(Worker::new(messages, &results)).await?);
     }
+
     for _ in 0..messages {
         for worker in &workers {
             worker.tell(()).await?;
         }
     }
+
     Ok(FORK_JOIN_ACTORS)
 }
 
@@ -132,10 +135,12 @@ impl Behavior for Worker {
     async fn handle(&mut self, (): (), mut ctx: Context<'_, Self>) -> Outcome {
         let sine = black_box(37.2_f64).sin();
         self.handled += u64::from(sine * sine > 0.0);
+
         if self.handled == self.expected {
             ctx.stop();
             self.results.report(self.handled)?;
         }
+
         Ok(())
     }
 }
@@ -154,9 +159,11 @@ pub(super) async fn thread_ring(hops: u64, rt: &Runtime, results: Results) -> St
             .await?,
         );
     }
+
     for (link, next) in ring.iter().zip(ring.iter().cycle().skip(1)) {
         link.tell(LinkMsg::Next(next.clone())).await?;
     }
+
     ring[0].tell(LinkMsg::Token { hops, sum: 0 }).await?;
     Ok(1)
 }
@@ -190,6 +197,7 @@ impl Behavior for Link {
                 next.tell(LinkMsg::Token { hops, sum }).await?;
             }
         }
+
         Ok(())
     }
 }
@@ -201,6 +209,7 @@ pub(super) async fn chameneos(meetings: u64, rt: &Runtime, results: Results) -> 
             waiting: None,
         })
         .await?;
+
     for number in 0..CHAMENEOS {
         let mall = mall.clone();
         let results = results.clone();
@@ -211,8 +220,10 @@ pub(super) async fn chameneos(meetings: u64, rt: &Runtime, results: Results) -> 
             meetings: 0,
             results,
         };
+
         mall.tell((color, rt.spawn(creature).await?)).await?;
     }
+
     Ok(CHAMENEOS)
 }
 
@@ -235,6 +246,7 @@ impl Behavior for Mall {
         } else {
             self.waiting = Some(creature);
         }
+
         Ok(())
     }
 }
@@ -269,6 +281,7 @@ impl Behavior for Creature {
                 return self.results.report(self.meetings);
             }
         }
+
         self.meetings += 1;
         self.mall.tell((self.color, ctx.myself())).await
     }
@@ -286,15 +299,19 @@ pub(super) async fn big(pings: u64, rt: &Runtime, results: Results) -> Started {
             pings,
             results: results.clone(),
         };
+
         members.push(rt.spawn(member).await?);
     }
+
     let members: Arc<[_]> = members.into();
     for member in members.iter() {
         member.tell(MemberMsg::Peers(Arc::clone(&members))).await?;
     }
+
     for member in members.iter() {
         member.tell(MemberMsg::Start).await?;
     }
+
     Ok(BIG_ACTORS as u64)
 }
 
@@ -334,9 +351,11 @@ impl Behavior for Member {
             }
             MemberMsg::Start => {}
         }
+
         if self.pongs == self.pings {
             return self.results.report(self.pongs);
         }
+
         self.pinged = self.random.next_below(BIG_ACTORS);
         self.peers[self.pinged]
             .tell(MemberMsg::Ping(self.index))
@@ -381,6 +400,7 @@ impl Behavior for Call {
                 None => return Ok(()),
             },
         };
+
         ctx.stop();
         match &self.0 {
             Caller::Main(results) => results.report(result),

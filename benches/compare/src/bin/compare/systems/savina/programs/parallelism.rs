@@ -8,6 +8,7 @@ pub(super) async fn sieve(limit: u64, rt: &Runtime, results: Results) -> Started
     for candidate in (3..limit).step_by(2) {
         first.tell(FilterMsg::Candidate(candidate)).await?;
     }
+
     first.tell(FilterMsg::End(0)).await?;
     Ok(1)
 }
@@ -51,6 +52,7 @@ impl Behavior for Filter {
             (FilterMsg::End(sum), Some(next)) => next.tell(FilterMsg::End(with_own(sum))).await?,
             (FilterMsg::End(sum), None) => self.results.report(with_own(sum))?,
         }
+
         Ok(())
     }
 }
@@ -61,12 +63,14 @@ pub(super) async fn radix_sort(count: u64, rt: &Runtime, results: Results) -> St
         sum: 0,
         results,
     };
+
     let mut next = rt
         .spawn(Sorter {
             left: count,
             stage: validator,
         })
         .await?;
+
     for bit in (0..RADIX_BITS).rev() {
         let stage = Stage::Bit {
             bit,
@@ -75,9 +79,11 @@ pub(super) async fn radix_sort(count: u64, rt: &Runtime, results: Results) -> St
         };
         next = rt.spawn(Sorter { left: count, stage }).await?;
     }
+
     for value in unsorted(count) {
         next.tell(value).await?;
     }
+
     Ok(1)
 }
 
@@ -112,6 +118,7 @@ impl Behavior for Sorter {
                     0 => next.tell(value).await?,
                     _ => held.push(value),
                 }
+
                 if self.left == 0 {
                     for value in held.drain(..) {
                         next.tell(value).await?;
@@ -133,6 +140,7 @@ impl Behavior for Sorter {
                 }
             }
         }
+
         Ok(())
     }
 }
