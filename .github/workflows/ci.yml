@@ -21,9 +21,10 @@ jobs:
   check:
     # The image has rustup, Python, g++, Chrome and chromedriver.
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 90 || 360 }}
+    # A tag, the nightly run and a manual run select the full tier.
+    timeout-minutes: ${{ (github.event_name == 'pull_request' || (github.event_name == 'push' && github.ref_type != 'tag')) && 90 || 360 }}
     env:
-      TIER: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 'gate' || 'full' }}
+      TIER: ${{ (github.event_name == 'pull_request' || (github.event_name == 'push' && github.ref_type != 'tag')) && 'gate' || 'full' }}
     steps:
       - uses: actions/checkout@v6
         with:
@@ -47,11 +48,9 @@ jobs:
       - run: .ci/run "$TIER"
 
       - if: github.ref_type == 'tag'
-        run: .ci/run docs book package
-      - if: github.ref_type == 'tag'
         uses: actions/upload-pages-artifact@v4
         with:
-          path: target/book/html
+          path: target/book
 
   # The merge gate has no time for these steps of the full tier.
   api:
