@@ -9,10 +9,11 @@ mod files;
 mod fixtures;
 mod formats;
 mod layers;
+mod pages;
 mod source;
 mod width;
 
-use source::{Source, workspace_sources};
+use source::{Source, workspace_pages, workspace_sources};
 
 /// Fails with all violations at once, so that one run shows every problem.
 fn assert_no_violations(violations: &[String]) {
@@ -105,4 +106,22 @@ fn every_protocol_has_a_tested_fixture() {
         &workspace_sources(),
         &fixtures::names(),
     ));
+}
+
+#[test]
+fn pages_read_correctly_on_a_git_host() {
+    let pages = workspace_pages();
+    assert!(pages.len() > 50, "too few pages found in the workspace");
+    assert_no_violations(&Vec::from_iter(
+        pages.iter().flat_map(pages::check_markdown),
+    ));
+}
+
+#[test]
+fn every_page_is_tested_and_in_the_book() {
+    let pages = workspace_pages();
+    let sources = workspace_sources();
+    assert_no_violations(&pages::check_code_is_tested(&pages, &sources));
+    assert_no_violations(&pages::check_summary(&pages));
+    assert_no_violations(&pages::check_mentions(&pages, &sources));
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A Rust source file.
+/// A Rust source file, or a Markdown page.
 #[derive(Debug)]
 pub(crate) struct Source {
     /// The path relative to the workspace root, with `/` as the separator.
@@ -84,27 +84,36 @@ pub(crate) fn workspace_root() -> PathBuf {
         .to_owned()
 }
 
-/// Reads all Rust files in the workspace, skipping `target` and hidden directories.
+/// Reads all Rust files in the workspace, skipping build output and hidden directories.
 pub(crate) fn workspace_sources() -> Vec<Source> {
+    workspace_files(".rs")
+}
+
+/// Reads all Markdown files in the workspace, skipping the same directories.
+pub(crate) fn workspace_pages() -> Vec<Source> {
+    workspace_files(".md")
+}
+
+fn workspace_files(extension: &str) -> Vec<Source> {
     let mut sources = Vec::new();
-    walk(&workspace_root(), "", &mut sources);
+    walk(&workspace_root(), "", extension, &mut sources);
     sources.sort_by(|a, b| a.path.cmp(&b.path));
     sources
 }
 
-fn walk(dir: &Path, prefix: &str, sources: &mut Vec<Source>) {
+fn walk(dir: &Path, prefix: &str, extension: &str, sources: &mut Vec<Source>) {
     let entries = fs::read_dir(dir).expect("the workspace can be read");
     for entry in entries {
         let entry = entry.expect("the workspace can be read");
         let name = entry.file_name().to_string_lossy().into_owned();
-        if name.starts_with('.') || name == "target" {
+        if name.starts_with('.') || name == "target" || name == "node_modules" {
             continue;
         }
 
         let path = format!("{prefix}{name}");
         if entry.path().is_dir() {
-            walk(&entry.path(), &format!("{path}/"), sources);
-        } else if name.ends_with(".rs") {
+            walk(&entry.path(), &format!("{path}/"), extension, sources);
+        } else if name.ends_with(extension) {
             let text = fs::read_to_string(entry.path()).expect("source files are UTF-8");
             sources.push(Source { path, text });
         }
