@@ -185,5 +185,6 @@ pub(crate) fn has_started_hook<A: Actor>() -> bool {
     fn future_name<T, C, F>(_hook: impl Fn(T, C) -> F) -> &'static str {
         type_name::<F>()
     }
+
     future_name(A::started) != type_name::<NoStartedHook>()
 }

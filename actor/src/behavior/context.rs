@@ -105,6 +105,7 @@ impl<A: Actor> Context<A> {
         self.self_stop = None;
         self.cancel_timers();
         self.abort_tasks();
+
         let id = self.cell.header.id;
         self.cancel_watches(&|branch, _| branch.child == id && branch.is_descendant);
     }
@@ -170,7 +171,8 @@ impl<A: Actor> Context<A> {
     #[must_use]
     #[doc(alias = "message_queue_len")]
     pub fn mailbox_len(&self) -> usize {
-        self.batch.len() + self.cell.mailbox.len_and_capacity().0
+        let (queued, _capacity) = self.cell.mailbox.len_and_capacity();
+        self.batch.len() + queued
     }
 
     /// Returns this actor's path in the supervision tree.
@@ -276,18 +278,15 @@ impl<A: Actor> Context<A> {
     /// children, but that signal is not ordered with the child's messages.
     #[doc(alias = "monitor", alias = "DeathWatch")]
     pub fn watch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
-        self.register_watch(
-            &other.to_any_actor().into_owner(),
-            SignalPayload::Terminated,
-        );
+        let target = other.to_any_actor().into_owner();
+        self.register_watch(&target, SignalPayload::Terminated);
     }
 
     /// Watches `other` like [`watch`](Self::watch), but delivers `message` to `handle` instead of a
     /// signal. The message has the same ordering guarantee and uses no mailbox capacity.
     pub fn watch_with<M: Send + 'static>(&mut self, other: &ActorRef<M>, message: A::Msg) {
-        self.register_watch(&other.to_any_actor().into_owner(), |_| {
-            SignalPayload::Message(message)
-        });
+        let target = other.to_any_actor().into_owner();
+        self.register_watch(&target, |_| SignalPayload::Message(message));
     }
 
     /// Stops watching `other`. Does nothing if it is not being watched. A termination notification
@@ -296,6 +295,7 @@ impl<A: Actor> Context<A> {
     pub fn unwatch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
         let target = other.to_any_actor().into_owner();
         target.unwatch(self.watcher_id());
+
         if let Some(extras) = &mut self.extras {
             extras.watches.remove(&*target);
         }
@@ -307,11 +307,12 @@ impl<A: Actor> Context<A> {
         make_payload: impl FnOnce(Terminated) -> SignalPayload<A::Msg> + Send + 'static,
     ) {
         let header = &self.cell.header;
+        // Actor IDs are unique only within a system.
         let is_same_system = Arc::ptr_eq(target.environment(), &header.environment);
         let parent = header.parent.as_ref().filter(|_| is_same_system);
-
         let branch = parent.and_then(|parent| target.branch_of(parent.header().id));
         let superseded = self.extras_mut().watches.insert(target, branch);
+
         let cell = Arc::downgrade(&self.cell);
         let callback = move |terminated| {
             if let Some(cell) = cell.upgrade() {
@@ -360,6 +361,7 @@ impl<A: Actor> Context<A> {
         let id = self.cell.header.environment.next_id();
         let target = Arc::clone(&self.cell) as _;
 
+        // The context holds one clone of the counter itself.
         let count = Arc::clone(&self.extras_mut().adapter_count);
         if Arc::strong_count(&count) > MAX_ADAPTERS + 1 {
             return Err(AdapterError {
@@ -368,9 +370,8 @@ impl<A: Actor> Context<A> {
         }
 
         let convert = move |message| Ok(convert(message));
-        Ok(ActorRef::new(
-            Arc::new(Adapter::new(id, target, convert, count)) as _,
-        ))
+        let adapter = Adapter::new(id, target, convert, count);
+        Ok(ActorRef::new(Arc::new(adapter) as _))
     }
 }
 

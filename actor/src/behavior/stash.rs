@@ -41,12 +41,15 @@ impl<M> Default for Stash<M> {
 impl<M> Stash<M> {
     /// Removes and returns all messages, oldest first.
     pub(crate) fn take(&mut self) -> VecDeque<Envelope<M>> {
+        // Unstashing puts these messages at the front of the batch, ahead of any that were
+        // unstashed before.
         self.current_position = self.current_position.map(|position| match position {
             StashPosition::Stashed(index) => StashPosition::Unstashed(index),
             StashPosition::Unstashed(index) => {
                 StashPosition::Unstashed(index + self.messages.len())
             }
         });
+
         std::mem::take(&mut self.messages)
     }
 }

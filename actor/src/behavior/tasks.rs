@@ -48,10 +48,12 @@ impl Tasks {
         spawner: &TaskSpawner,
         task: BoxFuture<'static, ()>,
     ) -> Result<AbortHandle, TooManyTasks> {
+        // A finished task counts toward the length of the set until it is joined.
         while self.0.try_join_next().is_some() {}
         if self.0.len() >= MAX_TASKS {
             return Err(TooManyTasks);
         }
+
         Ok(spawner.spawn_in(&mut self.0, task))
     }
 
@@ -129,8 +131,11 @@ impl<A: Actor> Context<A> {
         let instance = self.instance;
         let path = self.path();
         self.start_task(async move {
-            let result = AssertUnwindSafe(future).catch_unwind().await;
-            let result = result.map_err(Failure::from_panic);
+            let result = AssertUnwindSafe(future)
+                .catch_unwind()
+                .await
+                .map_err(Failure::from_panic);
+
             match crate::failure::catch_panic(|| map(result)) {
                 Ok(message) => deliver_result(&**myself.inner(), message, instance).await,
                 Err(failure) => {
@@ -146,11 +151,12 @@ impl<A: Actor> Context<A> {
     ) -> Result<AbortHandle, TooManyTasks> {
         let tasks = &mut self.extras.get_or_insert_default().tasks;
         let header = &self.cell.header;
-        let task = task.boxed();
-        let task = match header.traced {
-            true => task.instrument(task_span(header)).boxed(),
-            false => task,
-        };
+
+        let mut task = task.boxed();
+        if header.traced {
+            task = task.instrument(task_span(header)).boxed();
+        }
+
         tasks.spawn(&header.environment.spawner, task)
     }
 
@@ -195,11 +201,8 @@ pub(super) async fn deliver_result<M: Send + 'static>(
 
     // There is no sender to return the message to, so it becomes a dead letter.
     if let Err(Undelivered::Refused(refused)) = permit.push(envelope) {
-        record_dead_letter(
-            port,
-            refused.reason.dead_letter_reason(),
-            refused.envelope.message,
-        );
+        let reason = refused.reason.dead_letter_reason();
+        record_dead_letter(port, reason, refused.envelope.message);
     }
 }
 

@@ -35,8 +35,12 @@ enum TimerKind<M> {
     Interval(Box<dyn FnMut() -> M + Send>),
 }
 
-/// A timer's message, and the span in which it was set.
-type Slot<M> = (TimerKind<M>, Option<Arc<dyn Attachment>>);
+/// The message, or message factory, of a timer.
+struct Slot<M> {
+    kind: TimerKind<M>,
+    /// The span in which the timer was set.
+    cause: Option<Arc<dyn Attachment>>,
+}
 
 struct Timer {
     due: Instant,
@@ -63,6 +67,7 @@ struct Schedule {
     /// The timers, ordered by due time and then by the order in which they were set.
     by_due_time: BTreeSet<(Instant, u64, Key)>,
     last_seq: u64,
+    /// The timer that is registered with the timer driver, and its due time.
     driver_timer: Option<(TimerId, Instant)>,
     /// The current time and `last_seq` when delivery of the due timers began, or `None` if no
     /// delivery is in progress. Timers that are set or become due later wait for the next delivery,
@@ -92,20 +97,20 @@ impl Schedule {
         }
 
         self.remove(&key);
+
         self.last_seq += 1;
         let seq = self.last_seq;
         self.by_due_time.insert((due, seq, key.clone()));
 
+        // If no slot is vacant, there are as many slots as timers, so this is the next new index.
         let slot = self.free_slots.pop().unwrap_or(self.timers.len());
-        self.timers.insert(
-            key,
-            Timer {
-                due,
-                seq,
-                period,
-                slot,
-            },
-        );
+        let timer = Timer {
+            due,
+            seq,
+            period,
+            slot,
+        };
+        self.timers.insert(key, timer);
 
         Ok(slot)
     }
@@ -128,7 +133,6 @@ impl Schedule {
             .take_while(|(due, _, _)| *due <= now)
             .find(|(_, seq, _)| *seq <= last_seq)
             .cloned();
-
         let Some((due, seq, key)) = first else {
             self.firing = None;
             return None;
@@ -153,14 +157,14 @@ impl Schedule {
         self.firing = Some((Instant::now(), self.last_seq));
     }
 
+    /// Registers the earliest timer with `driver`, unless a wakeup is already due by then.
     fn arm(&mut self, driver: &TimerDriver, make_callback: &dyn Fn() -> Arc<dyn TimerCallback>) {
         let Some((due, _, _)) = self.by_due_time.first() else {
             return;
         };
 
-        if self
-            .driver_timer
-            .is_some_and(|(_, armed_at)| armed_at <= *due)
+        if let Some((_, armed_at)) = self.driver_timer
+            && armed_at <= *due
         {
             return;
         }
@@ -172,7 +176,8 @@ impl Schedule {
     }
 
     fn clear(&mut self, driver: &TimerDriver) {
-        if let Some((id, _)) = std::mem::take(self).driver_timer {
+        let cleared = std::mem::take(self);
+        if let Some((id, _)) = cleared.driver_timer {
             driver.cancel(id);
         }
     }
@@ -241,11 +246,8 @@ impl<A: Actor> Context<A> {
             return Err(TimerError::ZeroPeriod);
         }
 
-        self.insert_timer(
-            key.into(),
-            period,
-            TimerKind::Interval(Box::new(make_message)),
-        )
+        let kind = TimerKind::Interval(Box::new(make_message));
+        self.insert_timer(key.into(), period, kind)
     }
 
     /// Cancels the timer with this `key`. Returns `false` if there is no such timer, which includes
@@ -278,16 +280,21 @@ impl<A: Actor> Context<A> {
         kind: TimerKind<A::Msg>,
     ) -> Result<(), TimerError> {
         let header = &self.cell.header;
-        let cause = header
-            .traced
-            .then(|| header.environment.tracer.lasting_cause());
+        let cause = if header.traced {
+            header.environment.tracer.lasting_cause()
+        } else {
+            None
+        };
+        let cause = cause.map(|cause| with_cause(cause, None));
 
-        let cause = cause.flatten().map(|cause| with_cause(cause, None));
         let Timers { schedule, slots } = &mut self.extras_mut().timers;
         let period = matches!(kind, TimerKind::Interval(_)).then_some(delay);
-        match slots.get_mut(schedule.insert(key, instant_after(delay), period)?) {
-            Some(slot) => *slot = Some((kind, cause)),
-            None => slots.push(Some((kind, cause))),
+        let index = schedule.insert(key, instant_after(delay), period)?;
+
+        let slot = Some(Slot { kind, cause });
+        match slots.get_mut(index) {
+            Some(existing) => *existing = slot,
+            None => slots.push(slot),
         }
 
         self.arm_timers();
@@ -318,24 +325,27 @@ impl<A: Actor> Context<A> {
         let Timers { schedule, slots } = &mut self.extras.as_mut()?.timers;
         schedule.firing?;
 
-        let Some(slot) = schedule.pop_due() else {
+        let Some(index) = schedule.pop_due() else {
             self.arm_timers();
             return None;
         };
 
-        let (kind, attachment) = slots[slot].take()?;
+        let Slot { kind, cause } = slots[index].take()?;
         let message = match kind {
             TimerKind::Once(message) => message,
             TimerKind::Interval(mut make_message) => {
                 let message = make_message();
-                slots[slot] = Some((TimerKind::Interval(make_message), attachment.clone()));
+                slots[index] = Some(Slot {
+                    kind: TimerKind::Interval(make_message),
+                    cause: cause.clone(),
+                });
                 message
             }
         };
 
         Some(Envelope {
             message,
-            attachment,
+            attachment: cause,
         })
     }
 
@@ -352,10 +362,8 @@ impl<A: Actor> Context<A> {
     fn arm_timers(&mut self) {
         if let Some(extras) = &mut self.extras {
             let driver = &self.cell.header.environment.timer_driver;
-            extras
-                .timers
-                .schedule
-                .arm(driver, &|| self.cell.to_timer_callback());
+            let make_callback = || self.cell.to_timer_callback();
+            extras.timers.schedule.arm(driver, &make_callback);
         }
     }
 }

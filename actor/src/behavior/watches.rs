@@ -41,6 +41,7 @@ struct Watch {
 impl Watch {
     /// Returns whether a restart may still have to suppress the notification.
     fn is_cancelable(&self) -> bool {
+        // Any other clone of the flag belongs to the callback or to the queued signal.
         self.branch.is_some() && Arc::strong_count(&self.superseded) > 1
     }
 }
@@ -88,11 +89,11 @@ impl Watches {
         }
 
         let superseded = SupersededFlag::default();
-        let watched = match target.watch_needs_strong_ref() {
-            true => Watched::Strong(Arc::clone(target)),
-            false => Watched::Weak(Arc::downgrade(target)),
+        let watched = if target.watch_needs_strong_ref() {
+            Watched::Strong(Arc::clone(target))
+        } else {
+            Watched::Weak(Arc::downgrade(target))
         };
-
         let watch = Watch {
             target: watched,
             superseded: Arc::clone(&superseded),
@@ -123,10 +124,8 @@ impl Watches {
             };
 
             let target = watch.target.upgrade();
-            if !predicate(
-                branch,
-                target.as_ref().is_none_or(|target| target.is_stopped()),
-            ) {
+            let is_stopped = target.as_ref().is_none_or(|target| target.is_stopped());
+            if !predicate(branch, is_stopped) {
                 return true;
             }
 
@@ -174,8 +173,8 @@ mod tests {
             spawner,
             Default::default(),
         );
-
         let environment = Arc::new(environment);
+
         let mut watches = Watches::default();
         for _ in 0..100 * MIN_SWEEP_THRESHOLD {
             let path = ActorPath::root("gone");
