@@ -119,12 +119,14 @@ impl DeadLetterSink {
         // Release the locks before logging: a tracing subscriber is user code and may re-enter this
         // function.
         let is_loss_tolerant = self.loss_tolerant.lock().contains(message_type);
-        let admit = || self.log_limiter.lock().try_acquire(Instant::now());
         if is_loss_tolerant {
             tracing::debug!(target = %target(), message_type, variant, %reason, "dead letter");
-        } else if let Some(suppressed) = admit() {
-            let target = target();
-            tracing::warn!(%target, message_type, variant, %reason, suppressed, "dead letter");
+        } else {
+            let admitted = self.log_limiter.lock().try_acquire(Instant::now());
+            if let Some(suppressed) = admitted {
+                let target = target();
+                tracing::warn!(%target, message_type, variant, %reason, suppressed, "dead letter");
+            }
         }
 
         self.notify_subscribers(target, message_type, variant, reason, message);
@@ -172,6 +174,7 @@ impl DeadLetterSink {
         }
 
         self.counts[reason.index()].fetch_add(count, Ordering::Relaxed);
+
         let target = &recipient.path;
         let message_type = recipient.message_type;
         if recipient.is_loss_tolerant || self.loss_tolerant.lock().contains(message_type) {
@@ -193,6 +196,7 @@ impl DeadLetterSink {
     }
 
     pub(crate) fn counts(&self) -> DeadLetterCounts {
+        // The indices are those of `DeadLetterReason::index`.
         let count = |index: usize| self.counts[index].load(Ordering::Relaxed);
         DeadLetterCounts {
             stopped: count(0),
@@ -213,6 +217,7 @@ impl DeadLetterSink {
     pub(crate) fn subscribe(&self, capacity: usize) -> DeadLetters {
         let (sender, receiver) = mpsc::channel(capacity.clamp(1, Semaphore::MAX_PERMITS));
         let missed = Arc::new(AtomicU64::new(0));
+
         let mut subscribers = self.subscribers.lock();
         subscribers.push(Subscriber {
             sender,
@@ -228,18 +233,19 @@ impl DeadLetterSink {
         // Send without holding the lock: sending wakes receivers, and a failed send may run the
         // message's destructor.
         let subscribers = self.subscribers.lock().clone();
-        let mut closed = false;
+
+        let mut has_closed = false;
         for subscriber in &subscribers {
             match subscriber.sender.try_send(dead_letter.clone()) {
                 Ok(()) => {}
                 Err(mpsc::error::TrySendError::Full(_)) => {
                     subscriber.missed.fetch_add(1, Ordering::Relaxed);
                 }
-                Err(mpsc::error::TrySendError::Closed(_)) => closed = true,
+                Err(mpsc::error::TrySendError::Closed(_)) => has_closed = true,
             }
         }
 
-        if closed {
+        if has_closed {
             let mut subscribers = self.subscribers.lock();
             let disconnected: Vec<_> = subscribers
                 .extract_if(.., |subscriber| subscriber.sender.is_closed())
@@ -253,6 +259,7 @@ impl DeadLetterSink {
             suppress_panic(move || drop(disconnected));
         }
 
+        // This may be the last clone of the dead letter, which then drops the message.
         suppress_panic(move || drop((dead_letter, subscribers)));
     }
 }
