@@ -53,7 +53,10 @@ impl System {
         let relative = path.strip_prefix("/user/").unwrap_or(path);
         let mut cell = Arc::clone(self.root());
         for name in relative.split('/') {
-            let child = cell.header().with_children(|it| it.find(name)).flatten();
+            let child = cell
+                .header()
+                .with_children(|children| children.find(name))
+                .flatten();
             cell = child.ok_or_else(|| LookupError::NotFound(path.to_owned()))?;
         }
 

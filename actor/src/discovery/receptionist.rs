@@ -186,9 +186,9 @@ impl Receptionist {
         key: &ServiceKey<M>,
         subscriber: &ActorRef<Listing<M>>,
     ) -> bool {
-        let (Some(service), Some(runtime)) =
-            (self.get_or_create_service(key), self.environment.runtime())
-        else {
+        let service = self.get_or_create_service(key);
+        let runtime = self.environment.runtime();
+        let Some((service, runtime)) = service.zip(runtime) else {
             return false;
         };
 
@@ -273,6 +273,8 @@ impl<M: Send + 'static> Service<M> {
         actors.push(actor.clone());
         state.watches.push(watch);
         let previous = self.listing.replace(Listing { actors });
+
+        // Drop outside the lock, as in `remove`.
         drop(state);
         drop(previous);
 
@@ -283,8 +285,11 @@ impl<M: Send + 'static> Service<M> {
     fn remove(&self, predicate: impl Fn(&ActorRef<M>, WatcherId) -> bool) -> Option<WatcherId> {
         let mut state = self.state.lock();
         let mut actors = self.listing.get().actors;
-        let index =
-            (actors.iter().zip(&state.watches)).position(|(actor, id)| predicate(actor, *id))?;
+        let index = actors
+            .iter()
+            .zip(&state.watches)
+            .position(|(actor, id)| predicate(actor, *id))?;
+
         let removed = actors.remove(index);
         let watch = state.watches.remove(index);
         let previous = self.listing.replace(Listing { actors });
@@ -304,18 +309,19 @@ impl<M: Send + 'static> Service<M> {
     fn replace_subscription(&self, subscriber: WatcherId, task: Option<AbortHandle>) {
         let removed: Vec<_> = {
             let mut state = self.state.lock();
-            let is_stale = |entry: &mut (WatcherId, AbortHandle)| {
-                entry.0 == subscriber || entry.1.is_finished()
-            };
-            let removed = state.subscriptions.extract_if(.., is_stale).collect();
-            state
+            let removed = state
                 .subscriptions
-                .extend(task.map(|task| (subscriber, task)));
-
+                .extract_if(.., |(id, task)| *id == subscriber || task.is_finished())
+                .collect();
+            if let Some(task) = task {
+                state.subscriptions.push((subscriber, task));
+            }
             removed
         };
 
-        removed.iter().for_each(|(_, task)| task.abort());
+        for (_, task) in &removed {
+            task.abort();
+        }
     }
 }
 

@@ -10,7 +10,6 @@ use tokio::task::coop::consume_budget;
 use crate::behavior::{Actor, AdapterError, Context};
 use crate::dead_letters::DeadLetterReason;
 use crate::environment::Environment;
-use crate::id::ActorPath;
 use crate::refs::{ActorRef, SendError, TrySendError, Watcher, WatcherId};
 use crate::sync::Mutex;
 use crate::system::System;
@@ -119,7 +118,8 @@ impl<M: Clone + Send + 'static> Topic<M> {
             let has_same_owner = adapter_owner.is_some() && entry.adapter_owner == adapter_owner;
             has_same_owner || entry.actor == *actor
         };
-        self.unwatch_all(self.0.replace(is_replaced, Some(subscriber)));
+        let replaced = self.0.replace(is_replaced, Some(subscriber));
+        self.unwatch_all(replaced);
 
         let shared = Arc::downgrade(&self.0);
         let on_terminated = move |_| {
@@ -141,7 +141,8 @@ impl<M: Clone + Send + 'static> Topic<M> {
 
     /// Unsubscribes `actor`.
     pub fn unsubscribe(&self, actor: &ActorRef<M>) {
-        self.unwatch_all(self.0.replace(|entry| entry.actor == *actor, None));
+        let removed = self.0.replace(|entry| entry.actor == *actor, None);
+        self.unwatch_all(removed);
     }
 
     /// Returns the number of subscribers.
@@ -188,6 +189,7 @@ impl<M: Clone + Send + 'static> Topic<M> {
     ) -> PublishReport {
         // Without this, a publish loop that never waits for a subscriber would never yield.
         consume_budget().await;
+
         let mut report = PublishReport::default();
         let mut waiting = Vec::new();
         let mut to_remove = Vec::new();
@@ -213,7 +215,6 @@ impl<M: Clone + Send + 'static> Topic<M> {
             let result = actor.tell(message).await;
             (actor, result)
         });
-
         for (actor, result) in join_all(sends).await {
             match result {
                 Ok(()) => report.delivered += 1,
@@ -226,7 +227,10 @@ impl<M: Clone + Send + 'static> Topic<M> {
         }
 
         report.removed = to_remove.len();
-        to_remove.iter().for_each(|actor| self.unsubscribe(actor));
+        for actor in &to_remove {
+            self.unsubscribe(actor);
+        }
+
         report
     }
 
@@ -250,11 +254,14 @@ impl<M: Clone + Send + 'static> Topic<M> {
 
     fn record_missed(&self, actor: &ActorRef<M>, message: Option<M>) {
         // Fall back to the subscriber's system if the topic's system has been dropped.
-        let environment = self.0.environment.upgrade();
-        let environment = environment.unwrap_or_else(|| Arc::clone(actor.inner().environment()));
-        let path = || -> ActorPath { actor.path() };
+        let environment = self
+            .0
+            .environment
+            .upgrade()
+            .unwrap_or_else(|| Arc::clone(actor.inner().environment()));
+
         environment.dead_letters.record(
-            path,
+            || actor.path(),
             std::any::type_name::<M>(),
             DeadLetterReason::SubscriberFull,
             message,
@@ -276,7 +283,6 @@ impl<M> Shared<M> {
             .extract_if(.., |entry| predicate(entry))
             .collect();
         subscribers.extend(replacement);
-
         removed
     }
 }
