@@ -162,12 +162,12 @@ impl Failure {
             return Some(found);
         }
 
-        catch_panic(|| {
+        let found = catch_panic(|| {
             self.chain()
                 .take(MAX_CHAIN_LEN)
                 .find_map(<dyn Error>::downcast_ref)
-        })
-        .ok()?
+        });
+        found.ok().flatten()
     }
 
     /// Returns the underlying error and its sources. The iterator runs user code and may not end.
@@ -186,6 +186,7 @@ impl Failure {
     fn chain_text(&self) -> String {
         let outermost = self.to_string();
         let mut text = outermost.clone();
+
         let appended = catch_panic(|| {
             let mut chain = self.chain();
             for source in chain.by_ref().take(MAX_CHAIN_LEN).skip(1) {
@@ -229,10 +230,12 @@ impl<E: Into<Box<dyn Error + Send + Sync>> + 'static> From<E> for Failure {
         // The `Option` allows the error to be moved out through `dyn Any`.
         let mut error = Some(error);
         let as_anyhow = (&mut error as &mut dyn Any).downcast_mut::<Option<anyhow::Error>>();
-        Self::from_error(match as_anyhow.and_then(Option::take) {
+        let error = match as_anyhow.and_then(Option::take) {
             Some(error) => UserError::Anyhow(error),
             None => UserError::Boxed(error.expect("only an `anyhow::Error` is taken").into()),
-        })
+        };
+
+        Self::from_error(error)
     }
 }
 
