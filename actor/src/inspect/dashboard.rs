@@ -79,15 +79,13 @@ impl DashboardExt for System {
         );
 
         let guard = from_fn(move |request, next| guard(token.clone(), request, next));
+        let private = private.merge(self.routes_with_keys()).route_layer(guard);
         let data = self
             .routes()
             .route("/dashboard.js", script)
             .route("/dashboard.css", style)
             .route("/state", state)
-            .nest(
-                "/v1",
-                private.merge(self.routes_with_keys()).route_layer(guard),
-            );
+            .nest("/v1", private);
 
         Router::new()
             .route("/dashboard", page)
@@ -125,10 +123,6 @@ async fn guard(token: Option<AdminToken>, request: Request, next: Next) -> Respo
     };
 
     let challenge = [(WWW_AUTHENTICATE, "Bearer")];
-    (
-        StatusCode::UNAUTHORIZED,
-        challenge,
-        Json(ErrorBody { error }),
-    )
-        .into_response()
+    let body = Json(ErrorBody { error });
+    (StatusCode::UNAUTHORIZED, challenge, body).into_response()
 }

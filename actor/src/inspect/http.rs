@@ -71,8 +71,19 @@ impl ActorRow {
     }
 }
 
-/// The paths of some actors without their keys, or `None` if keys are shown.
-struct Paths<'a>(Option<BTreeMap<&'a str, String>>);
+/// Whether a response shows the keys of keyed actors.
+#[derive(Clone, Copy)]
+enum Keys {
+    Shown,
+    Hidden,
+}
+
+/// The way in which a response shows paths.
+enum Paths<'a> {
+    WithKeys,
+    /// Maps the paths that the response needs to their form without keys.
+    WithoutKeys(BTreeMap<&'a str, String>),
+}
 
 impl<'a> Paths<'a> {
     /// Replaces each key with the actor's ID, for those actors whose paths are `needed`.
@@ -84,23 +95,28 @@ impl<'a> Paths<'a> {
             ancestors.push(actor);
 
             if needed.contains(actor.path.as_str()) {
-                let segments = ancestors.iter().map(|ancestor| match ancestor.is_keyed {
-                    true => format!("/#{}", ancestor.id.as_u64()),
-                    false => format!("/{}", ancestor.path.name()),
+                let segments = ancestors.iter().map(|ancestor| {
+                    if ancestor.is_keyed {
+                        format!("/#{}", ancestor.id.as_u64())
+                    } else {
+                        format!("/{}", ancestor.path.name())
+                    }
                 });
                 paths.insert(actor.path.as_str(), segments.collect());
             }
         }
 
-        Self(Some(paths))
+        Self::WithoutKeys(paths)
     }
 
     fn show(&self, path: &ActorPath) -> String {
-        match self.0.as_ref().map(|paths| paths.get(path.as_str())) {
-            None => path.to_string(),
-            Some(Some(path)) => path.clone(),
-            // Its path may have a key.
-            Some(None) => "(not on this node)".to_owned(),
+        match self {
+            Self::WithKeys => path.to_string(),
+            Self::WithoutKeys(paths) => match paths.get(path.as_str()) {
+                Some(path) => path.clone(),
+                // The path of an actor that is not in the snapshot may contain a key.
+                None => "(not on this node)".to_owned(),
+            },
         }
     }
 }
@@ -137,18 +153,18 @@ impl System {
     /// # let _: axum::Router = service; Ok(()) }
     /// ```
     pub fn routes(&self) -> Router {
-        self.actor_routes(false)
+        self.actor_routes(Keys::Hidden)
     }
 
     /// Like [`routes`](Self::routes), but shows the keys of actors. Mount it only behind your own
     /// authentication.
     pub fn routes_with_keys(&self) -> Router {
-        self.actor_routes(true)
+        self.actor_routes(Keys::Shown)
     }
 
-    fn actor_routes(&self, shows_keys: bool) -> Router {
+    fn actor_routes(&self, keys: Keys) -> Router {
         let system = self.clone();
-        let list = async move |Query(query)| Json(list_actors(&system, &query, shows_keys));
+        let list = async move |Query(query)| Json(list_actors(&system, &query, keys));
         Router::new().route("/actors", get(list))
     }
 }
@@ -162,19 +178,25 @@ impl ActorsQuery {
         let mut children = BTreeMap::<_, Vec<_>>::new();
         for (index, actor) in snapshot.actors.iter().enumerate() {
             ancestors.truncate(actor.tree_depth);
-            if let Some(parent) = ancestors.last().filter(|_| actor.tree_depth <= max_depth) {
+            if actor.tree_depth <= max_depth
+                && let Some(parent) = ancestors.last()
+            {
                 children.entry(*parent).or_default().push(index);
             }
             ancestors.push(index);
         }
 
         let mut listed = Vec::new();
+        // The root is the first actor of a snapshot.
         let mut stack = vec![0];
-        while let Some(parent) = stack.pop().filter(|_| listed.len() < MAX_ACTORS) {
+        while listed.len() < MAX_ACTORS
+            && let Some(parent) = stack.pop()
+        {
             listed.push(&snapshot.actors[parent]);
+
             let mut children = children.remove(&parent).unwrap_or_default();
             if children.len() > max_children {
-                let order = |it: &usize| (Reverse(interest(&snapshot.actors[*it])), *it);
+                let order = |index: &usize| (Reverse(interest(&snapshot.actors[*index])), *index);
                 children.select_nth_unstable_by_key(max_children, order);
                 children.truncate(max_children);
                 children.sort_unstable();
@@ -199,21 +221,29 @@ fn interest(actor: &ActorInfo) -> impl Ord + use<> {
     )
 }
 
-fn list_actors(system: &System, query: &ActorsQuery, shows_keys: bool) -> ActorsResponse {
+fn list_actors(system: &System, query: &ActorsQuery, keys: Keys) -> ActorsResponse {
     let snapshot = system.inspect();
     let actors = query.select(&snapshot);
     let mut cycles = snapshot.ask_cycles();
     cycles.truncate(MAX_ACTORS);
 
-    let shown = actors.iter().chain(cycles.iter().flatten());
-    let shown = shown.flat_map(|it| it.waits_for.iter().chain([&it.path]));
-    let paths = match shows_keys {
-        true => Paths(None),
-        false => Paths::without_keys(&snapshot, &shown.map(ActorPath::as_str).collect()),
+    let paths = match keys {
+        Keys::Shown => Paths::WithKeys,
+        Keys::Hidden => {
+            let needed = actors
+                .iter()
+                .chain(cycles.iter().flatten())
+                .flat_map(|actor| actor.waits_for.iter().chain([&actor.path]))
+                .map(ActorPath::as_str)
+                .collect();
+            Paths::without_keys(&snapshot, &needed)
+        }
     };
 
-    let show = |cycle: &Vec<&ActorInfo>| cycle.iter().map(|it| paths.show(&it.path)).collect();
+    let show =
+        |cycle: &Vec<&ActorInfo>| cycle.iter().map(|actor| paths.show(&actor.path)).collect();
     let dead_letters = system.dead_letter_counts().by_reason().into_iter();
+
     ActorsResponse {
         system: system.name().to_owned(),
         count: snapshot.actors.len(),

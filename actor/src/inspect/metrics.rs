@@ -150,14 +150,15 @@ impl LiveTotals {
         while let Some(cell) = stack.pop() {
             consume_budget().await;
             stack.extend(children(&*cell));
+
             let stats = &cell.header().stats;
             let (len, capacity) = cell.len_and_capacity();
+
             live.actors += 1;
             live.handled += stats.handled.load(Ordering::Relaxed);
             live.failed += u64::from(stats.failed.load(Ordering::Relaxed));
             live.restarts += u64::from(stats.restarts.load(Ordering::Relaxed));
             live.queued += len as u64;
-
             live.max_utilization = live.max_utilization.max(len as f64 / capacity as f64);
         }
 
@@ -177,14 +178,18 @@ fn describe() {
 
 async fn report(system: &System) {
     describe();
+
     let environment = system.environment();
     let system_name = environment.name.clone();
 
     // Read before walking the tree, so that an actor that terminates during the walk is counted
     // late rather than twice.
     let totals = &environment.totals;
-    let [handled, failed, restarts] = [&totals.handled, &totals.failed, &totals.restarts]
-        .map(|total| total.load(Ordering::Acquire));
+
+    let handled = totals.handled.load(Ordering::Acquire);
+    let failed = totals.failed.load(Ordering::Acquire);
+    let restarts = totals.restarts.load(Ordering::Acquire);
+
     let live = LiveTotals::collect(system).await;
     let abandoned = environment.abandoned.lock().len();
 
@@ -201,7 +206,6 @@ async fn report(system: &System) {
             environment.watchdog.reports.load(Ordering::Relaxed),
         ),
     ];
-
     for (name, count) in counters {
         counter!(name, "system" => system_name.clone()).absolute(count);
     }
@@ -221,7 +225,6 @@ async fn report(system: &System) {
             live.max_utilization,
         ),
     ];
-
     for (name, value) in gauges {
         gauge!(name, "system" => system_name.clone()).set(value);
     }
@@ -244,7 +247,6 @@ fn report_streams(streams: &crate::environment::StreamTotals, system_name: &str)
             &streams.failures,
         ),
     ];
-
     for (name, help, total) in counters {
         describe_counter!(name, help);
         counter!(name, "system" => system_name.to_owned()).absolute(total.load(Ordering::Relaxed));

@@ -73,24 +73,30 @@ impl Snapshot {
     /// instant, so a cycle that is gone in the next snapshot may never have existed.
     #[must_use]
     pub fn ask_cycles(&self) -> Vec<Vec<&ActorInfo>> {
-        let waiting = self.actors.iter().filter(|actor| actor.waits_for.is_some());
-        let mut unvisited: BTreeMap<_, _> = waiting.map(|it| (it.path.as_str(), it)).collect();
+        let mut unvisited: BTreeMap<_, _> = self
+            .actors
+            .iter()
+            .filter(|actor| actor.waits_for.is_some())
+            .map(|actor| (actor.path.as_str(), actor))
+            .collect();
+
         let mut cycles = Vec::new();
         while let Some((_, mut last)) = unvisited.pop_first() {
             let mut chain = vec![last];
-            while let Some(next) = last
-                .waits_for
-                .as_ref()
-                .and_then(|it| unvisited.remove(it.as_str()))
+            while let Some(target) = &last.waits_for
+                && let Some(next) = unvisited.remove(target.as_str())
             {
                 chain.push(next);
                 last = next;
             }
 
+            // The chain ends in a cycle if its last actor waits for one of its members.
             let start = chain
                 .iter()
-                .position(|it| Some(&it.path) == last.waits_for.as_ref());
-            cycles.extend(start.map(|start| chain.split_off(start)));
+                .position(|actor| Some(&actor.path) == last.waits_for.as_ref());
+            if let Some(start) = start {
+                cycles.push(chain.split_off(start));
+            }
         }
 
         cycles
@@ -103,7 +109,6 @@ impl fmt::Display for Snapshot {
             let indent = actor.tree_depth * 2;
             let name = actor.path.name();
             write!(f, "{:indent$}{name}  {:?}", "", actor.state)?;
-
             write!(
                 f,
                 "  queued {}/{}",
@@ -160,12 +165,9 @@ impl System {
             children.sort_unstable_by_key(|child| child.header().id);
             actors.push(actor_info(&*cell, tree_depth));
 
-            stack.extend(
-                children
-                    .into_iter()
-                    .rev()
-                    .map(|child| (child, tree_depth + 1)),
-            );
+            for child in children.into_iter().rev() {
+                stack.push((child, tree_depth + 1));
+            }
         }
 
         Snapshot { actors }
@@ -173,8 +175,9 @@ impl System {
 }
 
 pub(super) fn children(cell: &dyn AnyCell) -> Vec<Arc<dyn AnyCell>> {
-    let children = cell.header().with_children(|it| it.unordered());
-    children.unwrap_or_default()
+    cell.header()
+        .with_children(|children| children.unordered())
+        .unwrap_or_default()
 }
 
 fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
@@ -182,15 +185,17 @@ fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
     let stats = &header.stats;
 
     let (mailbox_len, mailbox_capacity) = cell.len_and_capacity();
-    let target: Option<Arc<dyn AnyActor>> =
-        (header.used_links()).and_then(|links| links.wait_targets.lock().first().cloned());
-    let stopping = cell.is_stopped();
+    let target: Option<Arc<dyn AnyActor>> = header
+        .used_links()
+        .and_then(|links| links.wait_targets.lock().first().cloned());
+    let is_stopping = cell.is_stopped();
+
     ActorInfo {
         id: header.id,
         path: header.path(),
         tree_depth,
         is_keyed: header.is_keyed,
-        state: if stopping {
+        state: if is_stopping {
             ActorState::Stopping
         } else {
             stats.state()

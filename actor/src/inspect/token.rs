@@ -29,12 +29,16 @@ impl AdminToken {
     /// takes does not reveal its characters.
     #[must_use]
     pub fn is_in(&self, headers: &HeaderMap) -> bool {
-        let header = headers.get(AUTHORIZATION);
-        let header = header.and_then(|value| value.to_str().ok()?.split_once(' '));
-        header.is_some_and(|(scheme, token)| {
-            scheme.eq_ignore_ascii_case("bearer")
-                && bool::from(token.as_bytes().ct_eq(self.0.as_bytes()))
-        })
+        let Some(header) = headers.get(AUTHORIZATION) else {
+            return false;
+        };
+        let Some((scheme, token)) = header.to_str().ok().and_then(|text| text.split_once(' '))
+        else {
+            return false;
+        };
+
+        scheme.eq_ignore_ascii_case("bearer")
+            && bool::from(token.as_bytes().ct_eq(self.0.as_bytes()))
     }
 }
 
