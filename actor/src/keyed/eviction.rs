@@ -54,10 +54,13 @@ impl Active {
 
         // Cleared first, so that an activation right after the check tracks the actor again.
         header.clear_flags(flag::TRACKED);
-        if header.stats.state() == ActorState::Passivated
-            || header.stop_reason().is_some()
-            || header.set_flags(flag::TRACKED) != 0
-        {
+        let is_passivated = header.stats.state() == ActorState::Passivated;
+        if is_passivated || header.stop_reason().is_some() {
+            return None;
+        }
+
+        let was_tracked = header.set_flags(flag::TRACKED) != 0;
+        if was_tracked {
             return None;
         }
 
@@ -83,7 +86,8 @@ impl Eviction {
 
     /// Counts `actor` as active, and passivates another one if that exceeds the limit.
     pub(super) fn record_activation(&self, actor: &Arc<dyn AnyCell>) {
-        if actor.header().set_flags(flag::TRACKED) != 0 {
+        let was_tracked = actor.header().set_flags(flag::TRACKED) != 0;
+        if was_tracked {
             return;
         }
 
@@ -98,13 +102,13 @@ impl Eviction {
                 break;
             };
 
-            match oldest.inspect(now) {
-                Some(_) if std::mem::take(&mut oldest.is_referenced) && step < MAX_INSPECTED => {
+            if let Some(candidate) = oldest.inspect(now) {
+                let was_referenced = std::mem::take(&mut oldest.is_referenced);
+                if was_referenced && step < MAX_INSPECTED {
                     lists.active.push_back(oldest);
                     continue;
                 }
-                Some(unused) => evict(&*unused),
-                None => {}
+                evict(&*candidate);
             }
 
             lists.evicted.push_back(oldest.actor);
@@ -119,16 +123,15 @@ impl Eviction {
         });
 
         for _ in 0..lists.evicted.len().min(REMOVALS_PER_ACTIVATION) {
-            let evicted = lists.evicted.pop_front().and_then(|it| it.upgrade());
-            match evicted {
-                Some(evicted) if evicted.header().stats.state() == ActorState::Passivated => {
-                    remove_if_unused(evicted);
-                }
+            let Some(evicted) = lists.evicted.pop_front().and_then(|weak| weak.upgrade()) else {
+                continue;
+            };
+
+            if evicted.header().stats.state() == ActorState::Passivated {
+                remove_if_unused(evicted);
+            } else if !evicted.header().has_flag(flag::TRACKED | flag::FINALIZING) {
                 // An actor that is tracked again is queued again when it is next evicted.
-                Some(evicted) if !evicted.header().has_flag(flag::TRACKED | flag::FINALIZING) => {
-                    lists.evicted.push_back(Arc::downgrade(&evicted));
-                }
-                _ => {}
+                lists.evicted.push_back(Arc::downgrade(&evicted));
             }
         }
     }
@@ -140,12 +143,16 @@ impl Eviction {
 
         // The caller removes the unused actors.
         lists.evicted = VecDeque::new();
-        lists.active.retain_mut(|active| match active.inspect(now) {
-            Some(idle) if now - active.used_at >= self.passivate_after => {
-                evict(&*idle);
-                false
+        lists.active.retain_mut(|active| {
+            let Some(actor) = active.inspect(now) else {
+                return false;
+            };
+
+            let is_idle = now - active.used_at >= self.passivate_after;
+            if is_idle {
+                evict(&*actor);
             }
-            actor => actor.is_some(),
+            !is_idle
         });
 
         let len = lists.active.len();
@@ -166,8 +173,12 @@ fn remove_if_unused(actor: Arc<dyn AnyCell>) {
         return;
     };
 
-    let removed = (supervisor.header()).with_children(|children| {
-        is_unused(&actor, 1).then(|| children.remove(&header.name, header.id))?
+    let removed = supervisor.header().with_children(|children| {
+        if is_unused(&actor, 1) {
+            children.remove(&header.name, header.id)
+        } else {
+            None
+        }
     });
     if removed.flatten().is_some() {
         actor.stop();
@@ -177,9 +188,12 @@ fn remove_if_unused(actor: Arc<dyn AnyCell>) {
 /// Returns whether `actor` is passivated, has an empty mailbox, and is neither referenced nor
 /// watched. The caller has `own_refs` references, and must hold the lock on its parent's children.
 pub(super) fn is_unused(actor: &Arc<dyn AnyCell>, own_refs: usize) -> bool {
+    // The parent's list of children holds one more reference.
+    let expected_refs = CELL_REFS_HELD_BY_TASK + 1 + own_refs;
+
     // Check the reference count first: while a reference exists, a message could activate the
     // actor after its state was read.
-    Arc::strong_count(actor) == CELL_REFS_HELD_BY_TASK + 1 + own_refs
+    Arc::strong_count(actor) == expected_refs
         && !actor.header().is_watched()
         && actor.len_and_capacity().0 == 0
         && actor.header().stats.state() == ActorState::Passivated

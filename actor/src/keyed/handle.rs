@@ -113,6 +113,7 @@ impl<K: Display, M: Send + 'static> KeyedActors<K, M> {
         if let Some(validate) = &self.validate_key {
             validate(key).map_err(KeyedActorError::KeyRejected)?;
         }
+
         match &self.routing {
             Some(route) => route(key),
             None => self.get_local(key),
@@ -138,7 +139,10 @@ impl<K: Display, M: Send + 'static> KeyedActors<K, M> {
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<ActorRef<M>> {
-        let cell = self.supervisor.header.with_children(|it| it.find(name))??;
+        let cell = self
+            .supervisor
+            .header
+            .with_children(|children| children.find(name))??;
         let actor = cell.into_any_ref().downcast().ok()?;
         Some(*actor)
     }
@@ -159,20 +163,24 @@ impl<K, M> KeyedActors<K, M> {
     /// Returns the number of actors on this node that are not passivated.
     #[must_use]
     pub fn active_count(&self) -> usize {
-        let actors = self.supervisor.header.with_children(|it| it.unordered());
-        let states = actors
+        self.supervisor
+            .header
+            .with_children(|children| children.unordered())
+            .unwrap_or_default()
             .iter()
-            .flatten()
-            .map(|actor| actor.header().stats.state());
-        states
-            .filter(|state| *state != ActorState::Passivated)
+            .filter(|actor| actor.header().stats.state() != ActorState::Passivated)
             .count()
     }
 
     /// Kills all current actors. A later [`get`](Self::get) creates a new actor for its key.
     pub fn kill_all(&self) {
-        let actors = (self.supervisor.header).with_children(|it| it.in_start_order());
-        actors.into_iter().flatten().for_each(|actor| actor.kill());
+        let actors = self
+            .supervisor
+            .header
+            .with_children(|children| children.in_start_order());
+        for actor in actors.into_iter().flatten() {
+            actor.kill();
+        }
     }
 
     /// Stops all actors. Each first handles the messages that are already in its mailbox.
@@ -204,6 +212,7 @@ pub(crate) fn escape(text: &str) -> Cow<'_, str> {
     if !text.bytes().any(|byte| matches!(byte, b'/' | 0 | b'%')) {
         return Cow::Borrowed(text);
     }
+
     let name = text.replace('%', "%25").replace('/', "%2F");
     Cow::Owned(name.replace('\0', "%00"))
 }
@@ -214,6 +223,7 @@ pub(crate) fn unescape_key(name: &str) -> Cow<'_, str> {
     if !name.contains('%') {
         return Cow::Borrowed(name);
     }
+
     let key = name.replace("%2F", "/").replace("%00", "\0");
     Cow::Owned(key.replace("%25", "%"))
 }

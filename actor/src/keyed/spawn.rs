@@ -158,9 +158,11 @@ where
         let strategy = self.strategy;
         let factory = move || KeyedSupervisor::new(Arc::clone(&shared), strategy.clone());
 
-        let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory);
-        let supervisor = supervisor.start_and_wait().await?;
+        let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory)
+            .start_and_wait()
+            .await?;
         let spawn_keyed = keyed_spawner(Arc::new(self.spec), eviction);
+
         Ok(KeyedActors {
             supervisor,
             spawn_keyed,
@@ -188,20 +190,27 @@ where
             let factory_spec = Arc::clone(&spec);
             let factory = move || {
                 let text = key.to_string();
-                let actor = (parent.header).with_children(|it| it.find(&escape(&text)));
-                let actor = actor.flatten();
-                actor.inspect(|actor| eviction.record_activation(actor));
+                let actor = parent
+                    .header
+                    .with_children(|children| children.find(&escape(&text)))
+                    .flatten();
+                if let Some(actor) = actor {
+                    eviction.record_activation(&actor);
+                }
+
                 (factory_spec.factory)(&key)
             };
 
             let parent = Arc::clone(supervisor) as _;
             let mailbox_spec = Arc::clone(&spec);
-            let spawn = spawn_child::<A, _>(parent, Strategy::default, name, InstanceFn(factory));
-            let spawn = spawn.mailbox(move |mailbox| mailbox_spec.configure(mailbox));
-            match spec.is_traced {
-                true => spawn.trace_messages().spawn_keyed(),
-                false => spawn.spawn_keyed(),
+            let mut spawn =
+                spawn_child::<A, _>(parent, Strategy::default, name, InstanceFn(factory))
+                    .mailbox(move |mailbox| mailbox_spec.configure(mailbox));
+            if spec.is_traced {
+                spawn = spawn.trace_messages();
             }
+
+            spawn.spawn_keyed()
         },
     )
 }
@@ -212,9 +221,11 @@ impl<K, A: Actor> KeyedSpec<K, A> {
             Some(configure) => configure(mailbox),
             None => mailbox,
         };
-        match self.is_sharded {
-            true => mailbox.disable_batching(),
-            false => mailbox,
+
+        if self.is_sharded {
+            mailbox.disable_batching()
+        } else {
+            mailbox
         }
     }
 }

@@ -27,11 +27,14 @@ impl KeyedSupervisor {
 
     /// Removes unreferenced actors, then passivates idle ones.
     fn sweep(&mut self, ctx: &Context<Self>) {
-        let unused = (ctx.cell.header)
+        let unused = ctx
+            .cell
+            .header
             .with_children(|children| children.extract_if(|actor| is_unused(actor, 0)));
         for actor in unused.into_iter().flatten() {
             actor.stop();
         }
+
         self.eviction.passivate_idle();
     }
 }
