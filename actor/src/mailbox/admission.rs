@@ -62,26 +62,23 @@ impl Admission {
     }
 
     pub(super) fn utilization(&self, queue: Occupancy<'_>) -> f64 {
-        let (queued, bytes) = match queue {
+        let (queued, by_bytes) = match queue {
             Occupancy::Fifo(len) => (len, 0.0),
             Occupancy::Lanes(lanes) => (lanes.len(), lanes.utilization()),
         };
-        let messages = match self.unbounded {
-            true => 0.0,
-            false => queued as f64 / f64::from(self.capacity),
+        let by_count = if self.unbounded {
+            0.0
+        } else {
+            queued as f64 / f64::from(self.capacity)
         };
-        messages.max(bytes).min(1.0)
+
+        by_count.max(by_bytes).min(1.0)
     }
 
     /// Reserves free capacity for waiting senders, in order.
     pub(super) fn grant(&mut self, queue: Occupancy<'_>) -> Wakers {
         let mut wakers = Vec::new();
-        while self
-            .waiters
-            .as_ref()
-            .is_some_and(|waiters| waiters.has_waiting())
-            && self.has_capacity(queue)
-        {
+        while self.has_waiting_sender() && self.has_capacity(queue) {
             let waker = self.waiters.as_mut().and_then(|waiters| waiters.grant());
             self.reserved += 1;
             wakers.extend(waker);
@@ -90,14 +87,14 @@ impl Admission {
         Wakers(Some(wakers))
     }
 
+    fn has_waiting_sender(&self) -> bool {
+        self.waiters.as_deref().is_some_and(Waiters::has_waiting)
+    }
+
     /// Rejects all further messages, and returns the wakers of the waiting senders.
     pub(super) fn close(&mut self) -> Wakers {
         self.closed = true;
-        Wakers(
-            self.waiters
-                .as_mut()
-                .map(|waiters| waiters.take_all_wakers()),
-        )
+        Wakers(self.waiters.as_deref_mut().map(Waiters::take_all_wakers))
     }
 
     /// Tries to reserve mailbox capacity for one message. Both the returned waker and the one left
@@ -196,11 +193,7 @@ impl Admission {
     }
 
     fn drop_waiters_if_empty(&mut self) {
-        if self
-            .waiters
-            .as_ref()
-            .is_some_and(|waiters| waiters.is_empty())
-        {
+        if self.waiters.as_deref().is_some_and(Waiters::is_empty) {
             self.waiters = None;
         }
     }

@@ -224,8 +224,8 @@ impl<M> MailboxConfig<M> {
     pub(crate) fn build(self) -> Result<MailboxPolicy<M>, ConfigError> {
         let lanes = self.lane_fn.is_some().then_some(self.lanes);
         validate_limits(self.capacity, self.max_bytes, lanes, self.shed)?;
-
         let weights = validate_weights(self.weights, self.lanes)?;
+
         let reorders = self.lane_fn.is_some() || self.key_fn.is_some();
         let needs_classifier = reorders || self.size_fn.is_some() || self.shed.is_some();
         let classifier = needs_classifier.then(|| {
@@ -348,11 +348,10 @@ fn try_classify(
         ..MessageAttrs::default()
     };
 
-    catch_panic(|| fill(&mut attrs))
-        .inspect_err(|failure| {
-            tracing::error!(%failure, "mailbox lane, size or key function panicked");
-        })
-        .ok()?;
+    if let Err(failure) = catch_panic(|| fill(&mut attrs)) {
+        tracing::error!(%failure, "mailbox lane, size or key function panicked");
+        return None;
+    }
 
     Some(attrs)
 }
@@ -372,15 +371,22 @@ fn validate_limits(
         return Err(ConfigError::new("mailbox.max_bytes", "must be at least 1"));
     }
 
-    if let Some(lanes) = lanes.filter(|lanes| !(2..=8).contains(lanes)) {
+    if let Some(lanes) = lanes
+        && !(2..=8).contains(&lanes)
+    {
         return Err(ConfigError::new(
             "mailbox.priority",
             &format!("requires 2 to 8 lanes, but has {lanes}"),
         ));
     }
 
-    shed.map_or(Ok(()), |shed| shed.validate())
-        .map_err(|error| ConfigError::new("mailbox.shed", error.reason()))
+    if let Some(shed) = shed
+        && let Err(error) = shed.validate()
+    {
+        return Err(ConfigError::new("mailbox.shed", error.reason()));
+    }
+
+    Ok(())
 }
 
 fn validate_weights(weights: Option<Vec<u32>>, lanes: usize) -> Result<Vec<u32>, ConfigError> {
@@ -413,9 +419,11 @@ mod tests {
 
     #[test]
     fn default_policy_matches_default_config() {
-        let built = MailboxConfig::<u8>::new().build();
+        let built = MailboxConfig::<u8>::new()
+            .build()
+            .expect("the default configuration is valid");
         let default = MailboxPolicy::<u8>::default();
-        let built = built.expect("the default configuration is valid");
+
         assert_eq!(built.capacity, default.capacity);
         assert_eq!(built.overflow, default.overflow);
         assert_eq!(built.batching_disabled, default.batching_disabled);

@@ -50,11 +50,10 @@ impl DequeuedCount {
     /// Takes one message off the count of dequeued messages, so that only the caller counts it as a
     /// dead letter. Returns `false` if the count is already zero.
     pub(crate) fn claim(&self) -> bool {
-        let claim = |count: u32| count.checked_sub(1);
-        let claimed = self
-            .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim);
-        claimed.is_ok()
+        let decrement = |count: u32| count.checked_sub(1);
+        self.0
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement)
+            .is_ok()
     }
 
     /// Claims all remaining messages for counting as dead letters, and returns their number.

@@ -44,8 +44,9 @@ impl<M> Envelope<M> {
 
     #[cfg(feature = "remote")]
     pub(crate) fn is_for_instance(&self) -> bool {
-        let attachment = self.attachment.as_ref();
-        attachment.is_some_and(|attachment| attachment.is_for_instance())
+        self.attachment
+            .as_ref()
+            .is_some_and(|attachment| attachment.is_for_instance())
     }
 }
 
@@ -134,11 +135,11 @@ pub(crate) fn with_cause(cause: Cause, inner: Option<Arc<dyn Attachment>>) -> Ar
 #[cold]
 pub(crate) fn attach_current_span(attachment: &mut Option<Arc<dyn Attachment>>) {
     let span = Span::current();
-    if !span.is_none()
-        && attachment
-            .as_ref()
-            .is_none_or(|attachment| attachment.cause().is_none())
-    {
+    if span.is_none() {
+        return;
+    }
+
+    if attachment.as_deref().and_then(Attachment::cause).is_none() {
         *attachment = Some(with_cause(Cause::Local(span), attachment.take()));
     }
 }

@@ -29,15 +29,17 @@ struct Slot {
     key: Option<Key>,
 }
 
-/// One priority lane of a mailbox. `keys` maps each coalescing key to the position of its message,
-/// counted from the first message that the lane ever held.
+/// One priority lane of a mailbox.
 struct Lane {
     slots: VecDeque<Slot>,
     total_removed: u64,
     /// The total size of the lane's messages. Wider than `usize`, so that the sum cannot overflow.
     bytes: u128,
     weight: u32,
+    /// The number of messages that the lane may still deliver in the current round.
     credit: u32,
+    /// The position of the message with each coalescing key, counted from the first message that
+    /// the lane ever held.
     keys: BTreeMap<Key, u64>,
     /// The lane's load shedding state (the CoDel algorithm), or `None` if shedding is disabled.
     codel: Option<Codel>,
@@ -110,10 +112,10 @@ impl<M> Lanes<M> {
 
     /// Removes the next message like `pop`, but returns it in `Err` if it must be shed.
     pub(super) fn pop_or_shed(&mut self) -> Option<Result<Envelope<M>, Envelope<M>>> {
-        Some(match self.index.pop_or_shed()? {
-            Ok(lane) => Ok(self.pop_front(lane)?),
-            Err(lane) => Err(self.pop_front(lane)?),
-        })
+        match self.index.pop_or_shed()? {
+            Ok(lane) => self.pop_front(lane).map(Ok),
+            Err(lane) => self.pop_front(lane).map(Err),
+        }
     }
 
     /// Evicts the oldest lowest-priority message, as selected by [`LaneIndex::displace`].
@@ -127,16 +129,18 @@ impl<M> Lanes<M> {
         let messages = &mut self.messages[lane];
         let first = messages.pop_front();
 
+        // Free the buffer, so that an idle actor holds no queue memory.
         if messages.is_empty() {
             *messages = VecDeque::new();
         }
+
         first
     }
 }
 
 impl LaneIndex {
     fn new(weights: &[u32], max_bytes: usize, codel_config: Option<CodelConfig>) -> Self {
-        let lane = |weight: &u32| Lane {
+        let new_lane = |weight: &u32| Lane {
             slots: VecDeque::new(),
             total_removed: 0,
             bytes: 0,
@@ -147,7 +151,7 @@ impl LaneIndex {
         };
 
         Self {
-            lanes: weights.iter().map(lane).collect(),
+            lanes: weights.iter().map(new_lane).collect(),
             max_bytes,
             mean_message_size: 0,
             shedding: codel_config.map(|_| Shedding {
@@ -188,8 +192,9 @@ impl LaneIndex {
 
     /// Returns the time since the mailbox was created, or zero if shedding is disabled.
     fn now(&self) -> Duration {
-        let shedding = self.shedding.as_ref();
-        shedding.map_or(Duration::ZERO, |shedding| shedding.origin.elapsed())
+        self.shedding
+            .as_ref()
+            .map_or(Duration::ZERO, |shedding| shedding.origin.elapsed())
     }
 
     /// Returns the number of messages that have ever been added to each lane.
@@ -209,8 +214,8 @@ impl LaneIndex {
         let enqueued_at = self.now();
         let lane = &mut self.lanes[attrs.lane];
         if let Some(key) = &attrs.key {
-            lane.keys
-                .insert(key.clone(), lane.total_removed + lane.slots.len() as u64);
+            let position = lane.total_removed + lane.slots.len() as u64;
+            lane.keys.insert(key.clone(), position);
         }
 
         lane.bytes += attrs.bytes as u128;
@@ -231,8 +236,10 @@ impl LaneIndex {
     /// recorded size and criticality, and returns the position in the lane. Returns `None` if there
     /// is no such message.
     fn replace(&mut self, attrs: &MessageAttrs) -> Option<usize> {
+        let key = attrs.key.as_ref()?;
         let lane = &mut self.lanes[attrs.lane];
-        let position = (lane.keys.get(attrs.key.as_ref()?)? - lane.total_removed) as usize;
+        let position = (lane.keys.get(key)? - lane.total_removed) as usize;
+
         let slot = &mut lane.slots[position];
         lane.bytes = lane.bytes - slot.bytes as u128 + attrs.bytes as u128;
         slot.bytes = attrs.bytes;
@@ -245,7 +252,8 @@ impl LaneIndex {
     /// Removes the entry of the next message in weighted round-robin order, and returns its lane.
     fn pop(&mut self) -> Option<usize> {
         let index = self.next_lane()?;
-        self.pop_front(index).map(|_| index)
+        self.pop_front(index)?;
+        Some(index)
     }
 
     /// Removes the entry of the next message and returns its lane. The lane is returned in `Err` if
@@ -253,20 +261,21 @@ impl LaneIndex {
     fn pop_or_shed(&mut self) -> Option<Result<usize, usize>> {
         let index = self.next_lane()?;
         let slot = self.pop_front(index)?;
+
         let now = self.now();
         let waited = now.saturating_sub(slot.enqueued_at);
+
         let admitted = match &mut self.lanes[index].codel {
             Some(codel) => codel.admit(waited, slot.criticality, now),
             None => true,
         };
-
         if admitted {
             return Some(Ok(index));
         }
 
-        self.shedding
-            .iter_mut()
-            .for_each(|shedding| shedding.shed_count += 1);
+        if let Some(shedding) = &mut self.shedding {
+            shedding.shed_count += 1;
+        }
 
         // Refund the credit: a shed message does not count against its lane's share.
         self.lanes[index].credit += 1;
@@ -282,14 +291,17 @@ impl LaneIndex {
                 .position(|lane| lane.credit > 0 && !lane.slots.is_empty())
         };
 
-        let index = next(&self.lanes).or_else(|| {
-            self.lanes
-                .iter_mut()
-                .for_each(|lane| lane.credit = lane.weight);
-            next(&self.lanes)
-        })?;
-        self.lanes[index].credit -= 1;
+        let index = match next(&self.lanes) {
+            Some(index) => index,
+            None => {
+                for lane in &mut self.lanes {
+                    lane.credit = lane.weight;
+                }
+                next(&self.lanes)?
+            }
+        };
 
+        self.lanes[index].credit -= 1;
         Some(index)
     }
 
@@ -303,10 +315,11 @@ impl LaneIndex {
 
         let lowest = self.lanes.iter().rposition(|lane| !lane.slots.is_empty())?;
         if lowest < lane {
-            None
-        } else {
-            self.pop_front(lowest).map(|_| lowest)
+            return None;
         }
+
+        self.pop_front(lowest)?;
+        Some(lowest)
     }
 
     fn pop_front(&mut self, index: usize) -> Option<Slot> {

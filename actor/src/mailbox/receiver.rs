@@ -39,7 +39,8 @@ impl<M> Mailbox<M> {
 
         let (received, wakers) = {
             let mut state = self.lock();
-            (state.try_recv(batch, dequeued), state.grant())
+            let received = state.try_recv(batch, dequeued);
+            (received, state.grant())
         };
         wakers.wake();
 
@@ -184,20 +185,22 @@ impl<M> Mailbox<M> {
     pub(crate) fn recall(&self) -> VecDeque<Envelope<M>> {
         let is_movable = |envelope: &mut Envelope<M>| !envelope.is_for_instance();
         let mut recalled = VecDeque::new();
+
         let mut state = self.lock();
         let has_signals = state.signals.is_some();
         match &mut state.queue {
             _ if has_signals => {}
             Queue::Fifo {
                 first, messages, ..
-            } => {
-                while let Some(envelope) = match messages.is_empty() {
-                    true => first.take_if(is_movable),
-                    false => messages.pop_back_if(is_movable),
-                } {
-                    recalled.push_front(envelope);
-                }
-            }
+            } => loop {
+                let newest = if messages.is_empty() {
+                    first.take_if(is_movable)
+                } else {
+                    messages.pop_back_if(is_movable)
+                };
+                let Some(envelope) = newest else { break };
+                recalled.push_front(envelope);
+            },
             Queue::Lanes(lanes) => recalled.extend(std::iter::from_fn(|| lanes.pop())),
         }
 
@@ -214,10 +217,11 @@ impl<M> State<M> {
     /// message for a handled one.
     fn try_recv(&mut self, batch: &mut Batch<M>, dequeued: &DequeuedCount) -> Received<M> {
         let received = self.dequeue(batch);
-        dequeued.record_dequeued(match received {
+        let taken = match received {
             Received::Message(_) => 1,
             _ => batch.ready,
-        });
+        };
+        dequeued.record_dequeued(taken);
 
         received
     }
@@ -287,10 +291,12 @@ impl<M> State<M> {
             }
         }
 
-        match (batch.ready > 0, self.admission.closed) {
-            (true, _) => Received::Batch,
-            (false, false) => Received::Empty,
-            (false, true) => Received::Drained,
+        if batch.ready > 0 {
+            Received::Batch
+        } else if self.admission.closed {
+            Received::Drained
+        } else {
+            Received::Empty
         }
     }
 
@@ -348,6 +354,7 @@ impl<M> State<M> {
         if let Queue::Fifo { messages, .. } = &mut self.queue {
             free_buffer(messages);
         }
+
         free_buffer(&mut batch.messages);
         self.admission.consumer_parked = true;
     }

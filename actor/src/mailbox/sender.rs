@@ -80,6 +80,13 @@ pub(crate) enum Reservation {
     Granted,
 }
 
+/// Whether a push is refused if the sender's task has exhausted its cooperative budget.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Budget {
+    Check,
+    Ignore,
+}
+
 /// The result of a push: the evicted messages, if any, or the refused message.
 type PushResult<M> = Result<Option<Evicted<M>>, Refused<M>>;
 
@@ -91,7 +98,12 @@ impl<M> Mailbox<M> {
         if self.side_queue().is_none()
             && let Some(state) = self.state.try_lock_spinning()
         {
-            return self.push_inner(state, envelope.message, || envelope.attachment, false);
+            return self.push_inner(
+                state,
+                envelope.message,
+                || envelope.attachment,
+                Budget::Ignore,
+            );
         }
 
         self.push_contended(envelope)
@@ -103,14 +115,19 @@ impl<M> Mailbox<M> {
             self.open_side_queue();
         }
 
-        match self.side_queue().map(|it| (it, it.acquire())) {
-            Some((side_queue, Ok(()))) => {
-                self.wake_if_parked(side_queue.push(envelope));
-                Ok(None)
+        if let Some(side_queue) = self.side_queue() {
+            match side_queue.acquire() {
+                Ok(()) => {
+                    let should_wake = side_queue.push(envelope);
+                    self.wake_if_parked(should_wake);
+                    return Ok(None);
+                }
+                Err(NoPermit::Full) => return overflow(side_queue.overflow, envelope),
+                Err(NoPermit::Unknown) => {}
             }
-            Some((side_queue, Err(NoPermit::Full))) => overflow(side_queue.overflow, envelope),
-            _ => self.push_slow(envelope.message, envelope.attachment, false),
         }
+
+        self.push_slow(envelope.message, envelope.attachment, Budget::Ignore)
     }
 
     /// Queues a message like `push`, but refuses it with `MustYield` if the calling task has
@@ -118,14 +135,19 @@ impl<M> Mailbox<M> {
     #[inline]
     pub(crate) fn push_cooperative(&self, envelope: Envelope<M>) -> PushResult<M> {
         let state = self.state.lock();
-        self.push_inner(state, envelope.message, || envelope.attachment, true)
+        self.push_inner(
+            state,
+            envelope.message,
+            || envelope.attachment,
+            Budget::Check,
+        )
     }
 
     /// Queues a plain message, which has no metadata such as a deadline. Otherwise behaves like
     /// `push_cooperative`.
     #[inline]
     pub(crate) fn tell(&self, message: M) -> PushResult<M> {
-        self.push_inner(self.state.lock(), message, || None, true)
+        self.push_inner(self.state.lock(), message, || None, Budget::Check)
     }
 
     /// Queues a message, trying the fast path first. `attachment` is evaluated lazily so that a
@@ -137,7 +159,7 @@ impl<M> Mailbox<M> {
         mut state: SpinGuard<'_, State<M>>,
         message: M,
         attachment: impl FnOnce() -> Option<Arc<dyn Attachment>>,
-        cooperative: bool,
+        budget: Budget,
     ) -> PushResult<M> {
         if let Some(slot) = state.fast_path_slot() {
             let envelope = Envelope {
@@ -153,7 +175,7 @@ impl<M> Mailbox<M> {
         }
 
         drop(state);
-        self.push_slow(message, attachment(), cooperative)
+        self.push_slow(message, attachment(), budget)
     }
 
     /// Queues a message when the fast path does not apply: the mailbox has lanes, is full or
@@ -163,7 +185,7 @@ impl<M> Mailbox<M> {
         &self,
         message: M,
         attachment: Option<Arc<dyn Attachment>>,
-        cooperative: bool,
+        budget: Budget,
     ) -> PushResult<M> {
         let envelope = Envelope {
             message,
@@ -177,7 +199,7 @@ impl<M> Mailbox<M> {
         let (result, should_wake, wakers) = {
             let mut state = self.lock_for_slot();
             // Safe under the lock: this runs only tokio's code, with a no-op waker.
-            if cooperative && must_yield() {
+            if budget == Budget::Check && must_yield() {
                 let reason = RefusalReason::MustYield;
                 return Err(Refused { envelope, reason });
             }
@@ -207,7 +229,8 @@ impl<M> Mailbox<M> {
         // Most senders need not wait, and so need no waker.
         if matches!(reservation, Reservation::Idle | Reservation::AlwaysWait) {
             let state = &mut *self.lock_for_slot();
-            let reserved = (state.admission).reserve(state.queue.occupancy(), reservation);
+            let queue = state.queue.occupancy();
+            let reserved = state.admission.reserve(queue, reservation);
             if reserved.is_ready() {
                 return reserved;
             }
@@ -299,10 +322,8 @@ impl<M> Mailbox<M> {
 
         let (old_waker, wakers) = {
             let mut state = self.lock();
-            (
-                state.admission.cancel_reservation(reservation),
-                state.grant(),
-            )
+            let old_waker = state.admission.cancel_reservation(reservation);
+            (old_waker, state.grant())
         };
         drop(old_waker);
         wakers.wake();
@@ -324,8 +345,9 @@ impl<M> Mailbox<M> {
                     Some(attachment) => attachment.criticality(),
                     None => Criticality::default(),
                 };
-                let attrs = classifier.classify(&envelope.message, criticality);
-                attrs.ok_or(RefusalReason::ClosurePanicked)
+                classifier
+                    .classify(&envelope.message, criticality)
+                    .ok_or(RefusalReason::ClosurePanicked)
             }
         }
     }
@@ -350,10 +372,9 @@ impl<M> State<M> {
         let needs_coop_check = (*total_removed as usize)
             .wrapping_add(queued)
             .is_multiple_of(MESSAGES_PER_COOP_CHECK);
-        let occupied = queued + self.admission.reserved as usize;
+        let is_full = queued + self.admission.reserved as usize >= self.admission.capacity as usize;
 
-        if needs_coop_check || self.admission.closed || occupied >= self.admission.capacity as usize
-        {
+        if needs_coop_check || self.admission.closed || is_full {
             return None;
         }
 
@@ -377,6 +398,7 @@ impl<M> State<M> {
             return Ok(self.queue.push(envelope, attrs));
         }
 
+        // A message that replaces a queued one with the same key needs no free slot.
         let envelope = match self.queue.replace(envelope, &attrs) {
             Ok(evicted) => return Ok(Some(evicted)),
             Err(envelope) => envelope,
@@ -406,14 +428,11 @@ impl<M> State<M> {
     }
 
     fn should_wake_consumer(&mut self, result: &PushResult<M>) -> bool {
-        let enqueued = !matches!(
-            result,
-            Err(_)
-                | Ok(Some(Evicted {
-                    reason: EvictionReason::Overflow,
-                    ..
-                }))
-        );
+        let enqueued = match result {
+            Ok(None) => true,
+            Ok(Some(evicted)) => evicted.reason != EvictionReason::Overflow,
+            Err(_) => false,
+        };
         enqueued && self.admission.take_consumer_parked()
     }
 }
@@ -438,7 +457,11 @@ fn overflow<M>(policy: Overflow, envelope: Envelope<M>) -> PushResult<M> {
 /// This does not schedule a wakeup, so the caller must yield explicitly.
 pub(crate) fn must_yield() -> bool {
     let mut context = Context::from_waker(Waker::noop());
-    coop::poll_proceed(&mut context)
-        .map(|budget| budget.made_progress())
-        .is_pending()
+    match coop::poll_proceed(&mut context) {
+        Poll::Ready(budget) => {
+            budget.made_progress();
+            false
+        }
+        Poll::Pending => true,
+    }
 }

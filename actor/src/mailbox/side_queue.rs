@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 
 use super::config::{MessageAttrs, Overflow};
 use super::envelope::Envelope;
-use super::state::State;
+use super::state::{LockPurpose, State};
 use crate::sync::{AtomicBool, AtomicI64, AtomicU32, SegQueue, back_off};
 
 /// After this many sends without contention, the side queue closes. They take about a millisecond
@@ -27,7 +27,8 @@ pub(super) const MAX_UNCONTENDED_SENDS: u32 = if cfg!(greenroom_loom) { 2 } else
 /// The value of `permits` while the side queue is closed.
 const CLOSED: i64 = -1;
 
-/// The methods that take the mailbox's `State` are called under its lock.
+/// A lock-free queue beside a mailbox. The methods that take the mailbox's `State` are called under
+/// its lock.
 pub(super) struct SideQueue<M> {
     messages: SegQueue<Envelope<M>>,
     permits: AtomicI64,
@@ -65,7 +66,7 @@ impl<M> SideQueue<M> {
         }
     }
 
-    /// Changes only under the mailbox's lock.
+    /// Returns whether the side queue is open. This changes only under the mailbox's lock.
     #[inline]
     pub(super) fn is_open(&self) -> bool {
         self.permits.load(Acquire) != CLOSED
@@ -75,7 +76,8 @@ impl<M> SideQueue<M> {
         if !self.is_open() {
             self.uncontended_sends.store(0, Relaxed);
             self.request_wakeup();
-            self.permits.store(self.reserve(state).into(), Release);
+            let permits = self.reserve(state);
+            self.permits.store(permits.into(), Release);
         }
     }
 
@@ -91,13 +93,16 @@ impl<M> SideQueue<M> {
 
     /// Queues a message, and returns whether the caller must wake the consumer.
     pub(super) fn push(&self, envelope: Envelope<M>) -> bool {
-        if self.is_pushing.swap(true, Relaxed) {
+        let is_contended = self.is_pushing.swap(true, Relaxed);
+        if is_contended {
             self.uncontended_sends.store(0, Relaxed);
         }
 
         self.messages.push(envelope);
         self.is_pushing.store(false, Relaxed);
-        !self.has_woken.swap(true, AcqRel)
+
+        let had_woken = self.has_woken.swap(true, AcqRel);
+        !had_woken
     }
 
     /// Makes the next sender wake the consumer, which must look for messages after this call.
@@ -107,8 +112,8 @@ impl<M> SideQueue<M> {
 
     /// Moves the messages into the mailbox, and closes the side queue if the contention has ended.
     #[cold]
-    pub(super) fn on_lock(&self, state: &mut State<M>, may_park: bool) {
-        if may_park {
+    pub(super) fn on_lock(&self, state: &mut State<M>, purpose: LockPurpose) {
+        if purpose == LockPurpose::MayPark {
             self.request_wakeup();
         }
 
@@ -135,7 +140,8 @@ impl<M> SideQueue<M> {
     #[cold]
     pub(super) fn issue_permits(&self, state: &mut State<M>) {
         if self.is_open() {
-            self.permits.fetch_add(self.reserve(state).into(), Release);
+            let permits = self.reserve(state);
+            self.permits.fetch_add(permits.into(), Release);
         }
     }
 
@@ -152,6 +158,7 @@ impl<M> SideQueue<M> {
     #[cold]
     pub(super) fn close(&self, state: &mut State<M>) {
         let permits = self.permits.swap(CLOSED, AcqRel);
+        // `permits` is negative if the side queue was already closed.
         self.settle(state, u32::try_from(permits).unwrap_or_default());
 
         let mut attempt = 0;
@@ -166,10 +173,12 @@ impl<M> SideQueue<M> {
     fn reserve(&self, state: &mut State<M>) -> u32 {
         let admission = &mut state.admission;
         let issued = self.issued.load(Relaxed);
-        let used = match self.is_bounded {
-            true => state.queue.len() as u32 + admission.reserved,
-            false => issued,
+        let used = if self.is_bounded {
+            state.queue.len() as u32 + admission.reserved
+        } else {
+            issued
         };
+
         let free = admission.capacity.saturating_sub(used);
         admission.reserved += free;
         self.issued.store(issued + free, Relaxed);
@@ -180,7 +189,7 @@ impl<M> SideQueue<M> {
     /// Ends the reservation of `count` permits.
     fn settle(&self, state: &mut State<M>, count: u32) {
         state.admission.reserved -= count;
-        self.issued
-            .store(self.issued.load(Relaxed) - count, Relaxed);
+        let issued = self.issued.load(Relaxed);
+        self.issued.store(issued - count, Relaxed);
     }
 }

@@ -32,6 +32,14 @@ pub(super) enum Extension<M> {
     SideQueue(SideQueue<M>),
 }
 
+/// The reason for which a mailbox is locked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LockPurpose {
+    /// The consumer parks if it finds nothing more.
+    MayPark,
+    Other,
+}
+
 /// The locked state of a mailbox, including the messages that were sent to its side queue.
 pub(super) struct Locked<'a, M> {
     state: SpinGuard<'a, State<M>>,
@@ -131,23 +139,23 @@ impl<M> Mailbox<M> {
 
     #[inline]
     pub(super) fn lock(&self) -> Locked<'_, M> {
-        self.lock_inner(false)
+        self.lock_inner(LockPurpose::Other)
     }
 
     /// Locks the mailbox for a consumer that parks if it finds nothing more. It must have
     /// registered its waker, because the senders of the side queue do not wait for the lock.
     #[inline]
     pub(super) fn lock_to_park(&self) -> Locked<'_, M> {
-        self.lock_inner(true)
+        self.lock_inner(LockPurpose::MayPark)
     }
 
     #[inline]
-    fn lock_inner(&self, may_park: bool) -> Locked<'_, M> {
+    fn lock_inner(&self, purpose: LockPurpose) -> Locked<'_, M> {
         let mut state = self.state.lock();
-        // It opens under the lock.
+        // Checked after locking, because the side queue opens under the lock.
         let side_queue = self.side_queue();
         if let Some(side_queue) = side_queue {
-            side_queue.on_lock(&mut state, may_park);
+            side_queue.on_lock(&mut state, purpose);
         }
 
         Locked { state, side_queue }
@@ -175,11 +183,14 @@ impl<M> Mailbox<M> {
     #[cold]
     pub(super) fn open_side_queue(&self) {
         let state = &mut *self.state.lock();
-        if !state.admission.closed && state.admission.overflow != Overflow::DropOldest {
-            let new = || Box::new(Extension::SideQueue(SideQueue::new(state)));
-            if let Extension::SideQueue(side_queue) = self.extension.get_or_init(new) {
-                side_queue.open(state);
-            }
+        if state.admission.closed || state.admission.overflow == Overflow::DropOldest {
+            return;
+        }
+
+        // The extension of a mailbox with lanes is already its classifier.
+        let create = || Box::new(Extension::SideQueue(SideQueue::new(state)));
+        if let Extension::SideQueue(side_queue) = self.extension.get_or_init(create) {
+            side_queue.open(state);
         }
     }
 

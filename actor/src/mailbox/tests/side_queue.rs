@@ -118,7 +118,8 @@ fn accepted_messages_wake_the_consumer_and_arrive_in_order_before_the_end() {
         };
 
         let accepted = thread::scope(|scope| {
-            let senders = [0, 1, 2].map(|it| scope.spawn(move || send_until_closed(mailbox, it)));
+            let senders =
+                [0, 1, 2].map(|sender| scope.spawn(move || send_until_closed(mailbox, sender)));
             for step in 0..40 {
                 if step == round % 10 {
                     mailbox.open_side_queue();
