@@ -139,6 +139,7 @@ impl Autoscale {
 
     pub(super) fn validate_initial_size(&self, workers: usize) -> Result<(), ConfigError> {
         self.validate()?;
+
         let &Self { min, max, .. } = self;
         if (min..=max).contains(&workers) {
             return Ok(());
@@ -193,6 +194,7 @@ impl Autoscaler {
         } else {
             workers
         };
+
         desired.clamp(min, max)
     }
 }

@@ -78,8 +78,9 @@ impl<M: Send + 'static> Router<M> for Shared<M> {
         };
 
         // Skip workers that have stopped but are still in the list.
-        let candidates = workers[index..].iter().chain(&workers[..index]);
-        let live = candidates
+        let live = workers[index..]
+            .iter()
+            .chain(&workers[..index])
             .map(|worker| worker.actor.inner())
             .find(|target| !target.is_stopped());
         Arc::clone(live.unwrap_or(&self.fallback))
@@ -108,10 +109,11 @@ impl<M: Send + 'static> Shared<M> {
     /// Returns the mean utilization of the workers' mailboxes, from 0 to 1.
     pub(super) fn mean_utilization(&self) -> f64 {
         let workers = Arc::clone(&self.workers.lock());
-        let utilizations = workers
+        let total: f64 = workers
             .iter()
-            .map(|worker| worker.actor.mailbox_utilization());
-        utilizations.sum::<f64>() / workers.len().max(1) as f64
+            .map(|worker| worker.actor.mailbox_utilization())
+            .sum();
+        total / workers.len().max(1) as f64
     }
 }
 
@@ -165,6 +167,7 @@ impl<M: Send + 'static> Pool<M> {
         let workers = self.workers();
         let results = join_all(workers.iter().map(|worker| worker.tell(message.clone()))).await;
         let delivered = results.iter().filter(|result| result.is_ok()).count();
+
         BroadcastReport {
             delivered,
             refused: results.len() - delivered,
@@ -209,11 +212,8 @@ impl<M: Send + 'static> Pool<M> {
             return Err(PoolError::zero_workers());
         }
 
-        match self
-            .supervisor
-            .ask(|reply| PoolSupervisorMsg::Resize(workers, reply))
-            .await
-        {
+        let request = |reply| PoolSupervisorMsg::Resize(workers, reply);
+        match self.supervisor.ask(request).await {
             Ok(result) => result,
             Err(error) => Err(PoolError::NoResponse(error)),
         }
@@ -264,7 +264,8 @@ impl<M: Send + 'static> Target for Pool<M> {
         arguments: A,
         make_message: fn(&mut Option<A>) -> Option<M>,
     ) -> Tell<'_, M> {
-        self.tell(make_message(&mut Some(arguments)).expect("the first attempt has its arguments"))
+        let message = make_message(&mut Some(arguments));
+        self.tell(message.expect("the first attempt has its arguments"))
     }
 
     fn call_ask<A: Send + 'static, R: Send + 'static>(

@@ -122,9 +122,9 @@ pub(super) fn rendezvous<M>(workers: &[Worker<M>], key: &Key) -> usize {
         hasher.finish()
     };
 
-    let best = workers
+    workers
         .iter()
         .enumerate()
-        .max_by_key(|(_, worker)| weight(worker));
-    best.map_or(0, |(index, _)| index)
+        .max_by_key(|(_, worker)| weight(worker))
+        .map_or(0, |(index, _)| index)
 }

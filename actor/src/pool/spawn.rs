@@ -93,15 +93,13 @@ pub(crate) fn spawn_child_pool<'a, A: Actor>(
         autoscale: None,
     };
 
-    let routing = Routing::default();
-    let scope = std::marker::PhantomData;
     SpawnPool {
         parent,
         parent_strategy,
         name,
         spec,
-        routing,
-        _scope: scope,
+        routing: Routing::default(),
+        _scope: std::marker::PhantomData,
     }
 }
 
@@ -145,14 +143,16 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
     }
 
     async fn start(mut self) -> Result<Pool<A::Msg>, PoolError> {
-        if *self.spec.workers.get_mut() == 0 {
+        let workers = *self.spec.workers.get_mut();
+        if workers == 0 {
             return Err(PoolError::zero_workers());
         }
 
         if let Some(autoscale) = &self.spec.autoscale {
-            autoscale.validate_initial_size(*self.spec.workers.get_mut())?;
+            autoscale.validate_initial_size(workers)?;
         }
 
+        // The router must see every waiting message, so none may be hidden in a worker's batch.
         if matches!(self.routing.0, RoutingKind::LeastLoaded) {
             let configure = self.spec.mailbox.take();
             self.spec.mailbox = Some(Box::new(move |mailbox| {
@@ -184,6 +184,7 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
         let factory_shared = Arc::clone(&shared);
         let factory = move || PoolSupervisor::new(Arc::clone(&spec), Arc::clone(&factory_shared));
         let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory).await?;
+
         let availability = Arc::clone(&shared.availability);
         supervisor.inner().watch(Watcher {
             id: watcher_id,

@@ -47,6 +47,7 @@ impl<A: Actor> PoolSupervisor<A> {
     async fn grow(&mut self, count: usize, ctx: &mut Context<Self>) -> Result<(), SpawnError> {
         let mut started = Vec::new();
         let result = self.spawn_workers(count, &mut started, ctx).await;
+        // The workers that have started are listed even if a later one has failed.
         self.update_workers(|workers| workers.append(&mut started));
         result
     }
@@ -89,7 +90,8 @@ impl<A: Actor> PoolSupervisor<A> {
     }
 
     fn shrink_to(&mut self, size: usize) {
-        for worker in self.update_workers(|workers| workers.split_off(size)) {
+        let removed = self.update_workers(|workers| workers.split_off(size));
+        for worker in removed {
             worker.actor.stop();
         }
     }
@@ -117,11 +119,11 @@ impl<A: Actor> PoolSupervisor<A> {
             Ok(())
         };
 
-        let workers = match result {
+        let size = match result {
             Ok(()) => workers,
             Err(_) => self.shared.workers.lock().len(),
         };
-        self.spec.workers.store(workers, Ordering::Relaxed);
+        self.spec.workers.store(size, Ordering::Relaxed);
 
         result
     }
@@ -154,6 +156,7 @@ impl<A: Actor> PoolSupervisor<A> {
         };
         let mut workers = current.iter().map(copy).collect();
         let result = update(&mut workers);
+
         let previous = std::mem::replace(&mut *self.shared.workers.lock(), workers.into());
         drop(previous);
 
@@ -167,6 +170,7 @@ impl<A: Actor> Actor for PoolSupervisor<A> {
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         ctx.supervise(self.spec.strategy.clone().stop_concurrently());
+
         self.update_workers(Vec::clear);
         let workers = self.spec.workers.load(Ordering::Relaxed);
         self.grow(workers, ctx).await?;
@@ -183,7 +187,8 @@ impl<A: Actor> Actor for PoolSupervisor<A> {
     async fn handle(&mut self, message: PoolSupervisorMsg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
             PoolSupervisorMsg::Resize(workers, reply) => {
-                reply.send(self.resize(workers, ctx).await.map_err(PoolError::Spawn));
+                let result = self.resize(workers, ctx).await;
+                reply.send(result.map_err(PoolError::Spawn));
             }
             PoolSupervisorMsg::Autoscale => self.autoscale(ctx).await,
         }

@@ -76,10 +76,12 @@ impl<M: Send + 'static> Forwarder for WorkerAvailability<M> {
 
 impl<M: Send + 'static> Deliver<M> for WorkerAvailability<M> {
     fn push(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
-        let reason = match self.state.lock().closed {
-            true => RefusalReason::Stopped,
-            false => RefusalReason::Full { may_wait: true },
+        let reason = if self.is_closed() {
+            RefusalReason::Stopped
+        } else {
+            RefusalReason::Full { may_wait: true }
         };
+
         Err(Refused { envelope, reason }.into())
     }
 
