@@ -33,15 +33,13 @@ impl TaskSpawner {
     pub(crate) fn spawn_named(&self, runtime: &Handle, name: &str, task: BoxFuture<'static, ()>) {
         #[cfg(all(feature = "testkit", feature = "remote"))]
         if self.simulated.is_some() {
-            return drop(self.spawn(runtime, task));
+            drop(self.spawn(runtime, task));
+            return;
         }
 
         // An error would drop the task, as a runtime does that has shut down.
-        drop(
-            tokio::task::Builder::new()
-                .name(name)
-                .spawn_on(task, runtime),
-        );
+        let builder = tokio::task::Builder::new().name(name);
+        drop(builder.spawn_on(task, runtime));
     }
 
     /// Spawns `task` in `tasks`, so that it is aborted when that set is dropped.

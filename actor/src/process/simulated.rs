@@ -81,7 +81,11 @@ impl SimProcess {
             state.last_task_id += 1;
             state.last_task_id
         };
-        let registration = Registration(Arc::clone(self), task_id);
+
+        let registration = Registration {
+            process: Arc::clone(self),
+            task_id,
+        };
         SimTask {
             future: Some(task),
             registration,
@@ -104,11 +108,15 @@ pub(crate) struct SimTask<F> {
     registration: Registration,
 }
 
-struct Registration(Arc<SimProcess>, u64);
+/// A task's entry in the wakers of its process, which is removed on drop.
+struct Registration {
+    process: Arc<SimProcess>,
+    task_id: u64,
+}
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let waker = self.0.state.lock().wakers.remove(&self.1);
+        let waker = self.process.state.lock().wakers.remove(&self.task_id);
         drop(waker);
     }
 }
@@ -118,9 +126,10 @@ impl<F: Future> Future for SimTask<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
+        let Registration { process, task_id } = &*this.registration;
         let phase = {
-            let mut state = this.registration.0.state.lock();
-            state.wakers.insert(this.registration.1, cx.waker().clone());
+            let mut state = process.state.lock();
+            state.wakers.insert(*task_id, cx.waker().clone());
             state.phase
         };
 
@@ -132,8 +141,7 @@ impl<F: Future> Future for SimTask<F> {
             }
             Phase::Running => match this.future.as_pin_mut() {
                 Some(future) => {
-                    let subscriber = this.registration.0.subscriber.get();
-                    let _default = subscriber.map(dispatcher::set_default);
+                    let _default = process.subscriber.get().map(dispatcher::set_default);
                     future.poll(cx).map(Some)
                 }
                 None => Poll::Ready(None),
