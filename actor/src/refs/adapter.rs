@@ -122,7 +122,8 @@ where
         let mut reservation = Reservation::Idle;
         let mut cx = Context::from_waker(Waker::noop());
         let reason = match self.target.poll_reserve(&mut reservation, &mut cx) {
-            // A mailbox that drops new messages returns none, and may still coalesce this one.
+            // A mailbox that drops new messages never returns them to the sender, and may still
+            // coalesce this one.
             Poll::Ready(Ok(()) | Err(RefusalReason::Overflow)) => {
                 return self.push_reserved(&mut reservation, envelope);
             }
@@ -143,6 +144,7 @@ where
             let reason = RefusalReason::MustYield;
             return Err(Refused { envelope, reason }.into());
         }
+
         self.push(envelope)
     }
 

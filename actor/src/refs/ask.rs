@@ -174,15 +174,14 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     fn schedule_timeout(&mut self, cx: &mut Context<'_>) {
         // With the default timeout and no deadline, arming the timer slightly late is harmless.
         let has_default_timeout = self.slot.deadline.is_unset();
-        let is_deferred = !self.timing.has_waited
-            && has_default_timeout
+        let may_defer = !self.timing.has_waited && has_default_timeout;
+        let is_deferred = may_defer
             && self
                 .request
                 .route
                 .environment()
                 .timer_driver
                 .defer_wakeup(cx);
-
         if !is_deferred {
             self.arm_timer();
         }
@@ -207,6 +206,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
             self.request.stage = Stage::Unsent;
             return Poll::Pending;
         }
+
         self.finish(Err(error))
     }
 
@@ -244,20 +244,21 @@ impl<M: Send + 'static, R: Send + 'static> Future for Ask<'_, M, R> {
 impl<M: Send + 'static, R: Send + 'static> Ask<'_, M, R> {
     #[inline(never)]
     fn poll_slow(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
-        if self.request.stage == Stage::Unsent
-            && let Err(error) = self
-                .request
-                .send(&self.slot, &self.slot.deadline, &mut self.timing)
-        {
-            return self.on_refused(error, cx);
+        if self.request.stage == Stage::Unsent {
+            let deadline = &self.slot.deadline;
+            let sent = self.request.send(&self.slot, deadline, &mut self.timing);
+            if let Err(error) = sent {
+                return self.on_refused(error, cx);
+            }
         }
 
-        if matches!(self.request.stage, Stage::Reserving(..))
-            && let Poll::Ready(Err(error)) =
-                self.request
-                    .poll_reservation(&self.slot, &mut self.timing, cx)
-        {
-            return self.finish(Err(error));
+        if matches!(self.request.stage, Stage::Reserving(..)) {
+            let reserved = self
+                .request
+                .poll_reservation(&self.slot, &mut self.timing, cx);
+            if let Poll::Ready(Err(error)) = reserved {
+                return self.finish(Err(error));
+            }
         }
 
         assert!(
@@ -265,6 +266,7 @@ impl<M: Send + 'static, R: Send + 'static> Ask<'_, M, R> {
             "`Ask` polled after completion"
         );
 
+        // Before the first wait the slot has no waker, so passing a clone saves a second lock.
         let waker = (!self.timing.has_waited).then(|| cx.waker().clone());
         if self.slot.poll_done(cx, waker).is_pending() {
             self.schedule_timeout(cx);
@@ -336,6 +338,7 @@ impl<M> Request<'_, M> {
         let Some(message) = self.message.take() else {
             return Ok(());
         };
+
         if timing.timeout.is_zero() {
             return Err(self.refuse(message, AskError::ZeroTimeout));
         }
@@ -474,11 +477,8 @@ impl Timing {
                 Some(OuterDeadline(deadline)) => self.effective_deadline(deadline),
             };
 
-            self.timer = Some(
-                environment
-                    .timer_driver
-                    .schedule(expires_at, slot.timer_callback()),
-            );
+            let driver = &environment.timer_driver;
+            self.timer = Some(driver.schedule(expires_at, slot.timer_callback()));
         }
 
         if self.wait_guard.is_none() {

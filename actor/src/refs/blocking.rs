@@ -33,14 +33,12 @@ impl<M: Send + 'static> ActorRef<M> {
     /// Panics if called from async code, because blocking a runtime worker could deadlock. The
     /// hooks of a blocking actor run on a dedicated thread and may call it.
     pub fn blocking_tell(&self, message: M) -> Result<(), SendError<M>> {
-        match self.inner().environment().runtime() {
-            Some(runtime) => block_on_with_timers(
-                runtime,
-                &self.inner().environment().timer_driver,
-                self.tell(message),
-            ),
-            None => Err(SendError::Stopped(message)),
-        }
+        let environment = self.inner().environment();
+        let Some(runtime) = environment.runtime() else {
+            return Err(SendError::Stopped(message));
+        };
+
+        block_on_with_timers(runtime, &environment.timer_driver, self.tell(message))
     }
 
     /// Performs an [`ask`](Self::ask) from synchronous code, blocking the thread for up to 5 s
@@ -73,14 +71,12 @@ impl<M: Send + 'static> ActorRef<M> {
         R: Send + 'static,
         F: FnOnce(Reply<R>) -> M,
     {
-        match self.inner().environment().runtime() {
-            Some(runtime) => block_on_with_timers(
-                runtime,
-                &self.inner().environment().timer_driver,
-                self.ask(make_message),
-            ),
-            None => Err(AskError::Stopped),
-        }
+        let environment = self.inner().environment();
+        let Some(runtime) = environment.runtime() else {
+            return Err(AskError::Stopped);
+        };
+
+        block_on_with_timers(runtime, &environment.timer_driver, self.ask(make_message))
     }
 }
 
@@ -102,7 +98,9 @@ fn block_on_with_timers<T>(
             if let Poll::Ready(output) = polled {
                 return output;
             }
-            park_until(timer_driver.fire_due());
+
+            let next_timer = timer_driver.fire_due();
+            park_until(next_timer);
         }
     })
 }

@@ -65,7 +65,8 @@ impl<M: Send + 'static> Target for ActorRef<M> {
         arguments: A,
         make_message: fn(&mut Option<A>) -> Option<M>,
     ) -> Tell<'_, M> {
-        self.tell(make_message(&mut Some(arguments)).expect("the first attempt has its arguments"))
+        let message = make_message(&mut Some(arguments));
+        self.tell(message.expect("the first attempt has its arguments"))
     }
 
     fn call_ask<A: Send + 'static, R: Send + 'static>(

@@ -35,7 +35,8 @@ pub(crate) trait AnyActor: Send + Sync {
 
     /// Returns the number of messages not yet handled.
     fn load(&self) -> usize {
-        self.progress().1
+        let (_, unhandled) = self.progress();
+        unhandled
     }
 
     /// Returns the mailbox utilization, from 0 to 1.
@@ -383,12 +384,10 @@ impl AnyActor for DeadRef {
     }
 
     fn watch(&self, watcher: Watcher) {
-        let path = self.path.clone();
-        let reason = StopReason::Stopped;
         (watcher.callback)(Terminated {
             id: self.id,
-            path,
-            reason,
+            path: self.path.clone(),
+            reason: StopReason::Stopped,
         });
     }
 

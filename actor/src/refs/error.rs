@@ -59,7 +59,8 @@ impl<M> SendError<M> {
     /// Drops the message from the error, so that `?` works even if `M` is not `Sync`.
     #[must_use]
     pub fn without_message(self) -> SendError<()> {
-        self.into_parts().0
+        let (error, _message) = self.into_parts();
+        error
     }
 
     /// Creates the error for a `message` that was refused for `reason`.
@@ -79,12 +80,12 @@ impl<M> SendError<M> {
     /// Splits the error from its message.
     pub(super) fn into_parts(self) -> (SendError<()>, Option<M>) {
         match self {
-            Self::Timeout(m) => (SendError::Timeout(()), Some(m)),
-            Self::Full(m) => (SendError::Full(()), Some(m)),
-            Self::SelfFull(m) => (SendError::SelfFull(()), Some(m)),
-            Self::Stopped(m) => (SendError::Stopped(()), Some(m)),
-            Self::Unprocessable(m) => (SendError::Unprocessable(()), Some(m)),
-            Self::ZeroTimeout(m) => (SendError::ZeroTimeout(()), Some(m)),
+            Self::Timeout(message) => (SendError::Timeout(()), Some(message)),
+            Self::Full(message) => (SendError::Full(()), Some(message)),
+            Self::SelfFull(message) => (SendError::SelfFull(()), Some(message)),
+            Self::Stopped(message) => (SendError::Stopped(()), Some(message)),
+            Self::Unprocessable(message) => (SendError::Unprocessable(()), Some(message)),
+            Self::ZeroTimeout(message) => (SendError::ZeroTimeout(()), Some(message)),
             Self::Lost => (SendError::Lost, None),
         }
     }

@@ -20,10 +20,9 @@ pub(crate) struct Permit<'a, M> {
 impl<'a, M> Permit<'a, M> {
     /// Creates a permit that waits for a slot regardless of the mailbox's overflow policy.
     pub(crate) fn new(target: &'a dyn Deliver<M>) -> Self {
-        let reservation = Reservation::AlwaysWait;
         Self {
             target,
-            reservation,
+            reservation: Reservation::AlwaysWait,
         }
     }
 

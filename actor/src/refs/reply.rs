@@ -84,8 +84,12 @@ impl<R> Reply<R> {
         if self.0.is_none() {
             return Reply::detached();
         }
-        let reply = self;
-        Reply::with_sink(AdaptedReply { reply, convert }).0
+
+        let (adapted, _slot) = Reply::with_sink(AdaptedReply {
+            reply: self,
+            convert,
+        });
+        adapted
     }
 
     /// Creates a reply that forwards its result to `sink`. Also returns the ask's shared state, to
@@ -116,7 +120,11 @@ impl<N, R: Send, C: FnOnce(N) -> R + Send> ReplySink<N> for AdaptedReply<R, C> {
             Ok(value) => reply.send(convert(value)),
             // The adapted reply was dropped, so drop the original too.
             Err(AskError::NoReply) => drop(reply),
-            Err(error) => drop(reply.0.take().map(|slot| slot.fail(error))),
+            Err(error) => {
+                if let Some(slot) = reply.0.take() {
+                    slot.fail(error);
+                }
+            }
         }
     }
 

@@ -119,8 +119,8 @@ impl<R> ReplySlot<R> {
     pub(crate) fn send(&self, value: R) -> Result<(), R> {
         let notification = {
             let mut state = self.state.lock();
-            if !matches!(state.phase, Phase::Waiting | Phase::WaitingRemote) || !state.is_awaited()
-            {
+            let is_waiting = matches!(state.phase, Phase::Waiting | Phase::WaitingRemote);
+            if !is_waiting || !state.is_awaited() {
                 return Err(value);
             }
 
@@ -143,13 +143,16 @@ impl<R> ReplySlot<R> {
             }
         }
 
-        let queued = stage::QUEUED;
-        let released = stage::RELEASED;
-
         // Fails harmlessly if the ask is already closed.
-        let _ = self
-            .stage
-            .compare_exchange(queued, released, Ordering::AcqRel, Ordering::Acquire);
+        self.try_advance(stage::QUEUED, stage::RELEASED);
+    }
+
+    /// Changes the stage to `to` if it is `from`, and returns whether it did.
+    #[inline]
+    fn try_advance(&self, from: u32, to: u32) -> bool {
+        self.stage
+            .compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire)
+            .is_ok()
     }
 
     /// Returns whether a reply from another node would still be accepted.
@@ -319,15 +322,7 @@ impl<R> Notification<R> {
 
 impl<R: Send> Attachment for ReplySlot<R> {
     fn on_start(&self, _instance: u32) -> StartDecision {
-        let try_start_from = |stage| {
-            let result = (self.stage).compare_exchange(
-                stage,
-                stage::RUNNING,
-                Ordering::AcqRel,
-                Ordering::Acquire,
-            );
-            result.is_ok()
-        };
+        let try_start_from = |from| self.try_advance(from, stage::RUNNING);
 
         // The stage is `RELEASED` if a handler stashed the message earlier.
         if try_start_from(stage::QUEUED) || try_start_from(stage::RELEASED) {
@@ -343,13 +338,8 @@ impl<R: Send> Attachment for ReplySlot<R> {
                 .set(instant_after(DEFAULT_TIMEOUT), environment);
         }
 
-        let released = stage::RELEASED;
-        let running = stage::RUNNING;
-
         // Fails harmlessly if the ask is already closed.
-        let _ = self
-            .stage
-            .compare_exchange(released, running, Ordering::AcqRel, Ordering::Acquire);
+        self.try_advance(stage::RELEASED, stage::RUNNING);
     }
 
     fn criticality(&self) -> Criticality {
@@ -437,14 +427,15 @@ impl AskDeadline {
         let nanos = instant
             .saturating_duration_since(environment.origin)
             .as_nanos();
-        let nanos = u64::try_from(nanos).unwrap_or(REPLIED - 1);
+        let nanos = u64::try_from(nanos)
+            .unwrap_or(u64::MAX)
+            .clamp(UNSET + 1, REPLIED - 1);
 
         // Do not overwrite `REPLIED`: the reply may already have been sent.
+        let update = |current| (current != REPLIED).then_some(nanos);
         let _ = self
             .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |current| {
-                (current != REPLIED).then_some(nanos.clamp(UNSET + 1, REPLIED - 1))
-            });
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, update);
     }
 
     /// Returns the deadline, or `None` if it is unset or the reply has been sent.

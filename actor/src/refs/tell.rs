@@ -166,8 +166,8 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
             .extras
             .as_ref()
             .and_then(|extras| extras.wait.attachment());
-        self.route.resolve(&message);
 
+        self.route.resolve(&message);
         self.route.push(Envelope {
             message,
             attachment,
@@ -273,6 +273,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
                 if current_actor::is(&**self.route) {
                     return Poll::Ready(Err(SendError::SelfFull(envelope.message)));
                 }
+
                 self.message = Some(envelope.message);
                 self.poll_capacity(cx)
             }
@@ -305,8 +306,10 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         };
 
         extras.wait.wait_guard = None;
-        let router = extras.router.as_ref();
-        router.is_some_and(|router| self.route.reroute(&**router, message))
+        extras
+            .router
+            .as_ref()
+            .is_some_and(|router| self.route.reroute(&**router, message))
     }
 
     fn fail(&mut self, make_error: fn(M) -> SendError<M>) -> SendError<M> {
@@ -326,6 +329,7 @@ impl<M> Extras<M> {
         if self.wait.reservation != Reservation::Idle {
             target.release(&mut self.wait.reservation);
         }
+
         if let Some((id, _)) = self.wait.timer.take() {
             target.environment().timer_driver.cancel(id);
         }
@@ -370,10 +374,8 @@ impl WaitState {
             let since = since.unwrap_or_else(Instant::now);
             let expires_at = saturating_instant_add(since, timeout);
             let driver = &target.environment().timer_driver;
-            (
-                driver.schedule(expires_at, Arc::clone(&signal) as _),
-                signal,
-            )
+            let id = driver.schedule(expires_at, Arc::clone(&signal) as _);
+            (id, signal)
         });
 
         signal.waker.register(cx.waker());

@@ -54,11 +54,8 @@ where
 {
     pub(super) fn new(guarded: &'a GuardedRef<M>, make_message: F) -> Self {
         let attempts = MakeAsk::new(guarded, make_message);
-        let call = LazyCall::new(
-            guarded.pipeline(),
-            attempts,
-            OutcomeClassifier(Unclassified),
-        );
+        let classifier = OutcomeClassifier(Unclassified);
+        let call = LazyCall::new(guarded.pipeline(), attempts, classifier);
         Self { guarded, call }
     }
 

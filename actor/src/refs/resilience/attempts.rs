@@ -67,9 +67,13 @@ impl<'a, M: Send + 'static, R: Send + 'static, F: MakeMessage<M, R>> MakeAsk<'a,
     }
 }
 
-/// One attempt of an ask that is sent through a resilience pipeline. The `bool` records whether it
-/// failed with `AskError::Stopped`.
-pub(super) struct AskAttempt<'a, M: 'static, R: Send + 'static>(Option<Ask<'a, M, R>>, bool);
+/// One attempt of an ask that is sent through a resilience pipeline.
+pub(super) struct AskAttempt<'a, M: 'static, R: Send + 'static> {
+    /// The ask, until the attempt is reclaimed.
+    ask: Option<Ask<'a, M, R>>,
+    /// Whether the ask has failed with `AskError::Stopped`.
+    target_stopped: bool,
+}
 
 impl<'a, M: Send + 'static, R: Send + 'static, F> MakeAttempt<R, AskError> for MakeAsk<'a, M, R, F>
 where
@@ -90,19 +94,25 @@ where
             }),
         };
 
-        let ask = ask.timeout(self.timeout).criticality(self.criticality);
-        AskAttempt(Some(ask.with_outer_deadline(self.outer_deadline)), false)
+        let ask = ask
+            .timeout(self.timeout)
+            .criticality(self.criticality)
+            .with_outer_deadline(self.outer_deadline);
+        AskAttempt {
+            ask: Some(ask),
+            target_stopped: false,
+        }
     }
 
     fn reclaim(&mut self, attempt: Pin<&mut Self::Future>) -> bool {
-        let AskAttempt(ask, stopped) = attempt.get_mut();
-        let Some(mut ask) = ask.take() else {
+        let attempt = attempt.get_mut();
+        let Some(mut ask) = attempt.ask.take() else {
             return true;
         };
 
-        self.target_stopped = *stopped && !self.guarded.is_pool();
-        let outcome = ask.cancel();
+        self.target_stopped = attempt.target_stopped && !self.guarded.is_pool();
 
+        let outcome = ask.cancel();
         if ask.is_unsent() {
             self.unsent = Some(ask);
         }
@@ -119,10 +129,12 @@ impl<M: Send + 'static, R: Send + 'static> Future for AskAttempt<'_, M, R> {
     type Output = Result<R, AskError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self(ask, stopped) = &mut *self;
-        let ask = ask.as_mut().expect("attempt polled after it was reclaimed");
+        let ask = self
+            .ask
+            .as_mut()
+            .expect("attempt polled after it was reclaimed");
         let result = ready!(Pin::new(ask).poll(cx));
-        *stopped = matches!(result, Err(AskError::Stopped));
+        self.target_stopped = matches!(result, Err(AskError::Stopped));
         Poll::Ready(result)
     }
 }
@@ -226,17 +238,19 @@ impl<M: Send + 'static> Future for TellAttempt<'_, M> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        let result = match this.wait_for_capacity {
-            true => ready!(Pin::new(&mut this.tell).poll(cx)),
-            false => this.tell.push_now().map_err(SendError::from),
+        let result = if this.wait_for_capacity {
+            ready!(Pin::new(&mut this.tell).poll(cx))
+        } else {
+            this.tell.push_now().map_err(SendError::from)
+        };
+        let Err(error) = result else {
+            return Poll::Ready(Ok(()));
         };
 
-        Poll::Ready(result.map_err(|error| {
-            let (error, message) = error.into_parts();
-            this.message = message;
-            this.error = Some(error.clone());
-            error
-        }))
+        let (error, message) = error.into_parts();
+        this.message = message;
+        this.error = Some(error.clone());
+        Poll::Ready(Err(error))
     }
 }
 

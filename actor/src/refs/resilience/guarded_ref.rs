@@ -176,12 +176,15 @@ impl<M: Send + 'static> GuardedRef<M> {
 
     /// Reports the target's mailbox utilization to the pipeline's adaptive limiter, if it has one.
     pub(super) fn report_utilization(&self) {
-        if let Some(limit) = self.pipeline.adaptive_limiter() {
-            limit.observe_queue_utilization(match &self.target {
-                GuardedTarget::Actor(actor) => actor.utilization(),
-                GuardedTarget::Pool(router) => router.utilization(),
-            });
-        }
+        let Some(limiter) = self.pipeline.adaptive_limiter() else {
+            return;
+        };
+
+        let utilization = match &self.target {
+            GuardedTarget::Actor(actor) => actor.utilization(),
+            GuardedTarget::Pool(router) => router.utilization(),
+        };
+        limiter.observe_queue_utilization(utilization);
     }
 
     /// Returns whether the target is a pool, in which case a retry may reach a different actor.
@@ -202,7 +205,8 @@ impl<M: Send + 'static> Target for GuardedRef<M> {
         arguments: A,
         make_message: fn(&mut Option<A>) -> Option<M>,
     ) -> GuardedTell<'_, M> {
-        self.tell(make_message(&mut Some(arguments)).expect("the first attempt has its arguments"))
+        let message = make_message(&mut Some(arguments));
+        self.tell(message.expect("the first attempt has its arguments"))
     }
 
     fn call_ask<A: Send + 'static, R: Send + 'static>(
@@ -210,14 +214,11 @@ impl<M: Send + 'static> Target for GuardedRef<M> {
         arguments: A,
         make_message: fn(&mut Option<A>, Reply<R>) -> Option<M>,
     ) -> GuardedAsk<'_, M, R, Arguments<A, M, R>> {
-        let arguments = Some(arguments);
-        GuardedAsk::new(
-            self,
-            Arguments {
-                arguments,
-                make_message,
-            },
-        )
+        let arguments = Arguments {
+            arguments: Some(arguments),
+            make_message,
+        };
+        GuardedAsk::new(self, arguments)
     }
 }
 

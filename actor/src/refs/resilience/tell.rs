@@ -45,11 +45,8 @@ pub struct GuardedTell<'a, M: Send + 'static> {
 impl<'a, M: Send + 'static> GuardedTell<'a, M> {
     pub(super) fn new(guarded: &'a GuardedRef<M>, message: M) -> Self {
         let attempts = MakeTell::new(guarded, message);
-        let call = LazyCall::new(
-            guarded.pipeline(),
-            attempts,
-            OutcomeClassifier(Unclassified),
-        );
+        let classifier = OutcomeClassifier(Unclassified);
+        let call = LazyCall::new(guarded.pipeline(), attempts, classifier);
         Self { guarded, call }
     }
 
@@ -96,16 +93,12 @@ impl<'a, M: Send + 'static> GuardedTell<'a, M> {
 
         let Some(result) = call.as_mut().try_now() else {
             let attempts = call.attempt_factory();
-            let cause = attempts
-                .last_error
-                .take()
-                .map_or(GuardedCause::WouldWait, GuardedCause::Tell);
-
-            return Err(GuardedError::new(
-                cause,
-                Outcome::Refused,
-                attempts.take_message(),
-            ));
+            let cause = match attempts.last_error.take() {
+                Some(error) => GuardedCause::Tell(error),
+                None => GuardedCause::WouldWait,
+            };
+            let message = attempts.take_message();
+            return Err(GuardedError::new(cause, Outcome::Refused, message));
         };
 
         result.map_err(|error| {
