@@ -68,14 +68,11 @@ fn block_on(task: impl Future<Output = ()>) {
         thread: thread::current(),
         notified: AtomicBool::new(false),
     });
-
     let waker = Waker::from(Arc::clone(&thread_waker));
+    let mut cx = Context::from_waker(&waker);
+
     let mut task = pin!(task);
-    while task
-        .as_mut()
-        .poll(&mut Context::from_waker(&waker))
-        .is_pending()
-    {
+    while task.as_mut().poll(&mut cx).is_pending() {
         while !thread_waker.notified.swap(false, Ordering::Acquire) {
             thread::park();
         }

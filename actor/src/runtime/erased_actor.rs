@@ -83,7 +83,8 @@ pub(super) trait ErasedActor: Send {
 
 impl<A: Actor> ErasedActor for TypedState<A> {
     fn started(&mut self) -> Option<BoxFuture<'_, ActorResult>> {
-        Some(Box::pin(self.instance.as_mut()?.started(&mut self.ctx)))
+        let instance = self.instance.as_mut()?;
+        Some(Box::pin(instance.started(&mut self.ctx)))
     }
 
     fn signal(&mut self, signal: Signal) -> Option<BoxFuture<'_, ActorResult>> {
@@ -130,6 +131,7 @@ impl<A: Actor> ErasedActor for TypedState<A> {
 
     fn dead_letter_dequeued(&mut self) {
         let ctx = &mut self.ctx;
+
         // Part of the batch still counts as queued.
         let released = ctx.cell.mailbox.release_batch();
         ctx.cell.header.stats.dequeued.add(released);

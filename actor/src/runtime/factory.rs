@@ -96,10 +96,13 @@ impl<A: Actor> Factory<A> for ValueFactory<A> {
     fn create(&mut self) -> Instance<A> {
         match self.0.take() {
             Some(instance) => Instance::Ready(instance),
-            None => Instance::pending(std::future::ready(Err(Failure::message(
-                "cannot reactivate an actor that was spawned from a value; do not passivate it, \
-                 or use `spawn` with a closure that creates each instance",
-            )))),
+            None => {
+                let failure = Failure::message(
+                    "cannot reactivate an actor that was spawned from a value; do not passivate \
+                     it, or use `spawn` with a closure that creates each instance",
+                );
+                Instance::pending(std::future::ready(Err(failure)))
+            }
         }
     }
 }

@@ -73,6 +73,7 @@ impl TaskCore {
     fn before_poll(&self) -> Option<Deadline> {
         let attachment = self.current.attachment.as_ref()?;
         let environment = self.cell.environment();
+
         if self.current.has_suspended {
             attachment.on_resume(environment);
         }
@@ -128,9 +129,10 @@ fn poll_control(
         Interrupt::Halted
     } else if is_deadlocked(cell) {
         // Act as if the grace period had already expired.
-        match header.has_flag(flag::STOP) {
-            true => Interrupt::Killed,
-            false => Interrupt::Halted,
+        if header.has_flag(flag::STOP) {
+            Interrupt::Killed
+        } else {
+            Interrupt::Halted
         }
     } else {
         return Poll::Pending;

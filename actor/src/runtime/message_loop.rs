@@ -138,7 +138,8 @@ impl<A: Actor> ActorTask<A> {
                     }
 
                     let origin = &self.typed.ctx.cell.header.environment.origin;
-                    if !self.core.current.time_slice.record_message(origin) {
+                    let is_used_up = self.core.current.time_slice.record_message(origin);
+                    if !is_used_up {
                         continue 'next;
                     }
 
@@ -201,15 +202,14 @@ impl<A: Actor> ActorTask<A> {
             };
 
             self.core.current.set_variant::<A>(&message);
-            return Poll::Ready(match decision {
-                StartDecision::InjectFault => LoopItem::Event(LoopEvent::InjectFault),
-                _ => {
-                    if self.core.current.traced && A::is_traced(&message) {
-                        self.core.current.open_span(&self.typed.ctx.cell.header);
-                    }
-                    LoopItem::Message(message)
-                }
-            });
+            if decision == StartDecision::InjectFault {
+                return Poll::Ready(LoopItem::Event(LoopEvent::InjectFault));
+            }
+
+            if self.core.current.traced && A::is_traced(&message) {
+                self.core.current.open_span(&self.typed.ctx.cell.header);
+            }
+            return Poll::Ready(LoopItem::Message(message));
         }
     }
 
@@ -224,6 +224,7 @@ impl<A: Actor> ActorTask<A> {
         let batch = &self.typed.ctx.batch;
         let dequeued = &cell.header.stats.dequeued;
         let envelope = cell.mailbox.recv_single_and_park(batch, dequeued, cx)?;
+
         self.core.start_sampling(&cell.header, 0);
         dequeued.record_started();
         self.core.current.wakeup_armed = true;
@@ -234,20 +235,18 @@ impl<A: Actor> ActorTask<A> {
     #[inline(never)]
     fn poll_mailbox(&mut self, cx: &mut Context<'_>) -> Poll<MailboxPoll<A::Msg>> {
         // The first message of a time slice is not charged to the cooperative budget.
-        let budget = match self.core.current.time_slice.is_new() {
-            true => None,
-            false => Some(ready!(poll_budget(cx))),
+        let budget = if self.core.current.time_slice.is_new() {
+            None
+        } else {
+            Some(ready!(poll_budget(cx)))
         };
 
+        let mailbox = &self.typed.ctx.cell.mailbox;
         let dequeued = &self.typed.ctx.cell.header.stats.dequeued;
         let received = if self.core.current.time_slice.is_busy() {
-            self.typed
-                .ctx
-                .cell
-                .mailbox
-                .try_recv(&mut self.typed.ctx.batch, dequeued)
+            // A busy actor does not park on an empty mailbox, but yields and checks it again.
+            mailbox.try_recv(&mut self.typed.ctx.batch, dequeued)
         } else {
-            let mailbox = &self.typed.ctx.cell.mailbox;
             match mailbox.poll_recv(&mut self.typed.ctx.batch, dequeued, cx) {
                 Poll::Ready(received) => received,
                 Poll::Pending => return self.poll_empty(cx),
@@ -264,11 +263,8 @@ impl<A: Actor> ActorTask<A> {
             }
             Received::Batch => MailboxPoll::Retry,
             Received::Shed(envelope) => {
-                self.typed.ctx.cell.dead_letter(
-                    envelope,
-                    RefusalReason::Shed,
-                    DeadLetterReason::Shed,
-                );
+                let cell = &self.typed.ctx.cell;
+                cell.dead_letter(envelope, RefusalReason::Shed, DeadLetterReason::Shed);
                 MailboxPoll::Retry
             }
             Received::Signal(queued) if queued.is_superseded() => {
@@ -297,8 +293,8 @@ impl<A: Actor> ActorTask<A> {
     /// Starts sampling statistics if no message has been handled in this time slice yet.
     #[inline]
     fn start_sampling(&mut self) {
-        self.core
-            .start_sampling(&self.typed.ctx.cell.header, self.typed.ctx.batch.len());
+        let ctx = &self.typed.ctx;
+        self.core.start_sampling(&ctx.cell.header, ctx.batch.len());
     }
 
     /// Ends the time slice when there is no message to handle. The task must already be registered
@@ -310,9 +306,10 @@ impl<A: Actor> ActorTask<A> {
         self.core.current.time_slice = TimeSlice::default();
 
         // Check the flags after parking, so that no wakeup is lost.
-        match header.has_flag(CONTROL_FLAGS) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if header.has_flag(CONTROL_FLAGS) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     }
 
@@ -330,7 +327,8 @@ impl<A: Actor> ActorTask<A> {
         ready!(ctx.poll_tasks_finished(cx));
 
         // The last task may have just queued its result.
-        Poll::Ready(match ctx.cell.mailbox.len_and_capacity().0 {
+        let (queued, _capacity) = ctx.cell.mailbox.len_and_capacity();
+        Poll::Ready(match queued {
             0 => MailboxPoll::Event(LoopEvent::Passivate),
             _ => MailboxPoll::Retry,
         })
@@ -380,11 +378,13 @@ impl<'a> Lifecycle<'a> {
             handle_child_events(&*self.core.cell);
         }
 
-        if header.clear_flags(flag::PASSIVATE) != 0 {
+        let must_passivate = header.clear_flags(flag::PASSIVATE) != 0;
+        if must_passivate {
             self.actor.passivate();
         }
 
-        if header.clear_flags(flag::TIMER) != 0 {
+        let is_timer_due = header.clear_flags(flag::TIMER) != 0;
+        if is_timer_due {
             self.actor.fire_timers();
         }
 
@@ -392,17 +392,15 @@ impl<'a> Lifecycle<'a> {
             while let Some(signal) = next_signal(&*self.core.cell)? {
                 self.deliver_signal(signal).await?;
             }
+
             // Cleared last, so that an instance that fails and is resumed gets the other signals.
             // Only this task sets the flag.
             self.core.cell.header().clear_flags(flag::SIGNALS);
         }
 
-        if self
-            .core
-            .current
-            .time_slice
-            .record_message(&self.core.cell.header().environment.origin)
-        {
+        let origin = &self.core.cell.header().environment.origin;
+        let is_used_up = self.core.current.time_slice.record_message(origin);
+        if is_used_up {
             self.yield_time_slice().await;
         }
 
@@ -411,6 +409,7 @@ impl<'a> Lifecycle<'a> {
 
     async fn deliver_signal(&mut self, signal: Signal) -> Result<(), Exit> {
         self.core.current.wakeup_armed = false;
+
         self.core.current.recorder.start_handler("signal");
         let hook = self.actor.signal(signal).ok_or(Exit::Killed)?;
         let result = interruptible(self.core, hook).await;
@@ -427,12 +426,17 @@ impl<'a> Lifecycle<'a> {
     /// Ends the time slice and yields to other tasks.
     async fn yield_time_slice(&mut self) {
         self.core.sampler.end_slice(&self.core.cell.header().stats);
+
         let mut has_yielded = false;
-        poll_fn(|cx| match std::mem::replace(&mut has_yielded, true) {
-            true => Poll::Ready(()),
-            false => self.core.poll_yield(cx),
+        poll_fn(|cx| {
+            if has_yielded {
+                return Poll::Ready(());
+            }
+            has_yielded = true;
+            self.core.poll_yield(cx)
         })
         .await;
+
         self.start_time_slice();
     }
 
@@ -457,12 +461,9 @@ impl<'a> Lifecycle<'a> {
     /// thousands of them, so they use up its time slice too.
     fn poll_skipped(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let header = self.core.cell.header();
-        if !self
-            .core
-            .current
-            .time_slice
-            .record_message(&header.environment.origin)
-        {
+        let origin = &header.environment.origin;
+        let is_used_up = self.core.current.time_slice.record_message(origin);
+        if !is_used_up {
             return Poll::Ready(());
         }
 
@@ -491,8 +492,8 @@ impl TaskCore {
     #[inline]
     fn start_sampling(&mut self, header: &CellHeader, batch_len: usize) {
         if self.current.time_slice.is_new() {
-            self.sampler
-                .start_slice(&header.stats, || batch_len + self.cell.len_and_capacity().0);
+            let queued = || batch_len + self.cell.len_and_capacity().0;
+            self.sampler.start_slice(&header.stats, queued);
         }
     }
 }
@@ -530,7 +531,9 @@ fn check_hook_result(
 
 /// Takes the child failure that was escalated to this actor, if any.
 pub(super) fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
-    (cell.header()).with_children(|children| children.escalated.take())?
+    cell.header()
+        .with_children(|children| children.escalated.take())
+        .flatten()
 }
 
 /// Returns the next child signal, or `Err` if a child's failure was escalated to this actor.
@@ -670,14 +673,10 @@ impl ExpiredMessage {
             }
         };
 
-        let attachment = Some(attachment);
-        cell.dead_letter(
-            Envelope {
-                message,
-                attachment,
-            },
-            refusal,
-            reason,
-        );
+        let envelope = Envelope {
+            message,
+            attachment: Some(attachment),
+        };
+        cell.dead_letter(envelope, refusal, reason);
     }
 }

@@ -153,8 +153,9 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         configure: impl FnOnce(MailboxConfig<A::Msg>) -> MailboxConfig<A::Msg> + Send + 'static,
     ) -> Self {
         self.build_policy = Some(Box::new(|| {
-            let config = crate::failure::catch_panic(|| configure(MailboxConfig::new()));
-            Ok(config.map_err(SpawnError::Failed)?.build()?)
+            let config = crate::failure::catch_panic(|| configure(MailboxConfig::new()))
+                .map_err(SpawnError::Failed)?;
+            Ok(config.build()?)
         }));
         self
     }
@@ -185,7 +186,7 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// Runs the actor on a dedicated thread, so that its factory and hooks may block. See
     /// [`System::spawn_blocking_actor`](crate::System::spawn_blocking_actor).
     pub fn on_dedicated_thread(mut self) -> Self {
-        self.options.dedicated_thread = true;
+        self.options.placement = Placement::DedicatedThread;
         self
     }
 
@@ -238,13 +239,13 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         let is_trivial = F::IS_VALUE && !has_started_hook::<A>();
         let unawaited = &self.options.parent.environment().unawaited_spawns;
         if is_trivial && unawaited.fetch_add(1, Ordering::Relaxed) < MAX_UNAWAITED_SPAWNS {
-            // A worker runs the newest actor first, so only a yield lets the earlier ones run.
-            // After the launch, it would not be cancel safe.
+            // A worker runs the newest actor first, so only a yield lets the earlier ones run. The
+            // yield comes before the launch, because a later one would not be cancel safe.
             coop::consume_budget().await;
+
             let Instance::Ready(actor) = self.factory.create() else {
                 unreachable!("a value is taken only once");
             };
-
             let cell = self.launch(FirstStart::Done(actor))?;
             record_spawn(&cell.header);
             return Ok(cell);
@@ -259,7 +260,8 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         .await?;
 
         if is_trivial {
-            (cell.header.environment.unawaited_spawns).store(0, Ordering::Relaxed);
+            let unawaited = &cell.header.environment.unawaited_spawns;
+            unawaited.store(0, Ordering::Relaxed);
         }
 
         Ok(cell)
@@ -276,10 +278,17 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// Adds the actor to the tree and starts its task.
     fn launch(mut self, start: FirstStart<A>) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
         let cell = self.options.create_cell(self.build_policy, A::describe)?;
-        let task = new_task(&cell, self.factory, start, self.options.dedicated_thread);
+        let task = new_task(&cell, self.factory, start, self.options.placement);
         self.options.launch(cell.to_any_cell(), task)?;
         Ok(cell)
     }
+}
+
+/// Where an actor's task runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Placement {
+    Runtime,
+    DedicatedThread,
 }
 
 /// The settings of a [`Spawn`] that do not depend on the actor's type.
@@ -288,7 +297,7 @@ struct SpawnOptions {
     strategy: fn() -> Strategy,
     name: SmolStr,
     spec: ChildSpec,
-    dedicated_thread: bool,
+    placement: Placement,
 }
 
 impl SpawnOptions {
@@ -305,7 +314,7 @@ impl SpawnOptions {
             strategy,
             name,
             spec,
-            dedicated_thread: false,
+            placement: Placement::Runtime,
         }
     }
 
@@ -320,9 +329,9 @@ impl SpawnOptions {
             None => MailboxPolicy::default(),
             Some(build) => build()?,
         };
+
         let cell = ActorCell::new(policy, self.take_header()?, describe);
         attach_to_parent(&self.parent, self.strategy, &cell.to_any_cell())?;
-
         Ok(cell)
     }
 
@@ -338,6 +347,7 @@ impl SpawnOptions {
     fn take_header(&mut self) -> Result<CellHeader, SpawnError> {
         let environment = Arc::clone(self.parent.environment());
         environment.runtime().ok_or(SpawnError::NoRuntime)?;
+
         let name = std::mem::take(&mut self.name);
         let parent = Some(Arc::clone(&self.parent));
         Ok(CellHeader::new(name, parent, environment, self.spec))
@@ -348,9 +358,13 @@ impl SpawnOptions {
         cell: Arc<dyn AnyCell>,
         task: BoxFuture<'static, ()>,
     ) -> Result<(), SpawnError> {
-        let runtime = self.parent.environment().runtime();
-        let runtime = runtime.ok_or(SpawnError::NoRuntime)?;
-        if self.dedicated_thread {
+        let runtime = self
+            .parent
+            .environment()
+            .runtime()
+            .ok_or(SpawnError::NoRuntime)?;
+
+        if self.placement == Placement::DedicatedThread {
             return run_on_thread(runtime, cell, task)
                 .map_err(|error| SpawnError::Thread(Arc::new(error)));
         }
@@ -362,11 +376,14 @@ impl SpawnOptions {
 
 fn spawn_task(runtime: &Handle, header: &CellHeader, task: BoxFuture<'static, ()>) {
     let spawner = &header.environment.spawner;
+
     // Tokio records the name at this level, and building a path visits every ancestor.
     #[cfg(tokio_unstable)]
     if tracing::level_filters::LevelFilter::current() == tracing::Level::TRACE {
-        return spawner.spawn_named(runtime, header.path().as_str(), task);
+        spawner.spawn_named(runtime, header.path().as_str(), task);
+        return;
     }
+
     spawner.spawn(runtime, task);
 }
 
@@ -375,9 +392,9 @@ fn new_task<A: Actor>(
     cell: &Arc<ActorCell<A::Msg>>,
     factory: impl Factory<A>,
     start: FirstStart<A>,
-    has_own_thread: bool,
+    placement: Placement,
 ) -> BoxFuture<'static, ()> {
-    let scope = PollScope::new(cell.to_any_cell(), has_own_thread);
+    let scope = PollScope::new(cell.to_any_cell(), placement);
     Box::pin(WithCurrentActor {
         future: ActorTask::new(Arc::clone(cell), start, &scope.activity).run(factory),
         scope,
@@ -410,8 +427,10 @@ where
     let root = Arc::downgrade(&cell);
     environment.set_on_runtime_ready(move |runtime| {
         let Some(cell) = root.upgrade() else { return };
+
         let (ready, _) = oneshot::channel();
-        let task = new_task(&cell, factory, FirstStart::Reported(ready), false);
+        let start = FirstStart::Reported(ready);
+        let task = new_task(&cell, factory, start, Placement::Runtime);
         spawn_task(runtime, &cell.header, task);
     });
 
@@ -431,8 +450,8 @@ fn attach_to_parent(
     // `strategy` is user code, so it must run outside the lock.
     let is_first = parent.header().links().children.lock().is_none();
     let mut initial_strategy = is_first.then(strategy);
-    let mut slot = parent.header().links().children.lock();
 
+    let mut slot = parent.header().links().children.lock();
     if parent.header().has_flag(flag::CLOSING | flag::FINALIZING) {
         return Err(SpawnError::ShuttingDown);
     }
@@ -457,10 +476,11 @@ impl Future for StartupGuard {
     type Output = Result<(), SpawnError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
-        let started = ready!(Pin::new(&mut self.started).poll(cx));
-        started
-            .map_err(|_| SpawnError::Stopped)?
-            .map_err(SpawnError::Failed)?;
+        match ready!(Pin::new(&mut self.started).poll(cx)) {
+            Ok(Ok(())) => {}
+            Ok(Err(failure)) => return Poll::Ready(Err(SpawnError::Failed(failure))),
+            Err(oneshot::Canceled) => return Poll::Ready(Err(SpawnError::Stopped)),
+        }
 
         if let Some(cell) = self.cell.take() {
             record_spawn(cell.header());
@@ -506,12 +526,15 @@ struct PollScope {
 }
 
 impl PollScope {
-    fn new(cell: Arc<dyn AnyCell>, has_own_thread: bool) -> Self {
-        let check = match cell.environment().timer_driver.has_thread() {
-            _ if has_own_thread => BlockingCheck::Disabled,
-            true => BlockingCheck::Sampled,
-            false => BlockingCheck::Timed,
+    fn new(cell: Arc<dyn AnyCell>, placement: Placement) -> Self {
+        let check = if placement == Placement::DedicatedThread {
+            BlockingCheck::Disabled
+        } else if cell.environment().timer_driver.has_thread() {
+            BlockingCheck::Sampled
+        } else {
+            BlockingCheck::Timed
         };
+
         Self {
             activity: Activity::new(Arc::clone(&cell) as _, check),
             actor: Some(cell),
@@ -565,12 +588,8 @@ impl<A: Actor> Context<A> {
         B: Actor,
         F: FnMut() -> B + Send + 'static,
     {
-        spawn_child(
-            self.cell.to_any_cell(),
-            A::supervision,
-            name.into(),
-            factory,
-        )
+        let parent = self.cell.to_any_cell();
+        spawn_child(parent, A::supervision, name.into(), factory)
     }
 
     /// Spawns `actor` as a child that is never restarted. See

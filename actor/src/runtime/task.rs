@@ -72,6 +72,23 @@ enum RestartWait {
     Supervisor,
 }
 
+/// Whether an instance that is being stopped runs its `stopped` hook.
+#[derive(Clone, Copy)]
+enum StoppedHook {
+    Run,
+    Skip,
+}
+
+impl StoppedHook {
+    /// Returns the argument for the hook, or `None` if it is skipped.
+    fn argument(self, reason: &StopReason) -> Option<StopReason> {
+        match self {
+            Self::Run => Some(reason.clone()),
+            Self::Skip => None,
+        }
+    }
+}
+
 /// Reports the result of the first start to the spawner.
 type ReadySender = oneshot::Sender<Result<(), Failure>>;
 
@@ -200,11 +217,9 @@ impl<A: Actor> ActorTask<A> {
 
 impl TaskCore {
     fn new(cell: Arc<dyn AnyCell>, ready: Option<ReadySender>, activity: &Arc<Activity>) -> Self {
+        let recorder = ActivityRecorder::new(Arc::clone(activity));
         Self {
-            current: CurrentMessage::new(
-                cell.header().traced,
-                ActivityRecorder::new(Arc::clone(activity)),
-            ),
+            current: CurrentMessage::new(cell.header().traced, recorder),
             cell,
             sampler: Sampler::default(),
             ready,
@@ -225,7 +240,9 @@ impl TaskCore {
 
         header.stats.set_state(ActorState::Starting);
         self.current.recorder.set_name("started");
-        catch_panic(factory).map(|construction| InstanceOrigin::Created {
+
+        let construction = catch_panic(factory)?;
+        Ok(InstanceOrigin::Created {
             was_passivated,
             construction,
         })
@@ -233,6 +250,10 @@ impl TaskCore {
 }
 
 impl<'a> Lifecycle<'a> {
+    fn set_state(&self, state: ActorState) {
+        self.core.cell.header().stats.set_state(state);
+    }
+
     /// If the actor is passivated, waits until it has work to do.
     fn poll_activation(&mut self, cx: &task::Context<'_>) -> Poll<Result<(), Exit>> {
         let header = self.core.cell.header();
@@ -253,7 +274,7 @@ impl<'a> Lifecycle<'a> {
         }
 
         let has_work = self.actor.batch_len() > 0 || ready!(self.actor.poll_has_work(cx));
-        Poll::Ready(has_work.then_some(()).ok_or(Exit::Stopped))
+        Poll::Ready(if has_work { Ok(()) } else { Err(Exit::Stopped) })
     }
 
     /// If the factory has just been called, waits for the instance and runs `started`.
@@ -274,7 +295,8 @@ impl<'a> Lifecycle<'a> {
         was_passivated: bool,
         construction: Option<Construction>,
     ) -> Result<(), Exit> {
-        // Otherwise, the spawner or the sender of a message sees a start that hangs.
+        // The watchdog times only a start that nobody waits for. The spawner, or the sender of the
+        // message that activates the actor, sees for itself that the start hangs.
         if self.core.ready.is_none() && !was_passivated {
             self.core.current.recorder.start_handler("started");
         }
@@ -298,8 +320,10 @@ impl<'a> Lifecycle<'a> {
             Ok(Err(Interrupt::Killed)) => return Err(Exit::Killed),
             Ok(Err(Interrupt::Halted)) => {
                 // The grace period was started either by an escalation or by a group restart.
-                let escalated = take_escalated_failure(&*self.core.cell);
-                return Err(escalated.map_or(Exit::Halted { forced: true }, Exit::StartFailed));
+                return Err(match take_escalated_failure(&*self.core.cell) {
+                    Some(failure) => Exit::StartFailed(failure),
+                    None => Exit::Halted { forced: true },
+                });
             }
             Err(payload) => return Err(Exit::StartFailed(Failure::from_panic(payload))),
         }
@@ -309,7 +333,8 @@ impl<'a> Lifecycle<'a> {
             drop(ready.send(Ok(())));
         }
 
-        // Even the first start that succeeds is one if a failure or a group restart came before it.
+        // Even the first successful start counts as a restart if a failure or a group restart came
+        // before it.
         let is_restart = !was_passivated && !self.actor.is_first_instance();
         let header = self.core.cell.header();
         if is_restart {
@@ -326,15 +351,11 @@ impl<'a> Lifecycle<'a> {
     fn handle_exit(mut self, exit: Exit) -> BoxFuture<'a, ControlFlow<()>> {
         Box::pin(async move {
             self.fail_current_message(&exit);
-            self.core
-                .cell
-                .header()
-                .stats
-                .set_state(ActorState::Restarting);
+            self.set_state(ActorState::Restarting);
 
             match self.resolve_exit(exit).await {
                 AfterExit::Start => self.prepare_next_instance(),
-                AfterExit::Resume => self.core.cell.header().stats.set_state(ActorState::Running),
+                AfterExit::Resume => self.set_state(ActorState::Running),
                 AfterExit::Terminate(reason) => {
                     self.finalize(&reason);
                     return ControlFlow::Break(());
@@ -349,7 +370,7 @@ impl<'a> Lifecycle<'a> {
     async fn resolve_exit(&mut self, exit: Exit) -> AfterExit {
         // If a group restart interrupts the first start, the spawner waits for the next instance.
         let is_halted = matches!(exit, Exit::Halted { .. });
-        if let Some(ready) = self.core.ready.take_if(|_| !is_halted) {
+        if !is_halted && let Some(ready) = self.core.ready.take() {
             return self.handle_failed_first_start(exit, ready).await;
         }
 
@@ -358,12 +379,13 @@ impl<'a> Lifecycle<'a> {
             Exit::Failed(failure) | Exit::StartFailed(failure) | Exit::Escalated(failure)
                 if self.core.cell.header().parent.is_none() =>
             {
-                self.terminate(StopReason::Failed(failure), true).await
+                self.terminate(StopReason::Failed(failure), StoppedHook::Run)
+                    .await
             }
-            Exit::Stopped => self.terminate(StopReason::Stopped, true).await,
-            Exit::Killed => self.terminate(StopReason::Killed, false).await,
+            Exit::Stopped => self.terminate(StopReason::Stopped, StoppedHook::Run).await,
+            Exit::Killed => self.terminate(StopReason::Killed, StoppedHook::Skip).await,
             Exit::Finished if self.core.cell.header().restart != RestartType::Permanent => {
-                self.terminate(StopReason::Finished, true).await
+                self.terminate(StopReason::Finished, StoppedHook::Run).await
             }
             Exit::Finished => {
                 let failure = Failure::message("permanent child stopped itself");
@@ -375,9 +397,10 @@ impl<'a> Lifecycle<'a> {
                 self.record_and_report_failure(failure, health).await
             }
             Exit::StartFailed(failure) => {
-                let health = match self.core.cell.header().has_flag(flag::RECOVERING) {
-                    true => InstanceHealth::RestartFailed,
-                    false => InstanceHealth::Poisoned,
+                let health = if self.core.cell.header().has_flag(flag::RECOVERING) {
+                    InstanceHealth::RestartFailed
+                } else {
+                    InstanceHealth::Poisoned
                 };
                 self.record_and_report_failure(failure, health).await
             }
@@ -391,9 +414,14 @@ impl<'a> Lifecycle<'a> {
                 self.join_group_restart_passivated().await
             }
             Exit::Halted { forced } => {
+                // Read first, because stopping the instance clears its request to stop.
                 let is_self_stopping = self.is_self_stopping();
-                self.stop_instance((!forced).then_some(StopReason::Stopped))
-                    .await;
+                let hook_reason = if forced {
+                    None
+                } else {
+                    Some(StopReason::Stopped)
+                };
+                self.stop_instance(hook_reason).await;
 
                 if is_self_stopping {
                     return AfterExit::Terminate(StopReason::Finished);
@@ -407,7 +435,8 @@ impl<'a> Lifecycle<'a> {
 
     /// Stops the instance and leaves the actor passivated.
     async fn passivate(&mut self) -> AfterExit {
-        if self.stop_instance(Some(StopReason::Finished)).await {
+        let is_halted = self.stop_instance(Some(StopReason::Finished)).await;
+        if is_halted {
             return self.join_group_restart_passivated().await;
         }
 
@@ -416,33 +445,22 @@ impl<'a> Lifecycle<'a> {
             start_grace_period(&self.core.cell, StopStage::Stopping, 0);
         }
 
-        self.core
-            .cell
-            .header()
-            .stats
-            .set_state(ActorState::Passivated);
-
+        self.set_state(ActorState::Passivated);
         AfterExit::Start
     }
 
     /// Answers the supervisor's requests when this actor is restarted together with its siblings
     /// while it is passivated. It has no instance, so none is stopped or started.
     async fn join_group_restart_passivated(&mut self) -> AfterExit {
-        self.core
-            .cell
-            .header()
-            .clear_flags(flag::HALT | flag::FORCE_HALT);
+        let halt_flags = flag::HALT | flag::FORCE_HALT;
+        self.core.cell.header().clear_flags(halt_flags);
 
         let next = self
             .wait_for_restart(RestartWait::Supervisor, StopReason::Stopped)
             .await;
         if let AfterExit::Start = next {
             notify_parent(self.core.cell.header(), ChildEventKind::Restarted);
-            self.core
-                .cell
-                .header()
-                .stats
-                .set_state(ActorState::Passivated);
+            self.set_state(ActorState::Passivated);
         }
 
         next
@@ -453,9 +471,10 @@ impl<'a> Lifecycle<'a> {
             Exit::Failed(failure) | Exit::StartFailed(failure) => StopReason::Failed(failure),
             _ => StopReason::Killed,
         };
-        let next = self.terminate(reason.clone(), false).await;
-        self.finalize(&reason);
+        let next = self.terminate(reason.clone(), StoppedHook::Skip).await;
 
+        // Finalize before reporting, so that the name is free when the spawner sees the failure.
+        self.finalize(&reason);
         if let StopReason::Failed(failure) = reason {
             drop(ready.send(Err(failure)));
         }
@@ -468,12 +487,8 @@ impl<'a> Lifecycle<'a> {
         failure: Failure,
         health: InstanceHealth,
     ) -> AfterExit {
-        self.core
-            .cell
-            .header()
-            .stats
-            .failed
-            .fetch_add(1, Ordering::Relaxed);
+        let stats = &self.core.cell.header().stats;
+        stats.failed.fetch_add(1, Ordering::Relaxed);
 
         let stop_reason = StopReason::Failed(failure.clone());
         self.report_failure(failure, stop_reason, health).await
@@ -487,8 +502,11 @@ impl<'a> Lifecycle<'a> {
         health: InstanceHealth,
     ) -> AfterExit {
         let resumable = health == InstanceHealth::Resumable;
-        let graceful = resumable || health == InstanceHealth::Stoppable;
-        let hook_reason = graceful.then(|| stop_reason.clone());
+        let hook = match health {
+            InstanceHealth::Resumable | InstanceHealth::Stoppable => StoppedHook::Run,
+            InstanceHealth::Poisoned | InstanceHealth::RestartFailed => StoppedHook::Skip,
+        };
+        let hook_reason = hook.argument(&stop_reason);
 
         let header = self.core.cell.header();
         let stopping = self.is_self_stopping() || header.has_flag(flag::STOP);
@@ -504,12 +522,14 @@ impl<'a> Lifecycle<'a> {
         let stop_mask = if stopping { 0 } else { flag::STOP };
         let wait = match wait_for_command(&*self.core.cell, stop_mask, None).await {
             ControlEvent::Command(Command::Resume) if resumable => return AfterExit::Resume,
-            ControlEvent::Kill => return self.terminate(StopReason::Killed, false).await,
+            ControlEvent::Kill => {
+                return self.terminate(StopReason::Killed, StoppedHook::Skip).await;
+            }
             // An escalated failure also leads to a stop. The stop reason remains the failure.
             ControlEvent::Command(Command::Terminate) | ControlEvent::Stop => {
-                return self.terminate(stop_reason, graceful).await;
+                return self.terminate(stop_reason, hook).await;
             }
-            _ if stopping => return self.terminate(stop_reason, graceful).await,
+            _ if stopping => return self.terminate(stop_reason, hook).await,
             ControlEvent::Command(Command::Restart { delay } | Command::Start { delay }) => {
                 RestartWait::Backoff(delay)
             }
@@ -520,9 +540,12 @@ impl<'a> Lifecycle<'a> {
         };
 
         self.core.cell.header().set_flags(flag::RECOVERING);
-        let wait = match self.stop_instance(hook_reason).await {
-            true => RestartWait::Supervisor,
-            false => wait,
+        let is_halted = self.stop_instance(hook_reason).await;
+
+        let wait = if is_halted {
+            RestartWait::Supervisor
+        } else {
+            wait
         };
         self.wait_for_restart(wait, stop_reason).await
     }
@@ -569,13 +592,13 @@ impl<'a> Lifecycle<'a> {
         }
     }
 
-    /// Stops the instance and terminates the actor. Calls `stopped` only if `graceful` is set.
-    async fn terminate(&mut self, stop_reason: StopReason, graceful: bool) -> AfterExit {
+    /// Stops the instance and terminates the actor.
+    async fn terminate(&mut self, stop_reason: StopReason, hook: StoppedHook) -> AfterExit {
         self.core.cell.close_mailbox();
         // Fail the pending messages now, instead of after waiting for the children.
         self.dead_letter_remaining();
-        self.stop_instance(graceful.then(|| stop_reason.clone()))
-            .await;
+
+        self.stop_instance(hook.argument(&stop_reason)).await;
         AfterExit::Terminate(stop_reason)
     }
 
@@ -585,7 +608,9 @@ impl<'a> Lifecycle<'a> {
     async fn stop_instance(&mut self, reason: Option<StopReason>) -> bool {
         termination::cancel_grace_timer(&*self.core.cell);
         let instance_flags = flag::HALT | flag::FORCE_HALT | flag::PASSIVATE;
-        let is_halted = self.core.cell.header().clear_flags(instance_flags) & flag::HALT != 0;
+        let was_set = self.core.cell.header().clear_flags(instance_flags);
+        let is_halted = was_set & flag::HALT != 0;
+
         self.actor.clear_instance_state();
         self.actor.unstash_all();
         stop_children(&*self.core.cell).await;
@@ -629,9 +654,9 @@ impl<'a> Lifecycle<'a> {
     /// Advances the instance number and allows children to be spawned again.
     fn prepare_next_instance(&mut self) {
         self.actor.next_instance();
+
         let mut children = self.core.cell.header().links().children.lock();
         self.core.cell.header().clear_flags(flag::CLOSING);
-
         if let Some(children) = children.as_mut() {
             children.reopen();
         }
@@ -653,8 +678,8 @@ impl<'a> Lifecycle<'a> {
             | Exit::Halted { .. } => (HandlerStatus::Killed, DeadLetterReason::Killed),
         };
 
-        if let (Some(span), HandlerStatus::Failed(failure)) =
-            (self.core.current.span.take(), &status)
+        if let Some(span) = self.core.current.span.take()
+            && let HandlerStatus::Failed(failure) = &status
         {
             span.record("otel.status_description", tracing::field::display(failure));
         }
@@ -679,7 +704,8 @@ impl<'a> Lifecycle<'a> {
         self.core.sampler.end_slice(&self.core.cell.header().stats);
         self.dead_letter_remaining();
 
-        if !finalize(&*self.core.cell, reason) {
+        let is_first = finalize(&*self.core.cell, reason);
+        if !is_first {
             // If the actor was abandoned, it has now terminated after all.
             let header = self.core.cell.header();
             let mut abandoned = header.environment.abandoned.lock();
