@@ -55,9 +55,10 @@ pub(crate) enum InstanceHealth {
 impl InstanceHealth {
     /// Returns the health of an instance whose handler ended with `failure`.
     pub(crate) fn after(failure: &Failure) -> Self {
-        match failure.is_panic() {
-            true => Self::Poisoned,
-            false => Self::Resumable,
+        if failure.is_panic() {
+            Self::Poisoned
+        } else {
+            Self::Resumable
         }
     }
 }
@@ -96,25 +97,25 @@ fn decide_restart(
         history.previous_delay = None;
     }
 
-    // Otherwise a child whose start fails slowly would neither run nor escalate.
+    // After a failed restart, no earlier restart leaves the window. Otherwise a child whose start
+    // fails slowly would neither run nor escalate.
     let has_started = health != InstanceHealth::RestartFailed;
     let is_outside_window =
         |at: &Duration| has_started && now.saturating_sub(*at) >= strategy.window;
 
     // Without a limit, only the most recent restart needs to be kept.
     let unlimited = strategy.max_restarts == u32::MAX;
-    while history
-        .restarts
-        .front()
-        .is_some_and(|at| unlimited || is_outside_window(at))
+    while let Some(oldest) = history.restarts.front()
+        && (unlimited || is_outside_window(oldest))
     {
         history.restarts.pop_front();
     }
 
     if history.restarts.len() >= strategy.max_restarts as usize {
-        let directive = match strategy.independent {
-            true => Directive::Stop,
-            false => Directive::Escalate,
+        let directive = if strategy.independent {
+            Directive::Stop
+        } else {
+            Directive::Escalate
         };
         return (directive, history);
     }
@@ -251,7 +252,9 @@ mod tests {
             steps in proptest::collection::vec(0..20u64, 1..100),
         ) {
             let strategy = Strategy::one_for_one().intensity(max, seconds(window));
-            let (mut history, mut now, mut granted) = (RestartHistory::default(), 0, Vec::new());
+            let mut history = RestartHistory::default();
+            let mut now = 0;
+            let mut granted = Vec::new();
             for step in steps {
                 now += step;
                 let (directive, next) = decide(&strategy, history, &error(), seconds(now), 0.5);
