@@ -67,18 +67,27 @@ impl<T> SpinLock<T> {
 
     #[cold]
     fn retry(&self, attempts: u32) -> Option<SpinGuard<'_, T>> {
-        (0..attempts).find_map(|attempt| {
+        for attempt in 0..attempts {
             back_off(attempt);
+
             // A load leaves the holder its copy of the cache line, unlike a failed attempt to lock.
-            (!self.0.is_locked()).then(|| self.0.try_lock())?
-        })
+            if !self.0.is_locked()
+                && let Some(guard) = self.0.try_lock()
+            {
+                return Some(guard);
+            }
+        }
+
+        None
     }
 }
 
 /// Waits before the attempt with the given number, which counts from 0.
 pub(crate) fn back_off(attempt: u32) {
     if attempt < SPIN_ATTEMPTS {
-        (0..FIRST_SPINS << attempt).for_each(|_| hint::spin_loop());
+        for _ in 0..FIRST_SPINS << attempt {
+            hint::spin_loop();
+        }
     } else if attempt < SPIN_ATTEMPTS + YIELD_ATTEMPTS {
         thread::yield_now();
     } else {
