@@ -156,20 +156,18 @@ impl SystemBuilder {
             seed
         });
 
-        let stop_grace = self.stop_grace;
-        let kill_grace = self.kill_grace;
         let mut environment = Environment::new(
             self.name,
             seed,
-            stop_grace,
-            kill_grace,
+            self.stop_grace,
+            self.kill_grace,
             self.spawner,
             self.thresholds,
         );
-
         environment.wall_clock = self.wall_clock;
         environment.tracer = self.tracer;
         environment.shutdown_on_fatal_error = self.shutdown_on_fatal_error;
+
         System::from_environment(&Arc::new(environment), self.strategy)
     }
 }

@@ -26,6 +26,7 @@ impl System {
     pub fn fail(&self, failure: impl Into<Failure>) {
         let environment = self.environment();
         let failure = failure.into();
+
         {
             // The lock makes the check and the update one step.
             let _shutdown = environment.shutdown.lock();
@@ -35,11 +36,11 @@ impl System {
             environment.fatal.replace(Some(failure.clone()));
         }
 
-        let next = match environment.shutdown_on_fatal_error {
-            true => "shutting down the system",
-            false => "the system keeps running because `shutdown_on_fatal_error` is disabled",
+        let next = if environment.shutdown_on_fatal_error {
+            "shutting down the system"
+        } else {
+            "the system keeps running because `shutdown_on_fatal_error` is disabled"
         };
-
         tracing::error!(
             system = self.name(),
             failure = format_args!("{failure:#}"),
@@ -50,10 +51,8 @@ impl System {
             && let Some(runtime) = environment.runtime()
         {
             let system = self.clone();
-            environment.spawner.spawn(
-                runtime,
-                Box::pin(async move { drop(system.shutdown().await) }),
-            );
+            let shutdown = async move { drop(system.shutdown().await) };
+            environment.spawner.spawn(runtime, Box::pin(shutdown));
         }
     }
 

@@ -88,13 +88,11 @@ impl System {
             // and with it the user's hooks.
             if let Some((sender, hooks)) = first_call {
                 let system = self.clone();
-                self.environment().spawner.spawn(
-                    runtime,
-                    Box::pin(async move {
-                        let result = system.run_shutdown(hooks).await;
-                        sender.replace(Some(result));
-                    }),
-                );
+                let task = async move {
+                    let result = system.run_shutdown(hooks).await;
+                    sender.replace(Some(result));
+                };
+                self.environment().spawner.spawn(runtime, Box::pin(task));
             }
 
             // An error means that the runtime is shutting down and has dropped the shutdown task.
@@ -135,18 +133,17 @@ impl System {
         let mut error = ShutdownError::default();
         let spawner = &self.environment().spawner;
         for phase in [ShutdownPhase::Announce, ShutdownPhase::Drain] {
-            error
-                .failed_hooks
-                .extend(run_phase(phase, &mut hooks, spawner).await);
+            let failed = run_phase(phase, &mut hooks, spawner).await;
+            error.failed_hooks.extend(failed);
         }
 
         AnyActor::stop(Arc::clone(self.root()) as _);
         let reason = self.terminated().await;
-        error
-            .failed_hooks
-            .extend(run_phase(ShutdownPhase::Close, &mut hooks, spawner).await);
-        error.failure = reason.failure().cloned();
 
+        let failed = run_phase(ShutdownPhase::Close, &mut hooks, spawner).await;
+        error.failed_hooks.extend(failed);
+
+        error.failure = reason.failure().cloned();
         let abandoned = self.environment().abandoned.lock().clone();
         error.abandoned = abandoned.into_iter().map(|(_, path)| path).collect();
 
@@ -164,6 +161,7 @@ async fn wait_for_signal() -> std::io::Result<()> {
 
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+
     let terminate = pin!(terminate.recv());
     let interrupt = pin!(interrupt.recv());
     select(terminate, interrupt).await;

@@ -122,12 +122,8 @@ impl System {
         A: Actor,
         F: FnMut() -> A + Send + 'static,
     {
-        spawn_child(
-            Arc::clone(&self.root),
-            Strategy::default,
-            name.into(),
-            factory,
-        )
+        let parent = Arc::clone(&self.root);
+        spawn_child(parent, Strategy::default, name.into(), factory)
     }
 
     /// Spawns `actor` itself instead of calling a factory. Use it for an actor that owns something
@@ -332,10 +328,10 @@ impl System {
     /// This method is cancel safe.
     pub async fn terminated(&self) -> StopReason {
         let reason = terminated(&*self.root).await;
-        self.environment()
-            .fatal
-            .get()
-            .map_or(reason, StopReason::Failed)
+        match self.environment().fatal.get() {
+            Some(failure) => StopReason::Failed(failure),
+            None => reason,
+        }
     }
 
     /// Returns the name of the system.
