@@ -67,8 +67,8 @@ pub(crate) fn load_token(config: &AdminConfig) -> Result<Option<AdminToken>, Clu
         (None, None) => return Ok(None),
     };
 
-    let token = token.parse::<AdminToken>();
     token
+        .parse::<AdminToken>()
         .map(Some)
         .map_err(|error| ClusterError::config(key, error.reason()))
 }
@@ -93,7 +93,7 @@ impl Access {
 
         let message = "the token is missing or wrong; use the one in this node's \
                        `admin.token_file` or `admin.token`";
-        let error = ApiError(StatusCode::UNAUTHORIZED, message.to_owned());
+        let error = ApiError::new(StatusCode::UNAUTHORIZED, message);
         ([(WWW_AUTHENTICATE, "Bearer")], error).into_response()
     }
 }
@@ -113,11 +113,12 @@ pub(super) async fn guard(
     let method = request.method().clone();
     let uri = request.uri().clone();
     let is_privileged = method != Method::GET;
+
     if is_privileged && !access.allow_writes {
         tracing::warn!(%client, %method, %uri, "admin write refused");
         let message = "the admin API of this node is read-only; to allow changes and backups, \
                        restart it with `admin.allow_writes = true`";
-        return ApiError(StatusCode::FORBIDDEN, message.to_owned()).into_response();
+        return ApiError::new(StatusCode::FORBIDDEN, message).into_response();
     }
 
     if is_privileged {
@@ -125,10 +126,13 @@ pub(super) async fn guard(
         tracing::info!(%client, %method, %uri, "admin write requested");
     }
 
-    let response = timeout(REQUEST_TIMEOUT, next.run(request)).await;
-    let response = response.unwrap_or_else(|_| {
-        ApiError::unavailable("the request timed out, and may have taken effect").into_response()
-    });
+    let response = timeout(REQUEST_TIMEOUT, next.run(request))
+        .await
+        .unwrap_or_else(|_| {
+            ApiError::unavailable("the request timed out, and may have taken effect")
+                .into_response()
+        });
+
     if is_privileged {
         let status = response.status().as_u16();
         tracing::info!(%client, %method, %uri, status, "admin write finished");

@@ -61,12 +61,14 @@ async fn respond(cluster: Cluster, store: Store) -> Result<Response, ApiError> {
     });
 
     let mut chunks = Box::pin(stream::try_unfold((reader, task), next_chunk));
+
     // Most errors occur before the first byte, while they can still be the response.
     let first = match chunks.next().await {
         Some(Err(error @ ClusterBackupError::Refused(_))) => return Err(ApiError::refused(error)),
         Some(Err(error)) => return Err(ApiError::unavailable(error)),
         first => first,
     };
+
     let body = Body::from_stream(stream::iter(first).chain(chunks));
     Ok(([(CONTENT_TYPE, "application/octet-stream")], body).into_response())
 }
@@ -75,12 +77,17 @@ async fn next_chunk(
     (mut reader, task): Transfer,
 ) -> Result<Option<(Bytes, Transfer)>, ClusterBackupError> {
     let mut chunk = BytesMut::with_capacity(CHUNK_SIZE);
-    if reader.read_buf(&mut chunk).await.map_err(BackupError::Io)? > 0 {
+    let read = reader.read_buf(&mut chunk).await.map_err(BackupError::Io)?;
+    if read > 0 {
         return Ok(Some((chunk.freeze(), (reader, task))));
     }
 
     let result = task.await.map_err(|error| BackupError::Io(error.into()))?;
-    // The client sees only that the response was aborted.
-    result.inspect_err(|error| tracing::warn!(%error, "backup failed"))?;
+    if let Err(error) = result {
+        // The client sees only that the response was aborted.
+        tracing::warn!(%error, "backup failed");
+        return Err(error);
+    }
+
     Ok(None)
 }

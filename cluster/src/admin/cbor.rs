@@ -34,18 +34,29 @@ fn other_record(bytes: &[u8], levels: usize) -> Value {
     let mut values = Vec::new();
     let mut rest = bytes;
     for _ in 0..MAX_ATTEMPTS {
-        let Some(start) = rest.windows(HEADER.len()).position(|it| it == HEADER) else {
+        let Some(start) = rest
+            .windows(HEADER.len())
+            .position(|window| window == HEADER)
+        else {
             break;
         };
 
-        let found = leading_record(&rest[start..], levels);
-        rest = &rest[start + found.as_ref().map_or(1, |(_, length)| *length)..];
-        values.extend(found.map(|(value, _)| value));
+        rest = &rest[start..];
+        match leading_record(rest, levels) {
+            Some((value, length)) => {
+                values.push(value);
+                rest = &rest[length..];
+            }
+            None => rest = &rest[1..],
+        }
     }
 
-    let runs = bytes.split(|byte| !matches!(byte, b' '..=b'~'));
-    let runs = runs.filter(|run| run.len() >= MIN_STRING_LEN);
-    let strings: Vec<_> = runs.map(String::from_utf8_lossy).collect();
+    let strings: Vec<_> = bytes
+        .split(|byte| !matches!(byte, b' '..=b'~'))
+        .filter(|run| run.len() >= MIN_STRING_LEN)
+        .map(String::from_utf8_lossy)
+        .collect();
+
     json!({ "hex": hex(bytes), "strings": strings, "values": values })
 }
 
@@ -58,16 +69,18 @@ fn whole_record(bytes: &[u8], levels: usize) -> Option<Value> {
 fn leading_record(bytes: &[u8], levels: usize) -> Option<(Value, usize)> {
     let mut decoder = Decoder::new(bytes.strip_prefix(HEADER)?);
     let version = decoder.u32().ok()?;
+
     let mut record = json!({ "version": version });
     record["value"] = item(&mut decoder, levels)?;
     Some((record, HEADER.len() + decoder.position()))
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
+    let mut text = String::new();
+    for byte in bytes {
         let _ = write!(text, "{byte:02x}");
-        text
-    })
+    }
+    text
 }
 
 /// Converts the next data item. Numbers that JSON cannot hold become strings.
@@ -120,16 +133,21 @@ fn map(decoder: &mut Decoder<'_>, levels: usize) -> Option<Value> {
     let mut length = decoder.map().ok()?;
     let mut pairs = Vec::new();
     while has_next(decoder, &mut length)? {
-        pairs.push([item(decoder, levels)?, item(decoder, levels)?]);
+        let key = item(decoder, levels)?;
+        let value = item(decoder, levels)?;
+        pairs.push([key, value]);
     }
 
     if !pairs.iter().all(|[key, _]| key.is_string()) {
         return Some(pairs.into_iter().map(Vec::from).collect());
     }
 
-    let fields = pairs.into_iter();
-    let fields = fields.map(|[key, value]| Some((key.as_str()?.to_owned(), value)));
-    fields.collect::<Option<Map<_, _>>>().map(Value::Object)
+    let mut fields = Map::new();
+    for [key, value] in pairs {
+        fields.insert(key.as_str()?.to_owned(), value);
+    }
+
+    Some(Value::Object(fields))
 }
 
 /// Returns whether a collection has another element. `length` is `None` if a break ends it.

@@ -24,7 +24,7 @@ pub(super) struct Options {
     after: Option<u64>,
 }
 
-/// It is in the query, so that the audit log has all of it.
+/// The entity to operate on. It is passed in the query, so that the audit log shows all of it.
 #[derive(Deserialize)]
 pub(super) struct Target {
     #[serde(rename = "type")]
@@ -87,18 +87,18 @@ pub(super) async fn history(
         .map_err(failed)?;
 
     let after = after.unwrap_or_else(|| last.saturating_sub(PAGE_LEN as u64));
-    let events = runtime.encoded_history(&entity_type, &key, after, PAGE_LEN);
-    let events = events
+    let events = runtime
+        .encoded_history(&entity_type, &key, after, PAGE_LEN)
         .await
         .map_err(failed)?
         .into_iter()
-        .map(|it| EntityEvent {
-            number: it.number,
-            time_ms: unix_millis(it.time),
-            event: record_to_json(&it.event),
-        });
+        .map(|stored| EntityEvent {
+            number: stored.number,
+            time_ms: unix_millis(stored.time),
+            event: record_to_json(&stored.event),
+        })
+        .collect();
 
-    let events = events.collect();
     let tasks = runtime
         .tasks_of(&entity_type, &key, PAGE_LEN)
         .await
@@ -112,15 +112,18 @@ pub(super) async fn history(
 }
 
 pub(super) async fn failing_tasks(State(cluster): State<Cluster>) -> ApiResult<Listing<TaskInfo>> {
-    // The extra one shows whether the listing is complete.
-    let items = runtime(&cluster).await?.failing_tasks(MAX_LISTED + 1).await;
-    let mut items = items.map_err(ApiError::unavailable)?;
-    let warning = (items.len() > MAX_LISTED)
-        .then(|| format!("listing only {MAX_LISTED} of the failing tasks"));
-    items.truncate(MAX_LISTED);
+    // Asking for one more than the limit shows whether the listing is complete.
+    let mut items = runtime(&cluster)
+        .await?
+        .failing_tasks(MAX_LISTED + 1)
+        .await
+        .map_err(ApiError::unavailable)?;
 
-    Ok(Json(Listing {
-        items,
-        warnings: Vec::from_iter(warning),
-    }))
+    let mut warnings = Vec::new();
+    if items.len() > MAX_LISTED {
+        items.truncate(MAX_LISTED);
+        warnings.push(format!("listing only {MAX_LISTED} of the failing tasks"));
+    }
+
+    Ok(Json(Listing { items, warnings }))
 }

@@ -26,7 +26,7 @@ enum Action {
     Discard,
 }
 
-/// It is in the query, so that the audit log has the ID.
+/// What to do with a message. It is passed in the query, so that the audit log shows the ID.
 #[derive(Deserialize)]
 pub(super) struct Command {
     id: String,
@@ -48,9 +48,12 @@ pub(super) async fn list(
     let limit = options.limit.unwrap_or(MAX_LISTED).min(MAX_LISTED);
     let runtime = runtime(&cluster).await?;
 
-    // The extra one shows whether the listing is complete.
-    let items = runtime.parked_after(options.after.as_deref(), limit + 1);
-    let mut items = items.await.map_err(api_error)?;
+    // Asking for one more than the limit shows whether the listing is complete.
+    let mut items = runtime
+        .parked_after(options.after.as_deref(), limit + 1)
+        .await
+        .map_err(api_error)?;
+
     let mut warnings = Vec::new();
     if items.len() > limit {
         items.truncate(limit);

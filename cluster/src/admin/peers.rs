@@ -37,8 +37,10 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_CONCURRENT_QUERIES: usize = 128;
 
 pub(super) async fn publish(cluster: &Cluster, routes: Router) -> Result<(), SpawnError> {
-    let agent = cluster.system().spawn(AGENT, move || Agent(routes.clone()));
-    let agent = agent.await?;
+    let agent = cluster
+        .system()
+        .spawn(AGENT, move || Agent(routes.clone()))
+        .await?;
     cluster.node().publish(AGENT, &agent);
     cluster.registry().admin.agent.get_or_init(|| agent);
     Ok(())
@@ -57,9 +59,11 @@ impl<'a> Peers<'a> {
             .iter()
             .map(|member| (member.id.name().to_owned(), member.address.clone()))
             .collect();
+
         let node = cluster.node();
-        let own = addresses.entry(node.name().to_owned());
-        own.or_insert_with(|| node.address().to_string());
+        addresses
+            .entry(node.name().to_owned())
+            .or_insert_with(|| node.address().to_string());
 
         Self { cluster, addresses }
     }
@@ -77,19 +81,22 @@ impl<'a> Peers<'a> {
             )));
         };
 
-        let limit = match method == Method::GET {
-            true => QUERY_TIMEOUT,
-            false => CHANGE_TIMEOUT,
+        let limit = if method == Method::GET {
+            QUERY_TIMEOUT
+        } else {
+            CHANGE_TIMEOUT
         };
 
         let exchange = async {
             let local = self.cluster.node();
             let own_agent = &self.cluster.registry().admin.agent;
-            let agent = match own_agent.get().filter(|_| node == local.name()) {
-                Some(agent) => agent.clone(),
-                None => {
-                    let agent = ReconnectingRef::<AgentMsg>::new(local, node, AGENT);
-                    agent.address(address).resolve().await?
+            let agent = match own_agent.get() {
+                Some(agent) if node == local.name() => agent.clone(),
+                _ => {
+                    ReconnectingRef::<AgentMsg>::new(local, node, AGENT)
+                        .address(address)
+                        .resolve()
+                        .await?
                 }
             };
 
@@ -98,9 +105,10 @@ impl<'a> Peers<'a> {
             Ok::<_, Failure>((StatusCode::from_u16(status)?, body))
         };
 
-        let result = timeout(limit, exchange).await;
-        let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        result.map_err(|error| ApiError::unavailable(format!("{node} did not respond: {error}")))
+        timeout(limit, exchange)
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()))
+            .map_err(|error| ApiError::unavailable(format!("{node} did not respond: {error}")))
     }
 
     /// Sends `body` to the route `uri` of `node`, and decodes the response.
@@ -113,13 +121,13 @@ impl<'a> Peers<'a> {
     ) -> Result<T, ApiError> {
         let body = serde_json::to_vec(body).map_err(ApiError::unavailable)?;
         let (status, body) = self.send(node, method, uri, body.into()).await?;
+
         let invalid = |error| ApiError::unavailable(format!("invalid response of {node}: {error}"));
-        match status.is_success() {
-            true => serde_json::from_slice(&body).map_err(invalid),
-            false => {
-                let body: ErrorBody = serde_json::from_slice(&body).map_err(invalid)?;
-                Err(ApiError(status, body.error))
-            }
+        if status.is_success() {
+            serde_json::from_slice(&body).map_err(invalid)
+        } else {
+            let body: ErrorBody = serde_json::from_slice(&body).map_err(invalid)?;
+            Err(ApiError::new(status, body.error))
         }
     }
 
@@ -136,13 +144,15 @@ impl<'a> Peers<'a> {
         let mut results = stream::iter(nodes)
             .map(query)
             .buffer_unordered(MAX_CONCURRENT_QUERIES);
-        let mut responses = BTreeMap::new();
 
+        let mut responses = BTreeMap::new();
         let mut errors = Vec::new();
         while let Some((node, result)) = results.next().await {
             match result {
-                Ok(response) => drop(responses.insert(node, response)),
-                Err(error) => errors.push(error.1),
+                Ok(response) => {
+                    responses.insert(node, response);
+                }
+                Err(error) => errors.push(error.message),
             }
         }
 

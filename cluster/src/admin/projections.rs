@@ -11,7 +11,7 @@ use super::parked::runtime;
 use super::responses::Listing;
 use crate::cluster::Cluster;
 
-/// It is in the query, so that the audit log has all of it.
+/// What to do with a projection. It is passed in the query, so that the audit log shows all of it.
 #[derive(Deserialize)]
 pub(super) struct Command {
     #[serde(rename = "type")]
@@ -23,8 +23,10 @@ pub(super) struct Command {
 pub(super) async fn list(State(cluster): State<Cluster>) -> ApiResult<Listing<ProjectionStatus>> {
     let runtime = runtime(&cluster).await?;
     let items = runtime.projections().await.map_err(ApiError::unavailable)?;
-    let warnings = Vec::new();
-    Ok(Json(Listing { items, warnings }))
+    Ok(Json(Listing {
+        items,
+        warnings: Vec::new(),
+    }))
 }
 
 pub(super) async fn control(

@@ -108,15 +108,18 @@ async fn converge(
     loop {
         let survey = Survey::take(cluster).await;
         let logs = survey.logs();
-        let attempt = plan(&survey, &logs, node, goal, only);
-        let problems = match attempt {
+
+        let problems = match plan(&survey, &logs, node, goal, only) {
             Err(error) if changed.is_empty() => return Err(error),
             // Some logs may have changed, so this is no longer a refusal.
-            Err(error) => vec![error.1],
+            Err(error) => vec![error.message],
             Ok(pending) if pending.is_empty() => {
-                let members = logs.values().flat_map(|log| &log.members);
-                let voters = members.filter(|(_, role)| **role == Role::Voter);
-                let voters: BTreeSet<_> = voters.map(|(name, _)| name.clone()).collect();
+                let voters: BTreeSet<_> = logs
+                    .values()
+                    .flat_map(|log| &log.members)
+                    .filter(|(_, role)| **role == Role::Voter)
+                    .map(|(name, _)| name.clone())
+                    .collect();
                 return Ok(Json(Changed {
                     logs: changed.into_iter().collect(),
                     voters: voters.into_iter().collect(),
@@ -125,7 +128,9 @@ async fn converge(
             Ok(pending) => {
                 let changing = pending.iter().filter(|(_, next)| !next.is_blocked());
                 changed.extend(changing.map(|(log, _)| log.clone()));
-                join_all(pending.into_iter().map(|it| send_step(&survey, it))).await
+
+                let steps = pending.into_iter().map(|log| send_step(&survey, log));
+                join_all(steps).await
             }
         };
 
@@ -146,8 +151,8 @@ type Pending = (String, Next);
 enum Next {
     /// The log cannot be checked yet.
     Blocked,
-    /// A step for the leader on this node.
-    Send(String, Step),
+    /// A step to send to the node that leads the log.
+    Send { leader: String, step: Step },
     /// The log is a data log, which follows the shard log by itself.
     Follow,
 }
@@ -161,7 +166,7 @@ impl Next {
 /// Sends the step, and returns what to report if the log still differs at the deadline.
 async fn send_step(survey: &Survey<'_>, (log, next): Pending) -> String {
     let (leader, step) = match next {
-        Next::Send(leader, step) => (leader, step),
+        Next::Send { leader, step } => (leader, step),
         Next::Blocked => {
             return format!("log {log:?} has no leader, or is in the middle of a change");
         }
@@ -170,12 +175,10 @@ async fn send_step(survey: &Survey<'_>, (log, next): Pending) -> String {
         }
     };
 
-    let result = survey
-        .peers
-        .call(&leader, Method::POST, "/peer/step", &step);
-    match result.await {
+    let peers = &survey.peers;
+    match peers.call(&leader, Method::POST, "/peer/step", &step).await {
         Ok(()) => format!("log {log:?} has not confirmed it"),
-        Err(error) => format!("log {log:?}: {}", error.1),
+        Err(error) => format!("log {log:?}: {}", error.message),
     }
 }
 
@@ -212,10 +215,12 @@ fn plan(
             Goal::Learner | Goal::Removed if is_data_log => {
                 next_step(survey, name, log, node, Goal::Removed)?.map(|_| Next::Follow)
             }
-            _ => next_step(survey, name, log, node, goal)?.map(|step| Next::Send(leader, step)),
+            _ => next_step(survey, name, log, node, goal)?.map(|step| Next::Send { leader, step }),
         };
 
-        pending.extend(next.map(|next| (name.to_owned(), next)));
+        if let Some(next) = next {
+            pending.push((name.to_owned(), next));
+        }
     }
 
     // A log that has not been checked could still refuse the goal, so none may change yet.
@@ -231,10 +236,15 @@ fn check_logs(
     logs: &BTreeMap<&str, LogStatus>,
     only: Option<&str>,
 ) -> Result<(), ApiError> {
-    if only.map_or(!logs.is_empty(), |name| logs.contains_key(name)) {
+    let is_found = match only {
+        Some(name) => logs.contains_key(name),
+        None => !logs.is_empty(),
+    };
+    if is_found {
         return Ok(());
     }
 
+    // `logs` has only the embedded logs, so any other log that has started is external.
     let mut started = survey.nodes.values().flat_map(|node| node.logs.keys());
     let is_external = started.any(|name| only.is_none_or(|only| only == name));
     Err(match only {
@@ -300,6 +310,7 @@ fn next_step(
     goal: Goal,
 ) -> Result<Option<Step>, ApiError> {
     let refuse = |problem| Err(ApiError::refused(format!("{node} {problem}")));
+
     let log = name.to_owned();
     let from = status.members.clone();
     let mut to = from.clone();
@@ -342,16 +353,18 @@ impl Step {
     pub(super) async fn run(&self, cluster: &Cluster) -> Result<(), ApiError> {
         let (Self::TransferLeader { log, .. } | Self::SetMembers { log, .. }) = self;
         let replica = cluster.registry().admin.replicas.lock().get(log).cloned();
-
         let replica = replica.ok_or_else(|| ApiError::unavailable("its leader has restarted"))?;
         let status = replica.status().await.map_err(ApiError::unavailable)?;
+
         let outdated = || ApiError::unavailable("its members have changed");
         let result = match self {
             Self::TransferLeader { to, .. } => {
-                let mut members = status.members.members();
-                let target = members.find(|(member, _)| member.node.as_str() == to);
-                let target = target.ok_or_else(outdated)?.0.clone();
-                replica.transfer_leader(target)
+                let (target, _) = status
+                    .members
+                    .members()
+                    .find(|(member, _)| member.node.as_str() == to)
+                    .ok_or_else(outdated)?;
+                replica.transfer_leader(target.clone())
             }
             Self::SetMembers { from, .. } if *from != LogStatus::from_raft(&status).members => {
                 return Err(outdated());

@@ -178,10 +178,10 @@ pub struct EntityEvent {
 }
 
 pub(super) fn unix_millis(time: SystemTime) -> u64 {
-    let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH);
-    since_epoch.map_or(0, |since_epoch| {
-        since_epoch.as_millis().try_into().unwrap_or(u64::MAX)
-    })
+    let since_epoch = time
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
+    since_epoch.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
 /// A transaction for which a participant has voted yes and awaits the decision.
@@ -228,8 +228,9 @@ impl<T> Listing<T> {
 impl NodeStatus {
     /// Returns the logs of which this node considers itself the leader.
     pub fn led_logs(&self) -> impl Iterator<Item = (&String, &LogStatus)> {
-        let logs = self.logs.iter();
-        logs.filter(|(_, log)| log.leader.as_ref() == Some(&self.node))
+        self.logs
+            .iter()
+            .filter(|(_, log)| log.leader.as_ref() == Some(&self.node))
     }
 }
 

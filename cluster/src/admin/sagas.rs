@@ -1,5 +1,6 @@
 //! Lists, explains and controls sagas, through any node that has started them.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
@@ -55,15 +56,13 @@ async fn hosts(peers: &Peers<'_>) -> (BTreeMap<String, String>, Vec<String>) {
 }
 
 async fn host_of(peers: &Peers<'_>, name: &str) -> Result<String, ApiError> {
-    let message = || {
-        format!(
+    let (mut hosts, _) = hosts(peers).await;
+    hosts.remove(name).ok_or_else(|| {
+        ApiError::not_found(format!(
             "no running node has started sagas named {name:?}; the steps of a choreography are \
              tasks, so see `greenroom tasks` for those"
-        )
-    };
-
-    let node = hosts(peers).await.0.remove(name);
-    node.ok_or_else(|| ApiError::not_found(message()))
+        ))
+    })
 }
 
 fn local(cluster: &Cluster, name: &str) -> Result<AnySagas, ApiError> {
@@ -78,12 +77,13 @@ pub(super) async fn names_local(State(cluster): State<Cluster>) -> Json<Vec<Stri
 pub(super) async fn list(State(cluster): State<Cluster>) -> Json<Listing<UnfinishedSaga>> {
     let peers = &Peers::of(&cluster).await;
     let (hosts, warnings) = hosts(peers).await;
+
     let listings = hosts.into_iter().map(|(name, node)| async move {
         let uri = format!("/peer/sagas/{name}");
-        let listing = peers
+        peers
             .call::<Listing<_>>(&node, Method::GET, &uri, &())
-            .await;
-        listing.map_err(|error| format!("cannot list the sagas {name:?}: {}", error.1))
+            .await
+            .map_err(|error| format!("cannot list the sagas {name:?}: {}", error.message))
     });
 
     Json(Listing::concat(join_all(listings).await, warnings))
@@ -94,41 +94,43 @@ pub(super) async fn list_local(
     Path(name): Path<String>,
 ) -> ApiResult<Listing<UnfinishedSaga>> {
     let sagas = local(&cluster, &name)?;
-    let all = sagas.in_flight().await;
-    let mut all = all.map_err(ApiError::unavailable)?;
-    let mut warnings = Vec::new();
+    let mut all = sagas.in_flight().await.map_err(ApiError::unavailable)?;
 
     // Those that need an operator come first, so that the limit does not hide them.
-    all.sort_by_key(|it| {
-        (
-            it.failed_compensations.is_empty() && it.suspended.is_none(),
-            it.failing.is_empty(),
-        )
+    all.sort_by_key(|saga| {
+        let needs_operator = !saga.failed_compensations.is_empty() || saga.suspended.is_some();
+        let is_failing = !saga.failing.is_empty();
+        Reverse((needs_operator, is_failing))
     });
 
+    // Asking for one more than the limit shows whether the listing is complete.
     let waiting = sagas.waiting("", (MAX_LISTED + 1).saturating_sub(all.len()));
     all.extend(waiting.await.map_err(ApiError::unavailable)?);
 
+    let mut warnings = Vec::new();
     if all.len() > MAX_LISTED {
         warnings.push(format!("listing only {MAX_LISTED} of the sagas {name:?}"));
     }
 
     let now = cluster.system().wall_time();
-    let items = all.into_iter().take(MAX_LISTED).map(|saga| {
-        let (state, details) = describe_state(&saga, now);
-        UnfinishedSaga {
-            name: name.clone(),
-            id: saga.id,
-            state: state.to_owned(),
-            details,
-            failed_compensations: saga.failed_compensations,
-            suspended: saga.suspended,
-            waiting: saga.waiting,
-            failing: saga.failing,
-        }
-    });
+    let items = all
+        .into_iter()
+        .take(MAX_LISTED)
+        .map(|saga| {
+            let (state, details) = describe_state(&saga, now);
+            UnfinishedSaga {
+                name: name.clone(),
+                id: saga.id,
+                state: state.to_owned(),
+                details,
+                failed_compensations: saga.failed_compensations,
+                suspended: saga.suspended,
+                waiting: saga.waiting,
+                failing: saga.failing,
+            }
+        })
+        .collect();
 
-    let items = items.collect();
     Ok(Json(Listing { items, warnings }))
 }
 
@@ -138,7 +140,7 @@ fn seconds_between(from: SystemTime, until: SystemTime) -> u128 {
     (duration.as_millis() + 500) / 1_000
 }
 
-/// Marks `step` as a name. One such as "paid" would otherwise read as something that has happened.
+/// Quotes `step`, because a name such as "paid" would otherwise read as something that happened.
 fn describe_step(step: &str, what: &str) -> String {
     format!("step {step:?} {what}")
 }
@@ -153,13 +155,15 @@ fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) 
         return ("suspended", reason.clone());
     }
 
-    let stuck = saga.failed_compensations.iter();
-    let stuck = stuck.map(|step| describe_step(step, "cannot be compensated"));
-    let failing = saga.failing.iter().map(|it| {
-        let what = format!("failed {} times: {}", it.attempts, it.error);
-        describe_step(&it.step, &what)
+    let stuck = saga
+        .failed_compensations
+        .iter()
+        .map(|step| describe_step(step, "cannot be compensated"));
+    let failing = saga.failing.iter().map(|failed| {
+        let what = format!("failed {} times: {}", failed.attempts, failed.error);
+        describe_step(&failed.step, &what)
     });
-    let waiting = saga.waiting.iter().map(|it| describe_wait(it, now));
+    let waiting = saga.waiting.iter().map(|wait| describe_wait(wait, now));
     let details: Vec<_> = stuck.chain(failing).chain(waiting).collect();
 
     let state = if !saga.failed_compensations.is_empty() {
@@ -184,18 +188,14 @@ const fn describe_outcome(outcome: SagaOutcome) -> &'static str {
     }
 }
 
-fn describe_event(
-    HistoryEvent {
-        timestamp, kind, ..
-    }: HistoryEvent,
-) -> TimelineEvent {
+fn describe_event(event: HistoryEvent) -> TimelineEvent {
     use HistoryEventKind as Kind;
 
-    let text = match kind {
+    let text = match event.kind {
         Kind::StepStarted(step) => describe_step(&step, "started"),
         Kind::StepCompleted(step) => describe_step(&step, "completed"),
         Kind::StepCompensated(step) => describe_step(&step, "was refused or compensated"),
-        Kind::WaitStarted(it) => describe_wait(&it, timestamp),
+        Kind::WaitStarted(wait) => describe_wait(&wait, event.timestamp),
         Kind::Signaled(step) => describe_step(&step, "received its signal"),
         Kind::WaitElapsed(step) => describe_step(&step, "reached the end of its wait"),
         Kind::AbortRequested(reason) => format!("aborted: {reason}"),
@@ -204,7 +204,7 @@ fn describe_event(
         other => format!("{other:?}"),
     };
 
-    let time_ms = unix_millis(timestamp);
+    let time_ms = unix_millis(event.timestamp);
     TimelineEvent { time_ms, text }
 }
 

@@ -61,8 +61,9 @@ pub(crate) async fn start(
         cluster.registry().admin.token.get_or_init(|| token);
     }
 
-    let agent = peers::publish(cluster, routes::for_peers(cluster)).await;
-    agent.map_err(|error| ClusterError::start("the admin agent", error))?;
+    peers::publish(cluster, routes::for_peers(cluster))
+        .await
+        .map_err(|error| ClusterError::start("the admin agent", error))?;
 
     if let Some(server) = server {
         let address = server.address;
@@ -100,13 +101,14 @@ impl Server {
 
         let access = Arc::new(Access::new(&config.admin, token)?);
         let tls = ServerTls::new(&config.tls, identity)?;
+
         let unusable = |error| {
             let remedy = "choose the HOST:PORT of this host and a free port";
             ClusterError::config(LISTEN, format!("cannot bind {listen}: {error}; {remedy}"))
         };
-
         let listener = TcpListener::bind(listen).await.map_err(unusable)?;
         let address = listener.local_addr().map_err(unusable)?;
+
         if tls.is_none() && !address.ip().is_loopback() && !config.insecure {
             let reason = format!(
                 "{listen} is not a loopback address, so it needs TLS; set `tls.certificate`, \
@@ -149,12 +151,12 @@ impl Server {
             };
 
             connections.make_room().await;
+
             let caller = Arc::new(Caller {
                 address: client,
                 access: Arc::clone(&self.access),
                 has_token: AtomicBool::new(false),
             });
-
             let routes = routes.clone();
             let served = Arc::clone(&caller);
             let Some(tls) = &mut self.tls else {
@@ -164,10 +166,10 @@ impl Server {
 
             let handshake = timeout(HEADER_TIMEOUT, tls.acceptor().await.accept(stream));
             connections.spawn(caller, async move {
-                match handshake
+                let result = handshake
                     .await
-                    .unwrap_or_else(|elapsed| Err(elapsed.into()))
-                {
+                    .unwrap_or_else(|elapsed| Err(elapsed.into()));
+                match result {
                     Ok(stream) => serve(stream, served, routes).await,
                     Err(error) => tracing::debug!(%client, %error, "admin TLS handshake failed"),
                 }
@@ -203,7 +205,8 @@ impl Connections {
         }
     }
 
-    /// Frees a descriptor if it can. The newest connection may be about to send the token.
+    /// Frees a descriptor if it can. It spares the newest connection without the token, which may
+    /// be about to send it.
     async fn free_descriptor(&mut self) -> bool {
         self.forget_finished().await;
         let can_close = self.anonymous.len() > 1;
@@ -217,9 +220,11 @@ impl Connections {
     async fn forget_finished(&mut self) {
         // A burst of connections must not replace a request that has arrived but was not read yet.
         tokio::task::yield_now().await;
+
         while self.tasks.try_join_next().is_some() {}
-        (self.anonymous)
-            .retain(|(it, task)| !it.has_token.load(Ordering::Relaxed) && !task.is_finished());
+        self.anonymous.retain(|(caller, task)| {
+            !caller.has_token.load(Ordering::Relaxed) && !task.is_finished()
+        });
     }
 
     /// Closes the oldest connection without the token, or else waits until any has ended.
@@ -231,6 +236,7 @@ impl Connections {
                 tracing::warn!(%client, "closing an admin connection that has not sent the token");
             }
         }
+
         self.tasks.join_next().await;
     }
 }

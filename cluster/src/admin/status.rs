@@ -28,27 +28,29 @@ pub(super) async fn status(State(cluster): State<Cluster>) -> Json<NodeStatus> {
     }));
 
     let (readiness, info, replicas) = join3(cluster.readiness(), cluster.inspect(), replicas).await;
+
     let mut logs: BTreeMap<_, _> = info
         .logs
         .into_iter()
         .map(|(name, leader)| (name, LogStatus::from_leader(leader)))
         .collect();
-
     for (name, status) in replicas {
-        // A replica that does not respond is still listed, so that a change cannot skip its log.
-        let unknown = || LogStatus {
-            is_embedded: true,
-            ..LogStatus::from_leader(None)
+        let log = match status {
+            Some(status) => LogStatus::from_raft(&status),
+            // A replica that does not respond is still listed, so that a change cannot skip
+            // its log.
+            None => LogStatus {
+                is_embedded: true,
+                ..LogStatus::from_leader(None)
+            },
         };
-        logs.insert(
-            name,
-            status.as_ref().map_or_else(unknown, LogStatus::from_raft),
-        );
+        logs.insert(name, log);
     }
 
     let health = cluster.registry().health.status();
     let takes_shards = health.takes_shards() && cluster.0.config.weight > 0;
     let owners = info.shards.values().flatten();
+
     Json(NodeStatus {
         cluster: cluster.0.config.cluster_name.clone(),
         node: cluster.node().name().to_owned(),
@@ -65,8 +67,10 @@ pub(super) async fn status(State(cluster): State<Cluster>) -> Json<NodeStatus> {
 pub(super) async fn members(State(cluster): State<Cluster>) -> Json<Vec<MemberStatus>> {
     let survey = Survey::take(&cluster).await;
     let logs = survey.logs();
+
     let in_logs = logs.values().flat_map(|log| log.members.keys());
     let names: BTreeSet<_> = in_logs.chain(survey.peers.addresses.keys()).collect();
+
     let members = names.into_iter().map(|name| MemberStatus {
         name: name.clone(),
         address: survey.peers.addresses.get(name).cloned(),
@@ -130,7 +134,9 @@ impl<'a> Survey<'a> {
         for (node, status) in &self.nodes {
             for (name, log) in status.logs.iter().filter(|(_, log)| log.is_embedded) {
                 let mut log = log.clone();
-                log.leader.take_if(|leader| leader != node);
+                if log.leader.as_ref() != Some(node) {
+                    log.leader = None;
+                }
 
                 let known = latest.get(name.as_str());
                 if known.is_none_or(|known| recency(known) < recency(&log)) {
@@ -144,7 +150,8 @@ impl<'a> Survey<'a> {
 
     /// Returns whether `node` responded and has started `log`.
     pub(super) fn runs(&self, node: &str, log: &str) -> bool {
-        let status = self.nodes.get(node);
-        status.is_some_and(|status| status.logs.contains_key(log))
+        self.nodes
+            .get(node)
+            .is_some_and(|status| status.logs.contains_key(log))
     }
 }

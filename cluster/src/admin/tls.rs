@@ -27,12 +27,19 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_FILE_SIZE: u64 = 1 << 20;
 
 pub(super) struct ServerTls {
-    /// The certificate, the key and the CAs.
-    files: [PathBuf; 3],
+    files: Files,
     /// The node's identity, which decides whether the files are usable.
     identity: TlsIdentity,
     acceptor: TlsAcceptor,
     loaded_at: Instant,
+}
+
+/// The paths of the node's PEM files.
+#[derive(Clone)]
+struct Files {
+    certificate: PathBuf,
+    key: PathBuf,
+    ca: PathBuf,
 }
 
 impl ServerTls {
@@ -47,9 +54,14 @@ impl ServerTls {
             return Ok(None);
         };
 
-        let files = [certificate.clone(), key.clone(), ca.clone()];
-        let acceptor = load(&files, &identity);
-        let acceptor = acceptor.map_err(|error| ClusterError::config("tls", error.to_string()))?;
+        let files = Files {
+            certificate: certificate.clone(),
+            key: key.clone(),
+            ca: ca.clone(),
+        };
+        let acceptor = load(&files, &identity)
+            .map_err(|error| ClusterError::config("tls", error.to_string()))?;
+
         Ok(Some(Self {
             files,
             identity,
@@ -76,13 +88,15 @@ impl ServerTls {
 }
 
 /// Fails unless the node accepts `files` too, so that a bad renewal does not lock out the operator.
-fn load(files: &[PathBuf; 3], identity: &TlsIdentity) -> Result<TlsAcceptor, Failure> {
-    let [chain, key, ca] = files.each_ref().map(|path| read_file(path, MAX_FILE_SIZE));
-    let chain = chain?;
-    let key = key?;
-    if identity.rotate(&TlsIdentity::from_pem(&chain, &key, ca?)?)? {
+fn load(files: &Files, identity: &TlsIdentity) -> Result<TlsAcceptor, Failure> {
+    let chain = read_file(&files.certificate, MAX_FILE_SIZE)?;
+    let key = read_file(&files.key, MAX_FILE_SIZE)?;
+    let ca = read_file(&files.ca, MAX_FILE_SIZE)?;
+
+    let has_changed = identity.rotate(&TlsIdentity::from_pem(&chain, &key, ca)?)?;
+    if has_changed {
         // The node's next reload finds no change, and does not log this.
-        tracing::info!(path = %files[0].display(), "TLS credentials reloaded");
+        tracing::info!(path = %files.certificate.display(), "TLS credentials reloaded");
     }
 
     let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>()?;

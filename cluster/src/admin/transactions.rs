@@ -41,7 +41,7 @@ fn parse_id(text: &str) -> Result<TransactionId, ApiError> {
 
     parse().ok_or_else(|| {
         let message = format!("expected an ID like COORDINATOR/EPOCH/NUMBER, found {text:?}");
-        ApiError(StatusCode::BAD_REQUEST, message)
+        ApiError::new(StatusCode::BAD_REQUEST, message)
     })
 }
 
@@ -54,9 +54,11 @@ async fn recorded_decisions(
         let query = move |log: &DecisionLog| ids.iter().map(|id| log.decision(id)).collect();
         Ok::<_, Failure>(log.read(query).await?)
     };
-    let result = timeout(READ_TIMEOUT, read).await;
-    let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    result.map_err(|error| format!("the decision log cannot be read: {error}"))
+
+    timeout(READ_TIMEOUT, read)
+        .await
+        .unwrap_or_else(|elapsed| Err(elapsed.into()))
+        .map_err(|error| format!("the decision log cannot be read: {error}"))
 }
 
 pub(super) async fn list(State(cluster): State<Cluster>) -> ApiResult<Listing<InDoubtTransaction>> {
@@ -67,12 +69,16 @@ pub(super) async fn list(State(cluster): State<Cluster>) -> ApiResult<Listing<In
     let mut all = Listing::concat(nodes.into_values().map(Ok), warnings);
 
     if !all.items.is_empty() {
-        let ids = all.items.iter().map(|item| parse_id(&item.id));
-        let ids = ids.collect::<Result<_, _>>()?;
+        let ids = all
+            .items
+            .iter()
+            .map(|item| parse_id(&item.id))
+            .collect::<Result<_, _>>()?;
         match recorded_decisions(&cluster, ids).await {
             Ok(decisions) => {
-                let pairs = all.items.iter_mut().zip(decisions);
-                pairs.for_each(|(item, decision)| item.recorded = decision);
+                for (item, decision) in all.items.iter_mut().zip(decisions) {
+                    item.recorded = decision;
+                }
             }
             Err(warning) => all.warnings.push(warning),
         }
@@ -87,6 +93,7 @@ pub(super) async fn list_local(
     let node = cluster.node().name();
     let mut items = Vec::new();
     let mut warnings = Vec::new();
+
     let participants = cluster.registry().admin.participants.lock().clone();
     for (name, participant) in participants {
         let all = participant.list().await.unwrap_or_else(|error| {
@@ -94,21 +101,18 @@ pub(super) async fn list_local(
             Vec::new()
         });
 
-        items.extend(all.into_iter().map(|it| {
-            InDoubtTransaction {
-                id: it.id.to_string(),
+        for transaction in all {
+            let others = transaction.other_participants.iter();
+            items.push(InDoubtTransaction {
+                id: transaction.id.to_string(),
                 participant: name.clone(),
                 node: node.to_owned(),
-                age_seconds: it.age.as_secs(),
-                other_participants: it
-                    .other_participants
-                    .iter()
-                    .map(|participant| (**participant).to_owned())
-                    .collect(),
-                locks: it.locks,
+                age_seconds: transaction.age.as_secs(),
+                other_participants: others.map(|other| (**other).to_owned()).collect(),
+                locks: transaction.locks,
                 recorded: None,
-            }
-        }));
+            });
+        }
     }
 
     if items.len() > MAX_LISTED {
@@ -126,10 +130,9 @@ pub(super) async fn resolve(
 ) -> ApiResult<Listing<String>> {
     let id = parse_id(&request.id)?;
     let decision = request.decision;
-    let unverified = match recorded_decisions(&cluster, vec![id.clone()])
-        .await
-        .as_deref()
-    {
+
+    let recorded = recorded_decisions(&cluster, vec![id.clone()]).await;
+    let unverified = match recorded.as_deref() {
         Ok([Some(recorded)]) if *recorded == decision => None,
         Ok([Some(recorded)]) => {
             return Err(ApiError::refused(format!(
@@ -149,6 +152,7 @@ pub(super) async fn resolve(
                  none has or will, and repeat with `force`"
             )));
         }
+
         tracing::warn!(transaction = %id, ?decision, reason, "forcing a heuristic decision");
     }
 
@@ -158,7 +162,7 @@ pub(super) async fn resolve(
     let request = &request;
     let calls = nodes.into_iter().map(|node| async move {
         let call = peers.call::<Listing<String>>(&node, Method::POST, PEER_ROUTE, request);
-        call.await.map_err(|error| error.1)
+        call.await.map_err(|error| error.message)
     });
 
     let resolved = Listing::concat(join_all(calls).await, Vec::new());
@@ -177,11 +181,12 @@ pub(super) async fn resolve_local(
     let id = parse_id(&request.id)?;
     let mut items = Vec::new();
     let mut warnings = Vec::new();
+
     let participants = cluster.registry().admin.participants.lock().clone();
     for (name, participant) in participants {
         let result = match participant.list().await {
             // A participant would record the decision even for a transaction that it does not know.
-            Ok(all) if all.iter().all(|it| it.id != id) => continue,
+            Ok(all) if all.iter().all(|transaction| transaction.id != id) => continue,
             Ok(_) => participant.resolve(id.clone(), request.decision).await,
             Err(error) => Err(error),
         };

@@ -17,11 +17,13 @@ pub(super) fn spawn(cluster: &Cluster) {
     let replicas = admin.replicas.lock().clone();
 
     let mut verified = admin.verified.lock();
+    // A log without a result is still being verified.
     if verified.values().any(Option::is_none) {
         return;
     }
 
     *verified = replicas.keys().map(|log| (log.clone(), None)).collect();
+
     let cluster = cluster.clone();
     tokio::spawn(async move {
         for (log, replica) in replicas {
