@@ -26,6 +26,7 @@ impl Backend {
         if matches!(self.providers.data, Data::Postgres(_)) {
             return Err("this node's journals are in PostgreSQL; back them up with `pg_dump`");
         }
+
         Ok(&self.stores()?.local)
     }
 

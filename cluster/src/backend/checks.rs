@@ -37,8 +37,11 @@ impl Backend {
             return store;
         }
 
-        let needs_check = AtomicBool::new(false);
-        let store = Arc::new(CheckedStore { store, needs_check });
+        let store = Arc::new(CheckedStore {
+            store,
+            needs_check: AtomicBool::new(false),
+        });
+
         let health = &self.providers.local.registry.health;
         let checked = Arc::clone(&store);
         let limit = health.config.timeout;
@@ -52,17 +55,18 @@ fn disk_check(name: &'static str, store: &JournalStore, limit: Duration) -> Chec
     let store = store.clone();
     Arc::new(move || {
         let latency = store.write_latency();
-        let problem = (latency > limit).then(|| {
-            // A node that has given up its work may write nothing that shows a recovery.
-            store.probe();
-            format!(
-                "a write to the {name} journals takes {} ms, which is above \
-                 `health.max_disk_latency`",
-                latency.as_millis()
-            )
-        });
+        if latency <= limit {
+            return ready(None).boxed();
+        }
 
-        ready(problem).boxed()
+        // A node that has given up its work may write nothing that shows a recovery.
+        store.probe();
+
+        let problem = format!(
+            "a write to the {name} journals takes {} ms, which is above `health.max_disk_latency`",
+            latency.as_millis()
+        );
+        ready(Some(problem)).boxed()
     })
 }
 
@@ -88,11 +92,13 @@ impl CheckedStore {
         };
 
         let problem = match timeout(limit, self.store.read("greenroom.health", &[scan])).await {
-            Ok(result) => format!("failed: {}", result.err()?),
+            Ok(Ok(_)) => return None,
+            Ok(Err(error)) => format!("failed: {error}"),
             Err(_) => "does not respond".to_owned(),
         };
-        self.needs_check.store(true, Ordering::Relaxed);
 
+        // A failing store is checked again even if nothing uses it.
+        self.needs_check.store(true, Ordering::Relaxed);
         Some(format!("the entity store {problem}"))
     }
 

@@ -58,6 +58,16 @@ pub(super) async fn recorded_database_id(store: &JournalStore) -> Option<String>
     location.strip_prefix(POSTGRES).map(str::to_owned)
 }
 
+/// What to do if the cluster has not recorded a location yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfUnrecorded {
+    /// Records the location of this node.
+    Record,
+    /// Accepts the location of this node without recording it.
+    #[cfg(feature = "etcd")]
+    Accept,
+}
+
 impl Data {
     /// Returns the configuration key that selects the location.
     fn key(&self) -> &'static str {
@@ -86,12 +96,11 @@ impl Data {
         }
     }
 
-    /// Checks the location against the one in `store`. If there is none, records it if
-    /// `should_record`. The outer error is transient.
+    /// Checks the location against the one in `store`. The outer error is transient.
     async fn agree_on_location(
         &self,
         store: &ReplicatedEntityStore,
-        should_record: bool,
+        if_unrecorded: IfUnrecorded,
     ) -> Result<Result<(), ClusterError>, Failure> {
         // Read first: another node may record the location and claim shards at any time. Once it
         // is recorded, the check must not wait for a database that is unavailable.
@@ -107,15 +116,18 @@ impl Data {
         };
 
         let location = self.location();
-        let compare = |recorded: String| match recorded == location {
-            true => Ok(()),
-            false => Err(location_mismatch(self.key(), &recorded, &location)),
+        let compare = |recorded: String| {
+            if recorded == location {
+                Ok(())
+            } else {
+                Err(location_mismatch(self.key(), &recorded, &location))
+            }
         };
         if let Some(recorded) = read_location(store).await? {
             return Ok(compare(recorded));
         }
 
-        if !should_record {
+        if if_unrecorded != IfUnrecorded::Record {
             return Ok(Ok(()));
         }
 
@@ -137,20 +149,22 @@ impl Data {
             changes: [(vec![0], Some(location.clone().into_bytes()))].into(),
             ..ShardWrite::default()
         };
-
         store.claim(RECORD, 1, &[(0, Owner::default())]).await?;
         store.write(&[Arc::new(write)]).await?;
-        let recorded = read_location(store).await?;
-        let recorded = recorded.ok_or_else(|| Failure::message("the record was rejected"))?;
+
+        let recorded = read_location(store)
+            .await?
+            .ok_or_else(|| Failure::message("the record was rejected"))?;
         Ok(compare(recorded))
     }
 }
 
 /// Returns the data logs of the cluster to which a stopped node with `journals` belongs.
 pub(crate) fn stored_data_logs(journals: &[JournalInfo]) -> &'static [LogId<'static>] {
-    match journals.iter().any(|journal| journal.name == JOURNAL) {
-        true => &[LogId::Events],
-        false => &[],
+    if journals.iter().any(|journal| journal.name == JOURNAL) {
+        &[LogId::Events]
+    } else {
+        &[]
     }
 }
 
@@ -182,14 +196,16 @@ impl Backend {
     pub(super) async fn check_data_location_at_start(&self) {
         #[cfg(feature = "etcd")]
         if matches!(self.providers.data, Data::None) {
-            return drop(self.retry_data_location(false).await);
+            let _ = self.retry_data_location(IfUnrecorded::Accept).await;
+            return;
         }
-        drop(self.check_data_location().await);
+
+        let _ = self.check_data_location().await;
     }
 
     /// Waits until the cluster has confirmed this node's location. A mismatch is fatal.
     pub(super) async fn check_data_location(&self) -> Result<(), ClusterError> {
-        let check = || self.retry_data_location(true);
+        let check = || self.retry_data_location(IfUnrecorded::Record);
         self.location_check.get_or_init(check).await.clone()
     }
 
@@ -205,7 +221,7 @@ impl Backend {
         })
     }
 
-    async fn retry_data_location(&self, should_record: bool) -> Result<(), ClusterError> {
+    async fn retry_data_location(&self, if_unrecorded: IfUnrecorded) -> Result<(), ClusterError> {
         let providers = &self.providers;
         let local = &self.providers.local;
         let check = async {
@@ -220,11 +236,13 @@ impl Backend {
             loop {
                 match providers
                     .data
-                    .agree_on_location(&store, should_record)
+                    .agree_on_location(&store, if_unrecorded)
                     .await
                 {
-                    Ok(result) => {
-                        return result.inspect_err(|error| local.system.fail(error.clone()));
+                    Ok(Ok(())) => return Ok(()),
+                    Ok(Err(mismatch)) => {
+                        local.system.fail(mismatch.clone());
+                        return Err(mismatch);
                     }
                     Err(error) if warnings.admit().is_some() => {
                         tracing::warn!(%error, "cannot read where the events are stored; retrying");

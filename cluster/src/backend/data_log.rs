@@ -78,10 +78,11 @@ impl<A: StateMachine> DataLog<A> {
 
         // A former voter may still be needed for the quorum.
         if has_replica(&this.journal).await? {
-            this.start_replica(&voters(&status(shards).await)).await?;
+            let voters = voters(&status(shards).await);
+            this.start_replica(&voters).await?;
         }
-
         this.follow_role().await?;
+
         let shards = shards.clone();
         let checked = proxy.clone();
         let health = &local.registry.health;
@@ -95,7 +96,9 @@ impl<A: StateMachine> DataLog<A> {
             health.add_check(Arc::new(check));
         }
 
-        local.registry.inspect(|it| it.statistics(name, &proxy));
+        local
+            .registry
+            .inspect(|inspector| inspector.statistics(name, &proxy));
         local.tasks.spawn("data log membership", this.run());
         Ok(proxy)
     }
@@ -104,7 +107,9 @@ impl<A: StateMachine> DataLog<A> {
         let failure = loop {
             let changed = self.shards.changed();
             match self.step().await {
-                Ok(interval) => drop(timeout(interval, changed).await),
+                Ok(interval) => {
+                    let _ = timeout(interval, changed).await;
+                }
                 Err(failure) => break failure,
             }
         };
@@ -127,7 +132,7 @@ impl<A: StateMachine> DataLog<A> {
         let has_former_voter = own
             .members
             .members()
-            .any(|member| !voters.contains(&member.0.node));
+            .any(|(member, _)| !voters.contains(&member.node));
 
         if own.leader.as_ref() == Some(&own.id) {
             if has_former_voter {
@@ -135,16 +140,19 @@ impl<A: StateMachine> DataLog<A> {
             }
         } else if self.proxy.replica().is_none() || own.leader.is_none() {
             // A replica is not told that it was removed: the leader only stops sending to it.
-            if timeout(STEP_TIMEOUT, self.was_removed(&shards, &own)).await == Ok(Some(true)) {
+            let was_removed = timeout(STEP_TIMEOUT, self.was_removed(&shards, &own)).await;
+            if was_removed == Ok(Some(true)) {
                 self.discard(&replica).await?;
             }
+
             return Ok(CHANGING_INTERVAL);
         }
 
-        Ok(match has_former_voter {
-            true => CHANGING_INTERVAL,
-            false => STABLE_INTERVAL,
-        })
+        if has_former_voter {
+            Ok(CHANGING_INTERVAL)
+        } else {
+            Ok(STABLE_INTERVAL)
+        }
     }
 
     /// Starts the replica if this node is a voter, and updates the proxy. Returns the status of the
@@ -191,33 +199,40 @@ impl<A: StateMachine> DataLog<A> {
         self.proxy.set_replica(replica);
 
         let mut remote_logs = self.providers.remote_logs.lock();
-        match is_serving {
-            true => remote_logs.remove(self.id.name()),
-            false => remote_logs.insert(self.id.name()),
-        };
+        if is_serving {
+            remote_logs.remove(self.id.name());
+        } else {
+            remote_logs.insert(self.id.name());
+        }
     }
 
     /// Returns the status of the shard log, if a quorum confirms its members.
     async fn confirmed_shards(&self) -> Option<RaftStatus> {
         self.shards.read(|_| ()).await.ok()?;
-        Some(status(&self.shards).await).filter(|shards| shards.are_members_committed)
+        let shards = status(&self.shards).await;
+        shards.are_members_committed.then_some(shards)
     }
 
     async fn remove_former_voters(&self, replica: &ReplicatedLog<A>) -> Option<()> {
         let shards = self.confirmed_shards().await?;
         let own = status(replica).await;
         let voters = voters(&shards);
-        let members = own.members.members();
-        let (kept, former): (Vec<_>, Vec<_>) =
-            members.partition(|member| voters.contains(&member.0.node));
-        let kept = kept.into_iter().map(|(id, kind)| (id.node.clone(), kind));
-        let kept: BTreeMap<_, _> = kept.collect();
-        let mut voting = shards
+
+        let (kept, former): (Vec<_>, Vec<_>) = own
             .members
             .members()
-            .filter(|member| member.1.is_voting());
+            .partition(|(id, _)| voters.contains(&id.node));
+        let kept: BTreeMap<_, _> = kept
+            .into_iter()
+            .map(|(id, kind)| (id.node.clone(), kind))
+            .collect();
 
-        let have_all_caught_up = voting.all(|(id, kind)| kept.get(&id.node) == Some(&kind));
+        let have_all_caught_up = shards
+            .members
+            .members()
+            .filter(|(_, kind)| kind.is_voting())
+            .all(|(id, kind)| kept.get(&id.node) == Some(&kind));
+
         if former.is_empty() || !have_all_caught_up || !own.are_members_committed {
             return None;
         }
@@ -232,7 +247,8 @@ impl<A: StateMachine> DataLog<A> {
             return Some(false);
         }
 
-        if self.proxy.members().await.ok()??.kind_of(&own.id).is_some() {
+        let members = self.proxy.members().await.ok()??;
+        if members.kind_of(&own.id).is_some() {
             return Some(false);
         }
 
@@ -244,11 +260,13 @@ impl<A: StateMachine> DataLog<A> {
     async fn discard(&mut self, replica: &ReplicatedLog<A>) -> Result<(), Failure> {
         let log = self.id.name();
         let registry = &self.providers.local.registry;
+
         self.replica = None;
         self.set_serving(false);
         #[cfg(feature = "axum")]
         registry.admin.remove_log(log);
         registry.health.remove_log(log);
+
         raft(replica).discard(&self.journal).await?;
         registry.inspect(|inspector| inspector.without_log(log));
         tracing::info!(log, "deleted the replica, because it has left the log");
@@ -273,9 +291,12 @@ async fn status<A: StateMachine>(log: &ReplicatedLog<A>) -> RaftStatus {
 
 /// Returns the nodes that vote in a log, or will once they have caught up.
 fn voters(status: &RaftStatus) -> BTreeSet<NodeName> {
-    let members = status.members.members();
-    let voters = members.filter(|(_, kind)| *kind != MemberKind::Learner);
-    voters.map(|(replica, _)| replica.node.clone()).collect()
+    status
+        .members
+        .members()
+        .filter(|(_, kind)| *kind != MemberKind::Learner)
+        .map(|(replica, _)| replica.node.clone())
+        .collect()
 }
 
 /// Returns whether the local replica is among the [`voters`]. Its node may be listed with the
@@ -319,8 +340,10 @@ async fn check<A: StateMachine>(
         Some(format!("failed: {error}"))
     };
 
-    let problem = timeout(limit, check).await;
-    let problem = problem.unwrap_or_else(|_| Some("is not served by any voter".to_owned()))?;
+    let problem = match timeout(limit, check).await {
+        Ok(problem) => problem?,
+        Err(_) => "is not served by any voter".to_owned(),
+    };
     Some(format!("log {name:?} {problem}"))
 }
 

@@ -48,7 +48,9 @@ impl DiskSpace {
 
     pub(super) fn start(self, providers: &Arc<Providers>) {
         let local = &providers.local;
-        (local.registry).inspect(|inspector| inspector.statistics("data_dir", &self));
+        local
+            .registry
+            .inspect(|inspector| inspector.statistics("data_dir", &self));
 
         // The logs alone do not grow with the data.
         if matches!(providers.data, Data::Embedded) {
@@ -84,7 +86,7 @@ impl DiskSpace {
                     );
 
                     // Without a quorum nothing is written anyway, and readiness reports that.
-                    drop(store.raise_space_alarm(&reason).await);
+                    let _ = store.raise_space_alarm(&reason).await;
                 }
                 Ok(space) => {
                     let room = (space.available - space.reserve).min(FASTEST_GROWTH);

@@ -43,6 +43,7 @@ impl Backend {
         membership: &Membership,
     ) -> Result<Arc<Self>, ClusterError> {
         providers.find_peers(config, membership).await?;
+
         let local = providers.local.clone();
         #[cfg(feature = "kubernetes")]
         let lease = super::lease::start(&local, &config.kubernetes)?;
@@ -80,7 +81,11 @@ impl Backend {
 
     /// Refuses a component that needs shared state if the node has only the election.
     pub(crate) fn require_logs(&self) -> Result<(), ClusterError> {
-        self.has_logs().then_some(()).ok_or_else(no_logs)
+        if self.has_logs() {
+            Ok(())
+        } else {
+            Err(no_logs())
+        }
     }
 
     /// Waits until the services have started.
@@ -99,7 +104,8 @@ impl Backend {
 
     /// Returns the shard region, if the services have started.
     pub(crate) fn sharding(&self) -> Option<&Sharding> {
-        Some(&self.services.peek()?.as_ref().ok()?.sharding)
+        let services = self.services.peek()?.as_ref().ok()?;
+        Some(&services.sharding)
     }
 
     /// Returns some of the other nodes that run according to etcd, each with the time for which
@@ -143,12 +149,14 @@ impl Backend {
             let node = self.providers.local.node.name();
             return database.journals.journal(format!("nodes/{node}/{name}"));
         }
+
         self.providers.stores.local.journal(name)
     }
 
     /// Opens the store of all durable entities.
     pub(crate) async fn open_entity_store(&self) -> Result<Arc<dyn EntityStore>, Failure> {
         self.check_data().await?;
+
         #[cfg(feature = "postgres")]
         if let Data::Postgres(database) = &self.providers.data {
             let system = &self.providers.local.system;
@@ -165,6 +173,7 @@ impl Backend {
         if matches!(self.providers.data, Data::None) {
             return false;
         }
+
         self.has_logs()
     }
 
@@ -174,6 +183,7 @@ impl Backend {
         if matches!(self.providers.data, Data::None) {
             return Err(no_database());
         }
+
         self.check_data_location().await
     }
 }

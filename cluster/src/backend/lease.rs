@@ -125,8 +125,13 @@ pub(super) fn start(
         lease.stop_singletons().await;
         resigned.notify_one();
     };
-    let limit = (local.system.stop_grace()).saturating_add(MAX_REQUEST_TIMEOUT);
-    (local.system).on_shutdown(ShutdownPhase::Announce, "leadership", limit, resign);
+    let limit = local
+        .system
+        .stop_grace()
+        .saturating_add(MAX_REQUEST_TIMEOUT);
+    local
+        .system
+        .on_shutdown(ShutdownPhase::Announce, "leadership", limit, resign);
 
     local
         .tasks
@@ -148,8 +153,9 @@ impl Candidate {
         let mut warnings = WarningLimiter::default();
         loop {
             // Not cancelled by a shutdown, because the release needs the outcome of the last write.
-            let result = timeout(request_timeout, self.step()).await;
-            let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            let result = timeout(request_timeout, self.step())
+                .await
+                .unwrap_or_else(|elapsed| Err(elapsed.into()));
             self.report(result.err().as_ref(), &mut warnings);
 
             let delay = pin!(sleep(self.duration / 8));
@@ -161,7 +167,7 @@ impl Candidate {
         }
 
         self.status.lease.close();
-        self.status.leader.lock().take();
+        *self.status.leader.lock() = None;
 
         let result = timeout(MAX_REQUEST_TIMEOUT, self.release()).await;
         if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -211,17 +217,25 @@ impl Candidate {
         }
 
         // The conflict can be with an edit of the metadata, or with a renewal that timed out.
-        if self.renew().await? || self.token.is_some() {
+        let is_renewed = self.renew().await?;
+        if is_renewed || self.token.is_some() {
             return Ok(());
         }
 
-        let mut observed = self.observed.iter();
-        let has_expired = observed.any(|(lease, since)| since.elapsed() >= self.duration_of(lease));
-        let is_preferred = holder_health(&lease).map(|it| it.yields_to(self.health()));
-        if has_expired || is_released(&lease) && is_preferred != Some(false) {
+        let has_expired = self
+            .observed
+            .as_ref()
+            .is_some_and(|(lease, since)| since.elapsed() >= self.duration_of(lease));
+        // This is `None` unless the holder has written its health into the Lease.
+        let is_preferred = holder_health(&lease).map(|holder| holder.yields_to(self.health()));
+        let is_left_to_this_node = is_released(&lease) && is_preferred != Some(false);
+
+        if has_expired || is_left_to_this_node {
             self.acquire(lease).await?;
         } else if is_preferred == Some(true) && !has_successor {
-            (lease.annotations_mut()).insert(SUCCESSOR.to_owned(), self.node.clone());
+            lease
+                .annotations_mut()
+                .insert(SUCCESSOR.to_owned(), self.node.clone());
             if let Some(written) = self.replace(&lease).await? {
                 self.observe(written);
             }
@@ -282,9 +296,13 @@ impl Candidate {
         let spec = lease.spec.get_or_insert_default();
         spec.holder_identity = Some(self.node.clone());
         spec.acquire_time = Some(MicroTime(Timestamp::now()));
-        spec.lease_transitions = Some(spec.lease_transitions.map_or(0, |n| n.saturating_add(1)));
+        spec.lease_transitions = Some(
+            spec.lease_transitions
+                .map_or(0, |count| count.saturating_add(1)),
+        );
 
-        self.hold(lease, token).await.map(drop)
+        self.hold(lease, token).await?;
+        Ok(())
     }
 
     /// Returns whether this node holds the Lease and has renewed it.
@@ -304,18 +322,20 @@ impl Candidate {
         let health = self.health();
         let annotations = lease.annotations_mut();
         annotations.remove(SUCCESSOR);
-
-        match UNWELL.iter().find(|it| it.0 == health) {
+        match UNWELL.iter().find(|(unwell, _)| *unwell == health) {
             Some((_, value)) => annotations.insert(HOLDER_HEALTH.to_owned(), (*value).to_owned()),
             None => annotations.remove(HOLDER_HEALTH),
         };
 
+        // Other nodes start their timers only when they see the write, so this time is safe to
+        // count from.
         let sent_at = self.clock_origin.elapsed();
         let Some(written) = self.replace(&lease).await? else {
             return Ok(false);
         };
 
-        if self.token.replace(token).is_none() {
+        let previous = self.token.replace(token);
+        if previous.is_none() {
             tracing::info!(lease = self.name, token, "acquired the Kubernetes Lease");
             self.status.lease.on_elected(Epoch::new(self.scope, token));
         }
@@ -336,7 +356,7 @@ impl Candidate {
         // The last renewal may have been applied although it timed out.
         let mut lease = self.api.get(&self.name).await?;
         self.observe(lease.clone());
-        self.status.leader.lock().take();
+        *self.status.leader.lock() = None;
 
         if self.token.is_some() {
             // Any node is better than one that has stopped.
@@ -367,19 +387,20 @@ impl Candidate {
             Some((known, since)) if version(known) == version(&lease) => *since,
             _ => Instant::now(),
         };
+
         let token = lease.annotations().get(TOKEN);
         let term = token.and_then(|token| token.parse().ok()).unwrap_or(0);
         self.highest_token = self.highest_token.max(term);
 
         let holder = holder(&lease);
         let is_held = holder == Some(self.node.as_str()) && self.token == Some(term);
-        if !is_held && self.token.take().is_some() {
+        if !is_held && self.token.is_some() {
+            self.token = None;
             tracing::info!(lease = self.name, holder, "lost the Kubernetes Lease");
             self.status.lease.revoke();
         }
 
-        let leader = holder.map(str::to_owned);
-        let leader = leader.map(|node| LeaderInfo::new(node, term));
+        let leader = holder.map(|node| LeaderInfo::new(node.to_owned(), term));
         let expires_at = since + self.duration_of(&lease);
         *self.status.leader.lock() = leader.map(|leader| (leader, expires_at));
         self.observed = Some((lease, since));
@@ -387,11 +408,7 @@ impl Candidate {
 
     /// Returns how long `lease` lasts without a renewal. Its holder may have another setting.
     fn duration_of(&self, lease: &Lease) -> Duration {
-        let seconds = lease
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.lease_duration_seconds);
-        let seconds = seconds.and_then(|seconds| seconds.try_into().ok());
+        let seconds = duration_seconds(lease).and_then(|seconds| seconds.try_into().ok());
         self.duration.max(Duration::from_secs(seconds.unwrap_or(0)))
     }
 
@@ -407,7 +424,12 @@ fn holder(lease: &Lease) -> Option<&str> {
 
 fn holder_health(lease: &Lease) -> Option<Health> {
     let value = lease.annotations().get(HOLDER_HEALTH)?;
-    UNWELL.iter().find(|it| it.1 == value).map(|it| it.0)
+    let (health, _) = UNWELL.iter().find(|(_, name)| name == value)?;
+    Some(*health)
+}
+
+fn duration_seconds(lease: &Lease) -> Option<i32> {
+    lease.spec.as_ref()?.lease_duration_seconds
 }
 
 fn released(mut lease: Lease) -> Lease {
@@ -418,11 +440,7 @@ fn released(mut lease: Lease) -> Lease {
 }
 
 fn is_released(lease: &Lease) -> bool {
-    let seconds = lease
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.lease_duration_seconds);
-    holder(lease).is_none() && seconds == Some(RELEASED_SECONDS)
+    holder(lease).is_none() && duration_seconds(lease) == Some(RELEASED_SECONDS)
 }
 
 fn api_status(error: &Failure) -> Option<&kube::core::Status> {

@@ -48,12 +48,20 @@ pub(super) fn list(config: &Config) -> Result<Vec<(Postgres, ShardRange)>, Clust
         return Err(ClusterError::config("cluster.name", reason));
     }
 
-    let select = |it: Postgres| it.schema(&schema(config)).cluster_id(config.cluster_id);
-    let list = config
+    let shard_count = config.sharding.values().shard_count;
+    let schema = schema(config);
+    let select = |(database, shards): (Postgres, _)| {
+        (
+            database.schema(&schema).cluster_id(config.cluster_id),
+            shards,
+        )
+    };
+    Ok(config
         .postgres
-        .list(config.sharding.values().shard_count)
-        .into_iter();
-    Ok(list.map(|(it, shards)| (select(it), shards)).collect())
+        .list(shard_count)
+        .into_iter()
+        .map(select)
+        .collect())
 }
 
 impl Database {
@@ -80,11 +88,12 @@ impl Database {
         };
 
         let (databases, storage) = open.await.map_err(|error: PostgresError| {
-            let is_refused = matches!(&error, PostgresError::Database { source, .. } if matches!(
-                **source,
-                PostgresError::Mismatch(_) | PostgresError::Config { .. }
-            ));
-            if is_refused {
+            if let PostgresError::Database { source, .. } = &error
+                && matches!(
+                    **source,
+                    PostgresError::Mismatch(_) | PostgresError::Config { .. }
+                )
+            {
                 return ClusterError::config(key, error.to_string());
             }
 
@@ -95,9 +104,12 @@ impl Database {
             ClusterError::config(key, format!("{error}; {remedy}"))
         })?;
 
-        let journals = JournalStore::open(system, "postgres-journals", storage).await;
+        let journals = JournalStore::open(system, "postgres-journals", storage)
+            .await
+            .map_err(|error| ClusterError::start("the journals", error))?;
+
         Ok(Some(Arc::new(Self {
-            journals: journals.map_err(|error| ClusterError::start("the journals", error))?,
+            journals,
             databases,
             schema,
             key,
@@ -117,7 +129,8 @@ impl Database {
                 timeout: registry.health.config.timeout,
                 unavailable_since: Arc::default(),
             };
-            registry.inspect(|it| it.statistics(&database.shards().to_string(), &probe));
+            let name = database.shards().to_string();
+            registry.inspect(|inspector| inspector.statistics(&name, &probe));
 
             probes.push(probe.clone());
             let check = move || probe.clone().problem().boxed();
@@ -126,12 +139,15 @@ impl Database {
 
         registry.add_check(Arc::new(move || {
             let checks = join_all(probes.iter().cloned().map(Probe::problem));
-            let all = |problems: Vec<_>| problems.into_iter().collect::<Option<Vec<String>>>();
-            checks
-                .map(move |check| Some(all(check)?.join("; ")))
-                .boxed()
+            checks.map(join_if_all).boxed()
         }));
     }
+}
+
+/// Returns the `problems` of all databases as one, or `None` if any database has none.
+fn join_if_all(problems: Vec<Option<String>>) -> Option<String> {
+    let problems: Vec<_> = problems.into_iter().collect::<Option<_>>()?;
+    Some(problems.join("; "))
 }
 
 /// Checks one database for health, readiness and the metrics.
@@ -152,15 +168,20 @@ impl Probe {
     /// that receives no requests during the outage would otherwise not mention it.
     async fn problem(self) -> Option<String> {
         let shards = self.databases.list()[self.position].shards();
-        let problem = timeout(self.timeout, self.find_problem()).await;
-        let problem = problem.unwrap_or_else(|_| Some("it does not respond".to_owned()));
-        let since = {
+        let problem = timeout(self.timeout, self.find_problem())
+            .await
+            .unwrap_or_else(|_| Some("it does not respond".to_owned()));
+
+        let previous_outage = {
             let mut since = self.unavailable_since.lock();
-            let now = problem.as_ref().map(|_| since.unwrap_or_else(Instant::now));
-            std::mem::replace(&mut *since, now)
+            let previous = *since;
+            *since = problem
+                .is_some()
+                .then(|| previous.unwrap_or_else(Instant::now));
+            previous
         };
 
-        match (&problem, since) {
+        match (&problem, previous_outage) {
             (Some(error), None) => {
                 tracing::warn!(%shards, error, "PostgreSQL readiness check failed");
             }
@@ -170,7 +191,7 @@ impl Probe {
             _ => {}
         }
 
-        problem.map(|it| format!("the PostgreSQL database for shards {shards}: {it}"))
+        problem.map(|problem| format!("the PostgreSQL database for shards {shards}: {problem}"))
     }
 
     async fn find_problem(&self) -> Option<String> {
@@ -179,8 +200,10 @@ impl Probe {
             return Some(error.to_string());
         }
 
-        let overdue = self.writes.overdue(self.position);
-        let overdue = overdue.or_else(|| self.overdue_journal_write())?;
+        let overdue = self
+            .writes
+            .overdue(self.position)
+            .or_else(|| self.overdue_journal_write())?;
         Some(match database.waits_for_standby().await {
             Ok(true) => format!("{overdue}; commits wait for a synchronous standby"),
             _ => overdue,

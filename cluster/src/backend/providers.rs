@@ -98,6 +98,7 @@ impl Providers {
         let data = Database::open(&local.system, config, expected_id.as_deref())
             .await?
             .map_or(data, Data::Postgres);
+
         Ok(Self {
             local: local.clone(),
             logs,
@@ -181,7 +182,6 @@ async fn open_logs(
     if config.etcd.is_enabled() {
         shared_settings::check_no_replicas(config)?;
         let etcd = Etcd::join(local, config).await?;
-
         if has_data_dir {
             shared_settings::record_etcd_cluster(config);
         }

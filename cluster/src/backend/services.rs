@@ -48,11 +48,13 @@ impl Services {
     ) -> SharedResult<Self> {
         let tasks = &providers.local.tasks;
         let providers = Arc::clone(providers);
-        let sharding = config.sharding.clone();
-
+        let sharding = config
+            .sharding
+            .clone()
+            .partition_starts(config.postgres.partition_starts());
         let two_phase = config.two_phase.clone();
-        let sharding = sharding.partition_starts(config.postgres.partition_starts());
         let membership = membership.clone();
+
         tasks.spawn_shared("start of the built-in logs", async move {
             if matches!(providers.logs, Logs::None) {
                 return Err(no_logs());
@@ -89,9 +91,12 @@ impl Providers {
         let registry = &self.local.registry;
         let limit = registry.health.config.timeout;
         let is_optional = registry.is_in_background("log", &name);
-        let check = move || match is_optional {
-            true => check_optional_log(name.clone(), Arc::clone(&log), limit).boxed(),
-            false => check_log(name.clone(), Arc::clone(&log), limit).boxed(),
+        let check = move || {
+            if is_optional {
+                check_optional_log(name.clone(), Arc::clone(&log), limit).boxed()
+            } else {
+                check_log(name.clone(), Arc::clone(&log), limit).boxed()
+            }
         };
 
         if self.needs_log(id) {
@@ -139,8 +144,9 @@ impl Providers {
         }
 
         let proxy = self.start_data_log(LogId::Events, shards).await?;
-        let store = ReplicatedEntityStore::start(&self.local.system, &proxy).await;
-        store.map_err(|error| ClusterError::start("the entity store", error))
+        ReplicatedEntityStore::start(&self.local.system, &proxy)
+            .await
+            .map_err(|error| ClusterError::start("the entity store", error))
     }
 
     /// Starts the built-in logs and the shard region. The first start waits for all voters.
@@ -150,12 +156,19 @@ impl Providers {
         two_phase: TwoPhaseConfig,
         membership: Membership,
     ) -> Result<Services, ClusterError> {
+        // The entity store waits for the shard log, and the check of the data location waits for
+        // the entity store. So each is made available as soon as it has started.
         let started = SetOnce::new();
+        let start_shards = self.start_built_in(LogId::Shards).inspect_ok(|log| {
+            let _ = started.set(log.clone());
+        });
+        let start_events = self.start_entity_store(&started).inspect_ok(|store| {
+            let _ = self.events.set(store.clone());
+        });
+
         let (shards, events, locks, decisions) = try_join4(
-            self.start_built_in(LogId::Shards)
-                .inspect_ok(|log| drop(started.set(log.clone()))),
-            self.start_entity_store(&started)
-                .inspect_ok(|store| drop(self.events.set(store.clone()))),
+            start_shards,
+            start_events,
             self.start_built_in(LogId::Locks),
             self.start_built_in(LogId::Decisions),
         )
@@ -172,8 +185,8 @@ impl Providers {
         let region = Sharding::builder(&local.node, "greenroom")
             .config(sharding)
             .weight(0);
-        let region = async { Ok(region.coordinator_log(&shards).start(&local.system).await?) };
-        let sharding = registry.start("sharding", region).await?;
+        let start = async { Ok(region.coordinator_log(&shards).start(&local.system).await?) };
+        let sharding = registry.start("sharding", start).await?;
         registry.inspect(|inspector| inspector.sharding("region", &sharding));
 
         let system = local.system.clone();
@@ -201,7 +214,9 @@ async fn check_shard_count(local: LocalNode, shards: ShardLog, own: u32) {
             "is {own}, but the cluster has {count} shards; set it to that, and start this node \
              with an empty data directory"
         );
-        (local.system).fail(ClusterError::config("sharding.shard_count", reason));
+        local
+            .system
+            .fail(ClusterError::config("sharding.shard_count", reason));
     }
 }
 
@@ -239,8 +254,11 @@ async fn check_optional_log(name: String, log: Arc<dyn AnyLog>, limit: Duration)
         .await
         .ok()?
         .ok()?;
-    let problem = status.leader.as_ref().and_then(|_| check_role(&status))?;
-    Some(format!("log {name:?} {problem}"))
+
+    match check_role(&status) {
+        Some(problem) if status.leader.is_some() => Some(format!("log {name:?} {problem}")),
+        _ => None,
+    }
 }
 
 /// Returns why a replica does not have its role yet. It serves reads before it votes, and a rolling
@@ -253,8 +271,7 @@ fn check_role(status: &RaftStatus) -> Option<&'static str> {
     }
 
     // The configuration may still list the replica that this node had before it lost its journal.
-    let kind = status.members.kind_of(&status.id);
-    match kind {
+    match status.members.kind_of(&status.id) {
         None => Some("does not have this node as a member"),
         Some(kind) if kind.is_voting() && status.is_starting => {
             Some("gets this node's vote only one election timeout after its start")

@@ -23,9 +23,8 @@ const ETCD_FILE: &str = "etcd-cluster";
 /// Returns one line for each shared setting.
 pub(super) fn describe(config: &Config) -> String {
     let has_tls = config.tls.identity.is_some() || config.tls.certificate.is_some();
-    let lease = config.kubernetes.lease.as_deref();
     let tls = if has_tls { "on" } else { "off" };
-    let lease = lease.unwrap_or("not set");
+    let lease = config.kubernetes.lease.as_deref().unwrap_or("not set");
     format!("tls: {tls}\nkubernetes.lease: {lease}\n")
 }
 
@@ -37,8 +36,12 @@ pub(super) fn compare(
     remedy: &str,
 ) -> Result<(), ClusterError> {
     for (key, own) in own.lines().filter_map(|line| line.split_once(": ")) {
-        let other = (others.lines()).find_map(|line| line.strip_prefix(key)?.strip_prefix(": "));
-        if let Some(other) = other.filter(|other| own != *other) {
+        let other = others
+            .lines()
+            .find_map(|line| line.strip_prefix(key)?.strip_prefix(": "));
+        if let Some(other) = other
+            && other != own
+        {
             let reason = format!(
                 "is {own}, but {other} {place}, and cannot change one node at a time; change it \
                  back, or {remedy}"
@@ -62,10 +65,11 @@ pub(super) fn check_data_dir(config: &Config) -> Result<(), ClusterError> {
     let remedy = format!("stop all nodes, and delete {} on each", path.display());
     compare(&own, &recorded, "at the last start", &remedy)?;
 
-    match recorded == own {
-        true => Ok(()),
-        false => fs::write(&path, own).map_err(|error| unusable(&path, &error)),
+    if recorded != own {
+        fs::write(&path, own).map_err(|error| unusable(&path, &error))?;
     }
+
+    Ok(())
 }
 
 /// Refuses a node that was last on etcd, and would now start or join another cluster.
@@ -82,9 +86,13 @@ pub(super) fn check_etcd_cluster(config: &Config) -> Result<(), ClusterError> {
 /// Records the cluster that the node has joined on etcd, if `node.data_dir` is set.
 #[cfg(feature = "etcd")]
 pub(super) fn record_etcd_cluster(config: &Config) {
+    if config.data_dir == Config::default().data_dir {
+        return;
+    }
+
     let path = config.data_dir.join(ETCD_FILE);
     let own = describe_etcd_cluster(config);
-    if config.data_dir == Config::default().data_dir || read(&path).is_ok_and(|it| it == own) {
+    if read(&path).is_ok_and(|recorded| recorded == own) {
         return;
     }
 
@@ -99,9 +107,10 @@ pub(super) fn record_etcd_cluster(config: &Config) {
 fn describe_etcd_cluster(config: &Config) -> String {
     let name = &config.cluster_name;
     let prefix = config.etcd.prefix.trim_end_matches('/');
-    let endpoints = match config.etcd.is_enabled() {
-        true => "set",
-        false => "not set",
+    let endpoints = if config.etcd.is_enabled() {
+        "set"
+    } else {
+        "not set"
     };
     format!("etcd.endpoints: {endpoints}\netcd.prefix: {prefix}\ncluster.name: {name}\n")
 }

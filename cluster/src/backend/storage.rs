@@ -22,6 +22,7 @@ use greenroom_protocols::journal::{
 use greenroom_protocols::replicated_log::NodeName;
 use tokio::task::spawn_blocking;
 
+use crate::backup::Store;
 use crate::bootstrap::BOOTSTRAP_JOURNAL;
 use crate::config::Config;
 use crate::error::ClusterError;
@@ -74,7 +75,10 @@ pub(crate) fn custom(replicated: impl Storage, local: impl Storage) -> OpenStore
 /// Creates `directory` unless it exists. On Unix, only its owner can access a new one.
 pub(crate) fn create_data_dir(directory: &Path) -> io::Result<()> {
     // Other users may need the parents, so those get the default mode.
-    directory.parent().map_or(Ok(()), fs::create_dir_all)?;
+    if let Some(parent) = directory.parent() {
+        fs::create_dir_all(parent)?;
+    }
+
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
@@ -90,15 +94,13 @@ pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
         ClusterError::config(DATA_DIR, reason)
     })?;
 
-    let replicated = open_storage(&directory.join(REPLICATED_DIR), true).await?;
+    let replicated = open_storage(&directory.join(REPLICATED_DIR), Store::Replicated).await?;
     if config.uses_postgres() {
         return Ok(custom(replicated, NoStorage::with_database()));
     }
 
-    Ok(custom(
-        replicated,
-        open_storage(&directory.join(LOCAL_DIR), false).await?,
-    ))
+    let local = open_storage(&directory.join(LOCAL_DIR), Store::Local).await?;
+    Ok(custom(replicated, local))
 }
 
 /// Returns the stores of a node on etcd, which opens no files.
@@ -106,10 +108,12 @@ pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
 pub(super) fn diskless(config: &Config, no_database: ClusterError) -> OpenStores {
     let reason = "a node on etcd stores no replicas, so this write would not be durable";
     let replicated = NoStorage(ClusterError::config("etcd.endpoints", reason));
-    match config.uses_postgres() {
-        true => custom(replicated, NoStorage::with_database()),
-        false => custom(replicated, NoStorage(no_database)),
-    }
+    let local = if config.uses_postgres() {
+        NoStorage::with_database()
+    } else {
+        NoStorage(no_database)
+    };
+    custom(replicated, local)
 }
 
 /// Returns stores that open no files. A write fails with `error`.
@@ -144,18 +148,19 @@ impl Storage for NoStorage {
     }
 }
 
-async fn open_storage(path: &Path, is_replicated: bool) -> Result<FileStorage, ClusterError> {
+async fn open_storage(path: &Path, store: Store) -> Result<FileStorage, ClusterError> {
     let mut retry = Retry::polling(FILE_LOCK_TIMEOUT / 20).limit(FILE_LOCK_TIMEOUT);
     let directory = path.display();
     let mut warnings = WarningLimiter::default();
+
     let reason = loop {
         let owned = path.to_owned();
-        // The integrity check reads all segments.
+        // Opening blocks while the integrity check reads all segments.
         let result = spawn_blocking(move || FileStorage::open(owned)).await;
         match result.unwrap_or_else(|error| Err(StorageError::from_error(error))) {
             Ok(storage) => return Ok(storage),
             Err(error) if io_kind(&error) == Some(io::ErrorKind::InvalidData) => {
-                return Err(corruption(path, is_replicated, &error));
+                return Err(corruption(path, store, &error));
             }
             Err(error) if !is_locked(&error) => {
                 break format!("{error}; check the permissions and the free space");
@@ -176,13 +181,13 @@ async fn open_storage(path: &Path, is_replicated: bool) -> Result<FileStorage, C
 }
 
 /// Returns the error for the damaged storage in `directory`, with the remedy for its kind of data.
-fn corruption(directory: &Path, is_replicated: bool, error: &StorageError) -> ClusterError {
+fn corruption(directory: &Path, store: Store, error: &StorageError) -> ClusterError {
     let path = directory.display();
-    let remedy = match is_replicated {
-        false => {
+    let remedy = match store {
+        Store::Local => {
             format!("no other node has this data, so move {path} aside and restore its backup")
         }
-        true => format!(
+        Store::Replicated => format!(
             "if the other voters are a majority, move {path} aside and restart the node, which \
              then copies the logs from them; otherwise keep it, and restore a backup"
         ),
@@ -207,21 +212,24 @@ fn io_kind(error: &StorageError) -> Option<io::ErrorKind> {
 
 impl Stores {
     pub(super) async fn open(system: &System, open: OpenStores) -> Result<Self, ClusterError> {
-        let stores = open(system.clone()).await;
-        stores.map_err(|error| ClusterError::start("the journals", error))
+        open(system.clone())
+            .await
+            .map_err(|error| ClusterError::start("the journals", error))
     }
 
     /// Records the settings that must never change, or checks them against the recorded ones.
     pub(crate) async fn claim(&self, node: &str, config: &Config) -> Result<(), ClusterError> {
         let cluster = config.cluster_name.as_str();
+
         // A store with an owner goes first, so that a refused node does not claim the other one.
-        let mut stores = vec![&self.local, &self.replicated];
         let local_owner = self.local.journal(NODE_NAME).read(OWNER_KEYSPACE, ..).await;
-        if config.uses_postgres() {
-            stores.remove(0);
+        let stores = if config.uses_postgres() {
+            vec![&self.replicated]
         } else if local_owner.is_ok_and(|records| records.is_empty()) {
-            stores.reverse();
-        }
+            vec![&self.replicated, &self.local]
+        } else {
+            vec![&self.local, &self.replicated]
+        };
 
         for store in stores {
             let other_node = claim(store, NODE_NAME, node).await?;
@@ -292,6 +300,7 @@ pub(crate) async fn reassign(
     }
 
     // The voters that `cluster.expected_voters` has recorded are those of the old cluster.
+
     let mut batch = WriteBatch::default();
     batch.delete_range(0, ..);
     Ok(store.journal(BOOTSTRAP_JOURNAL).write(batch).await?)
@@ -299,7 +308,8 @@ pub(crate) async fn reassign(
 
 pub(super) async fn recorded_owner(store: &JournalStore, journal: &str) -> Option<String> {
     let records = store.journal(journal).read(OWNER_KEYSPACE, 1..=1).await;
-    String::from_utf8(records.ok()?.pop()?.1).ok()
+    let (_, owner) = records.ok()?.pop()?;
+    String::from_utf8(owner).ok()
 }
 
 /// Claims `journal` for `owner`. Returns the recorded owner if that is another one.

@@ -119,10 +119,14 @@ fn check(config: &Config) -> Result<(), Failure> {
 }
 
 fn explain(path: &Path, error: &StorageError) -> Failure {
-    Failure::message(match storage::is_locked(error) {
-        true => format!("{} is in use; stop all nodes first", path.display()),
-        false => format!("{error}; check `node.data_dir`"),
-    })
+    if storage::is_locked(error) {
+        Failure::message(format!(
+            "{} is in use; stop all nodes first",
+            path.display()
+        ))
+    } else {
+        Failure::message(format!("{error}; check `node.data_dir`"))
+    }
 }
 
 /// Opens the replicas in `directory`, and adds what that says about the cluster to `export`.
@@ -139,11 +143,11 @@ fn open_voter(
             export.cluster_id = journal.owner.parse()?;
         } else if journal.name == data_location::JOURNAL {
             let location = journal.owner;
-            if (location == EMBEDDED) == config.uses_postgres() {
-                return Err(format!(
-                    "the data is in {location}; export with the old configuration"
-                )
-                .into());
+            let is_in_postgres = location != EMBEDDED;
+            if is_in_postgres != config.uses_postgres() {
+                let reason =
+                    format!("the data is in {location}; export with the old configuration");
+                return Err(reason.into());
             }
 
             #[cfg(feature = "postgres")]
@@ -166,7 +170,7 @@ fn open_voter(
 
 /// Returns whether a local storage has more than the names of its node and its cluster.
 fn has_own_journals(storage: &mut FileStorage) -> Result<bool, StorageError> {
-    // Those take far less.
+    // The two names take far less than this limit, so the read reaches any other journal.
     let records = storage.read(ALL_RECORDS, 64 << 10)?;
     let names = [NODE_NAME, CLUSTER_NAME].map(|name| RecordKey::new(name, 0, 0).journal);
     Ok(records.iter().any(|(key, _)| !names.contains(&key.journal)))
@@ -176,10 +180,11 @@ fn has_own_journals(storage: &mut FileStorage) -> Result<bool, StorageError> {
 fn check_voters_stopped(config: &Config) -> Result<(), Failure> {
     for (name, address) in &config.voters {
         let mut resolved = address.to_socket_addrs().into_iter().flatten();
-        if resolved.any(|it| TcpStream::connect_timeout(&it, PROBE_TIMEOUT).is_ok()) {
-            return Err(
-                format!("the voter {name} is running at {address}; stop all nodes first").into(),
-            );
+        let is_running =
+            resolved.any(|socket| TcpStream::connect_timeout(&socket, PROBE_TIMEOUT).is_ok());
+        if is_running {
+            let reason = format!("the voter {name} is running at {address}; stop all nodes first");
+            return Err(reason.into());
         }
     }
 
@@ -251,19 +256,19 @@ fn open_destination(config: &Config, path: &Path) -> Result<FileStorage, Failure
         Ok(mut storage) => {
             if is_unfinished(&mut storage) {
                 if cfg!(windows) {
-                    // It cannot rename a directory with open files.
+                    // Windows cannot rename a directory with open files.
                     drop(storage);
                 }
 
-                // Moved at once, because a part of it could look complete.
+                // It is moved aside in one step, because a partly deleted one could look complete.
                 let removed = tempfile::tempdir_in(&config.data_dir)?;
                 fs::rename(path, removed.path().join(REPLICATED_DIR))?;
             } else if !storage.read(ALL_RECORDS, 0)?.is_empty() {
-                return Err(format!(
+                let reason = format!(
                     "{} is not empty; set another `node.data_dir`",
                     path.display()
-                )
-                .into());
+                );
+                return Err(reason.into());
             }
         }
         Err(_) => storage::create_data_dir(&config.data_dir)

@@ -14,6 +14,7 @@ use greenroom_protocols::ConfigExt;
 use greenroom_protocols::Membership;
 #[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig, ReplicatorExt};
+
 #[cfg(feature = "paxos")]
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::replicated_log::NodeName;
@@ -79,8 +80,11 @@ impl Backend {
         name: &str,
         mut config: ReplicatorConfig,
     ) -> Result<Replicator<K, T>, Failure> {
-        let journal = || self.journal(&format!("greenroom/replicator/{name}"));
-        let journal = config.values().is_durable.then(journal);
+        let journal = config
+            .values()
+            .is_durable
+            .then(|| self.journal(&format!("greenroom/replicator/{name}")));
+
         match &self.providers.logs {
             _ if !config.values().initial_nodes.is_empty() => {}
             Logs::Raft(raft) => {
@@ -96,8 +100,8 @@ impl Backend {
             Logs::Etcd(etcd) => {
                 let voters = etcd.replicator_voters(name);
                 let source = std::sync::Arc::clone(&voters);
-                let start = Replicator::start_with_voters(members, name, config, journal, source);
-                let replicator = start.await?;
+                let replicator =
+                    Replicator::start_with_voters(members, name, config, journal, source).await?;
                 voters.join(&self.providers.local, replicator.clone());
                 return Ok(replicator);
             }

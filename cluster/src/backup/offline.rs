@@ -77,12 +77,14 @@ fn restore_boxed<'a>(
             Ok(logs)
         };
 
-        let result = async {
+        let install = async {
             let logs = recover(&partial, Some(node), cluster_id, run).await?;
-            let file = data_dir.join(match logs.is_empty() {
-                true => LOCAL_DIR,
-                false => REPLICATED_DIR,
-            });
+            let name = if logs.is_empty() {
+                LOCAL_DIR
+            } else {
+                REPLICATED_DIR
+            };
+            let file = data_dir.join(name);
             rename_durably(&partial, &file, data_dir)?;
 
             Ok(Recovery {
@@ -92,7 +94,7 @@ fn restore_boxed<'a>(
             })
         };
 
-        let result = result.await;
+        let result = install.await;
         remove_if_present(&partial)?;
         result
     })
@@ -175,23 +177,28 @@ async fn recover(
 ) -> RecoveryResult {
     let file = path.to_owned();
     let task = spawn_blocking(move || {
-        let mut storage = FileStorage::open(&file).map_err(|error| match error {
-            _ if storage::is_locked(&error) => ClusterBackupError::Refused(format!(
-                "{} is in use; stop its node first",
-                file.display()
-            )),
-            error => ClusterBackupError::file(&file, error),
+        let mut storage = FileStorage::open(&file).map_err(|error| {
+            if storage::is_locked(&error) {
+                let reason = format!("{} is in use; stop its node first", file.display());
+                ClusterBackupError::Refused(reason)
+            } else {
+                ClusterBackupError::file(&file, error)
+            }
         })?;
-        Ok::<_, ClusterBackupError>((run(&mut storage)?, storage))
-    });
 
+        let logs = run(&mut storage)?;
+        Ok::<_, ClusterBackupError>((logs, storage))
+    });
     let (logs, storage) = task
         .await
         .map_err(|error| ClusterBackupError::file(path, error))??;
+
     let system = System::new("recovery");
     let reassign = async {
         let store = JournalStore::open(&system, "journals", storage).await?;
-        storage::reassign(&store, node, (!logs.is_empty()).then_some(cluster_id)).await
+        // The local store has no logs, and records no cluster ID.
+        let cluster_id = (!logs.is_empty()).then_some(cluster_id);
+        storage::reassign(&store, node, cluster_id).await
     };
     let reassigned = reassign.await;
 
@@ -215,8 +222,9 @@ fn rename_durably(partial: &Path, file: &Path, directory: &Path) -> Result<(), C
 
     fs::rename(partial, file).map_err(|error| ClusterBackupError::file(file, error))?;
     if cfg!(unix) {
-        let synced = File::open(directory).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| ClusterBackupError::file(directory, error))?;
+        File::open(directory)
+            .and_then(|opened| opened.sync_all())
+            .map_err(|error| ClusterBackupError::file(directory, error))?;
     }
 
     Ok(())

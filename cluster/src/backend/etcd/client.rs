@@ -47,7 +47,9 @@ pub(super) struct Response {
 impl Client {
     /// Checks that the TLS files are readable. Does not connect.
     pub(super) fn new(config: &EtcdConfig, cluster: &str) -> Result<Self, ClusterError> {
+        debug_assert!(config.is_enabled(), "a client needs at least one endpoint");
         connect_options(config)?;
+
         Ok(Self {
             config: config.clone(),
             prefix: format!("{}/{cluster}/", config.prefix.trim_end_matches('/')),
@@ -79,15 +81,17 @@ impl Client {
             format!("etcd at {endpoint}: {reason}")
         };
 
-        let connection = timeout(TIMEOUT, self.connect(generation, endpoint)).await;
-        let connection = connection
+        let connection = timeout(TIMEOUT, self.connect(generation, endpoint))
+            .await
             .unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")))
             .map_err(|reason| StoreError::Unavailable(fail(reason)))?;
-        match timeout(limit, request(connection)).await {
-            Ok(result) => result.map_err(|error| describe(&error)),
-            Err(_) => Err(format!("no response within {limit:?}")),
-        }
-        .map_err(|reason| StoreError::Unknown(fail(reason)))
+
+        let reason = match timeout(limit, request(connection)).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => describe(&error),
+            Err(_) => format!("no response within {limit:?}"),
+        };
+        Err(StoreError::Unknown(fail(reason)))
     }
 
     async fn connect(
@@ -96,14 +100,17 @@ impl Client {
         endpoint: &str,
     ) -> Result<etcd_client::Client, String> {
         let mut connection = self.connection.lock().await;
-        if let Some((_, client)) = connection.as_ref().filter(|it| it.0 >= generation) {
+        if let Some((latest, client)) = &*connection
+            && *latest >= generation
+        {
             return Ok(client.clone());
         }
 
         // The files are read again, so that a renewed certificate is used.
         let options = connect_options(&self.config).map_err(|error| error.to_string())?;
-        let client = etcd_client::Client::connect([endpoint], Some(options)).await;
-        let client = client.map_err(|error| describe(&error))?;
+        let client = etcd_client::Client::connect([endpoint], Some(options))
+            .await
+            .map_err(|error| describe(&error))?;
         *connection = Some((generation, client.clone()));
 
         Ok(client)
@@ -113,6 +120,7 @@ impl Client {
     pub(super) async fn txn(&self, limit: Duration, txn: Txn) -> Result<Response, StoreError> {
         let known = self.highest_revision.load(Ordering::Relaxed);
         let response = self.unchecked_txn(limit, txn).await?;
+
         let revision = response.revision;
         if revision < known {
             let reason = format!("etcd is at revision {revision}, but was at {known}");
@@ -129,21 +137,27 @@ impl Client {
         txn: Txn,
     ) -> Result<Response, StoreError> {
         let request = |client: etcd_client::Client| async move {
-            let kv = client.kv_client();
-            let mut kv = kv.max_decoding_message_size(MAX_RESPONSE_SIZE);
-            kv.txn(txn).await
+            client
+                .kv_client()
+                .max_decoding_message_size(MAX_RESPONSE_SIZE)
+                .txn(txn)
+                .await
         };
         let response = self.call(limit, request).await?;
-        let ranges = response.op_responses().into_iter();
-        let ranges = ranges.filter_map(|response| match response {
-            TxnOpResponse::Get(mut range) => Some(range.take_kvs()),
-            _ => None,
-        });
+
+        let ranges: Vec<_> = response
+            .op_responses()
+            .into_iter()
+            .filter_map(|operation| match operation {
+                TxnOpResponse::Get(mut range) => Some(range.take_kvs()),
+                _ => None,
+            })
+            .collect();
 
         Ok(Response {
             succeeded: response.succeeded(),
             revision: response.header().map_or(0, |header| header.revision()),
-            ranges: ranges.collect::<Vec<_>>().into_iter(),
+            ranges: ranges.into_iter(),
         })
     }
 }
@@ -169,13 +183,14 @@ impl fmt::Debug for Client {
 }
 
 fn connect_options(config: &EtcdConfig) -> Result<ConnectOptions, ClusterError> {
-    let read = |key, path: &PathBuf| match fs::read_to_string(path) {
-        Ok(text) if text.contains("-----BEGIN ") => Ok(text),
-        result => {
-            let cause = result.map_or_else(|error| error.to_string(), |_| "no PEM data".to_owned());
-            let reason = format!("cannot read {}: {cause}; give a PEM file", path.display());
-            Err(ClusterError::config(key, reason))
-        }
+    let read = |key, path: &PathBuf| {
+        let cause = match fs::read_to_string(path) {
+            Ok(text) if text.contains("-----BEGIN ") => return Ok(text),
+            Ok(_) => "no PEM data".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        let reason = format!("cannot read {}: {cause}; give a PEM file", path.display());
+        Err(ClusterError::config(key, reason))
     };
 
     // A member that is cut off from its quorum then fails requests instead of holding them.

@@ -54,7 +54,11 @@ impl Candidate {
     /// Records the `leader`. If that is this node, etcd keeps its key until at least `valid_until`.
     pub(super) fn observe(&self, leader: LeaderInfo, is_own: bool, valid_until: Instant) {
         let mut view = self.view.lock();
-        if view.leader.as_ref().is_none_or(|(it, _)| *it != leader) {
+        if view
+            .leader
+            .as_ref()
+            .is_none_or(|(known, _)| *known != leader)
+        {
             let log = &*self.log;
             let term = leader.term;
             tracing::info!(log, leader = leader.node, term, "etcd has elected a leader");
@@ -73,8 +77,10 @@ impl Candidate {
             self.lease.extend(expires_at);
         }
 
-        let leader = Some((leader, valid_until));
-        *view = View { leader, own_term };
+        *view = View {
+            leader: Some((leader, valid_until)),
+            own_term,
+        };
     }
 
     /// Records that no node is known to be the leader.

@@ -20,8 +20,16 @@ const VALUES: [(Health, &str); 4] = [
     (Health::Healthy, "3 healthy"),
 ];
 
-/// A leader key and its revision, which is 0 if it does not exist.
-pub(super) type LeaderKey = (String, i64);
+/// A key in etcd, as it was read.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ObservedKey {
+    pub(super) name: String,
+    /// The revision of its last change, or 0 if it does not exist.
+    pub(super) revision: i64,
+}
+
+/// Candidates, each with the leader key of its election.
+pub(super) type LeaderKeys = Vec<(Candidate, ObservedKey)>;
 
 impl Candidate {
     fn prefix(&self) -> String {
@@ -34,49 +42,68 @@ impl Candidate {
             return Ok(false);
         }
 
+        // The best two include the best of the others, even if this node is one of them.
         let prefix = self.prefix();
-        let options = GetOptions::new().with_prefix().with_limit(2);
-        let best = options.with_sort(SortTarget::Value, SortOrder::Descend);
-        let txn = Txn::new().and_then([TxnOp::get(&*prefix, Some(best))]);
+        let options = GetOptions::new()
+            .with_prefix()
+            .with_limit(2)
+            .with_sort(SortTarget::Value, SortOrder::Descend);
+        let txn = Txn::new().and_then([TxnOp::get(&*prefix, Some(options))]);
         let limit = self.client.lease_ttl() / 2;
         let best = self.client.txn(limit, txn).await?.next_range();
+
         let own = prefix + &self.node;
-        let mut others = best.iter().filter(|it| it.key() != own.as_bytes());
-        Ok(others.any(|other| {
-            let mut better = VALUES.iter().filter(|value| health.yields_to(value.0));
-            better.any(|(_, value)| other.value() == value.as_bytes())
-        }))
+        let is_better = |stored: &[u8]| {
+            VALUES
+                .iter()
+                .any(|(other, value)| health.yields_to(*other) && stored == value.as_bytes())
+        };
+        Ok(best
+            .iter()
+            .any(|stored| stored.key() != own.as_bytes() && is_better(stored.value())))
     }
 }
 
+/// The result of [`split_by_yielding`].
+#[derive(Default)]
+pub(super) struct Split {
+    pub(super) yielding: LeaderKeys,
+    pub(super) wanted: LeaderKeys,
+}
+
 /// Splits `keys` into those whose candidates yield to another node, and the others.
-pub(super) async fn split_by_yielding(
-    keys: Vec<(Candidate, LeaderKey)>,
-) -> Result<[Vec<(Candidate, LeaderKey)>; 2], StoreError> {
-    let yields = keys.iter().map(|(it, _)| it.yields(it.lease().health()));
-    let yields = try_join_all(yields.collect::<Vec<_>>()).await?;
-    let mut parts = [Vec::new(), Vec::new()];
-    for (key, yields) in keys.into_iter().zip(yields) {
-        parts[usize::from(!yields)].push(key);
+pub(super) async fn split_by_yielding(keys: LeaderKeys) -> Result<Split, StoreError> {
+    let queries: Vec<_> = keys
+        .iter()
+        .map(|(candidate, _)| candidate.yields(candidate.lease().health()))
+        .collect();
+    let answers = try_join_all(queries).await?;
+
+    let mut split = Split::default();
+    for (key, yields) in keys.into_iter().zip(answers) {
+        if yields {
+            split.yielding.push(key);
+        } else {
+            split.wanted.push(key);
+        }
     }
 
-    Ok(parts)
+    Ok(split)
 }
 
 impl Session {
     /// Stores the health of the candidates for which it has changed.
     pub(super) async fn advertise(&mut self, lease: i64) -> Result<(), StoreError> {
         let candidates = self.shared.candidates.lock().clone();
-        let changes = candidates.iter().map(|candidate| {
-            (
-                candidate.prefix() + &candidate.node,
-                candidate.lease().health(),
-            )
-        });
-
-        let is_new =
-            |(key, health): &(String, Health)| self.advertised.get(key) != Some(&(lease, *health));
-        let changes: Vec<_> = changes.filter(is_new).take(MAX_CLAIMS).collect();
+        let changes: Vec<_> = candidates
+            .iter()
+            .map(|candidate| {
+                let key = candidate.prefix() + &candidate.node;
+                (key, candidate.lease().health())
+            })
+            .filter(|(key, health)| self.advertised.get(key) != Some(&(lease, *health)))
+            .take(MAX_CLAIMS)
+            .collect();
         if changes.is_empty() {
             return Ok(());
         }
@@ -85,30 +112,28 @@ impl Session {
         for (key, health) in &changes {
             // The value is unknown if the transaction fails.
             self.advertised.remove(key);
-            let value = VALUES[*health as usize].1;
-            puts.push(TxnOp::put(
-                &**key,
-                value,
-                Some(PutOptions::new().with_lease(lease)),
-            ));
+
+            let (listed, value) = VALUES[*health as usize];
+            debug_assert_eq!(listed, *health, "`VALUES` must be in the order of `Health`");
+
+            let options = PutOptions::new().with_lease(lease);
+            puts.push(TxnOp::put(&**key, value, Some(options)));
         }
 
         let client = &self.shared.client;
         let txn = Txn::new().when([self.shared.joined.is_current(client)]);
         client.txn(self.ttl / 2, txn.and_then(puts)).await?;
 
-        let changes = changes.into_iter();
-        (self.advertised).extend(changes.map(|(key, health)| (key, (lease, health))));
+        for (key, health) in changes {
+            self.advertised.insert(key, (lease, health));
+        }
+
         Ok(())
     }
 
     /// Gives up those of the `held` leaderships for which there is a better node.
-    pub(super) async fn hand_over(
-        &mut self,
-        held: Vec<(Candidate, LeaderKey)>,
-    ) -> Result<(), StoreError> {
-        let [yielding, _] = split_by_yielding(held).await?;
-        for (candidate, key) in yielding {
+    pub(super) async fn hand_over(&mut self, held: LeaderKeys) -> Result<(), StoreError> {
+        for (candidate, key) in split_by_yielding(held).await?.yielding {
             tracing::info!(
                 log = &*candidate.log,
                 "leaving the leadership to a healthier node"
@@ -117,10 +142,10 @@ impl Session {
             self.resigned.insert(key);
         }
 
-        while let Some((key, revision)) = self.resigned.first() {
+        while let Some(ObservedKey { name, revision }) = self.resigned.first() {
             let txn = Txn::new()
-                .when([Compare::mod_revision(&**key, CompareOp::Equal, *revision)])
-                .and_then([TxnOp::delete(&**key, None)]);
+                .when([Compare::mod_revision(&**name, CompareOp::Equal, *revision)])
+                .and_then([TxnOp::delete(&**name, None)]);
             self.shared.client.txn(self.ttl / 2, txn).await?;
             self.resigned.pop_first();
         }

@@ -92,7 +92,8 @@ impl EtcdLogStore {
 
     async fn read_manifest(&self) -> Result<Manifest, StoreError> {
         let txn = Txn::new().and_then([TxnOp::get(self.key("snapshot"), None)]);
-        self.manifest(self.client.txn(TIMEOUT, txn).await?.next_key())
+        let mut response = self.client.txn(TIMEOUT, txn).await?;
+        self.manifest(response.next_key())
     }
 
     fn read_page(&self, from: Position) -> Vec<TxnOp> {
@@ -115,8 +116,8 @@ impl EtcdLogStore {
     fn append(&self, from: Position, entry: Bytes) -> Txn {
         let head = self.key("head");
         let known = from.index.cast_signed();
-        let key = self.indexed("entries", from.index);
-        let key = format!("{key}{:016x}", self.system.random());
+        let prefix = self.indexed("entries", from.index);
+        let key = format!("{prefix}{:016x}", self.system.random());
         let conditions = [
             self.joined.is_current(&self.client),
             Compare::version(&*head, Greater, known - 1),
@@ -135,7 +136,8 @@ impl EtcdLogStore {
     /// Runs `operations` if `key` is still at `revision`.
     async fn write_if(
         &self,
-        (key, revision): (&str, i64),
+        key: &str,
+        revision: i64,
         operations: Vec<TxnOp>,
     ) -> Result<Response, StoreError> {
         let conditions = [
@@ -143,9 +145,14 @@ impl EtcdLogStore {
             Compare::mod_revision(self.key(key), Equal, revision),
         ];
         let txn = Txn::new().when(conditions).and_then(operations);
+
         let response = self.client.txn(TIMEOUT, txn).await?;
-        let conflict = || StoreError::Unavailable("another node is writing a snapshot".to_owned());
-        response.succeeded.then_some(response).ok_or_else(conflict)
+        if !response.succeeded {
+            let reason = "another node is writing a snapshot";
+            return Err(StoreError::Unavailable(reason.to_owned()));
+        }
+
+        Ok(response)
     }
 }
 
@@ -169,7 +176,8 @@ impl LogStore for EtcdLogStore {
             let manifest = self.manifest(response.next_key())?;
             let entries = response.next_range().into_iter().map(|entry| {
                 let revision = entry.mod_revision().cast_unsigned();
-                (revision, entry.into_key_value().1.into())
+                let (_, value) = entry.into_key_value();
+                (revision, value.into())
             });
 
             Ok(Page {
@@ -215,13 +223,12 @@ impl LogStore for EtcdLogStore {
                 // The chunks of uploads that did not finish.
                 self.delete("chunks", previous.index + 1, u64::MAX),
             ];
+            let begun = self.write_if("snapshot", previous.revision, begin).await?;
 
-            let begun = self.write_if(("snapshot", previous.revision), begin);
-            let upload = ("upload", begun.await?.revision);
             let mut chunks = 0;
             for chunk in snapshot.chunks(CHUNK_SIZE) {
                 let put = TxnOp::put(self.chunk(index, chunks), chunk, None);
-                self.write_if(upload, vec![put]).await?;
+                self.write_if("upload", begun.revision, vec![put]).await?;
                 chunks += 1;
             }
 
@@ -231,7 +238,9 @@ impl LogStore for EtcdLogStore {
                 self.delete("chunks", 0, index),
                 self.delete("entries", 0, (previous.index + 1).saturating_sub(WINDOW)),
             ];
-            self.write_if(upload, commit).await.map(drop)
+            self.write_if("upload", begun.revision, commit).await?;
+
+            Ok(())
         })
     }
 }

@@ -139,23 +139,18 @@ impl Etcd {
             let system = &self.local.system;
             let failed = pin!(system.failed());
             let terminated = pin!(system.terminated());
-            select(
-                select(failed, terminated),
-                pin!(self.keep_alive(&mut session)),
-            )
-            .await;
+            let keep_alive = pin!(self.keep_alive(&mut session));
+            select(select(failed, terminated), keep_alive).await;
         }
 
         session.resign();
+
         let failure = self.local.system.failed().now_or_never();
-        if failure.as_ref().is_some_and(is_data_loss)
-            && let Err(error) = self
-                .shared
-                .joined
-                .record_data_loss(&self.shared.client)
-                .await
-        {
-            tracing::error!(%error, "failed to record the data loss in etcd");
+        if failure.as_ref().is_some_and(is_data_loss) {
+            let Shared { client, joined, .. } = &*self.shared;
+            if let Err(error) = joined.record_data_loss(client).await {
+                tracing::error!(%error, "failed to record the data loss in etcd");
+            }
         }
 
         *self.shared.problem.lock() = Some("the node has left etcd".to_owned());
@@ -170,11 +165,14 @@ impl Etcd {
             match session.round().await {
                 Ok(Round::Member(members)) => {
                     self.report(None);
-                    if let Some(membership) = self.membership.get().filter(|_| members != seeds)
-                        && let Ok(Ok(())) =
-                            timeout(delay, membership.set_seeds(members.clone())).await
+
+                    if let Some(membership) = self.membership.get()
+                        && members != seeds
                     {
-                        seeds = members;
+                        let update = membership.set_seeds(members.clone());
+                        if let Ok(Ok(())) = timeout(delay, update).await {
+                            seeds = members;
+                        }
                     }
                 }
                 Ok(Round::Registering) => {}
@@ -206,6 +204,7 @@ impl Etcd {
     pub(crate) fn attach(&self, membership: &Membership) {
         self.membership.get_or_init(|| membership.clone());
         self.shared.wake.notify_one();
+
         let shared = Arc::clone(&self.shared);
         let check: Check = Arc::new(move || ready(shared.problem.lock().clone()).boxed());
         self.local.registry.add_check(Arc::clone(&check));
@@ -214,11 +213,12 @@ impl Etcd {
 
     /// Returns some of the other members, each with the time for which it has been registered.
     pub(crate) fn peers(&self) -> Vec<(String, Duration)> {
-        let peers = self.shared.peers.lock();
-        let peers = peers
+        self.shared
+            .peers
+            .lock()
             .iter()
-            .map(|(name, since)| (name.clone(), since.elapsed()));
-        peers.collect()
+            .map(|(name, since)| (name.clone(), since.elapsed()))
+            .collect()
     }
 
     /// Returns the voters of the replicator `name`.
@@ -286,9 +286,10 @@ async fn delay_start(
     });
 
     if retry.is_expired() {
-        let remedy = match text.contains("database space exceeded") {
-            true => "free space or raise etcd's quota, and run `etcdctl alarm disarm`",
-            false => "check that etcd runs and has a quorum, and the URL and the TLS files",
+        let remedy = if text.contains("database space exceeded") {
+            "free space or raise etcd's quota, and run `etcdctl alarm disarm`"
+        } else {
+            "check that etcd runs and has a quorum, and the URL and the TLS files"
         };
         return Err(ClusterError::config(
             "etcd.endpoints",

@@ -71,8 +71,9 @@ impl ReplicatorVoters {
         });
 
         let leave = async move || {
-            // The task would add this node again.
+            // Until the task has ended, it could add this node again.
             let _ = ended.await;
+
             let left = timeout(TIMEOUT, self.delete(&self.node)).await;
             if !matches!(left, Ok(Ok(()))) {
                 tracing::warn!(
@@ -108,6 +109,7 @@ impl ReplicatorVoters {
                             "waiting for etcd and a majority to become a voter of a replicator"
                         );
                     }
+
                     retry.wait().await;
                 }
             }
@@ -120,14 +122,16 @@ impl ReplicatorVoters {
         replicator: &Replicator<K, T>,
     ) -> Result<bool, Failure> {
         let (mut voters, revision) = self.read().await?;
-        if !voters.insert(self.node.clone()) {
+        if voters.contains(&self.node) {
             return Ok(true);
         }
 
-        if voters.len() > 1 {
+        // This gives the node all acknowledged writes before it counts toward a majority.
+        if !voters.is_empty() {
             replicator.keys(CrdtConsistency::Majority).await?;
         }
 
+        voters.insert(self.node.clone());
         Ok(self.replace(&voters, revision).await?)
     }
 
@@ -153,13 +157,14 @@ impl ReplicatorVoters {
         };
 
         let text = String::from_utf8_lossy(stored.value());
-        let voters: Result<_, _> = text
+        let voters = text
             .split_whitespace()
             .map(str::parse::<NodeName>)
-            .collect();
-        let voters = voters.map_err(|error| {
-            StoreError::DataLost(format!("the etcd key {} is damaged: {error}", self.key))
-        })?;
+            .collect::<Result<_, _>>()
+            .map_err(|error| {
+                StoreError::DataLost(format!("the etcd key {} is damaged: {error}", self.key))
+            })?;
+
         Ok((voters, stored.mod_revision()))
     }
 
@@ -197,10 +202,11 @@ impl VoterSource for ReplicatorVoters {
 
     fn remove(&self, node: NodeName) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            match node == self.node {
-                true => Ok(()),
-                false => self.delete(&node).await.map_err(|error| error.to_string()),
+            if node == self.node {
+                return Ok(());
             }
+
+            self.delete(&node).await.map_err(|error| error.to_string())
         })
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::client::{Client, TIMEOUT};
 use super::election::Candidate;
-use super::handover::{LeaderKey, split_by_yielding};
+use super::handover::{LeaderKeys, ObservedKey, split_by_yielding};
 use super::settings::Joined;
 use crate::backend::shared_settings;
 use crate::error::ClusterError;
@@ -62,7 +62,7 @@ pub(super) struct Session {
     pub(super) advertised: BTreeMap<String, (i64, Health)>,
     /// The leader keys that this node is deleting. It must not lead under one of them again,
     /// because a deletion that has timed out can take effect at any time.
-    pub(super) resigned: BTreeSet<LeaderKey>,
+    pub(super) resigned: BTreeSet<ObservedKey>,
 }
 
 /// The result of a round.
@@ -75,6 +75,12 @@ pub(super) enum Round {
     NameTaken(String),
     /// Another running node has this node's name, or settings that exclude it.
     Refused(ClusterError),
+}
+
+/// The leader keys that are not held by another node.
+struct Leaderships {
+    held: LeaderKeys,
+    vacant: LeaderKeys,
 }
 
 impl Session {
@@ -95,14 +101,15 @@ impl Session {
 
         let mut response = client.txn(self.ttl / 2, txn).await?;
         shared.joined.check(client, response.next_key())?;
+
         let own = response.next_key();
         let members = response.next_range();
-
         let leaders = response.next_range();
-        let [held, vacant] = self.observe_leaders(&leaders, lease, valid_until);
+
+        let Leaderships { held, vacant } = self.observe_leaders(&leaders, lease, valid_until);
         match own {
             Some(own) if own.lease() == lease => {
-                let [_, wanted] = split_by_yielding(vacant).await?;
+                let wanted = split_by_yielding(vacant).await?.wanted;
                 let keys = wanted.into_iter().map(|(_, key)| key).collect();
                 self.claim(keys, &self.node, lease).await?;
                 self.advertise(lease).await?;
@@ -116,7 +123,10 @@ impl Session {
                     return Ok(Round::Refused(error));
                 }
 
-                let key = (own_key, stored.as_ref().map_or(0, KeyValue::mod_revision));
+                let key = ObservedKey {
+                    name: own_key,
+                    revision: stored.as_ref().map_or(0, KeyValue::mod_revision),
+                };
                 self.claim(vec![key], &self.address, lease).await?;
                 return Ok(Round::Registering);
             }
@@ -124,7 +134,10 @@ impl Session {
 
         let others = members.iter().filter(|member| member.lease() != lease);
         let prefix_len = client.key("members/").len();
-        let names = (others.clone()).map(|it| String::from_utf8_lossy(&it.key()[prefix_len..]));
+        let names = others
+            .clone()
+            .map(|member| String::from_utf8_lossy(&member.key()[prefix_len..]));
+
         let mut peers = shared.peers.lock();
         let since = |name: &str| peers.get(name).copied().unwrap_or_else(Instant::now);
         *peers = names.map(|name| (name.to_string(), since(&name))).collect();
@@ -137,19 +150,19 @@ impl Session {
     async fn share_settings(&self, lease: i64) -> Result<Result<(), ClusterError>, StoreError> {
         let client = &self.shared.client;
         let key = client.key(format_args!("shared-settings/{}", self.node));
-        let oldest = GetOptions::new().with_prefix().with_limit(1);
-        let oldest = oldest.with_sort(SortTarget::Create, SortOrder::Ascend);
+        let leased = PutOptions::new().with_lease(lease);
+        let oldest = GetOptions::new()
+            .with_prefix()
+            .with_limit(1)
+            .with_sort(SortTarget::Create, SortOrder::Ascend);
         let txn = Txn::new().and_then([
-            TxnOp::put(
-                &*key,
-                &*self.settings,
-                Some(PutOptions::new().with_lease(lease)),
-            ),
+            TxnOp::put(&*key, &*self.settings, Some(leased)),
             TxnOp::get(client.key("shared-settings/"), Some(oldest)),
         ]);
 
-        let others = client.txn(self.ttl / 2, txn).await?.next_key();
-        let others = others.as_ref().map(text).unwrap_or_default();
+        let stored = client.txn(self.ttl / 2, txn).await?.next_key();
+        let others = stored.as_ref().map(text).unwrap_or_default();
+
         let place = "on a running node";
         let remedy = "stop all nodes first";
         Ok(shared_settings::compare(
@@ -166,14 +179,18 @@ impl Session {
         leaders: &[KeyValue],
         lease: i64,
         valid_until: Instant,
-    ) -> [Vec<(Candidate, LeaderKey)>; 2] {
+    ) -> Leaderships {
         let shared = &self.shared;
         let mut held = Vec::new();
         let mut vacant = Vec::new();
         for candidate in shared.candidates.lock().iter() {
-            let key = shared.client.key(format_args!("leaders/{}", candidate.log));
-            let stored = leaders.iter().find(|leader| leader.key() == key.as_bytes());
-            let key = (key, stored.map_or(0, KeyValue::mod_revision));
+            let name = shared.client.key(format_args!("leaders/{}", candidate.log));
+            let stored = leaders
+                .iter()
+                .find(|leader| leader.key() == name.as_bytes());
+            let revision = stored.map_or(0, KeyValue::mod_revision);
+            let key = ObservedKey { name, revision };
+
             match stored {
                 _ if self.resigned.contains(&key) => {}
                 Some(leader) if leader.lease() != 0 => {
@@ -181,7 +198,9 @@ impl Session {
                     let node = text(leader);
                     let is_own = leader.lease() == lease;
                     candidate.observe(LeaderInfo::new(node, term), is_own, valid_until);
-                    held.extend(is_own.then(|| (candidate.clone(), key)));
+                    if is_own {
+                        held.push((candidate.clone(), key));
+                    }
                 }
                 // A key that was overwritten without a lease would never expire.
                 _ => {
@@ -191,23 +210,21 @@ impl Session {
             }
         }
 
-        [held, vacant]
+        Leaderships { held, vacant }
     }
 
     fn name_is_taken(&mut self, since: Option<Instant>, address: &str) -> Round {
-        let since = *self
-            .name_taken_since
-            .insert(since.unwrap_or_else(Instant::now));
+        let since = since.unwrap_or_else(Instant::now);
+        self.name_taken_since = Some(since);
         let taken = format!("the node at {address} has the name {} in etcd", self.node);
 
         // The lease of a crashed predecessor expires sooner, even if an election in etcd resets it.
-        match since.elapsed() < self.ttl * 3 {
-            true => Round::NameTaken(format!("{taken}; waiting for its lease to expire")),
-            false => Round::Refused(ClusterError::config(
-                "node.name",
-                format!("{taken} and is still running; give each node its own name"),
-            )),
+        if since.elapsed() < self.ttl * 3 {
+            return Round::NameTaken(format!("{taken}; waiting for its lease to expire"));
         }
+
+        let reason = format!("{taken} and is still running; give each node its own name");
+        Round::Refused(ClusterError::config("node.name", reason))
     }
 
     /// Renews the lease, or replaces it if it is gone. Returns it and until when it is valid.
@@ -215,6 +232,7 @@ impl Session {
         let client = &self.shared.client;
         let ttl = self.ttl;
         let valid_until = Instant::now() + ttl.mul_f64(LEASE_SAFETY_FACTOR);
+
         if let Some(lease) = self.lease {
             let keep_alive = |mut client: etcd_client::Client| async move {
                 match client.lease_keep_alive(lease).await {
@@ -235,25 +253,24 @@ impl Session {
                 "the node's lease in etcd has expired or was revoked"
             );
             self.lease = None;
-
-            self.shared
-                .candidates
-                .lock()
-                .iter()
-                .for_each(Candidate::reset);
+            for candidate in self.shared.candidates.lock().iter() {
+                candidate.reset();
+            }
         }
 
         let grant = |mut client: etcd_client::Client| async move {
             client.lease_grant(ttl.as_secs().cast_signed(), None).await
         };
         let lease = client.call(TIMEOUT, grant).await?.id();
-        Ok((*self.lease.insert(lease), valid_until))
+        self.lease = Some(lease);
+
+        Ok((lease, valid_until))
     }
 
     /// Puts `value` under `lease` into `keys`, unless one has changed since its given revision.
     async fn claim(
         &self,
-        keys: Vec<(String, i64)>,
+        keys: Vec<ObservedKey>,
         value: &str,
         lease: i64,
     ) -> Result<(), StoreError> {
@@ -264,13 +281,10 @@ impl Session {
         let client = &self.shared.client;
         let mut conditions = vec![self.shared.joined.is_current(client)];
         let mut puts = Vec::new();
-        for (key, revision) in keys.into_iter().take(MAX_CLAIMS) {
-            conditions.push(Compare::mod_revision(&*key, CompareOp::Equal, revision));
-            puts.push(TxnOp::put(
-                key,
-                value,
-                Some(PutOptions::new().with_lease(lease)),
-            ));
+        for ObservedKey { name, revision } in keys.into_iter().take(MAX_CLAIMS) {
+            conditions.push(Compare::mod_revision(&*name, CompareOp::Equal, revision));
+            let options = PutOptions::new().with_lease(lease);
+            puts.push(TxnOp::put(name, value, Some(options)));
         }
 
         let txn = Txn::new().when(conditions).and_then(puts);

@@ -1,5 +1,6 @@
 //! [`Settings`]: the key that all nodes of a cluster agree on, and that records a data loss.
 
+use std::cmp::Ordering;
 use std::fmt;
 
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
@@ -61,22 +62,28 @@ impl Settings {
                 Some(stored) => self.merge(stored),
             };
 
-            let (settings, revision) = match settings {
+            let settings = match settings {
+                Ok(settings) => settings,
                 Err(error) => return Ok(Err(error)),
-                Ok(settings) if Some(settings) == stored => (settings, Some(revision)),
-                Ok(settings) => (settings, settings.replace(client, revision).await?),
             };
-
-            if let Some(revision) = revision {
-                if stored.is_none() {
-                    let keys = client.key("");
-                    tracing::info!(
-                        keys,
-                        "etcd has no such cluster, so this node starts a new one"
-                    );
-                }
+            if Some(settings) == stored {
                 return Ok(Ok(Joined { settings, revision }));
             }
+
+            let Some(revision) = settings.replace(client, revision).await? else {
+                // The key has changed since it was read.
+                continue;
+            };
+
+            if stored.is_none() {
+                let keys = client.key("");
+                tracing::info!(
+                    keys,
+                    "etcd has no such cluster, so this node starts a new one"
+                );
+            }
+
+            return Ok(Ok(Joined { settings, revision }));
         }
     }
 
@@ -87,9 +94,9 @@ impl Settings {
             return Err(ClusterError::config("sharding.shard_count", reason));
         }
 
-        match self.cluster_id > stored.cluster_id {
-            true => Ok(self),
-            false if stored.has_lost_data => Err(ClusterError::config(
+        match self.cluster_id.cmp(&stored.cluster_id) {
+            Ordering::Greater => Ok(self),
+            _ if stored.has_lost_data => Err(ClusterError::config(
                 "cluster.id",
                 format!(
                     "a node found that the cluster's data was deleted or restored to an older \
@@ -98,11 +105,11 @@ impl Settings {
                     stored.cluster_id
                 ),
             )),
-            false if self.cluster_id < stored.cluster_id => Err(ClusterError::config(
+            Ordering::Less => Err(ClusterError::config(
                 "cluster.id",
                 format!("the cluster was recovered; set it to {}", stored.cluster_id),
             )),
-            false => Ok(stored),
+            Ordering::Equal => Ok(stored),
         }
     }
 
@@ -163,10 +170,13 @@ impl Joined {
         loop {
             let (stored, revision) = read(client).await?;
             let is_recovered = stored.is_some_and(|stored| stored.cluster_id > lost.cluster_id);
-
             // A value of another format already keeps this release from starting.
             let is_foreign = stored.is_none() && revision != 0;
-            if is_recovered || is_foreign || lost.replace(client, revision).await?.is_some() {
+            if is_recovered || is_foreign {
+                return Ok(());
+            }
+
+            if lost.replace(client, revision).await?.is_some() {
                 return Ok(());
             }
         }
@@ -176,8 +186,8 @@ impl Joined {
 /// Returns the stored settings if they are valid, and the revision of the key, or 0.
 async fn read(client: &Client) -> Result<(Option<Settings>, i64), StoreError> {
     let txn = Txn::new().and_then([Joined::get(client)]);
-    let stored = client.unchecked_txn(TIMEOUT, txn).await?.next_key();
-    Ok(stored.map_or((None, 0), |stored| {
-        (Settings::parse(stored.value()), stored.mod_revision())
-    }))
+    match client.unchecked_txn(TIMEOUT, txn).await?.next_key() {
+        Some(stored) => Ok((Settings::parse(stored.value()), stored.mod_revision())),
+        None => Ok((None, 0)),
+    }
 }

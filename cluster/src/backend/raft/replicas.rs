@@ -57,11 +57,15 @@ impl Raft {
         config: &Config,
         store: &JournalStore,
     ) -> Result<Self, ClusterError> {
-        let heartbeats = SharedHeartbeats::start(&local.system, &local.node, &config.raft).await;
+        let heartbeats = SharedHeartbeats::start(&local.system, &local.node, &config.raft)
+            .await
+            .map_err(|error| ClusterError::start("heartbeats", error))?;
+
         // With a custom storage, there may be no data directory.
         let capacity = fs4::total_space(config.data_dir.join(REPLICATED_DIR));
+
         Ok(Self {
-            heartbeats: heartbeats.map_err(|error| ClusterError::start("heartbeats", error))?,
+            heartbeats,
             local: local.clone(),
             store: store.clone(),
             config: config.raft.clone(),
@@ -86,16 +90,17 @@ impl Raft {
     ) -> Result<(), ClusterError> {
         let local = &self.local;
         let store = &self.store;
-
         let Some(discovery) = Discovery::new(local, config)? else {
             return Ok(());
         };
 
         // The tracker goes first, so that the seeds from its record do not replace newer ones.
         if let Some(expected) = &config.expected_voters {
-            let start = VoterTracker::start(local, store, config, membership, &discovery, expected);
-            let failed = |error| ClusterError::start("bootstrap", error);
-            self.voter_tracker = Some(start.await.map_err(failed)?);
+            let tracker =
+                VoterTracker::start(local, store, config, membership, &discovery, expected)
+                    .await
+                    .map_err(|error| ClusterError::start("bootstrap", error))?;
+            self.voter_tracker = Some(tracker);
         }
 
         self.discovery = Some(Arc::clone(&discovery));
@@ -108,6 +113,7 @@ impl Raft {
             .verification(self.disk.verify_rate, self.disk.verify_interval)
             .disk_reserve(self.disk_reserve)
             .share_heartbeats(&self.heartbeats);
+
         #[cfg(feature = "testkit")]
         if let Some(monitor) = &self.monitor {
             return builder.on_apply(monitor.log(id.name()));
@@ -124,8 +130,8 @@ impl Raft {
     ) -> Result<ReplicatedLog<A>, Failure> {
         let topology = &self.local.topology;
         let mut builder = self.builder(id);
-        voters.insert(topology.name.clone());
 
+        voters.insert(topology.name.clone());
         for voter in voters {
             let address = topology.voters.get(&voter).cloned().unwrap_or_default();
             builder = builder.initial_member(voter, MemberKind::Voter, address);
@@ -163,8 +169,10 @@ impl Raft {
         }
 
         let journal = self.store.journal(id.name());
-        let log = builder.start(&self.local.system, journal).await;
-        let log = log.map_err(explain)?;
+        let log = builder
+            .start(&self.local.system, journal)
+            .await
+            .map_err(explain)?;
         self.on_started(id, Arc::new(log.clone())).await?;
 
         Ok(log)
@@ -225,14 +233,20 @@ impl Raft {
                 topology.voters.clone()
             };
 
-            let own = (!voters.contains_key(&own.node)).then_some(own);
-            let kind = MemberKind::Voter;
-            let voter = |(node, address)| InitialMember {
-                node,
-                kind,
-                address,
-            };
-            Ok(voters.into_iter().map(voter).chain(own).collect())
+            let is_listed = voters.contains_key(&own.node);
+            let mut members: Vec<_> = voters
+                .into_iter()
+                .map(|(node, address)| InitialMember {
+                    node,
+                    kind: MemberKind::Voter,
+                    address,
+                })
+                .collect();
+            if !is_listed {
+                members.push(own);
+            }
+
+            Ok(members)
         })
     }
 
@@ -266,12 +280,12 @@ impl Raft {
         };
 
         let topology = &self.local.topology;
-        let voters = status
+        let voters: BTreeSet<_> = status
             .members
             .members()
-            .filter(|member| member.1.is_voting());
-
-        let voters: BTreeSet<_> = voters.map(|(replica, _)| replica.node.as_str()).collect();
+            .filter(|(_, kind)| kind.is_voting())
+            .map(|(replica, _)| replica.node.as_str())
+            .collect();
         if topology.is_lone && voters.iter().any(|voter| *voter != topology.name.as_str()) {
             let reason = format!(
                 "not set, but the data is from a cluster with the voters {}; start this node with \
@@ -282,9 +296,12 @@ impl Raft {
             return Err(ClusterError::config("cluster.voters", reason));
         }
 
-        let mut members = status.members.members();
-        if let Some((_, kind)) = members.find(|(replica, _)| replica.node == topology.name)
-            && (kind == MemberKind::Learner) == topology.is_voter()
+        let own = status
+            .members
+            .members()
+            .find(|(replica, _)| replica.node == topology.name);
+        if let Some((_, kind)) = own
+            && (kind != MemberKind::Learner) != topology.is_voter()
         {
             tracing::warn!(
                 log = name, node = %topology.name, role = ?kind,

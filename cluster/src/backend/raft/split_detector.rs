@@ -77,10 +77,13 @@ pub(crate) async fn start(
         group: raft.group(),
     };
 
-    let system = &local.system;
-    let spawned = system.spawn("cluster-split-detector", move || detector.clone());
-    let failed = |error| ClusterError::start("the split detector", error);
-    spawned.await.map(drop).map_err(failed)
+    local
+        .system
+        .spawn("cluster-split-detector", move || detector.clone())
+        .await
+        .map_err(|error| ClusterError::start("the split detector", error))?;
+
+    Ok(())
 }
 
 impl SplitDetector {
@@ -94,8 +97,10 @@ impl SplitDetector {
             };
 
             let own = groups.remove(&self.group).unwrap_or_default();
-            let other = groups.into_values().max_by_key(BTreeSet::len);
-            let other = other.unwrap_or_default();
+            let other = groups
+                .into_values()
+                .max_by_key(BTreeSet::len)
+                .unwrap_or_default();
             let has_failed = !other.is_empty() && other.len() >= own.len();
             failed_checks = if has_failed { failed_checks + 1 } else { 0 };
 
@@ -106,7 +111,8 @@ impl SplitDetector {
                      the other one aside, or separate them by `cluster.name`"
                 );
                 let error = ClusterError::config("node.data_dir", reason);
-                return self.system.fail(error);
+                self.system.fail(error);
+                return;
             }
 
             if !other.is_empty() && other != reported {
@@ -120,8 +126,7 @@ impl SplitDetector {
     /// Returns the names of the members by their Raft group, without those that do not answer.
     async fn members_by_group(&self) -> Option<BTreeMap<GroupId, BTreeSet<String>>> {
         let replicas = self.shards.raft_handle()?.status().await.ok()?.members;
-        let listed = replicas.members().map(|(id, _)| id.node.as_str());
-        let listed: BTreeSet<_> = listed.collect();
+        let listed: BTreeSet<_> = replicas.members().map(|(id, _)| id.node.as_str()).collect();
         let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
 
         // A replica that is joining has not received the list yet.
@@ -135,10 +140,12 @@ impl SplitDetector {
             let name = member.id.name();
             let is_own = name == self.node.name() || listed.contains(name);
             queries.push(async move {
-                match is_own {
-                    true => Some((self.group, name)),
-                    false => Some((self.ask_group(name, &member.address).await?, name)),
-                }
+                let group = if is_own {
+                    self.group
+                } else {
+                    self.ask_group(name, &member.address).await?
+                };
+                Some((group, name))
             });
         }
 
@@ -150,8 +157,8 @@ impl SplitDetector {
     }
 
     async fn ask_group(&self, name: &str, address: &str) -> Option<GroupId> {
-        let peer = ReconnectingRef::<SplitDetectorMsg>::new(&self.node, name, PUBLISHED_NAME);
-        let peer = peer.address(address);
+        let peer = ReconnectingRef::<SplitDetectorMsg>::new(&self.node, name, PUBLISHED_NAME)
+            .address(address);
         let ask = async { peer.resolve().await.ok()?.group().await.ok() };
         timeout(CHECK_INTERVAL, ask).await.ok()?.map(GroupId)
     }
