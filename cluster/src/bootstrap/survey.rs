@@ -50,33 +50,39 @@ pub(super) enum Status {
     Joined(Option<Voters>),
 }
 
-/// A node that has answered.
-type Answer = (NodeName, (ActorRef<Request>, Status));
+/// The answer of a node, and the actor that has given it.
+pub(super) struct Answer {
+    pub(super) actor: ActorRef<Request>,
+    pub(super) status: Status,
+}
 
 /// The answers of a group of nodes.
 #[derive(Default)]
 pub(super) struct Survey {
-    pub(super) nodes: BTreeMap<NodeName, (ActorRef<Request>, Status)>,
+    pub(super) nodes: BTreeMap<NodeName, Answer>,
     /// The addresses at which no node has answered, with the causes.
     silent: BTreeMap<String, String>,
 }
 
 impl Survey {
     /// Follows `contacts` transitively. Ends early if a node reports a working cluster.
-    pub(super) async fn run(node: &Node, local: Answer, mut contacts: Vec<String>) -> Self {
+    pub(super) async fn run(
+        node: &Node,
+        local: (NodeName, Answer),
+        mut contacts: Vec<String>,
+    ) -> Self {
         let mut survey = Self::default();
         let mut visited = BTreeSet::new();
         let mut visits = FuturesUnordered::new();
         let mut answers = vec![local];
         loop {
-            for (name, (actor, status)) in std::mem::take(&mut answers) {
-                if let Status::Undecided { contacts: more, .. } = &status {
+            for (name, answer) in std::mem::take(&mut answers) {
+                if let Status::Undecided { contacts: more, .. } = &answer.status {
                     contacts.extend_from_slice(more);
                 }
 
-                let is_final = matches!(status, Status::Joined(Some(_)));
-                survey.nodes.insert(name, (actor, status));
-
+                let is_final = matches!(answer.status, Status::Joined(Some(_)));
+                survey.nodes.insert(name, answer);
                 if is_final {
                     return survey;
                 }
@@ -97,7 +103,9 @@ impl Survey {
 
             match visits.next().await {
                 Some((_, Ok(found))) => answers = found,
-                Some((address, Err(cause))) => drop(survey.silent.insert(address, cause)),
+                Some((address, Err(cause))) => {
+                    survey.silent.insert(address, cause);
+                }
                 None => return survey,
             }
         }
@@ -108,8 +116,8 @@ impl Survey {
     /// Fails if that cluster has no quorum. A new one must not replace it even then.
     pub(super) fn existing_voters(&self) -> Result<Option<Voters>, String> {
         let mut result = Ok(None);
-        for (name, (_, status)) in &self.nodes {
-            match status {
+        for (name, answer) in &self.nodes {
+            match &answer.status {
                 Status::Joined(Some(voters)) => return Ok(Some(voters.clone())),
                 Status::Joined(None) => {
                     result = Err(format!(
@@ -126,7 +134,7 @@ impl Survey {
 
     /// Returns the voters that a node has learned to be chosen, if any.
     pub(super) fn chosen_voters(&self) -> Option<Voters> {
-        self.nodes.values().find_map(|(_, status)| match status {
+        self.nodes.values().find_map(|answer| match &answer.status {
             Status::Founding(voters) => Some(voters.clone()),
             Status::Undecided { .. } | Status::Joined(_) => None,
         })
@@ -144,10 +152,10 @@ impl Survey {
         }
 
         let mut highest = 0;
-        for (name, (_, status)) in &self.nodes {
+        for (name, answer) in &self.nodes {
             if let Status::Undecided {
                 expected, round, ..
-            } = status
+            } = &answer.status
             {
                 if expected != ours {
                     return Err(format!(
@@ -163,14 +171,14 @@ impl Survey {
     }
 }
 
-async fn visit(node: &Node, address: String) -> (String, Result<Vec<Answer>, String>) {
+async fn visit(node: &Node, address: String) -> (String, Result<Vec<(NodeName, Answer)>, String>) {
     let answers = ask_all_at(node, &address).await;
     (address, answers.map_err(|failure| failure.to_string()))
 }
 
 /// Asks the nodes at `address`, other than this one. For a host name, one of its IP addresses must
 /// lead to a node, because a dual-stack host may listen on only one.
-async fn ask_all_at(node: &Node, address: &str) -> Result<Vec<Answer>, Failure> {
+async fn ask_all_at(node: &Node, address: &str) -> Result<Vec<(NodeName, Answer)>, Failure> {
     let mut peers = node.connect_all(address).await?;
     let mut answers = Vec::new();
     let mut is_local = false;
@@ -193,8 +201,8 @@ async fn ask_all_at(node: &Node, address: &str) -> Result<Vec<Answer>, Failure> 
     }
 }
 
-async fn ask(peer: Peer) -> Result<Answer, Failure> {
+async fn ask(peer: Peer) -> Result<(NodeName, Answer), Failure> {
     let actor: ActorRef<Request> = peer.lookup(PUBLISHED_NAME).await?;
     let status = actor.ask(Request::Status).await?;
-    Ok((peer.name().parse()?, (actor, status)))
+    Ok((peer.name().parse()?, Answer { actor, status }))
 }

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::agreement::{self, Acceptor, Proposal, Voters};
-use super::survey::{PUBLISHED_NAME, REQUEST_TIMEOUT, Request, Status, Survey};
+use super::survey::{Answer, PUBLISHED_NAME, REQUEST_TIMEOUT, Request, Status, Survey};
 use crate::config::{Config, ExpectedVoters};
 use crate::discovery::Discovery;
 use crate::error::ClusterError;
@@ -91,28 +91,31 @@ pub(crate) struct VoterTracker {
 }
 
 /// The actor that answers other nodes, and owns the task of the tracker.
-struct Responder(Arc<VoterTracker>, Tasks);
+struct Responder {
+    tracker: Arc<VoterTracker>,
+    tasks: Tasks,
+}
 
 impl Actor for Responder {
     type Msg = Request;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        let tracker = Arc::clone(&self.0);
+        let tracker = Arc::clone(&self.tracker);
         let myself = ctx.myself();
         tracker.node.publish(PUBLISHED_NAME, &myself);
 
-        self.1.spawn_in(ctx, "voter tracker", async move {
+        self.tasks.spawn_in(ctx, "voter tracker", async move {
             if let Err(failure) = tracker.run(&myself).await {
                 // The node has left, or the journal has failed the system.
                 tracing::debug!(%failure, "stopped tracking the voters");
             }
         })?;
 
-        if self.0.is_recovered {
-            let tracker = Arc::clone(&self.0);
+        if self.tracker.is_recovered {
+            let tracker = Arc::clone(&self.tracker);
             let myself = ctx.myself();
             let system = ctx.system();
-            self.1.spawn_in(ctx, "recovery check", async move {
+            self.tasks.spawn_in(ctx, "recovery check", async move {
                 if let Some(error) = tracker.find_second_recovery(&myself).await {
                     system.fail(error);
                 }
@@ -123,7 +126,7 @@ impl Actor for Responder {
     }
 
     async fn handle(&mut self, request: Request, ctx: &mut Context<Self>) -> ActorResult {
-        let tracker = Arc::clone(&self.0);
+        let tracker = Arc::clone(&self.tracker);
         // If there are too many tasks, the request is dropped and its sender tries again.
         let _ = ctx.spawn_task(async move {
             match request {
@@ -150,8 +153,7 @@ impl VoterTracker {
         discovery: &Arc<Discovery>,
         expected: &ExpectedVoters,
     ) -> Result<Arc<Self>, Failure> {
-        let journal = store.journal(BOOTSTRAP_JOURNAL);
-        let journal = journal.claim("bootstrap").await?;
+        let journal = store.journal(BOOTSTRAP_JOURNAL).claim("bootstrap").await?;
         let mut record = match journal.read(0, ..).await?.first() {
             Some((_, bytes)) => {
                 codec::decode(bytes, RECORD_VERSION, |stored| stored.unsupported())?
@@ -165,13 +167,16 @@ impl VoterTracker {
             record.stage = Stage::Joined;
         }
 
-        let voters = match is_member || record.stage == Stage::Founding {
-            true => Ok(record.voters.keys().cloned().collect()),
-            false => Err("looking for other nodes".to_owned()),
+        let voters = if is_member || record.stage == Stage::Founding {
+            Ok(record.voters.keys().cloned().collect())
+        } else {
+            Err("looking for other nodes".to_owned())
         };
-        let addresses = record.voters.clone().into_iter();
-        let addresses = addresses.filter_map(|(name, address)| Some((name, address?)));
-        let addresses: BTreeMap<_, _> = addresses.collect();
+        let addresses: BTreeMap<_, _> = record
+            .voters
+            .iter()
+            .filter_map(|(name, address)| Some((name.clone(), address.clone()?)))
+            .collect();
 
         // These seeds let the node restart during an outage of discovery.
         let seeds = addresses.values().cloned().collect();
@@ -201,7 +206,10 @@ impl VoterTracker {
 
         let shared = Arc::clone(&tracker);
         let tasks = local.tasks.clone();
-        let responder = move || Responder(Arc::clone(&shared), tasks.clone());
+        let responder = move || Responder {
+            tracker: Arc::clone(&shared),
+            tasks: tasks.clone(),
+        };
         local.system.spawn("cluster-bootstrap", responder).await?;
 
         Ok(tracker)
@@ -211,12 +219,15 @@ impl VoterTracker {
     pub(crate) fn voters(&self) -> BTreeMap<NodeName, String> {
         let voters = self.voters.lock().clone().unwrap_or_default();
         let addresses = self.addresses.lock();
-        let voters = voters.into_iter().map(|name| {
-            let address = addresses.get(&name);
-            let address = address.map_or("an unknown address", String::as_str);
-            (name, address.to_owned())
-        });
-        voters.collect()
+        voters
+            .into_iter()
+            .map(|name| {
+                let address = addresses
+                    .get(&name)
+                    .map_or("an unknown address", String::as_str);
+                (name, address.to_owned())
+            })
+            .collect()
     }
 
     /// Waits until the voters are known, and returns those with which the log `id` starts.
@@ -226,10 +237,12 @@ impl VoterTracker {
         journal: &Journal,
     ) -> Result<Voters, Failure> {
         let known = self.known_voters().await;
-        Ok(match id == REFERENCE_LOG || has_replica(journal).await? {
-            true => known,
-            false => self.wait_for_quorum(id.name()).await,
-        })
+        if id == REFERENCE_LOG || has_replica(journal).await? {
+            return Ok(known);
+        }
+
+        // A new replica must not start with an outdated list, which could create a second log.
+        Ok(self.wait_for_quorum(id.name()).await)
     }
 
     /// Follows the voters of `log`, if it is the one that defines them.
@@ -276,7 +289,7 @@ impl VoterTracker {
         let mut retry = Retry::fixed(POLL_INTERVAL / 10, &self.system);
         let mut warnings = WarningLimiter::default().delayed();
         loop {
-            if let Some(voters) = self.read_voters(true).await {
+            if let Some(voters) = self.read_voters(Read::Linearizable).await {
                 return voters;
             }
 
@@ -287,8 +300,8 @@ impl VoterTracker {
         }
     }
 
-    async fn read_voters(&self, is_linearizable: bool) -> Option<Voters> {
-        let voters = read_voters(&**self.reference.get()?, is_linearizable);
+    async fn read_voters(&self, read: Read) -> Option<Voters> {
+        let voters = read_voters(&**self.reference.get()?, read);
         timeout(READ_TIMEOUT, voters).await.ok()?
     }
 
@@ -312,14 +325,19 @@ impl VoterTracker {
             Stage::Founding if self.reference.get().is_none() => {
                 Status::Founding(record.voters.into_keys().collect())
             }
-            Stage::Founding | Stage::Joined => Status::Joined(self.read_voters(true).await),
+            Stage::Founding | Stage::Joined => {
+                Status::Joined(self.read_voters(Read::Linearizable).await)
+            }
         }
     }
 
     async fn vote(&self, proposal: Proposal) -> Option<Acceptor> {
         let granted = self.update(|record| {
-            let is_undecided = record.stage == Stage::Undecided;
-            record.acceptor = record.acceptor.grant(proposal).filter(|_| is_undecided)?;
+            if record.stage != Stage::Undecided {
+                return None;
+            }
+
+            record.acceptor = record.acceptor.grant(proposal)?;
             Some(record.acceptor.clone())
         });
         granted.await.ok()?
@@ -347,7 +365,6 @@ impl VoterTracker {
         let with_addresses = {
             let mut addresses = self.addresses.lock();
             addresses.retain(|name, _| voters.contains(name));
-
             for member in members {
                 addresses.insert(member.id.name.clone(), member.address.clone());
             }
@@ -356,8 +373,12 @@ impl VoterTracker {
             voters.iter().map(entry).collect()
         };
 
-        let change = |record: &mut Record| (record.stage, record.voters) = (stage, with_addresses);
+        let change = |record: &mut Record| {
+            record.stage = stage;
+            record.voters = with_addresses;
+        };
         self.update(change).await?;
+
         *self.voters.lock() = Ok(voters);
         Ok(())
     }
@@ -372,7 +393,7 @@ impl VoterTracker {
         }
 
         loop {
-            let (stage, voters) = match self.read_voters(false).await {
+            let (stage, voters) = match self.read_voters(Read::Local).await {
                 Some(voters) => (Stage::Joined, voters),
                 None => {
                     let stage = self.record.lock().await.stage;
@@ -393,11 +414,11 @@ impl VoterTracker {
         // Back off, because the search never ends in a cluster that keeps a single voter.
         let mut retry = Retry::new(POLL_INTERVAL..=MAX_RECOVERY_CHECK_INTERVAL, &self.system);
         loop {
-            let local = (self.name.clone(), (myself.clone(), Status::Joined(None)));
-            let survey = Survey::run(&self.node, local, self.contacts().await).await;
+            let survey = self.survey(myself, Status::Joined(None)).await;
 
             // Read last, because this node may have given up its vote in the meantime.
-            match (survey.existing_voters(), self.read_voters(true).await) {
+            let ours = self.read_voters(Read::Linearizable).await;
+            match (survey.existing_voters(), ours) {
                 (_, Some(ours)) if !ours.iter().eq([&self.name]) => return None,
                 (Ok(Some(theirs)), Some(_)) if !theirs.contains(&self.name) => {
                     let names: Vec<_> = theirs.iter().map(NodeName::as_str).collect();
@@ -413,19 +434,31 @@ impl VoterTracker {
         }
     }
 
+    /// Surveys all nodes that can be found, with `status` as the answer of this one.
+    async fn survey(&self, myself: &ActorRef<Request>, status: Status) -> Survey {
+        let answer = Answer {
+            actor: myself.clone(),
+            status,
+        };
+        let local = (self.name.clone(), answer);
+        Survey::run(&self.node, local, self.contacts().await).await
+    }
+
     async fn find_cluster(&self, myself: &ActorRef<Request>) -> (Stage, Voters) {
         let started_at = Instant::now();
         let mut warnings = WarningLimiter::default();
         let mut retry = Retry::polling(POLL_INTERVAL);
-        let mut group = (BTreeSet::new(), Instant::now());
+        let mut group = BTreeSet::new();
+        let mut group_changed_at = Instant::now();
+
         loop {
-            let local = (self.name.clone(), (myself.clone(), self.status().await));
-            let survey = Survey::run(&self.node, local, self.contacts().await).await;
-            if !survey.nodes.keys().eq(&group.0) {
-                group = (survey.nodes.keys().cloned().collect(), Instant::now());
+            let survey = self.survey(myself, self.status().await).await;
+            if !survey.nodes.keys().eq(&group) {
+                group = survey.nodes.keys().cloned().collect();
+                group_changed_at = Instant::now();
             }
 
-            let is_stable = group.1.elapsed() >= STABLE_MARGIN;
+            let is_stable = group_changed_at.elapsed() >= STABLE_MARGIN;
             let reason = match self.decide(&survey, is_stable).await {
                 Ok(decision) => return decision,
                 Err(reason) => reason,
@@ -470,7 +503,9 @@ impl VoterTracker {
         let voters = self.expected.choose(&names)?;
 
         // Any node could propose safely, but competing proposals would delay each other.
-        if let Some(first) = voters.first().filter(|first| **first != self.name) {
+        if let Some(first) = voters.first()
+            && *first != self.name
+        {
             return Err(format!("{first} starts the cluster; see its readiness"));
         }
 
@@ -478,13 +513,15 @@ impl VoterTracker {
             return Err("nodes are still being found".to_owned());
         }
 
-        let mut group = Vec::new();
-        for (actor, _) in survey.nodes.values() {
-            group.push(actor.clone());
-        }
-
-        let chosen = agreement::propose(&group, (round, self.name.clone()), voters, ask_to_vote);
-        let chosen = chosen.await.ok_or("a node did not confirm the voters")?;
+        let group: Vec<_> = survey
+            .nodes
+            .values()
+            .map(|answer| answer.actor.clone())
+            .collect();
+        let ballot = (round, self.name.clone());
+        let chosen = agreement::propose(&group, ballot, voters, ask_to_vote)
+            .await
+            .ok_or("a node did not confirm the voters")?;
         Ok((Stage::Founding, chosen))
     }
 }
@@ -513,10 +550,19 @@ fn ask_to_vote(
     .boxed()
 }
 
+/// How current a read of the voters has to be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Read {
+    /// The local replica first catches up, which needs a quorum.
+    Linearizable,
+    /// The members that the local replica knows are enough.
+    Local,
+}
+
 /// Returns the members of `log` that vote or will vote once they have caught up. Returns `None`
 /// while the membership changes, and before the replica has received it.
-async fn read_voters(log: &dyn AnyLog, is_linearizable: bool) -> Option<Voters> {
-    if is_linearizable {
+async fn read_voters(log: &dyn AnyLog, read: Read) -> Option<Voters> {
+    if read == Read::Linearizable {
         log.catch_up().await.ok()?;
     }
 

@@ -40,9 +40,10 @@ impl DiscoveryConfig {
             ("discovery.dns_srv", self.dns_srv.is_some()),
             ("discovery.pod_selector", self.pod_selector.is_some()),
         ];
-
-        let sources = sources.into_iter().filter(|(_, is_set)| *is_set);
-        sources.map(|(key, _)| key)
+        sources
+            .into_iter()
+            .filter(|(_, is_set)| *is_set)
+            .map(|(key, _)| key)
     }
 
     /// Refuses missing features, values that are out of range, and keys that would be ignored.

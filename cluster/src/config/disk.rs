@@ -49,9 +49,12 @@ impl Size {
 impl<'de> Deserialize<'de> for Size {
     fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Self, D::Error> {
         let text = String::deserialize(value).unwrap_or_default();
-        let has_unit = text.ends_with(|it: char| it.is_ascii_alphabetic());
-        let size = text.parse::<ByteSize>().ok().filter(|_| has_unit);
-        let expected = || Error::custom(r#"expected a size with a unit, such as "512MiB""#);
-        size.map(|it| Self(it.as_u64())).ok_or_else(expected)
+        let has_unit = text.ends_with(|last: char| last.is_ascii_alphabetic());
+        match text.parse::<ByteSize>() {
+            Ok(size) if has_unit => Ok(Self(size.as_u64())),
+            _ => Err(Error::custom(
+                r#"expected a size with a unit, such as "512MiB""#,
+            )),
+        }
     }
 }

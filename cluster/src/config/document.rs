@@ -153,8 +153,9 @@ struct Secret(String);
 
 impl<'de> Deserialize<'de> for Secret {
     fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Self, D::Error> {
-        let secret = String::deserialize(value).map(Self);
-        secret.map_err(|_| Error::custom("expected a string"))
+        String::deserialize(value)
+            .map(Self)
+            .map_err(|_| Error::custom("expected a string"))
     }
 }
 
@@ -163,8 +164,9 @@ struct HumanDuration(Duration);
 impl<'de> Deserialize<'de> for HumanDuration {
     fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Self, D::Error> {
         let text = String::deserialize(value).unwrap_or_default();
-        let duration = parsing::duration(&text).map(Self);
-        duration.ok_or_else(|| Error::custom(r#"expected a duration with a unit, such as "500ms""#))
+        parsing::duration(&text)
+            .map(Self)
+            .ok_or_else(|| Error::custom(r#"expected a duration with a unit, such as "500ms""#))
     }
 }
 
@@ -173,10 +175,10 @@ fn duration(HumanDuration(duration): HumanDuration) -> Result<Duration, String> 
 }
 
 fn text(text: String) -> Result<String, String> {
-    match text.is_empty() {
-        true => Err("expected a string that is not empty".to_owned()),
-        false => Ok(text),
+    if text.is_empty() {
+        return Err("expected a string that is not empty".to_owned());
     }
+    Ok(text)
 }
 
 fn path(path: String) -> Result<PathBuf, String> {
@@ -199,27 +201,32 @@ fn voters(table: BTreeMap<String, toml::Value>) -> Result<Vec<(String, String)>,
         return Err("the table is empty; list the voters, or remove it".to_owned());
     }
 
-    let voters = table.into_iter().map(|(name, address)| match address {
-        toml::Value::String(address) => Ok((name, address)),
-        toml::Value::Table(_) => Err(format!("put the name that starts with {name}. in quotes")),
-        _ => Err(format!("expected \"HOST:PORT\" for {name}")),
-    });
-    voters.collect()
+    table
+        .into_iter()
+        .map(|(name, address)| match address {
+            toml::Value::String(address) => Ok((name, address)),
+            toml::Value::Table(_) => {
+                Err(format!("put the name that starts with {name}. in quotes"))
+            }
+            _ => Err(format!("expected \"HOST:PORT\" for {name}")),
+        })
+        .collect()
 }
 
 /// Parses IP addresses with optional ports.
 fn name_servers(servers: Vec<String>) -> Result<Vec<SocketAddr>, String> {
-    let servers = list(servers)?.into_iter().map(|text| {
-        let without_port = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, 53));
-        let address = without_port.or_else(|_| text.parse());
-        address.map_err(|_| format!("expected IP or IP:PORT, found {text:?}"))
-    });
-    servers.collect()
+    let parse = |text: String| match text.parse::<IpAddr>() {
+        Ok(ip) => Ok(SocketAddr::new(ip, 53)),
+        Err(_) => text
+            .parse()
+            .map_err(|_| format!("expected IP or IP:PORT, found {text:?}")),
+    };
+    list(servers)?.into_iter().map(parse).collect()
 }
 
 fn admin_listen(address: String) -> Result<String, String> {
-    match cfg!(feature = "axum") {
-        true => text(address),
-        false => Err("enable the `axum` feature of greenroom".to_owned()),
+    if !cfg!(feature = "axum") {
+        return Err("enable the `axum` feature of greenroom".to_owned());
     }
+    text(address)
 }

@@ -56,21 +56,21 @@ impl Endpoints {
             return Err("move the credentials to `etcd.user` and `etcd.password`".to_owned());
         }
 
-        let urls = text.split(',').map(|url| {
-            let url = url.trim().trim_end_matches('/');
-            let address = url.strip_prefix("http://");
-            let address = address.or_else(|| url.strip_prefix("https://"));
-            match address.and_then(|address| address.rsplit_once(':')) {
-                Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => {
-                    Ok(url.to_owned())
-                }
-                _ => Err(format!(
-                    "expected a URL such as \"https://etcd-1:2379\", found {url:?}"
-                )),
-            }
-        });
+        text.split(',').map(endpoint).collect()
+    }
+}
 
-        urls.collect()
+/// Checks one URL, and returns it without surrounding spaces and trailing slashes.
+fn endpoint(url: &str) -> Result<String, String> {
+    let url = url.trim().trim_end_matches('/');
+    let address = url
+        .strip_prefix("http://")
+        .or_else(|| url.strip_prefix("https://"));
+    match address.and_then(|address| address.rsplit_once(':')) {
+        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(url.to_owned()),
+        _ => Err(format!(
+            "expected a URL such as \"https://etcd-1:2379\", found {url:?}"
+        )),
     }
 }
 
@@ -110,13 +110,13 @@ impl EtcdConfig {
 
         let refuse = |key, reason: &str| Err(ClusterError::config(key, reason));
         if !self.is_enabled() {
-            return match *self == Self::default() {
-                true => Ok(()),
-                false => refuse(
+            if *self != Self::default() {
+                return refuse(
                     ENDPOINTS,
                     "not set; set it, or remove the other `etcd` keys",
-                ),
-            };
+                );
+            }
+            return Ok(());
         }
 
         let has_scheme = |scheme| self.endpoints.iter().any(|url| url.starts_with(scheme));

@@ -30,9 +30,11 @@ impl CountOrNames {
         let (count, expected) = match self {
             Self::Count(count) => (count, ExpectedVoters::Count(count)),
             Self::Names(list) => {
-                let names = list.iter().map(|name| name.parse::<NodeName>());
-                let names: Result<Voters, _> = names.collect();
-                let names = names.map_err(|error| error.to_string())?;
+                let names = list
+                    .iter()
+                    .map(|name| name.parse::<NodeName>())
+                    .collect::<Result<Voters, _>>()
+                    .map_err(|error| error.to_string())?;
                 if names.len() < list.len() {
                     return Err("a name is listed twice; list each voter once".to_owned());
                 }

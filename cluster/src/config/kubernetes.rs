@@ -48,7 +48,8 @@ impl KubernetesConfig {
         // Without its Lease, each Pod would be the leader of a cluster of its own.
         let has_client_keys = self.kubeconfig.is_some() || self.namespace.is_some();
         let has_duration = self.lease_duration != Self::default().lease_duration;
-        if self.lease.is_none() && (has_duration || has_client_keys && !lists_pods) {
+        let needs_lease = has_duration || (has_client_keys && !lists_pods);
+        if needs_lease && self.lease.is_none() {
             let reason = "not set; set it, or remove the other `kubernetes` keys";
             return refuse("kubernetes.lease", reason);
         }

@@ -58,21 +58,23 @@ impl PostgresConfig {
     pub(crate) fn list(&self, shard_count: u32) -> Vec<(Postgres, ShardRange)> {
         let all = ShardRange::new(0, shard_count.saturating_sub(1));
         let only = || self.url.clone().zip(all).into_iter().collect();
-        let list = self.databases.clone().unwrap_or_else(only).into_iter();
-        let adjust = |(postgres, shards)| match &self.adjustment {
-            Some(adjustment) => (adjustment.0(postgres), shards),
-            None => (postgres, shards),
+        let list = self.databases.clone().unwrap_or_else(only);
+
+        let Some(Adjustment(adjust)) = &self.adjustment else {
+            return list;
         };
-        list.map(adjust).collect()
+        list.into_iter()
+            .map(|(postgres, shards)| (adjust(postgres), shards))
+            .collect()
     }
 
     /// Returns the first shard of each database after the first one.
     pub(crate) fn partition_starts(&self) -> Vec<u32> {
         let later = self.databases.iter().flatten().skip(1);
         #[cfg(feature = "postgres")]
-        return later.map(|it| it.1.first()).collect();
+        return later.map(|(_, shards)| shards.first()).collect();
         #[cfg(not(feature = "postgres"))]
-        later.map(|it| match it.1 {}).collect()
+        later.map(|(_, shards)| match *shards {}).collect()
     }
 
     pub(super) fn validate(&self, shard_count: u32) -> Result<(), ClusterError> {
@@ -83,7 +85,7 @@ impl PostgresConfig {
 
         #[cfg(feature = "postgres")]
         if let Some(databases) = &self.databases {
-            ShardRange::check_list(databases.iter().map(|database| database.1), shard_count)
+            ShardRange::check_list(databases.iter().map(|(_, shards)| *shards), shard_count)
                 .map_err(|error| ClusterError::config(self.key(), error.reason()))?;
         }
 
@@ -123,26 +125,37 @@ pub(super) struct DatabaseList(Vec<toml::Value>);
 impl DatabaseList {
     pub(super) fn check(self) -> Result<Vec<(Postgres, ShardRange)>, String> {
         let parse = |entry: &toml::Value| {
-            let entry = entry.as_table().filter(|it| it.len() == 2);
+            let table = entry
+                .as_table()
+                .filter(|table| table.len() == 2)
+                .ok_or(EXPECTED)?;
             let field = |name| {
-                entry
-                    .and_then(|entry| entry.get(name)?.as_str())
+                table
+                    .get(name)
+                    .and_then(toml::Value::as_str)
                     .ok_or(EXPECTED)
             };
-            Ok::<_, String>((url(field("url")?)?, shards(field("shards")?)?))
+
+            let url = url(field("url")?)?;
+            let shards = shards(field("shards")?)?;
+            Ok::<_, String>((url, shards))
         };
 
-        let entries = (1..).zip(&self.0);
-        let entries = entries.map(|(n, it)| parse(it).map_err(|why| format!("entry {n}: {why}")));
-        entries.collect()
+        (1..)
+            .zip(&self.0)
+            .map(|(number, entry)| {
+                parse(entry).map_err(|reason| format!("entry {number}: {reason}"))
+            })
+            .collect()
     }
 }
 
 impl<'de> Deserialize<'de> for DatabaseList {
     fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Self, D::Error> {
         // A variable has the array as TOML text, because a URL can contain any separator.
-        let list = value.deserialize_string(Self(Vec::new()));
-        list.map_err(|_| Error::custom(EXPECTED))
+        value
+            .deserialize_string(Self(Vec::new()))
+            .map_err(|_| Error::custom(EXPECTED))
     }
 }
 

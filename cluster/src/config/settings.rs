@@ -128,8 +128,8 @@ impl Config {
         }
 
         self.discovery.validate()?;
-        self.kubernetes
-            .validate(self.discovery.pod_selector.is_some())?;
+        let lists_pods = self.discovery.pod_selector.is_some();
+        self.kubernetes.validate(lists_pods)?;
 
         if self.is_election_only() && self.node_name.is_none() {
             let reason =
@@ -156,7 +156,7 @@ impl Config {
             }
         }
 
-        if self.sharding.values().buffer_size == 0 {
+        if sharding.buffer_size == 0 {
             return refuse("sharding.buffer_size", "use a number above 0".to_owned());
         }
 
@@ -166,11 +166,13 @@ impl Config {
 
     /// Checks the number of shards, and their division among the databases.
     pub(crate) fn validate_shards(&self) -> Result<(), ClusterError> {
-        if !(1..=MAX_SHARDS).contains(&self.sharding.values().shard_count) {
+        let shard_count = self.sharding.values().shard_count;
+        if !(1..=MAX_SHARDS).contains(&shard_count) {
             let reason = format!("use a number from 1 to {MAX_SHARDS}");
             return Err(ClusterError::config("sharding.shard_count", reason));
         }
-        self.postgres.validate(self.sharding.values().shard_count)
+
+        self.postgres.validate(shard_count)
     }
 }
 
@@ -180,12 +182,10 @@ impl TlsConfig {
         let refuse = |reason: String| ClusterError::config("tls.spiffe_id", reason);
         match (self.load_certificate()?, &self.spiffe_id) {
             (identity, None) => Ok(identity),
-            (Some(identity), Some(template)) => {
-                let identity = identity.spiffe_id(template);
-                identity
-                    .map(Some)
-                    .map_err(|error| refuse(error.reason().to_owned()))
-            }
+            (Some(identity), Some(template)) => identity
+                .spiffe_id(template)
+                .map(Some)
+                .map_err(|error| refuse(error.reason().to_owned())),
             (None, Some(_)) => Err(refuse(
                 "needs TLS; set `tls.certificate`, `tls.key` and `tls.ca`".to_owned(),
             )),

@@ -41,18 +41,23 @@ impl Origins {
 
         // The timeouts of Raft limit each other, so any of them can be the one to correct.
         let scope = if is_within(key, "raft") { "raft" } else { key };
-        let origins = self.0.iter().filter(|(known, _)| is_within(known, scope));
-        let mut origins: Vec<_> = origins.map(|(_, origin)| &**origin).collect();
+        let mut origins: Vec<_> = self
+            .0
+            .iter()
+            .filter(|(known, _)| is_within(known, scope))
+            .map(|(_, origin)| origin.as_str())
+            .collect();
         if origins.is_empty() {
             let section = key.split('.').next().and_then(|name| self.0.get(name));
             origins.extend(section.map(String::as_str));
         }
 
-        origins.dedup();
-        match origins.is_empty() {
-            true => error,
-            false => invalid(key, reason, &origins.join(" and ")),
+        if origins.is_empty() {
+            return error;
         }
+
+        origins.dedup();
+        invalid(key, reason, &origins.join(" and "))
     }
 }
 
@@ -88,12 +93,18 @@ impl Config {
             let section = parts.next().and_then(|section| sections.get(section));
             let name = parts.next().unwrap_or_default();
             let value = section.map(|section| section.get_ref().get(name).unwrap_or(section));
-            value.map_or_else(|| source.to_owned(), |at| location(at.span().start))
+            match value {
+                Some(value) => location(value.span().start),
+                None => source.to_owned(),
+            }
         };
-
         let refuse = |key: &str, reason: &str| invalid(key, reason, &origin(key));
+
         // serde would quote the value, as in `postgres = "URL"`, and take an array for a section.
-        if let Some((key, _)) = sections.iter().find(|(_, v)| !v.get_ref().is_table()) {
+        if let Some((key, _)) = sections
+            .iter()
+            .find(|(_, value)| !value.get_ref().is_table())
+        {
             let reason = "not a section; put each key in its section, such as `name` in `[node]`";
             return Err(refuse(key.get_ref(), reason));
         }
@@ -109,13 +120,15 @@ impl Config {
                 refuse(&key, &(rename_types(reason) + example))
             })?;
 
-        let applied = document.apply(self, &origin);
-        applied.map_err(|(key, reason)| refuse(key, &reason))
+        document
+            .apply(self, &origin)
+            .map_err(|(key, reason)| refuse(key, &reason))
     }
 
     /// Applies the environment variable `name`, unless it belongs to something else.
     pub(crate) fn apply_env(&mut self, name: &OsStr, value: &OsStr) -> Result<(), ClusterError> {
         let name = name.to_string_lossy();
+
         // Ignoring a misspelled `cluster.voters` would start a separate cluster.
         let collapse = |name: &str| name.replace("__", "_");
         let is_misspelled = |known: &String| *known != name && collapse(known) == collapse(&name);
@@ -142,8 +155,10 @@ impl Config {
         let entries = MapDeserializer::new(once((name, Untyped(text))));
         let document = Document::deserialize(MapDeserializer::new(once((section, entries))))
             .map_err(|error| invalid(key, &error.to_string(), origin))?;
-        let applied = document.apply(self, &|_| origin.to_owned());
-        applied.map_err(|(key, reason)| invalid(key, &reason, origin))
+
+        document
+            .apply(self, &|_| origin.to_owned())
+            .map_err(|(key, reason)| invalid(key, &reason, origin))
     }
 }
 

@@ -29,13 +29,19 @@ impl<'de> Deserializer<'de> for Untyped<'_> {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let flag = self.0.parse();
-        visitor.visit_bool(flag.map_err(|_| Error::custom("expected true or false"))?)
+        let flag = self
+            .0
+            .parse()
+            .map_err(|_| Error::custom("expected true or false"))?;
+        visitor.visit_bool(flag)
     }
 
     fn deserialize_u32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let number = self.0.parse();
-        visitor.visit_u32(number.map_err(|_| Error::custom("expected an unsigned 32-bit integer"))?)
+        let number = self
+            .0
+            .parse()
+            .map_err(|_| Error::custom("expected an unsigned 32-bit integer"))?;
+        visitor.visit_u32(number)
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

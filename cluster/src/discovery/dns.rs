@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use hickory_resolver::TokioResolver;
 use hickory_resolver::config::{NameServerConfig, ResolverConfig};
+use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 
@@ -39,30 +40,7 @@ impl Dns {
             ClusterError::config(key, reason)
         })?;
 
-        let servers = config.name_servers.iter().map(|address| {
-            let mut server = NameServerConfig::udp_and_tcp(address.ip());
-            for connection in &mut server.connections {
-                connection.port = address.port();
-            }
-            server
-        });
-
-        let builder = match config.name_servers.is_empty() {
-            true => TokioResolver::builder_tokio(),
-            false => Ok(TokioResolver::builder_with_config(
-                ResolverConfig::from_name_servers(servers.collect()),
-                TokioRuntimeProvider::default(),
-            )),
-        };
-
-        let resolver = builder.and_then(|mut builder| {
-            // Records appear while nodes start, and a cached NXDOMAIN could hide them for a day.
-            builder.options_mut().negative_max_ttl = Some(Duration::ZERO);
-            builder.options_mut().positive_max_ttl = Some(Duration::ZERO);
-            builder.build()
-        });
-
-        let resolver = resolver.map_err(|error| {
+        let resolver = resolver(&config.name_servers).map_err(|error| {
             let reason = format!("cannot create a DNS resolver: {error}; list the servers to ask");
             ClusterError::config("discovery.name_servers", reason)
         })?;
@@ -94,9 +72,10 @@ impl Dns {
     /// The versions are queried separately, because the resolver's combined lookup reports a server
     /// failure for one of them as an empty answer.
     async fn resolve(&self, name: &Name, port: u16) -> Answer {
-        let kinds = match self.local.is_ipv4() {
-            true => [RecordType::A, RecordType::AAAA],
-            false => [RecordType::AAAA, RecordType::A],
+        let kinds = if self.local.is_ipv4() {
+            [RecordType::A, RecordType::AAAA]
+        } else {
+            [RecordType::AAAA, RecordType::A]
         };
 
         let mut addresses = BTreeSet::new();
@@ -136,23 +115,50 @@ impl Dns {
             }
         }
 
-        let lookups = stream::iter(lookups).buffer_unordered(CONCURRENT_QUERIES);
-        lookups.try_concat().await
+        stream::iter(lookups)
+            .buffer_unordered(CONCURRENT_QUERIES)
+            .try_concat()
+            .await
     }
+}
+
+/// Creates a resolver that asks `name_servers`, or those of the system if there are none.
+fn resolver(name_servers: &[SocketAddr]) -> Result<TokioResolver, NetError> {
+    let mut builder = if name_servers.is_empty() {
+        TokioResolver::builder_tokio()?
+    } else {
+        let servers = name_servers.iter().copied().map(name_server).collect();
+        TokioResolver::builder_with_config(
+            ResolverConfig::from_name_servers(servers),
+            TokioRuntimeProvider::default(),
+        )
+    };
+
+    // Records appear while nodes start, and a cached NXDOMAIN could hide them for a day.
+    builder.options_mut().negative_max_ttl = Some(Duration::ZERO);
+    builder.options_mut().positive_max_ttl = Some(Duration::ZERO);
+    builder.build()
+}
+
+fn name_server(address: SocketAddr) -> NameServerConfig {
+    let mut server = NameServerConfig::udp_and_tcp(address.ip());
+    for connection in &mut server.connections {
+        connection.port = address.port();
+    }
+    server
 }
 
 impl Source for Dns {
     fn lookup(&self) -> BoxFuture<'_, Answer> {
         async {
-            let (kind, addresses) = match self.is_srv {
-                true => ("SRV", self.resolve_service().await?),
-                false => (
-                    "A or AAAA",
-                    self.resolve(&self.name, self.local.port()).await?,
-                ),
+            let addresses = if self.is_srv {
+                self.resolve_service().await?
+            } else {
+                self.resolve(&self.name, self.local.port()).await?
             };
 
             if addresses.is_empty() {
+                let kind = if self.is_srv { "SRV" } else { "A or AAAA" };
                 return Err(format!(
                     "{} has no {kind} records; check the name, and in Kubernetes set \
                      `publishNotReadyAddresses` on the headless Service",

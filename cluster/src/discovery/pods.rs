@@ -40,10 +40,15 @@ impl Pods {
             return None;
         }
 
-        let ips = status.pod_ips.iter().flatten().map(|entry| &entry.ip);
-        let ips = ips.chain(&status.pod_ip);
-        let ips = ips.filter_map(|ip| ip.parse::<IpAddr>().ok());
-        let ip = ips.min_by_key(|ip| ip.is_ipv4() != self.local.is_ipv4())?;
+        let ip = status
+            .pod_ips
+            .iter()
+            .flatten()
+            .map(|entry| &entry.ip)
+            .chain(&status.pod_ip)
+            .filter_map(|ip| ip.parse::<IpAddr>().ok())
+            // This selects the first one with this node's IP version, or else the first of all.
+            .min_by_key(|ip| ip.is_ipv4() != self.local.is_ipv4())?;
         Some(SocketAddr::new(ip, self.local.port()).to_string())
     }
 
@@ -75,8 +80,12 @@ impl Source for Pods {
         async {
             // Without a resource version, the list is never older than an earlier one.
             let parameters = ListParams::default().labels(&self.selector);
-            let pods = self.api.list(&parameters).await;
-            let pods = pods.map_err(|error| self.explain(&error))?;
+            let pods = self
+                .api
+                .list(&parameters)
+                .await
+                .map_err(|error| self.explain(&error))?;
+
             let addresses: BTreeSet<_> = pods.iter().filter_map(|pod| self.address(pod)).collect();
             if addresses.is_empty() {
                 return Err(format!(

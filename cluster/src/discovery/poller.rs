@@ -40,16 +40,20 @@ struct State {
 }
 
 /// The actor that owns the polling task, so that the task ends with the system.
-struct Poller(Arc<Discovery>, Membership, Tasks);
+struct Poller {
+    discovery: Arc<Discovery>,
+    membership: Membership,
+    tasks: Tasks,
+}
 
 impl Actor for Poller {
     type Msg = ();
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        let discovery = Arc::clone(&self.0);
-        let membership = self.1.clone();
+        let discovery = Arc::clone(&self.discovery);
+        let membership = self.membership.clone();
         let poll = async move { discovery.poll(&membership).await };
-        self.2.spawn_in(ctx, "discovery", poll)
+        self.tasks.spawn_in(ctx, "discovery", poll)
     }
 
     async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
@@ -90,9 +94,17 @@ impl Discovery {
     ) -> Result<(), ClusterError> {
         let membership = membership.clone();
         let tasks = local.tasks.clone();
-        let poller = move || Poller(Arc::clone(&self), membership.clone(), tasks.clone());
-        let poller = local.system.spawn("cluster-discovery", poller).await;
-        poller.map_err(|error| ClusterError::start("discovery", error))?;
+        let poller = move || Poller {
+            discovery: Arc::clone(&self),
+            membership: membership.clone(),
+            tasks: tasks.clone(),
+        };
+
+        local
+            .system
+            .spawn("cluster-discovery", poller)
+            .await
+            .map_err(|error| ClusterError::start("discovery", error))?;
 
         Ok(())
     }
@@ -113,14 +125,16 @@ impl Discovery {
             return Err(format!("no answer within {LOOKUP_TIMEOUT:?}; {remedy}"));
         };
 
-        match answer? {
-            addresses if addresses.len() > Node::MAX_PEERS => Err(format!(
+        let addresses = answer?;
+        if addresses.len() > Node::MAX_PEERS {
+            return Err(format!(
                 "{} addresses exceed the limit of {} nodes; select only this cluster's nodes",
                 addresses.len(),
                 Node::MAX_PEERS
-            )),
-            addresses => Ok(addresses),
+            ));
         }
+
+        Ok(addresses)
     }
 
     async fn poll(&self, membership: &Membership) {
@@ -130,9 +144,11 @@ impl Discovery {
         loop {
             match self.lookup().await {
                 Ok(addresses) => {
-                    if std::mem::take(&mut has_warned) {
+                    if has_warned {
+                        has_warned = false;
                         tracing::info!("discovery has recovered");
                     }
+
                     if let Some(seeds) = self.update(addresses)
                         && membership.set_seeds(seeds).await.is_err()
                     {
@@ -148,9 +164,10 @@ impl Discovery {
                 }
             }
 
-            let interval = match started_at.elapsed() < STARTUP_PERIOD {
-                true => self.interval.min(STARTUP_INTERVAL),
-                false => self.interval,
+            let interval = if started_at.elapsed() < STARTUP_PERIOD {
+                self.interval.min(STARTUP_INTERVAL)
+            } else {
+                self.interval
             };
             sleep(interval).await;
         }

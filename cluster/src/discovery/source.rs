@@ -66,8 +66,12 @@ pub(super) fn open(
 fn local_address(config: &Config, topology: &Topology, node: &Node) -> SocketAddr {
     let advertised = topology.advertise.as_deref().unwrap_or_default();
     let mut address = advertised.parse().unwrap_or_else(|_| node.address());
-    let configured = config.discovery.port.and_then(|port| port.try_into().ok());
-    if let Some(port) = configured.or_else(|| advertised.rsplit_once(':')?.1.parse().ok()) {
+
+    let configured_port = config.discovery.port.and_then(|port| port.try_into().ok());
+    let advertised_port = advertised
+        .rsplit_once(':')
+        .and_then(|(_, port)| port.parse().ok());
+    if let Some(port) = configured_port.or(advertised_port) {
         address.set_port(port);
     }
 
