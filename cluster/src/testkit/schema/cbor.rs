@@ -28,32 +28,37 @@ pub(super) fn map(len: usize) -> Vec<u8> {
 }
 
 pub(super) fn some(value: &[u8]) -> Vec<u8> {
-    match value == [NULL] || value.starts_with(SOME) {
-        true => [SOME, value].concat(),
-        false => value.to_vec(),
+    // Only a value that would otherwise read as `None`, or as a marked `Some`, needs the tag.
+    if value == [NULL] || value.starts_with(SOME) {
+        [SOME, value].concat()
+    } else {
+        value.to_vec()
     }
 }
 
 /// Returns a struct, or with one field, a variant that has content.
 pub(super) fn fields<'a>(fields: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Vec<u8> {
-    let entries = fields
+    let entries: Vec<_> = fields
         .into_iter()
-        .map(|(name, value)| [&item(name), value].concat());
-    let entries: Vec<_> = entries.collect();
+        .map(|(name, value)| [&item(name), value].concat())
+        .collect();
     [map(entries.len()), entries.concat()].concat()
 }
 
 /// Returns the name of the variant, if `value` has the form of an enum.
 pub(super) fn variant_of(value: &[u8]) -> Option<&str> {
-    Decoder::new(value.strip_prefix(b"\xa1").unwrap_or(value))
-        .str()
-        .ok()
+    // A variant with content is a map of one entry, and any other variant is only its name.
+    let name = value.strip_prefix(b"\xa1").unwrap_or(value);
+    Decoder::new(name).str().ok()
 }
 
 /// Returns how often `value` contains the string `text`.
 pub(super) fn occurrences(value: &[u8], text: &str) -> usize {
     let text = item(text);
-    value.windows(text.len()).filter(|it| *it == text).count()
+    value
+        .windows(text.len())
+        .filter(|window| *window == text)
+        .count()
 }
 
 /// Returns `value` in a notation like JSON, for people to read.
@@ -86,10 +91,11 @@ fn show_next(cbor: &mut Decoder<'_>) -> Result<String, minicbor::decode::Error> 
         }
 
         let first = show_next(cbor)?;
-        items.push(match is_map {
-            true => format!("{first}: {}", show_next(cbor)?),
-            false => first,
-        });
+        if is_map {
+            items.push(format!("{first}: {}", show_next(cbor)?));
+        } else {
+            items.push(first);
+        }
     }
 
     let (open, close) = if is_map { ('{', '}') } else { ('[', ']') };

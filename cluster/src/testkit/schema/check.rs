@@ -120,7 +120,9 @@ impl Schema {
     pub fn check(self) {
         match self.run(&env::var(MODE).unwrap_or_default()) {
             // The test harness would hide `eprint!` in a test that passes.
-            Ok(warnings) => _ = io::stderr().write_all(warnings.as_bytes()),
+            Ok(warnings) => {
+                let _ = io::stderr().write_all(warnings.as_bytes());
+            }
             Err(report) => panic!("{report}"),
         }
     }
@@ -168,7 +170,11 @@ fn check_file(path: &Path, mode: &str, release: &mut Release) -> Result<String, 
     let recorded = read(path, mode)?;
     let name = path.display();
     let findings = without_panic_output(|| compare(&recorded, release));
-    let report = Vec::from_iter(findings.iter().map(ToString::to_string)).join("\n");
+    let report = findings
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join("\n");
     let text = file::print(&release.description);
 
     // It accepts only what the user has seen, so it is of no use in a script.
@@ -183,9 +189,7 @@ fn check_file(path: &Path, mode: &str, release: &mut Release) -> Result<String, 
     }
 
     if mode == "write" || mode == accept {
-        let created = path.parent().map_or(Ok(()), fs::create_dir_all);
-        let written = created.and_then(|()| fs::write(path, text));
-        written.map_err(|error| format!("cannot write {name}: {error}"))?;
+        write(path, &text).map_err(|error| format!("cannot write {name}: {error}"))?;
     } else if recorded != release.description {
         let outdated = format!(
             "{name} is out of date. The changes are compatible, but what they add is unprotected \
@@ -201,6 +205,13 @@ fn check_file(path: &Path, mode: &str, release: &mut Release) -> Result<String, 
     }
 
     Ok(String::new())
+}
+
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    fs::write(path, text)
 }
 
 fn read(path: &Path, mode: &str) -> Result<Description, String> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_reflection::Format;
 
-use super::description::{Component, Definition, Description, Record};
+use super::description::{Component, Definition, Description, Record, Role};
 use super::file::flags;
 use super::finding::Direction::{self, Rollback, Upgrade};
 use super::finding::{Advice, Finding};
@@ -18,7 +18,11 @@ pub(super) fn compare(recorded: &Description, release: &mut Release) -> Vec<Find
     for (name, old) in &recorded.components {
         let is_incomplete =
             old.facts.contains_key("history") || !old.records.contains_key("events");
-        if is_incomplete && release.code.get(name).is_some_and(|it| it.replay.is_some()) {
+        let has_events = release
+            .code
+            .get(name)
+            .is_some_and(|code| code.replay.is_some());
+        if is_incomplete && has_events {
             release.forbid_rebuild(name);
         }
     }
@@ -41,11 +45,10 @@ pub(super) fn compare(recorded: &Description, release: &mut Release) -> Vec<Find
         }
     }
 
-    for (name, new) in components
-        .iter()
-        .filter(|component| !recorded.components.contains_key(component.0))
-    {
-        comparison.added(name, new);
+    for (name, new) in components {
+        if !recorded.components.contains_key(name) {
+            comparison.added(name, new);
+        }
     }
 
     let Comparison {
@@ -54,15 +57,14 @@ pub(super) fn compare(recorded: &Description, release: &mut Release) -> Vec<Find
         ..
     } = comparison;
 
-    for it in migrated {
+    for earlier in migrated {
         let Description { components, types } = &mut release.description;
-        let role = format!("v{} {}", it.version, it.role);
-        let name = types.add(
-            &format!("of {} {role}", it.component),
-            Definition::Sampled(it.samples),
-        );
-        let records = &mut components.entry(it.component).or_default().records;
-        records.insert(role, Record::new(Format::TypeName(name), it.version));
+        let role = format!("v{} {}", earlier.version, earlier.role);
+        let label = format!("of {} {role}", earlier.component);
+        let name = types.add(&label, Definition::Sampled(earlier.samples));
+
+        let records = &mut components.entry(earlier.component).or_default().records;
+        records.insert(role, Record::new(Format::TypeName(name), earlier.version));
     }
 
     findings.sort_by_key(|finding| finding.direction);
@@ -98,16 +100,11 @@ impl Comparison<'_> {
         let components = &self.release.description.components;
         if steps(old).is_empty() {
             if !self.release.retired.contains(parent) {
-                self.report(
-                    Upgrade,
-                    name,
-                    "it was renamed or removed".to_owned(),
-                    Advice::missing(name),
-                );
+                let change = "it was renamed or removed".to_owned();
+                self.report(Upgrade, name, change, Advice::missing(name));
             }
-        } else if let Some(current) = components
-            .get(parent)
-            .and_then(|component| component.facts.get("current"))
+        } else if let Some(sagas) = components.get(parent)
+            && let Some(current) = sagas.facts.get("current")
         {
             let change = format!(
                 "this definition is gone; it had the steps [{}], and {current} has [{}]",
@@ -117,44 +114,36 @@ impl Comparison<'_> {
 
             let remedy = "keep it with `with_previous_version`, or the name of a renamed step with \
                           `stored_as`; accept the change once all its sagas have finished";
-            self.report(
-                Upgrade,
-                name,
-                change,
-                Advice::new("its unfinished sagas", remedy),
-            );
+            let advice = Advice::new("its unfinished sagas", remedy);
+            self.report(Upgrade, name, change, advice);
         }
     }
 
     /// Checks that a new version of a message can still be sent to the recorded release.
     fn added(&mut self, name: &str, new: &Component) {
         let recorded = |verb| {
-            let mut others = new.facts.keys().filter_map(|it| it.strip_prefix(verb));
-            others.find(|it| {
-                self.recorded
-                    .components
-                    .contains_key(&format!("remote {it}"))
-            })
+            new.facts
+                .keys()
+                .filter_map(|fact| fact.strip_prefix(verb))
+                .find(|message| {
+                    let component = format!("remote {message}");
+                    self.recorded.components.contains_key(&component)
+                })
         };
 
-        if let (Some(old), None) = (recorded("accepts "), recorded("sends ")) {
-            let advice = Advice::new(
-                "messages from new nodes",
-                "declare the old type in `downgrade_to`",
-            );
-
-            self.report(
-                Rollback,
-                name,
-                format!("it cannot be sent as {old}"),
-                advice,
-            );
+        if let Some(old) = recorded("accepts ")
+            && recorded("sends ").is_none()
+        {
+            let change = format!("it cannot be sent as {old}");
+            let remedy = "declare the old type in `downgrade_to`";
+            let advice = Advice::new("messages from new nodes", remedy);
+            self.report(Rollback, name, change, advice);
         }
     }
 
     fn records(&mut self, component: &str, old: &Component, new: &Component) {
         let release = self.release;
-        let start = self.findings.len();
+        let mut is_state_or_event_broken = false;
 
         for (key, record) in &old.records {
             let earlier = key.strip_prefix(&format!("v{} ", record.version));
@@ -168,16 +157,19 @@ impl Comparison<'_> {
                 release,
                 code: &release.code[component],
                 component,
-                role,
+                name: role,
+                role: Role::of(role),
                 old_types: &self.recorded.types,
                 old: record,
                 new: current,
             };
 
             let mut samples = BTreeSet::new();
-            match check.upgrade(&mut samples) {
-                None if earlier.is_none() => self.findings.extend(check.rollback()),
-                finding => self.findings.extend(finding),
+            if let Some(finding) = check.upgrade(&mut samples) {
+                is_state_or_event_broken |= matches!(check.role, Role::State | Role::Events);
+                self.findings.push(finding);
+            } else if earlier.is_none() {
+                self.findings.extend(check.rollback());
             }
 
             if !samples.is_empty() {
@@ -191,12 +183,7 @@ impl Comparison<'_> {
         }
 
         // Another type of state or an unreadable event would be reported twice.
-        let is_cause = |it: &Finding| {
-            it.direction == Upgrade
-                && (it.subject.ends_with(", state") || it.subject.ends_with(", events"))
-        };
-
-        if !self.findings[start..].iter().any(is_cause) {
+        if !is_state_or_event_broken {
             self.apply(component, old, new);
             self.outdated_migration(component, old, new);
         }
@@ -204,7 +191,9 @@ impl Comparison<'_> {
 
     /// Reports snapshots that would escape a rebuild, because an earlier release migrates them.
     fn outdated_migration(&mut self, name: &str, old: &Component, new: &Component) {
-        let states = (self.migrated.iter()).filter(|it| it.component == name && it.role == "state");
+        let states = self.migrated.iter().filter(|migrated| {
+            migrated.component == name && Role::of(&migrated.role) == Role::State
+        });
         if let Some(migrated) = states.map(|state| state.version).max()
             && Some(migrated) < state_version(old)
             && state_version(old) < state_version(new)
@@ -217,26 +206,22 @@ impl Comparison<'_> {
     }
 
     fn missing_record(&mut self, component: &str, role: &str, new: &Component) {
-        let (change, data) = match role.split_once(' ') {
+        let (change, affected) = match role.split_once(' ') {
             Some(("reply" | "task", method)) => {
                 // The check of the commands reports a method that is gone.
-                if !["reply", "task"]
-                    .iter()
-                    .any(|it| new.records.contains_key(&format!("{it} {method}")))
-                {
+                let has_record = |kind| new.records.contains_key(&format!("{kind} {method}"));
+                if !has_record("reply") && !has_record("task") {
                     return;
                 }
 
-                (
-                    format!("`{method}` has changed between `#[message]` and `#[task]`"),
-                    "commands",
-                )
+                let change = format!("`{method}` has changed between `#[message]` and `#[task]`");
+                (change, Role::Commands)
             }
-            _ => (format!("it no longer has `{role}`"), role),
+            _ => (format!("it no longer has `{role}`"), Role::of(role)),
         };
 
         let advice = Advice::new(
-            Advice::migration(data, false).data,
+            Advice::migration(affected).data,
             "restore it, and add the new form under another name",
         );
         self.report(Upgrade, component, change, advice);
@@ -244,29 +229,32 @@ impl Comparison<'_> {
 
     fn apply(&mut self, name: &str, old: &Component, new: &Component) {
         let code = &self.release.code[name];
-        if let Some((replay, events)) = code.replay.zip(old.records.get("events"))
-            && state_version(old) == state_version(new)
-            && let Some(change) =
-                Histories::new(&self.recorded.types, events).difference(replay, &old.facts)
-        {
-            self.report(
-                Upgrade,
-                name,
-                change,
-                Advice::migration("state", code.can_rebuild),
-            );
-        } else if code.replay.is_some() && !old.records.contains_key("events") {
+        let Some(replay) = code.replay else {
+            return;
+        };
+
+        let Some(events) = old.records.get("events") else {
             let advice = Advice::new(
                 "all changes since the last snapshot",
                 "accept the change, and do not roll back",
             );
             self.report(Rollback, name, "it now has events".to_owned(), advice);
+            return;
+        };
+
+        if state_version(old) != state_version(new) {
+            return;
+        }
+
+        let histories = Histories::new(&self.recorded.types, events);
+        if let Some(change) = histories.difference(replay, &old.facts) {
+            self.report(Upgrade, name, change, code.advice(Role::State));
         }
     }
 
     fn facts(&mut self, name: &str, old: &Component, new: &Component) {
         for (fact, before) in &old.facts {
-            let Some(now) = new.facts.get(fact).filter(|fact| *fact != before) else {
+            let Some(now) = new.facts.get(fact).filter(|now| *now != before) else {
                 continue;
             };
 
@@ -275,7 +263,7 @@ impl Comparison<'_> {
                 self.key(name, before, now);
             } else if fact.starts_with("reference") {
                 let change = format!("the {fact} was for {before} and is now for {now}");
-                self.report(Upgrade, name, change, Advice::migration("message", false));
+                self.report(Upgrade, name, change, Advice::migration(Role::Message));
             } else if fact == "current" && !self.recorded.components.contains_key(now) {
                 let change = format!(
                     "the recorded release lacks the definition with the steps [{}]",
@@ -284,12 +272,8 @@ impl Comparison<'_> {
 
                 let remedy = "first deploy `old.with_previous_version(new)`, and swap the two in \
                               the next release; or accept the change, and do not roll back";
-                self.report(
-                    Rollback,
-                    name,
-                    change,
-                    Advice::new("the sagas that this release starts", remedy),
-                );
+                let advice = Advice::new("the sagas that this release starts", remedy);
+                self.report(Rollback, name, change, advice);
             }
         }
     }
@@ -297,13 +281,12 @@ impl Comparison<'_> {
     fn key(&mut self, name: &str, before: &str, now: &str) {
         let old = flags(before, "");
         let new = flags(now, "");
-        let direction = if old == new && !old.is_empty() {
+        if old == new && !old.is_empty() {
             return;
-        } else if new.contains("any text") || !old.is_empty() && old.is_subset(&new) {
-            Rollback
-        } else {
-            Upgrade
-        };
+        }
+
+        let accepts_old_keys = new.contains("any text") || (!old.is_empty() && old.is_subset(&new));
+        let direction = if accepts_old_keys { Rollback } else { Upgrade };
 
         let remedy =
             "restore the type, or accept the change if both write the same text for each key";
@@ -311,13 +294,8 @@ impl Comparison<'_> {
             "the entities whose key only one of the types can parse",
             remedy,
         );
-
-        self.report(
-            direction,
-            name,
-            format!("the key was `{before}` and is now `{now}`"),
-            advice,
-        );
+        let change = format!("the key was `{before}` and is now `{now}`");
+        self.report(direction, name, change, advice);
     }
 }
 
@@ -326,9 +304,11 @@ fn state_version(entity: &Component) -> Option<u32> {
 }
 
 fn steps(definition: &Component) -> String {
-    let steps = definition
+    let steps: Vec<_> = definition
         .facts
         .iter()
-        .filter(|fact| fact.0.starts_with("step"));
-    Vec::from_iter(steps.map(|step| step.1.as_str())).join(", ")
+        .filter(|(name, _)| name.starts_with("step"))
+        .map(|(_, step)| step.as_str())
+        .collect();
+    steps.join(", ")
 }

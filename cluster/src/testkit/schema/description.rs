@@ -44,6 +44,44 @@ pub(super) struct Component {
     pub(super) facts: BTreeMap<String, String>,
 }
 
+/// What a record is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The state of an entity or of a log.
+    State,
+    Events,
+    Commands,
+    /// The reply of a message handler, or the result of a task.
+    Reply,
+    SagaInput,
+    SagaSignal,
+    SagaResult,
+    /// The entries or the responses of a log.
+    Log,
+    /// A message to a remote actor.
+    Message,
+    /// Any other record, such as that of a `Reply` within a message.
+    Other,
+}
+
+impl Role {
+    /// Returns the role of the record `name`, such as `state` or `reply Add`.
+    pub(super) fn of(name: &str) -> Self {
+        match name.split(' ').next().unwrap_or_default() {
+            "state" => Self::State,
+            "events" => Self::Events,
+            "commands" => Self::Commands,
+            "reply" | "task" => Self::Reply,
+            "input" => Self::SagaInput,
+            "signal" => Self::SagaSignal,
+            "result" => Self::SagaResult,
+            "entries" | "responses" => Self::Log,
+            "message" => Self::Message,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// A kind of value that is stored or sent as a whole.
 #[derive(PartialEq)]
 pub(super) struct Record {
@@ -140,10 +178,8 @@ impl Types {
 }
 
 pub(super) fn scalar(name: &str) -> Option<Format> {
-    SCALARS
-        .into_iter()
-        .find(|scalar| scalar.0 == name)
-        .map(|scalar| scalar.1)
+    let (_, format) = SCALARS.into_iter().find(|(known, _)| *known == name)?;
+    Some(format)
 }
 
 /// Returns the name of a Rust type without its paths, so that it can move to another module.
@@ -158,9 +194,13 @@ pub(super) fn short_name(type_name: &str) -> String {
 
 pub(super) fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
     let mut depth = 0;
-    let parts = text.split(|it| {
-        depth += i32::from("<([".contains(it)) - i32::from(">)]".contains(it));
-        depth == 0 && it == separator
+    let parts = text.split(|character| {
+        match character {
+            '<' | '(' | '[' => depth += 1,
+            '>' | ')' | ']' => depth -= 1,
+            _ => {}
+        }
+        depth == 0 && character == separator
     });
     parts.map(str::trim).collect()
 }

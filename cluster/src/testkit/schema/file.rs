@@ -48,12 +48,13 @@ struct File {
 
 pub(super) fn print(description: &Description) -> String {
     let components = description.components.iter().map(|(name, component)| {
-        let records = component.records.iter();
-        let records = records.map(|(role, record)| (role.clone(), print_record(record)));
-        (
-            name.clone(),
-            records.chain(component.facts.clone()).collect(),
-        )
+        let lines = component
+            .records
+            .iter()
+            .map(|(role, record)| (role.clone(), print_record(record)))
+            .chain(component.facts.clone())
+            .collect();
+        (name.clone(), lines)
     });
 
     let types = description.types.0.iter().map(|(name, definition)| {
@@ -67,7 +68,7 @@ pub(super) fn print(description: &Description) -> String {
         for (key, value) in lines {
             let is_bare = key
                 .chars()
-                .all(|it| it.is_ascii_alphanumeric() || it == '_');
+                .all(|character| character.is_ascii_alphanumeric() || character == '_');
             let key = if is_bare && !key.is_empty() {
                 key
             } else {
@@ -81,14 +82,14 @@ pub(super) fn print(description: &Description) -> String {
 }
 
 fn quote(text: &str) -> String {
-    if !text.contains(|it: char| it == '\'' || it.is_control()) {
+    if !text.contains(|character: char| character == '\'' || character.is_control()) {
         return format!("'{text}'");
     }
 
-    let escaped = text.chars().map(|it| match it {
-        '"' | '\\' => format!("\\{it}"),
-        _ if it.is_control() => format!("\\u{:04x}", u32::from(it)),
-        _ => it.to_string(),
+    let escaped = text.chars().map(|character| match character {
+        '"' | '\\' => format!("\\{character}"),
+        _ if character.is_control() => format!("\\u{:04x}", u32::from(character)),
+        _ => character.to_string(),
     });
     format!("\"{}\"", escaped.collect::<String>())
 }
@@ -98,11 +99,13 @@ fn print_record(record: &Record) -> String {
         print_format(&record.format),
         format!("version {}", record.version),
     ];
-    let next = NEXT_VERSIONS
+    if let Some((text, _)) = NEXT_VERSIONS
         .iter()
-        .find(|next_version| next_version.1 == record.next_version);
-    parts.extend(next.map(|it| it.0.to_owned()));
-    parts.extend(record.rejected.iter().map(|it| format!("rejects {it}")));
+        .find(|(_, next)| *next == record.next_version)
+    {
+        parts.push((*text).to_owned());
+    }
+    parts.extend(record.rejected.iter().map(|path| format!("rejects {path}")));
 
     parts.join(SEPARATOR)
 }
@@ -115,9 +118,14 @@ fn print_definition(definition: &Definition) -> (&'static str, Lines) {
         } => {
             let lines = fields.iter().map(|(name, field)| {
                 let mut parts = vec![print_format(&field.format)];
-                parts.extend(field.is_optional.then(|| "optional".to_owned()));
-                parts.extend(field.is_omitted.then(|| "omitted".to_owned()));
-                parts.extend(field.aliases.iter().map(|aliase| format!("alias {aliase}")));
+                if field.is_optional {
+                    parts.push("optional".to_owned());
+                }
+                if field.is_omitted {
+                    parts.push("omitted".to_owned());
+                }
+                parts.extend(field.aliases.iter().map(|alias| format!("alias {alias}")));
+
                 (name.clone(), parts.join(SEPARATOR))
             });
 
@@ -133,14 +141,11 @@ fn print_definition(definition: &Definition) -> (&'static str, Lines) {
             has_fallback,
         } => {
             let lines = variants.iter().map(|(name, variant)| {
-                let mut parts = vec![
-                    variant
-                        .content
-                        .as_ref()
-                        .map(print_format)
-                        .unwrap_or_default(),
-                ];
-                parts.extend(variant.is_read_only.then(|| "read only".to_owned()));
+                let content = variant.content.as_ref().map(print_format);
+                let mut parts = vec![content.unwrap_or_default()];
+                if variant.is_read_only {
+                    parts.push("read only".to_owned());
+                }
 
                 (name.clone(), parts.join(SEPARATOR))
             });
@@ -154,10 +159,8 @@ fn print_definition(definition: &Definition) -> (&'static str, Lines) {
         Definition::Sampled(samples) => {
             let lines = (1..).zip(samples).map(|(number, sample)| {
                 let hex: Vec<_> = sample.iter().map(|byte| format!("{byte:02x}")).collect();
-                (
-                    format!("{number:02}"),
-                    [cbor::show(sample), hex.concat()].join(SEPARATOR),
-                )
+                let line = [cbor::show(sample), hex.concat()].join(SEPARATOR);
+                (format!("{number:02}"), line)
             });
             ("samples", lines.collect())
         }
@@ -178,8 +181,8 @@ pub(super) fn print_format(format: &Format) -> String {
         }
         _ => SCALARS
             .iter()
-            .filter(|scalar| scalar.1 == *format)
-            .map(|scalar| scalar.0)
+            .filter(|(_, scalar)| scalar == format)
+            .map(|(name, _)| *name)
             .collect(),
     }
 }
@@ -192,7 +195,10 @@ pub(super) fn parse(text: &str) -> Result<Description, String> {
         ));
     }
 
-    let names = tables.keys().filter_map(|it| Some(it.split_once(' ')?.1));
+    let names = tables
+        .keys()
+        .filter_map(|title| title.split_once(' '))
+        .map(|(_, name)| name);
     let mut parser = Parser {
         names: names.collect(),
         description: Description::default(),
@@ -247,11 +253,11 @@ impl Parser<'_> {
     fn record(&self, line: &str) -> Option<Record> {
         let next = NEXT_VERSIONS
             .iter()
-            .find(|next_version| !flags(line, next_version.0).is_empty());
+            .find(|(text, _)| !flags(line, text).is_empty());
         Some(Record {
             format: self.format(line)?,
             version: flags(line, "version ").first()?.parse().ok()?,
-            next_version: next.map_or(NextVersion::Unsupported, |next| next.1),
+            next_version: next.map_or(NextVersion::Unsupported, |(_, next)| *next),
             rejected: flags(line, "rejects "),
         })
     }
@@ -281,24 +287,26 @@ impl Parser<'_> {
         let text = line.split(SEPARATOR).next()?;
         if let Some(scalar) = scalar(text) {
             return Some(scalar);
-        } else if self.names.contains(text) {
+        }
+
+        if self.names.contains(text) {
             return Some(Format::TypeName(text.to_owned()));
         }
 
         let (kind, list) = text.strip_suffix('>')?.split_once('<')?;
-        let list = split_outside_brackets(list, ',')
+        let mut arguments = split_outside_brackets(list, ',')
             .into_iter()
-            .filter(|bracket| !bracket.is_empty());
-        let mut list = list.map(|it| self.format(it));
+            .filter(|argument| !argument.is_empty())
+            .map(|argument| self.format(argument));
 
         Some(match kind {
-            "option" => Format::Option(list.next()??.into()),
-            "seq" => Format::Seq(list.next()??.into()),
+            "option" => Format::Option(arguments.next()??.into()),
+            "seq" => Format::Seq(arguments.next()??.into()),
             "map" => Format::Map {
-                key: list.next()??.into(),
-                value: list.next()??.into(),
+                key: arguments.next()??.into(),
+                value: arguments.next()??.into(),
             },
-            "tuple" => Format::Tuple(list.collect::<Option<_>>()?),
+            "tuple" => Format::Tuple(arguments.collect::<Option<_>>()?),
             _ => return None,
         })
     }
@@ -319,8 +327,8 @@ fn parse_sample(line: &str) -> Option<Vec<u8>> {
 
 /// Returns what follows `prefix` in each part of `line` but the first.
 pub(super) fn flags(line: &str, prefix: &str) -> BTreeSet<String> {
-    let parts = line.split(SEPARATOR).skip(1);
-    parts
+    line.split(SEPARATOR)
+        .skip(1)
         .filter_map(|part| Some(part.strip_prefix(prefix)?.to_owned()))
         .collect()
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::description::Role;
+
 pub(super) struct Finding {
     /// The component, and the record in it.
     pub(super) subject: String,
@@ -31,47 +33,51 @@ impl Advice {
         }
     }
 
+    /// Returns how the state of an entity is changed if it can be rebuilt from its events.
+    pub(super) fn rebuild() -> Self {
+        Self::new(
+            "the snapshots of entities",
+            "raise `STATE_VERSION`, which rebuilds each state from its events",
+        )
+    }
+
     /// Returns how a record of `role` is migrated.
-    pub(super) fn migration(role: &str, can_rebuild: bool) -> Self {
-        let (data, remedy) = match role.split(' ').next().unwrap_or_default() {
-            "state" if can_rebuild => (
-                "the snapshots of entities",
-                "raise `STATE_VERSION`, which rebuilds each state from its events",
-            ),
-            "state" => (
+    pub(super) fn migration(role: Role) -> Self {
+        let (data, remedy) = match role {
+            Role::State => (
                 "stored states",
                 "raise `STATE_VERSION` and convert them in `migrate_state`",
             ),
-            "events" => (
+            Role::Events => (
                 "stored events, and so their entities and projections",
                 "raise `EVENT_VERSION` and convert them in `migrate_event`",
             ),
-            "commands" => (
+            Role::Commands => (
                 "calls, request IDs, and pending messages, timers and tasks",
                 "raise `COMMAND_VERSION` and convert them in `migrate_command`",
             ),
-            "reply" | "task" => (
+            Role::Reply => (
                 "replies and results, which are stored for request IDs, saga steps and outcomes",
                 "raise `REPLY_VERSION` and convert them in `migrate_reply`",
             ),
-            "input" => (
+            Role::SagaInput => (
                 "the inputs of sagas",
                 "raise the definition's `version` and convert them in its hook",
             ),
-            "signal" => (
+            Role::SagaSignal => (
                 "the signals of unfinished sagas",
                 "raise the definition's `version` and convert them in `SagaSignal::decode_with`",
             ),
-            "result" => (
+            Role::SagaResult => (
                 "the stored results of steps and sagas",
                 "raise the definition's `version`, convert them in `output_of_with` or \
                  `decode_results_with`, which this test cannot see, and accept the change",
             ),
-            "entries" | "responses" => (
+            Role::Log => (
                 "the entries and responses of the log",
                 "raise `VERSION` and convert them in `migrate` and `migrate_response`",
             ),
-            _ => (
+            Role::Message | Role::Other => (
                 "messages between nodes of the two releases",
                 "give the messages a new name, with `upgrade_from` and `downgrade_to` for the \
                  old type",
@@ -122,9 +128,9 @@ impl fmt::Display for Finding {
             Direction::Upgrade => "after the upgrade",
             Direction::Rollback => "on old nodes and after a rollback",
         };
+
         writeln!(f, "{}: {}", self.subject, self.change)?;
         writeln!(f, "  breaks {when}: {}", self.advice.data)?;
-
         writeln!(f, "  remedy: {}", self.advice.remedy)
     }
 }

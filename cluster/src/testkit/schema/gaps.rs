@@ -29,16 +29,20 @@ pub(super) enum GapKind {
 }
 
 /// A format, with the types of its release.
-pub(super) type Side<'a> = (&'a Types, &'a Format);
+#[derive(Clone, Copy)]
+pub(super) struct Side<'a> {
+    pub(super) types: &'a Types,
+    pub(super) format: &'a Format,
+}
 
 pub(super) fn find(writer: Side<'_>, reader: Side<'_>) -> Vec<Gap> {
     let mut search = Search {
-        writer: writer.0,
-        reader: reader.0,
+        writer: writer.types,
+        reader: reader.types,
         visited: BTreeSet::new(),
         gaps: Vec::new(),
     };
-    search.compare("the value", writer.1, reader.1);
+    search.compare("the value", writer.format, reader.format);
 
     search.gaps
 }
@@ -59,6 +63,12 @@ impl Search<'_> {
         });
     }
 
+    /// Adds a gap from which the reader always gets an error.
+    fn add_breaking(&mut self, member: &str, kind: GapKind) {
+        let is_tolerated = false;
+        self.add(member, kind, is_tolerated);
+    }
+
     fn compare(&mut self, member: &str, written: &Format, read: &Format) {
         use Definition::{Enum, Newtype, Sampled, Struct};
 
@@ -67,9 +77,13 @@ impl Search<'_> {
             self.writer.definition(written),
             self.reader.definition(read),
         );
-        if definitions != (None, None) && !self.visited.insert((owner.clone(), print_format(read)))
-        {
-            return;
+
+        // Each pair of named types is compared only once, because a type can contain itself.
+        if definitions != (None, None) {
+            let is_first_visit = self.visited.insert((owner.clone(), print_format(read)));
+            if !is_first_visit {
+                return;
+            }
         }
 
         match definitions {
@@ -99,11 +113,8 @@ impl Search<'_> {
             }
             (Some(Sampled(written)), Some(Sampled(read))) => {
                 for sample in written.difference(read) {
-                    self.add(
-                        &format!("`{owner}`"),
-                        GapKind::UnknownSample(cbor::show(sample)),
-                        false,
-                    );
+                    let kind = GapKind::UnknownSample(cbor::show(sample));
+                    self.add_breaking(&format!("`{owner}`"), kind);
                 }
             }
             _ => self.unnamed(member, written, read),
@@ -130,21 +141,23 @@ impl Search<'_> {
                     self.compare(member, written, read);
                 }
             }
-            (Format::Bytes, Format::Seq(it)) | (Format::Seq(it), Format::Bytes)
-                if **it == Format::U8 => {}
+            (Format::Bytes, Format::Seq(element)) | (Format::Seq(element), Format::Bytes)
+                if **element == Format::U8 => {}
             // A wider integer matters only once a value needs it.
-            _ if integer_range(written)
-                .and_then(|_| integer_range(read))
-                .is_some() => {}
+            _ if integer_range(written).is_some() && integer_range(read).is_some() => {}
             _ if written == read && !matches!(written, Format::TypeName(_)) => {}
             _ => self.other_type(member, Some(written), Some(read)),
         }
     }
 
     fn other_type(&mut self, member: &str, written: Option<&Format>, read: Option<&Format>) {
-        let [written, read] =
-            [written, read].map(|it| it.map_or_else(|| "empty".to_owned(), print_format));
-        self.add(member, GapKind::OtherType { written, read }, false);
+        let describe =
+            |format: Option<&Format>| format.map_or_else(|| "empty".to_owned(), print_format);
+        let kind = GapKind::OtherType {
+            written: describe(written),
+            read: describe(read),
+        };
+        self.add_breaking(member, kind);
     }
 
     fn fields(
@@ -157,31 +170,25 @@ impl Search<'_> {
         let mut unread: BTreeMap<_, _> = read.iter().collect();
         for (name, field) in written {
             let member = format!("`{owner}.{name}`");
-            if let Some((name, target)) = read
+            let target = read
                 .iter()
-                .find(|it| it.0 == name || it.1.aliases.contains(name))
-            {
+                .find(|(known, target)| *known == name || target.aliases.contains(name));
+            if let Some((name, target)) = target {
                 if !field.is_omitted || target.is_optional {
                     unread.remove(name);
                 }
                 self.compare(&member, &field.format, &target.format);
             } else {
-                let is_renamed = field.aliases.iter().any(|aliase| read.contains_key(aliase));
+                let is_renamed = field.aliases.iter().any(|alias| read.contains_key(alias));
                 let is_option = matches!(field.format, Format::Option(_));
-                self.add(
-                    &member,
-                    GapKind::UnknownField,
-                    is_option && !is_renamed && !denies_unknown,
-                );
+                let is_tolerated = is_option && !is_renamed && !denies_unknown;
+                self.add(&member, GapKind::UnknownField, is_tolerated);
             }
         }
 
         for (name, field) in unread {
-            self.add(
-                &format!("`{owner}.{name}`"),
-                GapKind::MissingField,
-                field.is_optional,
-            );
+            let member = format!("`{owner}.{name}`");
+            self.add(&member, GapKind::MissingField, field.is_optional);
         }
     }
 
@@ -196,25 +203,24 @@ impl Search<'_> {
             let member = format!("`{owner}::{name}`");
             let content = variant.content.as_ref();
             let Some(target) = read.get(name) else {
-                let is_tolerated = variant.is_read_only || has_fallback && content.is_none();
-                self.add(
-                    &member,
-                    GapKind::UnknownVariant {
-                        owner: owner.to_owned(),
-                    },
-                    is_tolerated,
-                );
-
+                let kind = GapKind::UnknownVariant {
+                    owner: owner.to_owned(),
+                };
+                let is_tolerated = variant.is_read_only || (has_fallback && content.is_none());
+                self.add(&member, kind, is_tolerated);
                 continue;
             };
 
             let target = target.content.as_ref();
-            if let Some((written, read)) = content.zip(target) {
-                self.compare(&member, written, read);
-            } else if let Some((written, read)) =
-                fields_of(self.writer, content).zip(fields_of(self.reader, target))
+            if let Some(written) = content
+                && let Some(read) = target
             {
-                self.fields(&format!("{owner}::{name}"), written, read, false);
+                self.compare(&member, written, read);
+            } else if let Some(written) = fields_of(self.writer, content)
+                && let Some(read) = fields_of(self.reader, target)
+            {
+                let denies_unknown = false;
+                self.fields(&format!("{owner}::{name}"), written, read, denies_unknown);
             } else {
                 self.other_type(&member, content, target);
             }
@@ -227,9 +233,12 @@ fn fields_of<'a>(
     types: &'a Types,
     content: Option<&Format>,
 ) -> Option<&'a BTreeMap<String, Field>> {
-    match content.map(|it| types.definition(it)) {
-        None => Some(const { &BTreeMap::new() }),
-        Some(Some(Definition::Struct { fields, .. })) => Some(fields),
-        Some(_) => None,
+    let Some(content) = content else {
+        return Some(const { &BTreeMap::new() });
+    };
+
+    match types.definition(content)? {
+        Definition::Struct { fields, .. } => Some(fields),
+        _ => None,
     }
 }

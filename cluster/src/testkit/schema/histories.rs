@@ -25,15 +25,15 @@ impl Histories {
         );
 
         let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for sample in samples::of_record(types, events)
-            .iter()
-            .filter(|it| !it.is_extreme)
-        {
+        for sample in samples::of_record(types, events) {
+            if sample.is_extreme {
+                continue;
+            }
+
             let variant = cbor::variant_of(&sample.value).filter(|_| is_enum);
-            let group = groups.entry(format!("apply {}", variant.unwrap_or("events")));
-            group
-                .or_default()
-                .push(reflection::record(events.version, &sample.value));
+            let name = format!("apply {}", variant.unwrap_or("events"));
+            let record = reflection::record(events.version, &sample.value);
+            groups.entry(name).or_default().push(record);
         }
 
         Self(groups)
@@ -42,8 +42,8 @@ impl Histories {
     /// Returns the histories that end with one of `group`. Many events only act after another one.
     fn ending_with<'a>(&'a self, group: &'a [Vec<u8>]) -> Vec<Vec<&'a [u8]>> {
         let earlier: Vec<&[u8]> = match self.0.len() {
-            1 => group.iter().map(|it| &**it).collect(),
-            _ => self.0.values().map(|it| &*it[0]).collect(),
+            1 => group.iter().map(Vec::as_slice).collect(),
+            _ => self.0.values().map(|events| &*events[0]).collect(),
         };
 
         let mut histories = Vec::new();
@@ -55,7 +55,7 @@ impl Histories {
             ]);
         }
 
-        histories.extend(earlier.iter().map(|it| vec![*it, &group[0]]));
+        histories.extend(earlier.iter().map(|event| vec![*event, &group[0]]));
         histories.push(earlier.into_iter().rev().chain([&*group[0]]).collect());
         histories
     }
@@ -71,11 +71,9 @@ impl Histories {
                     first.is_some() && (1..REPLAYS).all(|_| state(replay, events) == first);
                 if is_repeatable { '+' } else { '-' }
             });
+            let marks: String = marks.collect();
 
-            (
-                name.clone(),
-                summarize(replay, &histories, &marks.collect::<String>()),
-            )
+            (name.clone(), summarize(replay, &histories, &marks))
         });
 
         facts.collect()
@@ -94,13 +92,15 @@ impl Histories {
             let marks = old.rsplit(SEPARATOR).nth(1).unwrap_or_default();
             let new = summarize(replay, &self.ending_with(group), marks);
             let [before, now] =
-                [old, &new].map(|it| it.rsplitn(3, SEPARATOR).last().unwrap_or_default());
+                [old, &new].map(|fact| fact.rsplitn(3, SEPARATOR).last().unwrap_or_default());
             let event = name.trim_start_matches("apply ");
             if before != now {
                 return Some(format!(
                     "`apply` computes {now} instead of {before} after `{event}`"
                 ));
-            } else if *old != new {
+            }
+
+            if *old != new {
                 difference = Some("`apply` computes another state from the same events".to_owned());
             }
         }
@@ -115,15 +115,18 @@ fn state(replay: Replay, events: &[&[u8]]) -> Option<Vec<u8>> {
 }
 
 fn summarize(replay: Replay, histories: &[Vec<&[u8]>], marks: &str) -> String {
-    let marked = histories.iter().zip(marks.chars()).filter(|it| it.1 == '+');
-    let states: Vec<_> = marked
+    let states: Vec<_> = histories
+        .iter()
+        .zip(marks.chars())
+        .filter(|(_, mark)| *mark == '+')
         .map(|(events, _)| state(replay, events).unwrap_or_default())
         .collect();
+
     let checksum = states
         .iter()
         .fold(0, |sum, state| crc32c_append(sum, state));
     let first = states
         .first()
-        .map_or_else(|| "not checked".to_owned(), |it| cbor::show(it));
+        .map_or_else(|| "not checked".to_owned(), |state| cbor::show(state));
     format!("{first:.200}{SEPARATOR}{marks}{SEPARATOR}{checksum:08x}")
 }

@@ -138,10 +138,10 @@ impl<'a> Place<'a> {
                 || name.starts_with("serde_core::")
                 || short_name(name).starts_with("__")
         };
-
         let declared = declared
             .or(probed.expectation.declared)
-            .filter(|it| !is_generated(it));
+            .filter(|name| !is_generated(name));
+
         Self {
             prefix,
             path: format!("{}{step}", self.path),
@@ -169,33 +169,30 @@ impl<'a> Place<'a> {
     }
 
     pub(super) fn field(&self, name: &str) -> Self {
-        self.enter(
-            &format!(".{name}"),
-            &[cbor::map(2), item(name)].concat(),
-            None,
-        )
+        let input = [cbor::map(2), item(name)].concat();
+        self.enter(&format!(".{name}"), &input, None)
     }
 
     /// Returns the content of the variant `name`, if it has any.
     pub(super) fn variant(&self, name: &str) -> Option<Self> {
-        let content = self.enter(
-            &format!(".{name}"),
-            &[cbor::map(1), item(name)].concat(),
-            None,
-        );
-        (!matches!(content.expectation.wanted, Some(Wanted::UnitVariant))).then_some(content)
+        let input = [cbor::map(1), item(name)].concat();
+        let content = self.enter(&format!(".{name}"), &input, None);
+
+        match content.expectation.wanted {
+            Some(Wanted::UnitVariant) => None,
+            _ => Some(content),
+        }
     }
 
     /// Returns the error with which the decoder rejects `input` here.
     pub(super) fn rejection(&self, input: &[u8]) -> Option<String> {
-        let probed = self
-            .prober
-            .probe(self.root, &[&self.prefix, input].concat());
-        let error = probed
-            .output
-            .err()
-            .filter(|it| !it.starts_with("cannot encode"));
-        error.filter(|_| probed.expectation.wanted.is_none())
+        let input = [&self.prefix, input].concat();
+        let probed = self.prober.probe(self.root, &input);
+        let error = probed.output.err()?;
+
+        // A decoder that asks for more, or a value that only fails to encode, has accepted `input`.
+        let is_accepted = probed.expectation.wanted.is_some() || error.starts_with("cannot encode");
+        if is_accepted { None } else { Some(error) }
     }
 
     pub(super) fn accepts(&self, value: &[u8]) -> bool {
@@ -210,10 +207,10 @@ impl<'a> Place<'a> {
     }
 
     pub(super) fn user_samples(&self) -> Option<&'a BTreeSet<Vec<u8>>> {
-        self.prober
-            .samples
-            .get(self.type_name)
-            .filter(|_| self.is_declared)
+        if !self.is_declared {
+            return None;
+        }
+        self.prober.samples.get(self.type_name)
     }
 
     pub(super) fn leaf(&self) -> Result<Option<Leaf>, Undescribed> {
@@ -232,7 +229,7 @@ impl<'a> Place<'a> {
                 match integer_range(&format) {
                     Some(_) => (0..=u8::MAX)
                         .map(item)
-                        .filter(|it| self.accepts(it))
+                        .filter(|number| self.accepts(number))
                         .collect(),
                     None => self.accepted_text(),
                 }
@@ -243,17 +240,18 @@ impl<'a> Place<'a> {
             _ => return Ok(None),
         };
 
-        match values.is_empty() {
-            true => Err(self.undescribed()),
-            false => Ok(Some(Leaf::Sampled(values))),
+        if values.is_empty() {
+            return Err(self.undescribed());
         }
+
+        Ok(Some(Leaf::Sampled(values)))
     }
 
     fn accepted_text(&self) -> BTreeSet<Vec<u8>> {
         TEXTS
             .into_iter()
             .map(item)
-            .find(|it| self.accepts(it))
+            .find(|text| self.accepts(text))
             .into_iter()
             .collect()
     }
@@ -286,9 +284,11 @@ impl<'a> Place<'a> {
             _ => vec![NULL],
         };
 
-        self.accepts(&value)
-            .then_some(value)
-            .ok_or_else(|| self.undescribed())
+        if self.accepts(&value) {
+            Ok(value)
+        } else {
+            Err(self.undescribed())
+        }
     }
 
     fn variant_value(
@@ -298,7 +298,7 @@ impl<'a> Place<'a> {
     ) -> Result<Vec<u8>, Undescribed> {
         let mut failure = self.undescribed();
         for name in names {
-            match self.variant(name).map(|it| it.value(enclosing)) {
+            match self.variant(name).map(|place| place.value(enclosing)) {
                 None => return Ok(item(name)),
                 Some(Ok(content)) => return Ok(cbor::fields([(*name, &*content)])),
                 Some(Err(cause)) => failure = cause,
@@ -334,8 +334,9 @@ impl<'a> Place<'a> {
             let error = place
                 .rejection(&[&*value, &item(name)].concat())
                 .unwrap_or_default();
-            let mut others = names.iter().copied().filter(|it| *it != name);
-            let alias_of = others.find(|it| error.ends_with(&format!("duplicate field `{it}`")));
+            let mut others = names.iter().copied().filter(|other| *other != name);
+            let alias_of =
+                others.find(|other| error.ends_with(&format!("duplicate field `{other}`")));
 
             fields.push(FieldValue {
                 name,
@@ -359,8 +360,8 @@ fn argument_of(prefix: &str, type_name: &'static str) -> Option<&'static str> {
 }
 
 fn without_pointer(type_name: &'static str) -> &'static str {
-    let mut pointers = ["alloc::boxed::Box<", "alloc::sync::Arc<"].into_iter();
-    pointers
+    ["alloc::boxed::Box<", "alloc::sync::Arc<"]
+        .into_iter()
         .find_map(|pointer| argument_of(pointer, type_name))
         .unwrap_or(type_name)
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::description::{NextVersion, Record, Types, without_case};
+use super::description::{NextVersion, Record, Role, Types, without_case};
 use super::file::print_format;
 use super::finding::{Advice, Direction, Finding};
-use super::gaps::{self, Gap, GapKind};
+use super::gaps::{self, Gap, GapKind, Side};
 use super::place::is_unsupported;
 use super::release::{Code, Release};
 use super::{cbor, samples};
@@ -15,11 +15,37 @@ const MAX_ERRORS: usize = 5;
 
 const NEXT_LINE: &str = "\n  and: ";
 
+/// Why the new release cannot read a sample.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ErrorKind {
+    /// The new type requires a field that the sample lacks.
+    MissingField,
+    /// The sample has a variant or a field that the new type lacks.
+    UnknownMember,
+    Other,
+}
+
+impl ErrorKind {
+    /// Classifies `error` by its text, because serde and the application's migrations report errors
+    /// only as messages.
+    fn of(error: &str) -> Self {
+        if error.contains("missing field") {
+            Self::MissingField
+        } else if error.contains("unknown variant") || error.contains("does not keep") {
+            Self::UnknownMember
+        } else {
+            Self::Other
+        }
+    }
+}
+
 pub(super) struct RecordCheck<'a> {
     pub(super) release: &'a Release,
     pub(super) code: &'a Code,
     pub(super) component: &'a str,
-    pub(super) role: &'a str,
+    /// The name of the record in its component, such as `reply Add`.
+    pub(super) name: &'a str,
+    pub(super) role: Role,
     pub(super) old_types: &'a Types,
     pub(super) old: &'a Record,
     pub(super) new: &'a Record,
@@ -27,16 +53,16 @@ pub(super) struct RecordCheck<'a> {
 
 impl RecordCheck<'_> {
     fn advice(&self) -> Advice {
-        Advice::migration(self.role, self.code.can_rebuild)
+        self.code.advice(self.role)
     }
 
     fn is_rebuilt(&self) -> bool {
-        self.role == "state" && self.code.can_rebuild
+        self.code.rebuilds(self.role)
     }
 
     fn finding(&self, direction: Direction, change: String, remedy: &str) -> Finding {
         Finding {
-            subject: format!("{}, {}", self.component, self.role),
+            subject: format!("{}, {}", self.component, self.name),
             change,
             direction,
             advice: Advice::new(self.advice().data, remedy),
@@ -44,8 +70,15 @@ impl RecordCheck<'_> {
     }
 
     fn gaps(&self, direction: Direction) -> Vec<Gap> {
-        let old = (self.old_types, &self.old.format);
-        let new = (&self.release.description.types, &self.new.format);
+        let old = Side {
+            types: self.old_types,
+            format: &self.old.format,
+        };
+        let new = Side {
+            types: &self.release.description.types,
+            format: &self.new.format,
+        };
+
         match direction {
             Direction::Upgrade => gaps::find(old, new),
             Direction::Rollback => gaps::find(new, old),
@@ -53,37 +86,39 @@ impl RecordCheck<'_> {
     }
 
     fn is_retired(&self, value: &[u8]) -> bool {
-        let handler = cbor::variant_of(value).filter(|_| self.role == "commands");
-        handler.is_some_and(|handler| self.code.retired_handlers.contains(&without_case(handler)))
+        self.role == Role::Commands
+            && cbor::variant_of(value)
+                .is_some_and(|handler| self.code.retired_handlers.contains(&without_case(handler)))
     }
 
     /// Lets the new release read the samples of the old one. Adds those that it has `migrated`.
     pub(super) fn upgrade(&self, migrated: &mut BTreeSet<Vec<u8>>) -> Option<Finding> {
         let version = self.old.version;
-        let reader = &self.code.readers[self.role];
+        let reader = &self.code.readers[self.name];
 
         if self.new.version < version {
             let change = format!(
                 "the version was lowered from {version} to {}",
                 self.new.version
             );
-
-            return Some(self.finding(
-                Direction::Upgrade,
-                change,
-                "use a version that is higher than all earlier ones",
-            ));
+            let remedy = "use a version that is higher than all earlier ones";
+            return Some(self.finding(Direction::Upgrade, change, remedy));
         }
 
         let is_raised = self.new.version > version;
         let mut errors = Vec::new();
         for sample in samples::of_record(self.old_types, self.old) {
-            if is_raised && sample.is_extreme || self.is_retired(&sample.value) {
+            // A migration is user code, which need not be able to compute with extreme values.
+            let is_too_extreme = is_raised && sample.is_extreme;
+            if is_too_extreme || self.is_retired(&sample.value) {
                 continue;
             }
 
             match self.release.prober.read(reader, version, &sample.value) {
-                Ok(()) => migrated.extend(is_raised.then_some(sample.value)),
+                Ok(()) if is_raised => {
+                    migrated.insert(sample.value);
+                }
+                Ok(()) => {}
                 Err(error) if self.is_rebuilt() && is_unsupported(&error) => {}
                 Err(error) => {
                     // An offset in a sample tells the user nothing, and makes equal errors differ.
@@ -105,19 +140,30 @@ impl RecordCheck<'_> {
 
         if errors.len() > MAX_ERRORS {
             let rest = format!("{} more errors", errors.len() - MAX_ERRORS);
-            errors.splice(MAX_ERRORS.., [rest]);
+            errors.truncate(MAX_ERRORS);
+            errors.push(rest);
         }
 
         // The codec suggests an alias, which a rollback would not survive.
         let change = errors
             .join(NEXT_LINE)
             .replace("serde(alias)", "serde(rename)");
-        let remedy = self.upgrade_remedy(&change);
+        let kinds: Vec<_> = errors.iter().map(|error| ErrorKind::of(error)).collect();
+        let remedy = self.upgrade_remedy(&kinds);
         Some(self.finding(Direction::Upgrade, change, &remedy))
     }
 
-    fn upgrade_remedy(&self, errors: &str) -> String {
+    fn upgrade_remedy(&self, errors: &[ErrorKind]) -> String {
         let migration = self.advice().remedy;
+        let version = self.old.version;
+        if self.new.version != version {
+            return format!("{migration}; the migration must handle version {version}");
+        }
+
+        if self.is_rebuilt() {
+            return migration;
+        }
+
         let root = print_format(&self.old.format);
         let lacks_handler = || {
             self.gaps(Direction::Upgrade)
@@ -125,19 +171,12 @@ impl RecordCheck<'_> {
                 .any(|gap| is_variant_of(gap, &root))
         };
 
-        let simplest = if self.new.version != self.old.version {
-            return format!(
-                "{migration}; the migration must handle version {}",
-                self.old.version
-            );
-        } else if self.is_rebuilt() {
-            return migration;
-        } else if self.role == "commands" && lacks_handler() {
+        let simplest = if self.role == Role::Commands && lacks_handler() {
             "keep the handler's stored name with `#[message(stored_as = \"old_name\")]`, or call \
              `cluster.retire(Retired::Handler { .. })`"
-        } else if errors.contains("missing field") {
+        } else if errors.contains(&ErrorKind::MissingField) {
             "make a new field or argument an `Option`, or keep the stored name of a renamed one"
-        } else if errors.contains("unknown variant") || errors.contains("does not keep") {
+        } else if errors.contains(&ErrorKind::UnknownMember) {
             "restore it, or keep its stored name with `#[serde(rename = \"..\")]`"
         } else {
             "restore the type"
@@ -148,8 +187,8 @@ impl RecordCheck<'_> {
 
     /// Finds a change after which old records are decoded without an error, but to a wrong value.
     fn silent_change(&self) -> Option<Finding> {
-        let is_computed = self.role == "state" && self.code.replay.is_some();
-        let changes = self
+        let is_computed = self.role == Role::State && self.code.replay.is_some();
+        let changes: Vec<_> = self
             .gaps(Direction::Upgrade)
             .into_iter()
             .filter_map(|gap| match gap.kind {
@@ -162,16 +201,14 @@ impl RecordCheck<'_> {
                     gap.member
                 )),
                 _ => None,
-            });
+            })
+            .collect();
+        if changes.is_empty() {
+            return None;
+        }
 
-        let changes: Vec<_> = changes.collect();
-        (!changes.is_empty()).then(|| {
-            self.finding(
-                Direction::Upgrade,
-                changes.join(NEXT_LINE),
-                &self.advice().remedy,
-            )
-        })
+        let change = changes.join(NEXT_LINE);
+        Some(self.finding(Direction::Upgrade, change, &self.advice().remedy))
     }
 
     /// Checks that the old release can read what the new one writes.
@@ -194,10 +231,12 @@ impl RecordCheck<'_> {
         }
 
         // A new handler is harmless until it is called, and the call then fails visibly.
-        let has_handlers = matches!(self.role, "commands" | "message");
+        let has_handlers = matches!(self.role, Role::Commands | Role::Message);
         let root = print_format(&self.new.format);
+        let is_new_handler = |gap: &Gap| has_handlers && is_variant_of(gap, &root);
+
         let mut gaps = self.gaps(Direction::Rollback);
-        gaps.retain(|gap| !(gap.is_tolerated || has_handlers && is_variant_of(gap, &root)));
+        gaps.retain(|gap| !gap.is_tolerated && !is_new_handler(gap));
 
         let remedy = self.rollback_remedy(&gaps.first()?.kind);
         let changes = gaps.iter().map(|Gap { kind, member, .. }| match kind {
@@ -209,17 +248,14 @@ impl RecordCheck<'_> {
             GapKind::UnknownSample(sample) => format!("{member} has the new sample {sample}"),
         });
 
-        Some(self.finding(
-            Direction::Rollback,
-            Vec::from_iter(changes).join(NEXT_LINE),
-            &remedy,
-        ))
+        let change = changes.collect::<Vec<_>>().join(NEXT_LINE);
+        Some(self.finding(Direction::Rollback, change, &remedy))
     }
 
     fn rollback_remedy(&self, kind: &GapKind) -> String {
         let simplest = match kind {
             _ if self.is_rebuilt() => return self.advice().remedy,
-            GapKind::UnknownVariant { .. } if self.role == "events" => {
+            GapKind::UnknownVariant { .. } if self.role == Role::Events => {
                 "mark the variant `#[serde(skip_serializing)]` in this release and persist it from \
                  the next, or "
             }
@@ -243,5 +279,5 @@ fn is_variant_of(gap: &Gap, name: &str) -> bool {
 
 fn without_offset(error: &str) -> String {
     let (start, rest) = error.split_once(" at position ").unwrap_or((error, ""));
-    start.to_owned() + rest.trim_start_matches(|it: char| it.is_ascii_digit())
+    start.to_owned() + rest.trim_start_matches(|character: char| character.is_ascii_digit())
 }

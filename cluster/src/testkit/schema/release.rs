@@ -9,7 +9,8 @@ use greenroom::codec::reflection::{self, Embedded, MessageType, StoredType};
 use greenroom_protocols::release::Retired;
 use greenroom_protocols::saga::reflection::StoredDefinition;
 
-use super::description::{Component, Description, SEPARATOR, short_name, without_case};
+use super::description::{Component, Description, Role, SEPARATOR, short_name, without_case};
+use super::finding::Advice;
 use super::histories::Histories;
 use super::place::{Prober, UUID, run_user_code};
 use super::tracer::{self, Tracer};
@@ -51,6 +52,22 @@ pub(super) struct Code {
     pub(super) retired_handlers: BTreeSet<String>,
 }
 
+impl Code {
+    /// Returns whether a record of `role` is rebuilt from the events instead of being migrated.
+    pub(super) fn rebuilds(&self, role: Role) -> bool {
+        role == Role::State && self.can_rebuild
+    }
+
+    /// Returns how to change the type of a record of `role`.
+    pub(super) fn advice(&self, role: Role) -> Advice {
+        if self.rebuilds(role) {
+            Advice::rebuild()
+        } else {
+            Advice::migration(role)
+        }
+    }
+}
+
 impl Release {
     pub(super) fn new(
         prober: Prober,
@@ -63,16 +80,16 @@ impl Release {
         };
 
         // The names of types must not depend on the order in which the components start.
-        components.sort_by(|a, b| a.0.cmp(&b.0));
+        components.sort_by(|(first, _), (second, _)| first.cmp(second));
         for (name, component) in components {
             release.add(&name, component);
         }
 
-        messages
-            .iter()
-            .for_each(|message| release.add_message(message));
-        release.description.types = take(&mut release.tracer.types);
+        for message in messages {
+            release.add_message(message);
+        }
 
+        release.description.types = take(&mut release.tracer.types);
         if release.undescribed.is_empty() {
             release.run_samples();
         }
@@ -81,6 +98,7 @@ impl Release {
     }
 
     fn component(&mut self, name: &str) -> &mut Component {
+        // The comparison expects an entry in `code` for each component.
         self.code(name);
         self.description
             .components
@@ -105,7 +123,9 @@ impl Release {
                     self.add_record(&format!("log {name}"), role, root);
                 }
             }
-            Registered::Projection => _ = self.component(&format!("projection {name}")),
+            Registered::Projection => {
+                self.component(&format!("projection {name}"));
+            }
             Registered::Retired(retired) => self.retire(retired),
         }
     }
@@ -116,7 +136,9 @@ impl Release {
                 self.retired.insert(format!("entity {name}"));
                 self.retired.insert(format!("projection {name}"));
             }
-            Retired::Sagas(name) => _ = self.retired.insert(format!("sagas {name}")),
+            Retired::Sagas(name) => {
+                self.retired.insert(format!("sagas {name}"));
+            }
             Retired::Handler { entity_type, name } => {
                 let code = self.code(&format!("entity {entity_type}"));
                 code.retired_handlers.insert(without_case(name));
@@ -128,10 +150,8 @@ impl Release {
     fn add_record(&mut self, component: &str, role: &str, root: StoredType) {
         match self.tracer.trace(&self.prober, &root) {
             Ok(record) => {
-                _ = self
-                    .component(component)
-                    .records
-                    .insert(role.to_owned(), record)
+                let records = &mut self.component(component).records;
+                records.insert(role.to_owned(), record);
             }
             Err(cause) => self
                 .undescribed
@@ -160,13 +180,14 @@ impl Release {
     }
 
     fn add_key(&mut self, component: &str, key: KeyType) {
-        let accepted = KEYS
-            .iter()
-            .filter(|it| run_user_code(|| Ok((key.is_key)(it.1))) == Ok(true));
         let mut parts = vec![short_name(key.name)];
-        parts.extend(accepted.map(|it| it.0.to_owned()));
+        for (label, text) in KEYS {
+            if run_user_code(|| Ok((key.is_key)(text))) == Ok(true) {
+                parts.push(label.to_owned());
+            }
+        }
 
-        // Such a type takes the others too.
+        // A type that accepts all of these is taken to accept any text.
         if parts.len() > KEYS.len() {
             parts.splice(1.., ["any text".to_owned()]);
         }
@@ -203,52 +224,48 @@ impl Release {
         let migrate = entity.migrate_reply;
         self.add_record(name, "commands", entity.commands);
 
-        let commands = self.description.components[name].records.get("commands");
-        let commands = commands.map(|command| samples::of_record(&self.tracer.types, command));
+        let commands = match self.description.components[name].records.get("commands") {
+            Some(record) => samples::of_record(&self.tracer.types, record),
+            None => Vec::new(),
+        };
+
         for (variant, reply) in entity.replies.by_variant {
-            let command = commands
+            // The migration of a reply takes the command that it answers.
+            let sample = commands
                 .iter()
-                .flatten()
-                .find(|it| cbor::variant_of(&it.value) == Some(variant));
-            let command = reflection::record(
-                command_version,
-                command.map_or(&[], |command| &command.value),
-            );
+                .find(|sample| cbor::variant_of(&sample.value) == Some(variant));
+            let command =
+                reflection::record(command_version, sample.map_or(&[], |sample| &sample.value));
 
             let decode = reply.read;
             let read = Arc::new(move |record: &[u8]| match Stored::parse(record)? {
                 stored if stored.version() == version => decode(record),
                 stored => decode(migrate(&command, stored)?.as_deref().unwrap_or(record)),
             });
+
             let is_task = entity
                 .tasks
                 .iter()
                 .any(|task| without_case(task.name) == without_case(variant));
-
             let role = format!("{} {variant}", if is_task { "task" } else { "reply" });
-            self.add_record(
-                name,
-                &role,
-                StoredType {
-                    version,
-                    read,
-                    ..reply
-                },
-            );
+
+            let root = StoredType {
+                version,
+                read,
+                ..reply
+            };
+            self.add_record(name, &role, root);
         }
     }
 
     fn add_sagas(&mut self, sagas: &str, definitions: Vec<StoredDefinition>) {
         for (index, definition) in definitions.into_iter().enumerate() {
-            let steps = (1..).zip(&definition.steps);
-            let steps = steps.map(|(number, it)| {
-                (
-                    format!("step {number:02}"),
-                    format!("{}: {}", it.name, it.description),
-                )
-            });
+            let mut steps = BTreeMap::new();
+            for (number, step) in (1..).zip(&definition.steps) {
+                let description = format!("{}: {}", step.name, step.description);
+                steps.insert(format!("step {number:02}"), description);
+            }
 
-            let steps: BTreeMap<_, _> = steps.collect();
             let checksum = crc32c::crc32c(&cbor::item(&steps));
             let name = format!("{sagas}/{} {checksum:08x}", definition.name);
             if index == 0 {
@@ -283,7 +300,7 @@ impl Release {
         self.add_record(&name, "message", message.body.clone());
 
         for (verb, others) in [("accepts", &message.accepted), ("sends", &message.sent)] {
-            for other in others.iter().map(|it| it()) {
+            for other in others.iter().map(|message_type| message_type()) {
                 self.component(&name)
                     .facts
                     .insert(format!("{verb} {}", other.name), String::new());
@@ -304,7 +321,9 @@ impl Release {
                 }
             }
 
-            if let Some((replay, events)) = code.replay.zip(component.records.get("events")) {
+            if let Some(replay) = code.replay
+                && let Some(events) = component.records.get("events")
+            {
                 component
                     .facts
                     .extend(Histories::new(types, events).record(replay));

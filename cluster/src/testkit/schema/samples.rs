@@ -45,8 +45,11 @@ pub(super) fn of_record(types: &Types, record: &Record) -> Vec<Sample> {
         enclosing: Vec::new(),
         expansions: BTreeMap::new(),
     };
-    let typical = sampler.typical(&record.format, 0);
-    let mut samples = Vec::from_iter(typical.map(|it| Sample::new("", it)));
+
+    let mut samples = Vec::new();
+    if let Some(typical) = sampler.typical(&record.format, 0) {
+        samples.push(Sample::new("", typical));
+    }
     samples.extend(sampler.variations(&record.format, 0));
     samples.retain(|sample| !record.rejected.contains(&sample.path));
 
@@ -85,7 +88,11 @@ pub(super) fn integer_range(format: &Format) -> Option<(i128, u128)> {
         Format::U128,
     ];
 
-    let unused_bits = |all: &[Format]| Some(128 - (8 << all.iter().position(|it| it == format)?));
+    // Each format in these lists has twice as many bits as the one before it.
+    let unused_bits = |all: &[Format]| {
+        let position = all.iter().position(|integer| integer == format)?;
+        Some(128 - (8 << position))
+    };
     match unused_bits(&signed) {
         Some(bits) => Some((i128::MIN >> bits, u128::MAX >> (bits + 1))),
         None => unused_bits(&unsigned).map(|bits| (0, u128::MAX >> bits)),
@@ -140,7 +147,7 @@ impl<'a> Sampler<'a> {
             }
             Format::Option(inner) => self
                 .typical(inner, salt)
-                .map_or_else(|| vec![NULL], |it| cbor::some(&it)),
+                .map_or_else(|| vec![NULL], |value| cbor::some(&value)),
             Format::Seq(inner) => match self.typical(inner, salt) {
                 Some(element) => [cbor::array(1), element].concat(),
                 None => cbor::array(0),
@@ -160,7 +167,7 @@ impl<'a> Sampler<'a> {
     fn typical_items(&mut self, formats: &[&'a Format], salt: u32) -> Option<Vec<Vec<u8>>> {
         (salt..)
             .zip(formats)
-            .map(|(salt, it)| self.typical(it, salt))
+            .map(|(salt, format)| self.typical(format, salt))
             .collect()
     }
 
@@ -168,11 +175,13 @@ impl<'a> Sampler<'a> {
         match definition {
             Definition::Struct { fields, .. } => {
                 let values = self.typical_fields(fields)?;
-                Some(cbor::fields(values.iter().map(|(name, it)| (*name, &**it))))
+                Some(cbor::fields(
+                    values.iter().map(|(name, value)| (*name, &**value)),
+                ))
             }
             Definition::Enum { variants, .. } => variants
                 .iter()
-                .find_map(|(name, it)| self.typical_variant(name, it)),
+                .find_map(|(name, variant)| self.typical_variant(name, variant)),
             Definition::Newtype(inner) => self.typical(inner, salt),
             Definition::Sampled(values) => values.last().cloned(),
         }
@@ -182,9 +191,9 @@ impl<'a> Sampler<'a> {
         &mut self,
         fields: &'a BTreeMap<String, Field>,
     ) -> Option<BTreeMap<&'a str, Vec<u8>>> {
-        let fields = fields.iter();
         fields
-            .map(|(name, it)| Some((&**name, self.typical(&it.format, salt_of(name))?)))
+            .iter()
+            .map(|(name, field)| Some((&**name, self.typical(&field.format, salt_of(name))?)))
             .collect()
     }
 
@@ -242,21 +251,20 @@ impl<'a> Sampler<'a> {
     fn vary_named(&mut self, name: &'a str, salt: u32) -> Vec<Sample> {
         let expansions = self.expansions.entry(name).or_default();
         *expansions += 1;
+        if *expansions > MAX_EXPANSIONS {
+            return Vec::new();
+        }
 
-        match self
-            .types
-            .0
-            .get(name)
-            .filter(|_| *expansions <= MAX_EXPANSIONS)
-        {
+        match self.types.0.get(name) {
             None => Vec::new(),
             Some(Definition::Struct { fields, .. }) => self.vary_fields(name, fields),
             Some(Definition::Enum { variants, .. }) => self.vary_variants(name, variants),
             Some(Definition::Newtype(inner)) => self.variations(inner, salt),
             Some(Definition::Sampled(values)) => {
-                let others = (1..values.len()).zip(values);
-                others
-                    .map(|(number, it)| Sample::new(&format!("=sample {number}"), it.clone()))
+                // The last one is left out, because it is the typical value.
+                (1..values.len())
+                    .zip(values)
+                    .map(|(number, value)| Sample::new(&format!("=sample {number}"), value.clone()))
                     .collect()
             }
         }
@@ -266,8 +274,11 @@ impl<'a> Sampler<'a> {
         let values = self.typical_fields(fields).unwrap_or_default();
         let mut samples = Vec::new();
         for ((name, field), typical) in fields.iter().zip(values.values()) {
-            let others = values.iter().map(|(name, it)| (*name, &**it));
-            let others: Vec<_> = others.filter(|it| it.0 != name).collect();
+            let others: Vec<_> = values
+                .iter()
+                .map(|(other, value)| (*other, &**value))
+                .filter(|(other, _)| other != name)
+                .collect();
             let with =
                 |name: &str, value: &[u8]| cbor::fields([&others[..], &[(name, value)]].concat());
 
@@ -278,9 +289,8 @@ impl<'a> Sampler<'a> {
                     .get_or_insert_with(|| (owner.to_owned(), name.clone()));
             }
 
-            samples.extend(within(&format!(".{name}"), variations, &|it| {
-                with(name, it)
-            }));
+            let enclose = |value: &[u8]| with(name, value);
+            samples.extend(within(&format!(".{name}"), variations, &enclose));
 
             // A still earlier release may have written these.
             for alias in &field.aliases {
@@ -306,10 +316,12 @@ impl<'a> Sampler<'a> {
         let mut samples = Vec::new();
         for (name, variant) in variants {
             let step = format!(".{name}");
-            samples.extend(self.typical_variant(name, variant).map(|value| Sample {
-                variant: Some((owner.to_owned(), name.clone())),
-                ..Sample::new(&step, value)
-            }));
+            if let Some(value) = self.typical_variant(name, variant) {
+                samples.push(Sample {
+                    variant: Some((owner.to_owned(), name.clone())),
+                    ..Sample::new(&step, value)
+                });
+            }
 
             if let Some(content) = &variant.content {
                 let enclose = |content: &[u8]| cbor::fields([(&**name, content)]);

@@ -37,13 +37,15 @@ pub(super) struct Tracer {
 impl Tracer {
     /// Describes `root`. After an error, `types` can be incomplete.
     pub(super) fn trace(&mut self, prober: &Prober, root: &StoredType) -> Result<Record, String> {
-        let format = self.format(&Place::root(prober, root), "");
-        let format = format.map_err(|Undescribed { type_name, path }| {
-            match path.trim_start_matches('.') {
-                "" => format!("`{type_name}`"),
-                path => format!("`{type_name}` at `{path:.200}`"),
-            }
-        })?;
+        let root_place = Place::root(prober, root);
+        let format = self
+            .format(&root_place, "")
+            .map_err(
+                |Undescribed { type_name, path }| match path.trim_start_matches('.') {
+                    "" => format!("`{type_name}`"),
+                    path => format!("`{type_name}` at `{path:.200}`"),
+                },
+            )?;
         Ok(Record::new(format, root.version))
     }
 
@@ -93,18 +95,14 @@ impl Tracer {
         if let Some(embedded) = place.embedded {
             self.embedded.push((place.path.clone(), embedded));
         } else if place.user_samples().is_some() {
-            let mut variants = variant_names(place, &values).unwrap_or_default();
-            variants.retain(|name| {
-                values
+            for variant in variant_names(place, &values).unwrap_or_default() {
+                let is_sampled = values
                     .iter()
-                    .all(|value| cbor::occurrences(value, name) == 0)
-            });
-
-            self.unsampled.extend(
-                variants
-                    .iter()
-                    .map(|variant| format!("`{label}::{variant}`")),
-            );
+                    .any(|value| cbor::occurrences(value, &variant) > 0);
+                if !is_sampled {
+                    self.unsampled.insert(format!("`{label}::{variant}`"));
+                }
+            }
         }
 
         if let Some(Embedded::Reply(_)) = place.embedded {
@@ -130,7 +128,7 @@ impl Tracer {
             Some(Wanted::Tuple(len)) => {
                 let values = place.elements(len, &[])?;
                 let formats =
-                    (0..len).map(|it| self.format(&place.element(len, &values[..it]), ""));
+                    (0..len).map(|index| self.format(&place.element(len, &values[..index]), ""));
                 Format::Tuple(formats.collect::<Result<_, _>>()?)
             }
             _ => return Err(place.undescribed()),
@@ -154,15 +152,13 @@ impl Tracer {
         let mut fields = BTreeMap::new();
         for (name, _) in entries.clone() {
             let aliases = values.iter().filter(|value| value.alias_of == Some(name));
+            let others = entries.clone().filter(|(other, _)| *other != name);
             let field = Field {
                 format: self.format(&place.field(name), "")?,
-                is_optional: place.accepts(&cbor::fields(
-                    entries.clone().filter(|entry| entry.0 != name),
-                )),
+                is_optional: place.accepts(&cbor::fields(others)),
                 is_omitted: false,
-                aliases: aliases.map(|aliase| aliase.name.to_owned()).collect(),
+                aliases: aliases.map(|alias| alias.name.to_owned()).collect(),
             };
-
             fields.insert(name.to_owned(), field);
         }
 
@@ -184,7 +180,7 @@ impl Tracer {
             let label = format!("{owner}::{name}");
             let content = place
                 .variant(name)
-                .map(|it| self.format(&it, &label))
+                .map(|content| self.format(&content, &label))
                 .transpose()?;
 
             variants.insert(
@@ -214,18 +210,12 @@ fn variant_names(place: &Place<'_>, samples: &BTreeSet<Vec<u8>>) -> Option<Vec<S
     sample.map().ok()?;
 
     loop {
-        let error = place.field(sample.str().ok()?).rejection(&item(UNKNOWN));
-        if let Some((_, list)) = error
-            .unwrap_or_default()
-            .split_once(&format!("variant `{UNKNOWN}`"))
-        {
-            return Some(
-                list.split('`')
-                    .skip(1)
-                    .step_by(2)
-                    .map(str::to_owned)
-                    .collect(),
-            );
+        let field = place.field(sample.str().ok()?);
+        let error = field.rejection(&item(UNKNOWN)).unwrap_or_default();
+        if let Some((_, list)) = error.split_once(&format!("variant `{UNKNOWN}`")) {
+            // The error lists the known variants, each between backticks.
+            let names = list.split('`').skip(1).step_by(2);
+            return Some(names.map(str::to_owned).collect());
         }
 
         sample.skip().ok()?;
@@ -245,7 +235,9 @@ pub(super) fn verify(
             Err(error) if sample.path.is_empty() || sample.variant.is_some() => {
                 return Err(format!("the type that rejects a generated value ({error})"));
             }
-            Err(_) => _ = record.rejected.insert(sample.path),
+            Err(_) => {
+                record.rejected.insert(sample.path);
+            }
             Ok(()) if sample.path.is_empty() => {
                 record.next_version = next_version(prober, root, &sample)
             }
