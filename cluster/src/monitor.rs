@@ -53,9 +53,36 @@ struct State {
     activations: BTreeMap<String, Activation>,
     /// Each singleton, with a process that has started it. A later release may drop it.
     singletons: Vec<(String, Arc<Process>)>,
-    /// The term and the command's checksum of each applied entry, by log and index.
-    entries: BTreeMap<String, BTreeMap<u64, (u64, u32)>>,
+    /// The entries that any node has applied, by log and index.
+    entries: BTreeMap<String, BTreeMap<u64, AppliedEntry>>,
     writes: Writes,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct AppliedEntry {
+    term: u64,
+    /// The checksum of the command.
+    checksum: u32,
+}
+
+impl State {
+    fn on_acknowledged(&mut self, write: &ShardWrite) {
+        let shards = self
+            .writes
+            .entry(write.entity_type.to_string())
+            .or_default();
+        let last = shards.entry(write.shard).or_default();
+        if write.sequence <= last.sequence {
+            return;
+        }
+
+        let changed = write.changes.values().flatten();
+        let inserted = write.inserts.iter().map(|(_, value)| value);
+        for value in changed.chain(inserted).chain([&write.appended]) {
+            last.checksum = crc32c_append(last.checksum, value);
+        }
+        last.sequence = write.sequence;
+    }
 }
 
 struct Activation {
@@ -113,13 +140,21 @@ impl Monitor {
     /// Describes the singletons that no node runs.
     pub(crate) fn missing_singletons(&self) -> BTreeSet<String> {
         let state = self.state.lock();
-        let activation = |name| state.activations.get(name);
-        let singletons = state.singletons.iter().filter_map(|(name, process)| {
-            process.is_running.load(Ordering::Relaxed).then_some(name)
-        });
-        let missing =
-            singletons.filter(|name| !activation(*name).is_some_and(Activation::is_active));
-        missing.map(|name| format!("no node runs {name}")).collect()
+        let is_active = |name: &str| {
+            state
+                .activations
+                .get(name)
+                .is_some_and(Activation::is_active)
+        };
+
+        state
+            .singletons
+            .iter()
+            .filter(|(name, process)| {
+                process.is_running.load(Ordering::Relaxed) && !is_active(name)
+            })
+            .map(|(name, _)| format!("no node runs {name}"))
+            .collect()
     }
 
     /// Checks that `store` has all writes that have been acknowledged.
@@ -154,6 +189,7 @@ impl Monitor {
 
     /// Drops the leases, which would keep the nodes and this monitor alive in a cycle.
     pub(crate) fn close(&self) {
+        // They are taken out first, so that the lock is not held while they are dropped.
         let activations = std::mem::take(&mut self.state.lock().activations);
         drop(activations);
     }
@@ -169,14 +205,18 @@ impl NodeMonitor {
     }
 
     pub(crate) fn set_store_unreachable(&self, is_unreachable: bool) {
-        (self.process.is_store_unreachable).store(is_unreachable, Ordering::Relaxed);
+        self.process
+            .is_store_unreachable
+            .store(is_unreachable, Ordering::Relaxed);
     }
 
     pub(crate) fn intercept_attempts(
         &self,
         interceptor: impl Fn(InterceptedAttempt) -> bool + Send + Sync + 'static,
     ) {
-        (self.process.interceptor).get_or_init(|| Box::new(interceptor));
+        self.process
+            .interceptor
+            .get_or_init(|| Box::new(interceptor));
     }
 
     /// Fails after a timeout while the process cannot reach its entity store.
@@ -184,6 +224,7 @@ impl NodeMonitor {
         if !self.process.is_store_unreachable.load(Ordering::Relaxed) {
             return Ok(());
         }
+
         sleep(STORE_TIMEOUT).await;
         Err(StorageError::new("the simulated store is unreachable"))
     }
@@ -198,9 +239,14 @@ impl NodeMonitor {
         move |index, term, command| {
             let mut state = this.monitor.state.lock();
             let entries = state.entries.entry(name.clone()).or_default();
-            let checksum = crc32c(command);
-            let (first, first_checksum) = *entries.entry(index).or_insert((term, checksum));
-            if (first, first_checksum) != (term, checksum) {
+            let applied = AppliedEntry {
+                term,
+                checksum: crc32c(command),
+            };
+
+            let known = *entries.entry(index).or_insert(applied);
+            if known != applied {
+                let first = known.term;
                 this.monitor.report(format!(
                     "entry {index} of log {name:?} was committed in term {first} and then lost: {} \
                      has applied another, of term {term}",
@@ -231,7 +277,10 @@ impl NodeMonitor {
 
         let activation = Activation { process, is_leased };
         let previous = state.activations.insert(actor, activation);
-        drop((state, previous));
+
+        // The previous lease is dropped only after the lock has been released.
+        drop(state);
+        drop(previous);
     }
 }
 
@@ -278,7 +327,10 @@ pub(crate) fn durable_entities(monitor: Option<NodeMonitor>, runtime: &EntityRun
     if let Some(monitor) = monitor {
         let process = Arc::clone(&monitor.process);
         runtime.intercept_attempts(move |attempt| {
-            process.interceptor.get().is_some_and(|it| it(attempt))
+            process
+                .interceptor
+                .get()
+                .is_some_and(|intercept| intercept(attempt))
         });
         runtime.observe_activations(move |name, key, lease| {
             let is_leased = Box::new(move || lease.epoch().is_some());
@@ -325,19 +377,27 @@ impl EntityStore for MonitoredEntityStore {
         shard_count: u32,
         claims: &'a [(u32, Owner)],
     ) -> StoreFuture<'a, Result<u64, Rejection>> {
-        let acknowledged = self.1.monitor.state.lock().writes.get(entity_type).cloned();
+        let Self(store, node) = self;
+
+        // A claim has to include only the writes that were acknowledged before it started.
+        let acknowledged = node
+            .monitor
+            .state
+            .lock()
+            .writes
+            .get(entity_type)
+            .cloned()
+            .unwrap_or_default();
+
         Box::pin(async move {
-            self.1.reach_store().await?;
-            let results = self.0.claim(entity_type, shard_count, claims).await?;
+            node.reach_store().await?;
+            let results = store.claim(entity_type, shard_count, claims).await?;
+
             for ((shard, _), result) in claims.iter().zip(&results) {
-                if let (Ok(stored), Some(last)) = (
-                    result,
-                    acknowledged
-                        .as_ref()
-                        .and_then(|acknowledged| acknowledged.get(shard)),
-                ) {
-                    self.1
-                        .monitor
+                if let Ok(stored) = result
+                    && let Some(last) = acknowledged.get(shard)
+                {
+                    node.monitor
                         .check_shard(entity_type, *shard, *last, *stored);
                 }
             }
@@ -350,27 +410,15 @@ impl EntityStore for MonitoredEntityStore {
         &'a self,
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
+        let Self(store, node) = self;
         Box::pin(async move {
-            self.1.reach_store().await?;
-            let results = self.0.write(writes).await?;
-            let mut state = self.1.monitor.state.lock();
-            for (write, _) in writes.iter().zip(&results).filter(|it| it.1.is_ok()) {
-                let shards = state
-                    .writes
-                    .entry(write.entity_type.to_string())
-                    .or_default();
+            node.reach_store().await?;
+            let results = store.write(writes).await?;
 
-                let last = shards.entry(write.shard).or_default();
-                if write.sequence > last.sequence {
-                    let inserted = write.inserts.iter().map(|(_, value)| value);
-                    let values = write
-                        .changes
-                        .values()
-                        .flatten()
-                        .chain(inserted)
-                        .chain([&write.appended]);
-                    last.checksum = values.fold(last.checksum, |sum, it| crc32c_append(sum, it));
-                    last.sequence = write.sequence;
+            let mut state = node.monitor.state.lock();
+            for (write, result) in writes.iter().zip(&results) {
+                if result.is_ok() {
+                    state.on_acknowledged(write);
                 }
             }
 
@@ -379,9 +427,10 @@ impl EntityStore for MonitoredEntityStore {
     }
 
     fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
+        let Self(store, node) = self;
         Box::pin(async move {
-            self.1.reach_store().await?;
-            self.0.read(entity_type, scans).await
+            node.reach_store().await?;
+            store.read(entity_type, scans).await
         })
     }
 }

@@ -90,6 +90,7 @@ impl ClusterFault {
         }
 
         let nodes = u32::try_from(deployment.node_count).unwrap_or(u32::MAX);
+        // Selects two different nodes for `fault`.
         let between = move |fault: fn(usize, usize) -> Self| {
             move |sampler: &mut FaultSampler| {
                 let first = node(sampler);
@@ -98,12 +99,13 @@ impl ClusterFault {
             }
         };
 
+        // A single node has no links, so their faults get a weight of 0.
         let links = u32::from(nodes > 1);
         let mut mix = FaultMix::new(nodes, within)
             .with(3, |sampler| Self::Crash(node(sampler)))
             .with(1, |sampler| Self::Stop(node(sampler)))
-            .with(1, |it| {
-                Self::LongerTimeouts(node(it), it.integer(2..5).unsigned_abs())
+            .with(1, |sampler| {
+                Self::LongerTimeouts(node(sampler), sampler.integer(2..5).unsigned_abs())
             })
             .with(2, |sampler| Self::Pause(node(sampler)))
             .with(2 * links, |sampler| {
@@ -113,12 +115,20 @@ impl ClusterFault {
             .with(links, between(Self::PartialPartition))
             .with(links, between(Self::OneWayPartition))
             .with(2 * links, between(Self::ConnectionReset))
-            .with(links, |it| Self::Delay(node(it), up_to(500, it)))
-            .with(1, |it| Self::SlowDisk(node(it), up_to(1_000, it)))
+            .with(links, |sampler| {
+                Self::Delay(node(sampler), up_to(500, sampler))
+            })
+            .with(1, |sampler| {
+                Self::SlowDisk(node(sampler), up_to(1_000, sampler))
+            })
             .with(1, |sampler| Self::FullDisk(node(sampler)))
             .with(1, |sampler| Self::StoreUnreachable(node(sampler)))
-            .with(1, |it| Self::ClockAhead(node(it), up_to(10_000, it)))
-            .with(1, |it| Self::ClockBehind(node(it), up_to(10_000, it)));
+            .with(1, |sampler| {
+                Self::ClockAhead(node(sampler), up_to(10_000, sampler))
+            })
+            .with(1, |sampler| {
+                Self::ClockBehind(node(sampler), up_to(10_000, sampler))
+            });
 
         if deployment.next_release.is_some() {
             mix = mix.with(2, |sampler| Self::Upgrade((0..=node(sampler)).collect()));
@@ -126,17 +136,23 @@ impl ClusterFault {
 
         for name in deployment.services.iter().map(|service| service.name()) {
             mix = mix
-                .with(1, move |it| Self::ServiceSlow(name, up_to(5_000, it)))
+                .with(1, move |sampler| {
+                    Self::ServiceSlow(name, up_to(5_000, sampler))
+                })
                 .with(1, move |_| Self::ServiceDown(name))
                 .with(2, move |_| Self::ServiceLosesReplies(name));
         }
 
         for name in deployment.services.iter().map(|service| service.name()) {
-            mix = mix.with(2, move |it| Self::ServiceLateRequests(name, lateness(it)));
+            mix = mix.with(2, move |sampler| {
+                Self::ServiceLateRequests(name, lateness(sampler))
+            });
         }
 
         // Many of these are too short to meet an attempt.
-        mix.with(4, |it| Self::LateAttempts(node(it), lateness(it)))
+        mix.with(4, |sampler| {
+            Self::LateAttempts(node(sampler), lateness(sampler))
+        })
     }
 
     pub(super) fn nodes(&self) -> Vec<usize> {
@@ -198,8 +214,10 @@ impl ClusterFault {
 impl fmt::Display for ClusterFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = |nodes: &[usize]| {
-            Vec::from_iter(nodes.iter().map(|node| format!("n{node}"))).join(", ")
+            let names: Vec<_> = nodes.iter().map(|node| format!("n{node}")).collect();
+            names.join(", ")
         };
+
         match self {
             Self::Crash(node) => write!(f, "n{node} crashes"),
             Self::Stop(node) => write!(f, "n{node} stops gracefully"),

@@ -37,8 +37,10 @@ impl Fields {
 
         let [entity_type, key, kind, handler, outcome] =
             ["entity_type", "key", "kind", "handler", "outcome"].map(field);
-        let id = self.0.get("request_id");
-        let id = id.map_or_else(String::new, |id| format!(" with request ID {id:?}"));
+        let id = match self.0.get("request_id") {
+            Some(id) => format!(" with request ID {id:?}"),
+            None => String::new(),
+        };
         format!("entity {entity_type}/{key}: {kind} {handler}{id} {outcome}")
     }
 }

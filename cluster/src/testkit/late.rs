@@ -23,8 +23,14 @@ struct State {
     /// Whether the next request passes, so that retries get through during the fault.
     lets_next_pass: bool,
     next_number: u64,
-    /// Since when each request is held. Dropping the sender releases it.
-    held: BTreeMap<u64, (Instant, Option<oneshot::Sender<()>>)>,
+    held: BTreeMap<u64, Entry>,
+}
+
+/// A request that is held.
+struct Entry {
+    since: Instant,
+    /// Dropping the sender releases the request.
+    release: Option<oneshot::Sender<()>>,
 }
 
 /// A request that counts as held until this is dropped.
@@ -40,7 +46,9 @@ impl LateRequests {
     pub(super) fn set_delay(&self, delay: Option<Duration>) {
         let mut state = self.0.lock();
         state.delay = delay;
-        state.lets_next_pass &= delay.is_some();
+        if delay.is_none() {
+            state.lets_next_pass = false;
+        }
     }
 
     /// Decides whether a request is held: the first one of a fault, and then every other one.
@@ -48,7 +56,12 @@ impl LateRequests {
         let mut state = self.0.lock();
         let delay = state.delay?;
 
-        if std::mem::take(&mut state.lets_next_pass) || state.held.len() >= MAX_HELD {
+        if state.lets_next_pass {
+            state.lets_next_pass = false;
+            return None;
+        }
+
+        if state.held.len() >= MAX_HELD {
             return None;
         }
 
@@ -56,7 +69,11 @@ impl LateRequests {
         let (release, released) = oneshot::channel();
         state.next_number = number + 1;
         state.lets_next_pass = true;
-        state.held.insert(number, (Instant::now(), Some(release)));
+        let entry = Entry {
+            since: Instant::now(),
+            release: Some(release),
+        };
+        state.held.insert(number, entry);
 
         Some(Held {
             requests: self.clone(),
@@ -73,8 +90,10 @@ impl LateRequests {
 
     /// Ends the delay of the requests that have been held for `age`.
     pub(super) fn release(&self, age: Duration) {
-        for (since, release) in self.0.lock().held.values_mut() {
-            release.take_if(|_| since.elapsed() >= age);
+        for entry in self.0.lock().held.values_mut() {
+            if entry.since.elapsed() >= age {
+                entry.release = None;
+            }
         }
     }
 }
@@ -82,7 +101,7 @@ impl LateRequests {
 impl Held {
     /// Waits until the request is due or released.
     pub(super) async fn wait(&mut self) {
-        drop(timeout_at(self.due, &mut self.released).await);
+        let _ = timeout_at(self.due, &mut self.released).await;
     }
 }
 

@@ -14,8 +14,13 @@ use super::nodes::{Host, Nodes};
 /// How long a late attempt may take to find its entity and be handled: the default of a call.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An attempt, and the node that has made it.
-type Late = (usize, InterceptedAttempt, Held);
+/// An attempt that is held back.
+struct Late {
+    /// The node that has made it.
+    node: usize,
+    attempt: InterceptedAttempt,
+    held: Held,
+}
 
 /// Takes the held attempts out of the nodes, so that they outlast a crash. Each is [`Held`], which
 /// bounds the channel.
@@ -40,10 +45,10 @@ impl Nodes {
     ) -> impl Fn(InterceptedAttempt) -> bool + Send + Sync + use<> {
         let host = self.host(node);
         let sender = self.late_attempts.sender.clone();
-
         let name = host.name.clone();
         let late = host.late.clone();
         let trace = self.trace.clone();
+
         move |attempt| {
             let Some(held) = late.hold() else {
                 return false;
@@ -51,16 +56,30 @@ impl Nodes {
 
             let event = format!("an attempt to {} is held back", attempt.recipient());
             trace.record(&name, event);
-            sender.unbounded_send((node, attempt, held)).is_ok()
+            sender
+                .unbounded_send(Late {
+                    node,
+                    attempt,
+                    held,
+                })
+                .is_ok()
         }
     }
 
     /// Sends each held attempt when it is due. Never returns.
     pub(super) async fn send_late_attempts(&self) {
-        let attempts = self.late_attempts.receiver.take();
-        let attempts = attempts.expect("the nodes are supervised once");
+        let attempts = self
+            .late_attempts
+            .receiver
+            .take()
+            .expect("the nodes are supervised once");
 
-        let send = async |(node, attempt, mut held): Late| {
+        let send = async |late: Late| {
+            let Late {
+                node,
+                attempt,
+                mut held,
+            } = late;
             held.wait().await;
             let Some((host, runtime)) = self.wait_for(|| self.relay()).await else {
                 return;
@@ -81,17 +100,27 @@ impl Nodes {
     fn relay(&self) -> Option<Option<(&Host, EntityRuntime)>> {
         let faults = self.active_faults();
         let fault_count = |node| {
-            let faults = faults.iter().filter(|fault| fault.nodes().contains(&node));
-            let faults = faults.filter(|fault| !matches!(fault, ClusterFault::LateAttempts(..)));
-            faults.count()
+            faults
+                .iter()
+                .filter(|fault| fault.nodes().contains(&node))
+                .filter(|fault| !matches!(fault, ClusterFault::LateAttempts(..)))
+                .count()
         };
-        let relays = self.hosts().iter().enumerate().filter_map(|(node, host)| {
-            let runtime = host.application()?.0.started_entity_runtime()?;
-            Some((fault_count(node), (host, runtime)))
-        });
 
-        let relay = relays.min_by_key(|relay| relay.0).map(|relay| relay.1);
-        let all_run = || self.hosts().iter().all(|host| host.application().is_some());
-        (relay.is_some() || all_run()).then_some(relay)
+        let relay = self
+            .hosts()
+            .iter()
+            .enumerate()
+            .filter_map(|(node, host)| {
+                let (cluster, _) = host.application()?;
+                Some((node, (host, cluster.started_entity_runtime()?)))
+            })
+            .min_by_key(|(node, _)| fault_count(*node));
+        if let Some((_, relay)) = relay {
+            return Some(Some(relay));
+        }
+
+        let do_all_run = self.hosts().iter().all(|host| host.application().is_some());
+        do_all_run.then_some(None)
     }
 }

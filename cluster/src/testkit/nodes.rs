@@ -27,6 +27,7 @@ use super::service::AnyService;
 use super::trace::Trace;
 use crate::builder::{ClusterBuilder, ClusterBuilderExt};
 use crate::cluster::Cluster;
+use crate::config::Config;
 use crate::monitor::{Monitor, NodeMonitor};
 
 /// How long a write takes without a fault. A crash can lose a write only if that takes time.
@@ -109,11 +110,16 @@ impl Host {
     }
 
     fn update(&self, change: impl FnOnce(&mut Process)) {
-        self.process.borrow_mut().as_mut().map(change);
+        if let Some(process) = self.process.borrow_mut().as_mut() {
+            change(process);
+        }
     }
 
     fn stop(&self) {
-        self.update(|process| (process.is_stopping, process.application) = (true, None));
+        self.update(|process| {
+            process.is_stopping = true;
+            process.application = None;
+        });
     }
 
     fn is(&self, condition: impl FnOnce(&Process) -> bool) -> bool {
@@ -148,10 +154,10 @@ impl Nodes {
 
         let traffic = trace.clone();
         world.on_send(move |from, to, bytes| traffic.record_send(from, to, bytes));
-        deployment
-            .services
-            .iter()
-            .for_each(|service| service.reset(&trace));
+
+        for service in &deployment.services {
+            service.reset(&trace);
+        }
 
         Self {
             deployment,
@@ -255,9 +261,7 @@ impl Nodes {
     }
 
     fn builder(&self, node: usize, monitor: NodeMonitor) -> ClusterBuilder {
-        let voters = self.hosts.iter();
-        let voters = voters.map(|host| (&host.name, host.address()));
-
+        let voters = self.hosts.iter().map(|host| (&host.name, host.address()));
         let host = &self.hosts[node];
         let network = self.world.network().clone();
         let [replicated, local] = host.disks.each_ref().map(MemoryStorage::with_disk);
@@ -271,14 +275,20 @@ impl Nodes {
         builder.config.monitor = Some(monitor);
         builder.config.sharding = builder.config.sharding.shard_count(SHARD_COUNT);
         let mut builder = (self.deployment.configure)(node, builder);
-        let factor = |fault: &_| match *fault {
+        self.lengthen_timeouts(node, &mut builder.config);
+
+        builder
+    }
+
+    /// Applies the largest of the [`ClusterFault::LongerTimeouts`] of `node` to its `config`.
+    fn lengthen_timeouts(&self, node: usize, config: &mut Config) {
+        let factor_of = |fault: &_| match *fault {
             ClusterFault::LongerTimeouts(target, factor) if target == node => Some(factor),
             _ => None,
         };
-        let factor = self.faults.borrow().iter().filter_map(factor).max();
+        let factor = self.faults.borrow().iter().filter_map(factor_of).max();
         let longer = |timeout: Duration| timeout.saturating_mul(factor.unwrap_or(1));
 
-        let config = &mut builder.config;
         let raft = config.raft.values();
         let lease = config.sharding.values().lease_duration;
 
@@ -290,11 +300,11 @@ impl Nodes {
             .election_timeout_max(longer(raft.election_timeout_max));
 
         config.sharding = config.sharding.clone().lease_duration(longer(lease));
-        builder
     }
 
     fn setup(&self, node: usize) -> Setup {
-        let upgrades = |it: &_| matches!(it, ClusterFault::Upgrade(nodes) if nodes.contains(&node));
+        let upgrades =
+            |fault: &_| matches!(fault, ClusterFault::Upgrade(nodes) if nodes.contains(&node));
         match &self.deployment.next_release {
             Some(setup) if self.faults.borrow().iter().any(upgrades) => Rc::clone(setup),
             _ => Rc::clone(&self.hosts[node].setup.borrow()),
@@ -362,7 +372,11 @@ impl Nodes {
     }
 
     pub(super) fn heal(&self, fault: &ClusterFault) {
-        let position = self.faults.borrow().iter().position(|it| it == fault);
+        let position = self
+            .faults
+            .borrow()
+            .iter()
+            .position(|active| active == fault);
         if let Some(position) = position {
             self.trace.record("test", format!("heals: {fault}"));
             self.faults.borrow_mut().remove(position);
@@ -378,8 +392,9 @@ impl Nodes {
     }
 
     pub(super) fn heal_all(&self) {
-        let faults = self.active_faults();
-        faults.iter().for_each(|fault| self.heal(fault));
+        for fault in self.active_faults() {
+            self.heal(&fault);
+        }
     }
 
     /// Keeps all nodes paused for `duration`, including those that start meanwhile.
@@ -401,22 +416,24 @@ impl Nodes {
 
     fn apply_faults(&self) {
         let faults = self.faults.borrow();
-        for a in 0..self.hosts.len() {
-            self.apply_node_faults(a, &faults);
-            (0..a).for_each(|b| self.apply_link_faults(a, b, &faults));
+        for node in 0..self.hosts.len() {
+            self.apply_node_faults(node, &faults);
+            for other in 0..node {
+                self.apply_link_faults(node, other, &faults);
+            }
         }
 
-        let services = &self.deployment.services;
-        services
-            .iter()
-            .for_each(|service| service.set_faults(&faults));
+        for service in &self.deployment.services {
+            service.set_faults(&faults);
+        }
+
         self.changed.notify_waiters();
     }
 
     fn apply_node_faults(&self, node: usize, faults: &[ClusterFault]) {
         let host = &self.hosts[node];
-        let mut latency = DISK_LATENCY;
 
+        let mut latency = DISK_LATENCY;
         let mut clock_offset = 0_i64;
         let mut lateness = None;
         let millis = |by: Duration| i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
@@ -435,7 +452,6 @@ impl Nodes {
         }
 
         host.late.set_delay(lateness);
-        let is_full = faults.contains(&ClusterFault::FullDisk(node));
 
         host.update(|process| {
             process.has_had_stalled_disk |= latency >= STALLING_LATENCY;
@@ -443,15 +459,19 @@ impl Nodes {
             process.monitor.set_store_unreachable(is_unreachable);
         });
 
+        let is_full = faults.contains(&ClusterFault::FullDisk(node));
         for disk in &host.disks {
             disk.set_latency(latency);
             disk.set_full(is_full);
         }
 
         self.world.set_clock_offset(&host.name, clock_offset);
-        match self.skips.get() > 0 || faults.contains(&ClusterFault::Pause(node)) {
-            true => self.world.pause(&host.name),
-            false => self.world.resume(&host.name),
+
+        let is_paused = self.skips.get() > 0 || faults.contains(&ClusterFault::Pause(node));
+        if is_paused {
+            self.world.pause(&host.name);
+        } else {
+            self.world.resume(&host.name);
         }
     }
 
@@ -461,6 +481,7 @@ impl Nodes {
             _ => None,
         });
         let max_delay = delays.fold(MAX_LINK_DELAY, Duration::saturating_add);
+
         let name = |node: usize| self.hosts[node].name.as_str();
         self.world.heal(name(a), name(b));
 

@@ -67,25 +67,19 @@ impl Nodes {
 
     /// Describes and returns the held requests of each node and service that has any.
     fn late_requests(&self) -> Vec<(String, LateRequests)> {
-        let hosts = self.hosts().iter();
-        let services = self.deployment.services.iter();
-
-        let hosts = hosts.map(|host| {
-            (
-                format!("an attempt of {} is late", host.name),
-                host.late.clone(),
-            )
+        let hosts = self.hosts().iter().map(|host| {
+            let description = format!("an attempt of {} is late", host.name);
+            (description, host.late.clone())
+        });
+        let services = self.deployment.services.iter().map(|service| {
+            let description = format!("a call to {} is late", service.name());
+            (description, service.late())
         });
 
-        let services = services.map(|service| {
-            (
-                format!("a call to {} is late", service.name()),
-                service.late(),
-            )
-        });
-
-        let all = hosts.chain(services);
-        all.filter(|(_, requests)| !requests.is_empty()).collect()
+        hosts
+            .chain(services)
+            .filter(|(_, requests)| !requests.is_empty())
+            .collect()
     }
 
     async fn unfinished(&self, due_by: &mut Option<SystemTime>) -> Result<Vec<String>, Failure> {
@@ -105,7 +99,11 @@ impl Nodes {
         }
 
         unfinished.extend(unowned_shards(&clusters));
-        let Some(first) = clusters.first().filter(|_| unfinished.is_empty()) else {
+        if !unfinished.is_empty() {
+            return Ok(unfinished);
+        }
+
+        let Some(first) = clusters.first() else {
             return Ok(unfinished);
         };
 
@@ -114,17 +112,19 @@ impl Nodes {
         unfinished.extend(runtimes.flat_map(|runtime| runtime.unfinished(due_by)));
 
         // Nodes can run different saga types.
-        let sagas = clusters.iter().flat_map(Cluster::all_sagas);
-        for (name, sagas) in sagas.collect::<BTreeMap<_, _>>() {
+        let all_sagas: BTreeMap<_, _> = clusters.iter().flat_map(Cluster::all_sagas).collect();
+        for (name, sagas) in all_sagas {
             let running = sagas.in_flight().await?.into_iter();
             unfinished.extend(running.map(|saga| format!("saga {name}/{} is running", saga.id)));
         }
 
         unfinished.extend(self.monitor.missing_singletons());
-        let services = self.deployment.services.iter();
-        let services = services.filter(|service| service.has_delayed_request());
-        unfinished
-            .extend(services.map(|service| format!("a request to {} is delayed", service.name())));
+
+        for service in &self.deployment.services {
+            if service.has_delayed_request() {
+                unfinished.push(format!("a request to {} is delayed", service.name()));
+            }
+        }
 
         let store = first.services().await?.events;
         self.monitor.check_store(&store).await?;

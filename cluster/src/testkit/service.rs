@@ -155,7 +155,8 @@ impl<S> Service<S> {
     async fn execute_late<R>(self: Arc<Self>, mut held: Held, request: impl FnOnce(&mut S) -> R) {
         held.wait().await;
         if self.faults.lock().is_down {
-            return self.record("refuses a late call");
+            self.record("refuses a late call");
+            return;
         }
 
         request(&mut self.state.lock());
@@ -214,7 +215,10 @@ impl<S: Default + Debug> AnyService for Service<S> {
     fn set_faults(&self, active: &[ClusterFault]) {
         let mut faults = Faults::default();
         let mut lateness = None;
-        for fault in active.iter().filter(|it| it.service() == Some(self.name)) {
+        for fault in active
+            .iter()
+            .filter(|fault| fault.service() == Some(self.name))
+        {
             match fault {
                 ClusterFault::ServiceSlow(_, by) => faults.delay = faults.delay.saturating_add(*by),
                 ClusterFault::ServiceDown(_) => faults.is_down = true,

@@ -103,7 +103,8 @@ impl<T: 'static> SimulatedCluster<T> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn node(&self, node: usize) -> Rc<T> {
-        downcast(self.run.application(node).await.1)
+        let (_, handles) = self.run.application(node).await;
+        downcast(handles)
     }
 
     /// Like [`node`](Self::node), but returns the node's [`Cluster`].
@@ -116,7 +117,8 @@ impl<T: 'static> SimulatedCluster<T> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn cluster(&self, node: usize) -> Cluster {
-        self.run.application(node).await.0
+        let (cluster, _) = self.run.application(node).await;
+        cluster
     }
 
     /// Runs `request` on `node`, as a request handler would run: it is paused and killed with the
@@ -132,7 +134,8 @@ impl<T: 'static> SimulatedCluster<T> {
     pub async fn call<R>(&self, node: usize, request: impl AsyncFnOnce(&T) -> R) -> Option<R> {
         let world = &self.run.nodes.world;
         let host = self.run.nodes.host(node);
-        let handles = downcast(host.application()?.1);
+        let (_, handles) = host.application()?;
+        let handles = downcast(handles);
         world.run_on(&host.name, request(&handles)).await
     }
 
@@ -150,7 +153,9 @@ impl<T: 'static> SimulatedCluster<T> {
         let limit = self.run.attempt_timeout;
 
         // Concurrent requests must not make one of them skip a node forever.
-        let mut node = self.run.next_node.replace(self.run.next_node.get() + 1);
+        let mut node = self.run.next_node.get();
+        self.run.next_node.set(node + 1);
+
         loop {
             node %= nodes.hosts().len();
             let error = match timeout(limit, self.call(node, &request)).await {
@@ -299,8 +304,10 @@ impl<T: 'static> SimulatedClusterExt for SimulatedCluster<T> {
 }
 
 fn downcast<T: 'static>(handles: Rc<dyn Any>) -> Rc<T> {
-    let handles = handles.downcast().ok();
-    handles.expect("all setup functions of a simulation return the same type")
+    let Ok(handles) = handles.downcast() else {
+        panic!("all setup functions of a simulation return the same type");
+    };
+    handles
 }
 
 impl Run {
@@ -315,6 +322,7 @@ impl Run {
 
     fn inject(&self, fault: ClusterFault) {
         for node in fault.nodes() {
+            // This panics if there is no such node.
             self.nodes.host(node);
         }
 
@@ -343,12 +351,22 @@ impl Run {
 
     async fn inject_mix(&self, mix: &FaultMix<ClusterFault>) {
         let faults = &self.random_faults;
-        let count = faults.schedules.replace(faults.schedules.get() + 1);
+        let count = faults.schedules.get();
+        faults.schedules.set(count + 1);
+
+        // Each schedule of a run has its own seed. The count goes into the high bits, so that the
+        // result is not the small seed of another run.
         let schedule = mix.sample(self.seed ^ count.reverse_bits());
+
         let mut enabled = Vec::new();
         for scheduled in &schedule {
             let mut drawn = faults.drawn.borrow_mut();
-            if (faults.only.as_ref()).is_none_or(|only| only.contains(&drawn.len())) {
+            let number = drawn.len();
+            if faults
+                .only
+                .as_ref()
+                .is_none_or(|only| only.contains(&number))
+            {
                 enabled.push(scheduled);
             }
 

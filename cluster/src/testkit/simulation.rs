@@ -218,16 +218,21 @@ impl Runner {
         let outcome = self.run_once(0, None, &|run| {
             Box::pin(async move {
                 let (cluster, _) = run.nodes.wait_for(|| run.nodes.host(0).application()).await;
-                let monitor = cluster.0.config.monitor.as_ref();
-                let components = monitor.map(|it| std::mem::take(&mut *it.registered().lock()));
+                let components = match &cluster.0.config.monitor {
+                    Some(monitor) => std::mem::take(&mut *monitor.registered().lock()),
+                    None => Vec::new(),
+                };
                 application.set(Application {
-                    components: components.unwrap_or_default(),
+                    components,
                     messages: cluster.node().message_types(),
                 });
             })
         });
 
-        outcome.failure.map_or_else(|| Ok(application.take()), Err)
+        match outcome.failure {
+            Some(failure) => Err(failure),
+            None => Ok(application.take()),
+        }
     }
 
     fn run(&self, seeds: Range<u64>, test: &Test<'_>) {
@@ -243,9 +248,10 @@ impl Runner {
 
             let second = without_panic_output(|| self.run_once(seed, None, test));
             if let Some(difference) = first_difference(&first.events, &second.events) {
-                let failure = first.failure.or(second.failure);
-                let failure = failure.map(|it| format!("One of them failed: {it}\n"));
-                let failure = failure.unwrap_or_default();
+                let failure = match first.failure.or(second.failure) {
+                    Some(failure) => format!("One of them failed: {failure}\n"),
+                    None => String::new(),
+                };
                 panic!("two runs of seed {seed} differ:\n{difference}{failure}{USUAL_CAUSES}");
             }
 
@@ -287,7 +293,7 @@ impl Runner {
 
         for scheduled in needed
             .iter()
-            .filter_map(|it| outcome.random_faults.get(*it))
+            .filter_map(|number| outcome.random_faults.get(*number))
         {
             let at = scheduled.at.as_secs_f64();
             let duration = scheduled.duration;
@@ -315,12 +321,16 @@ impl Runner {
                 next_node: Cell::new(0),
             });
 
-            let _finish = FinishTrace(&run.nodes, &events);
+            let _finish = FinishTrace {
+                nodes: &run.nodes,
+                events: &events,
+            };
             let test = async {
                 run.settle().await;
                 test(Rc::clone(&run)).await;
                 run.settle().await;
             };
+
             let violation = &monitor.violation;
             let nodes = run.nodes.supervise();
             select(pin!(violation.wait()), select(pin!(nodes), pin!(test))).await;
@@ -360,11 +370,14 @@ impl Runner {
 }
 
 /// Ends the trace with the test, so that the teardown of the nodes does not hide its last events.
-struct FinishTrace<'a>(&'a Nodes, &'a OnceCell<Vec<Event>>);
+struct FinishTrace<'a> {
+    nodes: &'a Nodes,
+    events: &'a OnceCell<Vec<Event>>,
+}
 
 impl Drop for FinishTrace<'_> {
     fn drop(&mut self) {
-        let Self(nodes, events) = self;
+        let Self { nodes, events } = self;
         for service in &nodes.deployment.services {
             nodes
                 .trace
@@ -384,9 +397,12 @@ impl Drop for FinishTrace<'_> {
 }
 
 fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-    text.unwrap_or("a panic without a message").to_owned()
+    panic
+        .downcast_ref::<String>()
+        .map(String::as_str)
+        .or_else(|| panic.downcast_ref::<&str>().copied())
+        .unwrap_or("a panic without a message")
+        .to_owned()
 }
 
 impl Outcome {

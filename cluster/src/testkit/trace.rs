@@ -84,9 +84,10 @@ impl Trace {
 
     pub(super) fn send_count(&self) -> u64 {
         let events = self.events.lock();
-        let sends = events.iter().flatten();
-        sends
-            .filter(|send| matches!(send.kind, Kind::Send { .. }))
+        events
+            .iter()
+            .flatten()
+            .filter(|event| matches!(event.kind, Kind::Send { .. }))
             .count() as u64
     }
 
@@ -100,18 +101,29 @@ impl Trace {
 
     /// Returns a subscriber that records the log of `node`, and its commands and saga steps.
     pub(super) fn subscriber(&self, node: &str) -> Dispatch {
-        let writer = LogWriter(self.clone(), node.to_owned());
-        let writer = (move || writer.clone()).with_max_level(Level::INFO);
-        let log = tracing_subscriber::fmt::layer().without_time();
-        let log = log.with_target(false).with_ansi(false).with_writer(writer);
+        let writer = LogWriter {
+            trace: self.clone(),
+            node: node.to_owned(),
+        };
+        let make_writer = move || writer.clone();
+        let log = tracing_subscriber::fmt::layer()
+            .without_time()
+            .with_target(false)
+            .with_ansi(false)
+            .with_writer(make_writer.with_max_level(Level::INFO));
+
         let trace = self.clone();
         let node = node.to_owned();
         let handlers = HandlerEvents(move |line| trace.push(&node, Kind::Handler(line)));
-        let filter = Targets::new().with_default(Level::INFO);
-        let filter = filter.with_target(handler_events::TARGET, Level::TRACE);
 
-        let subscriber = tracing_subscriber::registry().with(log).with(handlers);
-        Dispatch::new(subscriber.with(filter))
+        let filter = Targets::new()
+            .with_default(Level::INFO)
+            .with_target(handler_events::TARGET, Level::TRACE);
+        let subscriber = tracing_subscriber::registry()
+            .with(log)
+            .with(handlers)
+            .with(filter);
+        Dispatch::new(subscriber)
     }
 
     /// Ends the recording, and returns the events.
@@ -121,13 +133,16 @@ impl Trace {
 }
 
 #[derive(Clone)]
-struct LogWriter(Trace, String);
+struct LogWriter {
+    trace: Trace,
+    node: String,
+}
 
 impl io::Write for LogWriter {
     /// The subscriber writes each event with one call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line).trim().to_owned();
-        self.0.push(&self.1, Kind::Log(text));
+        self.trace.push(&self.node, Kind::Log(text));
         Ok(line.len())
     }
 
@@ -175,24 +190,45 @@ pub(super) fn last_events(events: &[Event]) -> String {
 
 /// Describes the first event in which two runs differ, and what preceded it.
 pub(super) fn first_difference(first: &[Event], second: &[Event]) -> Option<String> {
-    let is_compared = |it: &(usize, &Event)| !matches!(it.1.kind, Kind::Log(_) | Kind::Handler(_));
-    let [mut a, mut b] = [first, second].map(|run| run.iter().enumerate().filter(is_compared));
+    let is_compared = |event: &Event| !matches!(event.kind, Kind::Log(_) | Kind::Handler(_));
+    let mut first_events = first
+        .iter()
+        .enumerate()
+        .filter(|(_, event)| is_compared(event));
+    let mut second_events = second.iter().filter(|event| is_compared(event));
+
     loop {
-        let a = a.next();
-        let b = b.next();
-        let position = a.map_or(first.len(), |(position, _)| position);
-        match [a, b].map(|next| next.map(|(_, event)| event)) {
-            [None, None] => return None,
-            [a, b] if a == b => {}
-            events => {
-                let end = || "the run ends".to_owned();
-                let [a, b] = events.map(|event| event.map_or_else(end, Event::to_string));
-                let (a, b) = (excerpt(&a, &b), excerpt(&b, &a));
-                let before = last_events(&first[..position]);
-                return Some(format!("  first run:  {a}\n  second run: {b}\n{before}"));
-            }
+        let (position, in_first) = match first_events.next() {
+            Some((position, event)) => (position, Some(event)),
+            None => (first.len(), None),
+        };
+        let in_second = second_events.next();
+
+        if in_first.is_none() && in_second.is_none() {
+            return None;
+        }
+
+        if in_first != in_second {
+            let before = last_events(&first[..position]);
+            return Some(side_by_side(in_first, in_second) + &before);
         }
     }
+}
+
+/// Formats the events in which two runs differ. `None` stands for the end of a run.
+fn side_by_side(first: Option<&Event>, second: Option<&Event>) -> String {
+    let describe = |event: Option<&Event>| match event {
+        Some(event) => event.to_string(),
+        None => "the run ends".to_owned(),
+    };
+    let first = describe(first);
+    let second = describe(second);
+
+    format!(
+        "  first run:  {}\n  second run: {}\n",
+        excerpt(&first, &second),
+        excerpt(&second, &first)
+    )
 }
 
 /// Shortens `text` to its start, and the part around its first difference from `other`.
