@@ -91,8 +91,10 @@ impl ClusterBuilder {
         V: AsRef<OsStr>,
     {
         self.apply(|config| {
-            let mut variables = variables.into_iter();
-            variables.try_for_each(|(name, value)| config.apply_env(name.as_ref(), value.as_ref()))
+            for (name, value) in variables {
+                config.apply_env(name.as_ref(), value.as_ref())?;
+            }
+            Ok(())
         })
     }
 
@@ -130,8 +132,8 @@ impl ClusterBuilder {
         N: Into<String>,
         A: Into<String>,
     {
-        let voters = voters.into_iter();
         self.config.voters = voters
+            .into_iter()
             .map(|(name, address)| (name.into(), address.into()))
             .collect();
         self.set_by("cluster.voters", "voters")
@@ -286,16 +288,18 @@ impl ClusterBuilder {
         }
 
         let origins = take(&mut self.config.origins);
-        let started = self.start_node(system).await;
-        started.map_err(|error| origins.explain(error))
+        self.start_node(system)
+            .await
+            .map_err(|error| origins.explain(error))
     }
 
     fn start_node(self, system: &System) -> BoxFuture<'_, Result<Cluster, ClusterError>> {
         Box::pin(async move {
             let config = self.config;
             config.validate()?;
-            let gossip = self.gossip.validate();
-            gossip.map_err(|error| ClusterError::in_section("gossip", &error))?;
+            self.gossip
+                .validate()
+                .map_err(|error| ClusterError::in_section("gossip", &error))?;
 
             let topology = Topology::new(&config)?;
             let identity = config.tls.load()?;
@@ -304,22 +308,26 @@ impl ClusterBuilder {
             // The node starts before the data is claimed, so that a name for which the certificate
             // is invalid is not recorded.
             let node = node.start(system).await.map_err(node_error)?;
+
             #[cfg(feature = "axum")]
             let token = crate::admin::load_token(&config.admin)?;
             #[cfg(feature = "axum")]
             let admin = crate::admin::Server::bind(&config, identity, token.clone()).await?;
+
             let local = LocalNode::new(system, node, topology, config.health);
 
             // Opened before the node gossips, so that one whose data is refused never becomes a
             // member.
             let providers = Providers::open(&local, &config, self.storage).await?;
             let membership = start_membership(&local, self.gossip, self.metadata).await?;
-            let discovery = two_phase::enable_discovery(&local.node).await;
-            discovery.map_err(|error| ClusterError::start("two-phase commit", error))?;
+            two_phase::enable_discovery(&local.node)
+                .await
+                .map_err(|error| ClusterError::start("two-phase commit", error))?;
 
             let registry = &local.registry;
             registry.inspect(|inspector| inspector.node(&local.node).membership(&membership));
             let backend = Backend::start(providers, &config, &membership).await?;
+
             let cluster = Cluster::new(config, local, backend, membership);
             crate::observe::start_health_checks(&cluster);
             cluster.start_release_check();
@@ -365,8 +373,10 @@ async fn start_membership(
         membership = membership.advertise_address(address);
     }
 
-    let membership = membership.start(&local.system).await;
-    membership.map_err(|error| ClusterError::start("membership", error))
+    membership
+        .start(&local.system)
+        .await
+        .map_err(|error| ClusterError::start("membership", error))
 }
 
 fn node_builder(config: &Config, topology: &Topology, tls: Option<&TlsIdentity>) -> NodeBuilder {

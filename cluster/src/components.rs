@@ -116,6 +116,7 @@ impl Cluster {
     ) -> impl Future<Output = Result<ReplicatedLog<A>, ClusterError>> + Clone + Send + Sync + use<A>
     {
         self.registry().start_in_background("log", name);
+
         let cluster = self.clone();
         let name = name.to_owned();
         let start = async move {
@@ -313,10 +314,8 @@ impl Cluster {
     where
         I: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
-        Ok(Sagas::client(
-            &self.entity_runtime().await?,
-            name.into().as_str(),
-        ))
+        let runtime = self.entity_runtime().await?;
+        Ok(Sagas::client(&runtime, name.into().as_str()))
     }
 
     /// Starts the service `name` of a
@@ -438,11 +437,11 @@ impl Cluster {
                 Ok(coordinator)
             };
 
-            let start = || {
+            let init = || {
                 self.registry()
                     .start("the two-phase commit coordinator", start)
             };
-            self.0.coordinator.get_or_try_init(start).await.cloned()
+            self.0.coordinator.get_or_try_init(init).await.cloned()
         })
     }
 
@@ -513,6 +512,7 @@ impl Cluster {
         #[cfg(feature = "testkit")]
         let store = monitor::entity_store(self.0.config.monitor.as_ref(), store);
         let store = self.backend().check_health_of(store);
+
         let runtime = EntityRuntime::new(self.system(), &self.services().await?.sharding, store);
         self.registry().health.writes.watch(&runtime);
         self.0.release_check.attach(&runtime);
@@ -612,8 +612,10 @@ impl Cluster {
             self.register_types(name, Registered::log::<A>());
 
             // A log cannot be stopped once it has started, so the limit is checked first.
-            let permit = registry.consistent_log_permits.try_acquire();
-            let permit = permit.map_err(|_| ConsistencyError::TooManyLogs)?;
+            let permit = registry
+                .consistent_log_permits
+                .try_acquire()
+                .map_err(|_| ConsistencyError::TooManyLogs)?;
             let log = self.backend().start_log(name).await?;
             let log = registry.consistent_logs.add(name, log)?;
             permit.forget();
@@ -799,12 +801,13 @@ impl Cluster {
 /// `takes_shards` also waits for its first one, but no longer than their leases can last.
 fn first_shard_check(sharding: Sharding, actor_type: &str, takes_shards: bool) -> Check {
     let actor_type = actor_type.to_owned();
-    let served_at = Mutex::new(None);
+    let wait_until = Mutex::new(None);
+
     Arc::new(move || {
-        let mut served_at = served_at.lock();
+        let mut wait_until = wait_until.lock();
         let now = Instant::now();
         if !takes_shards || sharding.local_shard_count(&actor_type) > 0 {
-            *served_at = Some(now);
+            *wait_until = Some(now);
         }
 
         let problem = if sharding.owners(&actor_type).iter().all(Option::is_none) {
@@ -813,10 +816,11 @@ fn first_shard_check(sharding: Sharding, actor_type: &str, takes_shards: bool) -
             Some("no running node takes the shards of")
         } else {
             let lease = sharding.granted_lease().unwrap_or_default();
-            let is_waiting = now < *served_at.get_or_insert(now + lease);
+            let deadline = *wait_until.get_or_insert(now + lease);
+            let is_waiting = now < deadline;
             is_waiting.then_some("the node is waiting for its first shard of")
         };
 
-        ready(problem.map(|it| format!("{it} the type {actor_type:?}"))).boxed()
+        ready(problem.map(|problem| format!("{problem} the type {actor_type:?}"))).boxed()
     })
 }

@@ -98,8 +98,12 @@ impl Cluster {
         let name = format!("{}/{}", E::NAME, projection.name());
         #[cfg(feature = "testkit")]
         self.register_types(&name, Registered::Projection);
-        let started = self.entity_runtime().await?.project(projection);
-        let started = started.map_err(|error| ClusterError::start("a projection", error))?;
+
+        let started = self
+            .entity_runtime()
+            .await?
+            .project(projection)
+            .map_err(|error| ClusterError::start("a projection", error))?;
         self.registry()
             .inspect(|inspector| inspector.statistics(&name, &started));
 

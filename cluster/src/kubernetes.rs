@@ -89,17 +89,17 @@ fn tls_config(config: &Config) -> Result<ClientConfig, BoxError> {
     let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);
+
     let user = &config.auth_info;
-    let chain = user.client_certificate_data.as_deref();
-    let key = user
+    let chain_data = user.client_certificate_data.as_deref();
+    let key_data = user
         .client_key_data
         .as_ref()
         .map(ExposeSecret::expose_secret);
+    let chain = read_pem(chain_data, user.client_certificate.as_ref())?;
+    let key = read_pem(key_data, user.client_key.as_ref())?;
 
-    match (
-        read_pem(chain, user.client_certificate.as_ref())?,
-        read_pem(key, user.client_key.as_ref())?,
-    ) {
+    match (chain, key) {
         (Some(chain), Some(key)) => {
             let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>()?;
             Ok(builder.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(&key)?)?)

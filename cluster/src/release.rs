@@ -53,10 +53,11 @@ impl Cluster {
 
     /// Returns what the check says against the node's readiness.
     pub(crate) fn release_problems(&self) -> Vec<String> {
-        match self.backend().has_entity_store() && !self.0.config.health.allow_stranded {
-            true => self.0.release_check.problems(),
-            false => Vec::new(),
+        if !self.backend().has_entity_store() || self.0.config.health.allow_stranded {
+            return Vec::new();
         }
+
+        self.0.release_check.problems()
     }
 }
 

@@ -36,15 +36,15 @@ impl Agent {
         ctx: &mut Context<Self>,
     ) {
         let mut routes = self.0.clone();
-        let request = Request::builder().method(method.as_str()).uri(uri);
-        let request = request.header(CONTENT_TYPE, "application/json");
+        let request = Request::builder()
+            .method(method.as_str())
+            .uri(uri)
+            .header(CONTENT_TYPE, "application/json");
         let respond = async move {
             let Ok(response) = routes.call(request.body(Body::from(body))?).await;
             let status = response.status().as_u16();
-            Ok((
-                status,
-                to_bytes(response.into_body(), MAX_RESPONSE_SIZE).await?,
-            ))
+            let body = to_bytes(response.into_body(), MAX_RESPONSE_SIZE).await?;
+            Ok((status, body))
         };
 
         // If there are too many tasks, the request is dropped, and fails at its sender.

@@ -62,6 +62,7 @@ impl AdminState {
     }
 
     pub(crate) fn remove_log(&self, name: &str) {
+        // The binding makes the replica outlive the lock.
         let _removed = self.replicas.lock().remove(name);
     }
 

@@ -73,9 +73,10 @@ pub(crate) struct HealthStatus {
 
 impl HealthStatus {
     pub(crate) const fn for_leadership(&self) -> Health {
-        match self.is_drained {
-            true => Health::Withdrawn,
-            false => self.checked,
+        if self.is_drained {
+            Health::Withdrawn
+        } else {
+            self.checked
         }
     }
 
@@ -91,6 +92,24 @@ impl HealthStatus {
 
     pub(crate) const fn takes_shards(&self) -> bool {
         self.hosts_shards && !self.is_drained
+    }
+}
+
+/// What the logs and the shard region learn from a [`HealthStatus`].
+#[derive(PartialEq, Eq)]
+struct Decisions {
+    leadership: Health,
+    shards: Health,
+    takes_shards: bool,
+}
+
+impl Decisions {
+    fn of(status: &HealthStatus) -> Self {
+        Self {
+            leadership: status.for_leadership(),
+            shards: status.for_shards(),
+            takes_shards: status.takes_shards(),
+        }
     }
 }
 
@@ -131,6 +150,7 @@ impl NodeHealth {
     }
 
     pub(crate) fn remove_log(&self, name: &str) {
+        // The binding makes the log's handle outlive the lock.
         let _removed = self.state.lock().logs.remove(name);
     }
 
@@ -140,17 +160,14 @@ impl NodeHealth {
 
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut HealthStatus) -> T) -> T {
         let mut state = self.state.lock();
-        let decisions =
-            |it: &HealthStatus| (it.for_leadership(), it.for_shards(), it.takes_shards());
-        let before = decisions(&state.status);
+        let before = Decisions::of(&state.status);
         let result = change(&mut state.status);
+        let after = Decisions::of(&state.status);
 
-        let after = decisions(&state.status);
-        if before.0 != after.0 {
-            state
-                .logs
-                .values()
-                .for_each(|set_health| set_health(after.0));
+        if before.leadership != after.leadership {
+            for set_health in state.logs.values() {
+                set_health(after.leadership);
+            }
         }
 
         if before != after {

@@ -27,8 +27,8 @@ pub(crate) type Check = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Sen
 
 pub(crate) struct Registry {
     system: System,
-    /// Whether each component has finished starting, by its kind and name.
-    components: Mutex<BTreeMap<String, bool>>,
+    /// The phase of each component, by its kind and name.
+    components: Mutex<BTreeMap<String, Phase>>,
     /// The components whose start does not delay readiness.
     background: Mutex<BTreeSet<String>>,
     checks: Mutex<Vec<Check>>,
@@ -44,8 +44,17 @@ pub(crate) struct Registry {
     pub(crate) admin: AdminState,
 }
 
+#[derive(PartialEq, Eq)]
+enum Phase {
+    Starting,
+    Started,
+}
+
 /// Frees the name of a component whose start failed or was cancelled.
-struct Reservation<'a>(&'a Registry, &'a str);
+struct Reservation<'a> {
+    registry: &'a Registry,
+    component: &'a str,
+}
 
 impl Registry {
     pub(crate) fn new(system: &System, health: HealthConfig) -> Self {
@@ -83,8 +92,8 @@ impl Registry {
         start: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, ClusterError> {
         let reservation = self.reserve(component)?;
-        let started = self.until_shutdown(start).await?;
-        let started = started.map_err(|failure| match failure.downcast_ref::<ClusterError>() {
+        let result = self.until_shutdown(start).await?;
+        let started = result.map_err(|failure| match failure.downcast_ref::<ClusterError>() {
             Some(error) => error.clone(),
             None => ClusterError::start(component, failure),
         })?;
@@ -102,8 +111,11 @@ impl Registry {
             });
         }
 
-        components.insert(component.to_owned(), false);
-        Ok(Reservation(self, component))
+        components.insert(component.to_owned(), Phase::Starting);
+        Ok(Reservation {
+            registry: self,
+            component,
+        })
     }
 
     /// Runs `task`, unless the system terminates first. It works for the whole node, so the
@@ -140,10 +152,14 @@ impl Registry {
 
     /// Returns the components that have not finished starting, except those in the background.
     pub(crate) fn starting(&self) -> Vec<String> {
-        let (components, background) = (self.components.lock(), self.background.lock());
-        let starting = components.iter();
-        let starting = starting.filter(|(name, started)| !**started && !background.contains(*name));
-        starting.map(|(component, _)| component.clone()).collect()
+        let components = self.components.lock();
+        let background = self.background.lock();
+
+        components
+            .iter()
+            .filter(|(name, phase)| **phase == Phase::Starting && !background.contains(*name))
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     /// Adds a check that runs for each readiness probe.
@@ -183,15 +199,16 @@ fn validate_name(kind: &str, name: &str) -> Result<String, ClusterError> {
 
 impl Reservation<'_> {
     fn keep(self) {
-        self.0.components.lock().insert(self.1.to_owned(), true);
+        let mut components = self.registry.components.lock();
+        components.insert(self.component.to_owned(), Phase::Started);
     }
 }
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        let mut components = self.0.components.lock();
-        if components.get(self.1) == Some(&false) {
-            components.remove(self.1);
+        let mut components = self.registry.components.lock();
+        if components.get(self.component) == Some(&Phase::Starting) {
+            components.remove(self.component);
         }
     }
 }

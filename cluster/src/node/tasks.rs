@@ -78,11 +78,14 @@ impl Tasks {
         timeout: Duration,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        let task = self.supervise(name, task.boxed());
-        let task = self.system.spawn_task(task.map(drop));
-        let system = &self.system;
-        let wait = async move || drop(task.await);
-        system.on_shutdown(ShutdownPhase::Close, name, timeout, wait);
+        let supervised = self.supervise(name, task.boxed());
+        let handle = self.system.spawn_task(supervised.map(drop));
+
+        let wait = async move || {
+            let _ = handle.await;
+        };
+        self.system
+            .on_shutdown(ShutdownPhase::Close, name, timeout, wait);
     }
 
     /// Runs `task` until it ends or the actor of `ctx` stops. The actor alone would only log a
@@ -102,6 +105,7 @@ impl Tasks {
         let task = self.system.spawn_task(async move {
             select(pin!(system.terminated()), task).await;
         });
+
         let mut running = self.running.lock();
         running.retain(|task| !task.is_finished());
         running.push(task);

@@ -41,9 +41,12 @@ struct Address {
 
 impl Topology {
     pub(crate) fn new(config: &Config) -> Result<Self, ClusterError> {
-        let listed = config.discovery.addresses.iter();
-        let listed = listed.map(|text| Address::dialable("discovery.addresses", text));
-        let listed: Vec<_> = listed.collect::<Result<_, _>>()?;
+        let listed: Vec<_> = config
+            .discovery
+            .addresses
+            .iter()
+            .map(|text| Address::dialable("discovery.addresses", text))
+            .collect::<Result<_, _>>()?;
         check_discovery(config)?;
 
         let voters = parse_voters(&config.voters)?;
@@ -59,14 +62,15 @@ impl Topology {
         let listen = config
             .listen
             .as_deref()
-            .map(|text| Address::parse(LISTEN, text));
-        let listen = listen.transpose()?;
+            .map(|text| Address::parse(LISTEN, text))
+            .transpose()?;
         let advertise = config
             .advertise
             .as_deref()
-            .map(|text| Address::dialable(ADVERTISE, text));
+            .map(|text| Address::dialable(ADVERTISE, text))
+            .transpose()?;
 
-        let advertise = match (voters.get(&name), advertise.transpose()?) {
+        let advertise = match (voters.get(&name), advertise) {
             (Some(listed), Some(advertise)) if *listed != advertise => {
                 let reason = format!(
                     "`{VOTERS}` lists {name} at {}; remove this key",
@@ -100,13 +104,15 @@ impl Topology {
         let advertise = advertise.or_else(|| (listen.port != 0).then(|| listen.clone()));
         let voters = voters
             .into_iter()
-            .map(|(name, address)| (name, address.text));
+            .map(|(name, address)| (name, address.text))
+            .collect();
+
         Ok(Self {
             name,
             listen: listen.text,
             is_lone,
             advertise: advertise.map(|address| address.text),
-            voters: voters.collect(),
+            voters,
         })
     }
 
@@ -119,28 +125,37 @@ impl Topology {
 fn check_discovery(config: &Config) -> Result<(), ClusterError> {
     let refuse = |key, reason: &str| Err(ClusterError::config(key, reason));
     let has_source = config.discovery.sources().next().is_some();
-    match (&config.expected_voters, config.voters.is_empty()) {
-        (None, true) if has_source => refuse(
-            EXPECTED_VOTERS,
-            "not set, so this node would form a cluster of its own; set it, for example to 3",
-        ),
-        (None, _) => Ok(()),
-        (Some(_), false) => refuse(EXPECTED_VOTERS, "`cluster.voters` is also set; remove one"),
-        (Some(_), true) if !has_source => refuse(
-            EXPECTED_VOTERS,
-            "needs discovery; set `discovery.addresses`, `discovery.dns`, `discovery.dns_srv` or \
-             `discovery.pod_selector`",
-        ),
-        (Some(_), true) if config.node_name.is_none() => refuse(
-            NAME,
-            "not set; give each node its own name, which stays the same across restarts",
-        ),
-        (Some(_), true) if config.listen.is_none() && config.advertise.is_none() => refuse(
-            LISTEN,
-            "not set; give the address at which discovery lists this node",
-        ),
-        (Some(_), true) => Ok(()),
+
+    if config.expected_voters.is_none() {
+        if has_source && config.voters.is_empty() {
+            let reason =
+                "not set, so this node would form a cluster of its own; set it, for example to 3";
+            return refuse(EXPECTED_VOTERS, reason);
+        }
+        return Ok(());
     }
+
+    if !config.voters.is_empty() {
+        return refuse(EXPECTED_VOTERS, "`cluster.voters` is also set; remove one");
+    }
+
+    if !has_source {
+        let reason = "needs discovery; set `discovery.addresses`, `discovery.dns`, \
+                      `discovery.dns_srv` or `discovery.pod_selector`";
+        return refuse(EXPECTED_VOTERS, reason);
+    }
+
+    if config.node_name.is_none() {
+        let reason = "not set; give each node its own name, which stays the same across restarts";
+        return refuse(NAME, reason);
+    }
+
+    if config.listen.is_none() && config.advertise.is_none() {
+        let reason = "not set; give the address at which discovery lists this node";
+        return refuse(LISTEN, reason);
+    }
+
+    Ok(())
 }
 
 /// Refuses a loopback address as the `public` one if discovery lists nodes on other hosts.
@@ -159,8 +174,8 @@ fn check_discoverable(listed: &[Address], public: &Address) -> Result<(), Cluste
 }
 
 fn parse_name(key: &str, name: &str) -> Result<NodeName, ClusterError> {
-    let name = name.parse::<NodeName>();
-    name.map_err(|error| ClusterError::config(key, error.to_string()))
+    name.parse::<NodeName>()
+        .map_err(|error| ClusterError::config(key, error.to_string()))
 }
 
 fn parse_voters(list: &[(String, String)]) -> Result<BTreeMap<NodeName, Address>, ClusterError> {
@@ -210,8 +225,9 @@ fn check_reachable(
         return refuse(ADVERTISE, reason);
     }
 
-    let is_forwarded = listen.port != public.port;
-    if listen.is_loopback() && public.is_external() || public.is_loopback() && is_forwarded {
+    let listens_only_locally = listen.is_loopback() && public.is_external();
+    let has_wrong_local_port = public.is_loopback() && listen.port != public.port;
+    if listens_only_locally || has_wrong_local_port {
         let reason = format!(
             "peers dial {public_text}, which does not reach {listen_text}; listen on that \
              address, or on 0.0.0.0:{}",

@@ -14,7 +14,10 @@ use crate::cluster::{Cluster, Inner};
 
 pub(crate) fn start_health_checks(cluster: &Cluster) {
     let statistics = HealthStatistics(Arc::downgrade(&cluster.0));
-    (cluster.registry()).inspect(|inspector| inspector.statistics("node", &statistics));
+    cluster
+        .registry()
+        .inspect(|inspector| inspector.statistics("node", &statistics));
+
     let tasks = cluster.tasks();
     tasks.spawn("health checks", run_checks(cluster.clone()));
     tasks.spawn("shard weight", update_sharding(cluster.clone()));
@@ -49,7 +52,9 @@ async fn run_checks(cluster: Cluster) {
             problems.extend(isolation);
 
             if let Some(broken) = links.check_owners(sharding, cluster.node().name()) {
-                problems.extend(broken.gives_way.then(|| broken.problem.clone()));
+                if broken.gives_way {
+                    problems.push(broken.problem.clone());
+                }
                 broken_links = Some(broken.problem);
             }
 
@@ -81,14 +86,14 @@ async fn run_checks(cluster: Cluster) {
 
         let node = cluster.node().name();
         health.update(|status| {
-            match (status.checked < Health::Suspect, checked < Health::Suspect) {
-                (false, true) => {
-                    status.impairments += 1;
-                    let problems = problems.join("; ");
-                    tracing::warn!(node, problems, "the node is impaired");
-                }
-                (true, false) => tracing::info!(node, "the node passes its health checks again"),
-                _ => {}
+            let was_impaired = status.checked < Health::Suspect;
+            let is_impaired = checked < Health::Suspect;
+            if is_impaired && !was_impaired {
+                status.impairments += 1;
+                let problems = problems.join("; ");
+                tracing::warn!(node, problems, "the node is impaired");
+            } else if was_impaired && !is_impaired {
+                tracing::info!(node, "the node passes its health checks again");
             }
 
             status.checked = checked;
@@ -107,20 +112,28 @@ async fn update_sharding(cluster: Cluster) {
 
     let health = &cluster.registry().health;
     let sharding = services.sharding;
-    let mut current = (0, Health::Healthy);
+    let mut current_weight = 0;
+    let mut current_health = Health::Healthy;
+
     while !cluster.is_shutting_down() {
         let status = health.status();
-        let weight = cluster.0.config.weight * u32::from(status.takes_shards());
-        let wanted = (weight, status.for_shards());
-        if wanted.0 != current.0 {
-            sharding.set_weight(wanted.0).await;
+
+        let weight = if status.takes_shards() {
+            cluster.0.config.weight
+        } else {
+            0
+        };
+        if weight != current_weight {
+            sharding.set_weight(weight).await;
+            current_weight = weight;
         }
 
-        if wanted.1 != current.1 {
-            sharding.set_health(wanted.1).await;
+        let shard_health = status.for_shards();
+        if shard_health != current_health {
+            sharding.set_health(shard_health).await;
+            current_health = shard_health;
         }
 
-        current = wanted;
         health.changed.notified().await;
     }
 }

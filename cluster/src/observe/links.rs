@@ -33,24 +33,25 @@ impl Links {
     ) -> Option<String> {
         let lease = sharding.granted_lease()?;
         if sharding.is_coordinator() {
-            // Before their leases run out, and this coordinator takes their shards.
+            // This notices the silence before the leases of the peers run out, and this
+            // coordinator takes their shards.
             let is_silent = |(name, registered): &(String, Duration)| {
-                sharding
-                    .silence_of(name)
-                    .unwrap_or_default()
-                    .min(*registered)
-                    > lease * 2 / 3
+                let silence = sharding.silence_of(name).unwrap_or_default();
+                silence.min(*registered) > lease * 2 / 3
             };
 
             let members = peers.len() + 1;
             let silent: Vec<_> = peers
                 .into_iter()
                 .filter(is_silent)
-                .map(|peer| peer.0)
+                .map(|(name, _)| name)
                 .collect();
             self.isolated_from = (silent.len() * 2 > members).then_some(silent);
             self.coordinated_at = Some(Instant::now());
-        } else if sharding.has_lease() && self.coordinated_at.is_some_and(|it| it.elapsed() > lease)
+        } else if sharding.has_lease()
+            && self
+                .coordinated_at
+                .is_some_and(|time| time.elapsed() > lease)
         {
             // The lease is from another node.
             self.isolated_from = None;
@@ -66,22 +67,28 @@ impl Links {
     pub(super) fn check_owners(&mut self, sharding: &Sharding, own: &str) -> Option<BrokenLinks> {
         let lease = sharding.granted_lease()?;
         let mut owners = sharding.unreachable_owners(lease / 4);
-        owners.retain(|_| sharding.has_lease());
-        self.unreachable.retain(|name, _| owners.contains(name));
+        if !sharding.has_lease() {
+            owners.clear();
+        }
 
+        self.unreachable.retain(|name, _| owners.contains(name));
         for name in owners {
             self.unreachable.entry(name).or_insert_with(Instant::now);
         }
 
         // An owner that is down loses its shards sooner.
-        let links = self.unreachable.iter();
-        let broken: Vec<_> = links.filter(|link| link.1.elapsed() > lease * 2).collect();
+        let broken: Vec<_> = self
+            .unreachable
+            .iter()
+            .filter(|(_, since)| since.elapsed() > lease * 2)
+            .collect();
 
         // Of two that cannot reach each other, the one with the lower name waits longer, and is
         // fine once the other has no shards.
         let (name, since) = *broken.first()?;
         let waits = self.unreachable.len() == 1 && own < name.as_str();
-        let names: Vec<_> = broken.iter().map(|it| it.0.as_str()).collect();
+
+        let names: Vec<_> = broken.iter().map(|(name, _)| name.as_str()).collect();
         Some(BrokenLinks {
             problem: format!("the node cannot reach the shards on {}", names.join(", ")),
             gives_way: !waits || since.elapsed() > lease * 4,

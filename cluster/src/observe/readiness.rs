@@ -4,6 +4,7 @@
 use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all};
 use greenroom_protocols::Health;
+use greenroom_protocols::sharding::Sharding;
 use thiserror::Error;
 use tokio::time::timeout;
 
@@ -67,7 +68,11 @@ impl Cluster {
 
             // The logs may have other voters than the configuration, and only those matter.
             let has_quorum = has_services && checks.is_empty();
-            reasons.extend(membership.map_or_else(Some, |missing| missing.filter(|_| !has_quorum)));
+            match membership {
+                Ok(Some(missing_voters)) if !has_quorum => reasons.push(missing_voters),
+                Ok(_) => {}
+                Err(problem) => reasons.push(problem),
+            }
             reasons.extend(checks);
 
             for problem in self.problems() {
@@ -80,9 +85,10 @@ impl Cluster {
                 reasons.extend(self.release_problems());
             }
 
-            match reasons.is_empty() {
-                true => Ok(()),
-                false => Err(NotReady { reasons }),
+            if reasons.is_empty() {
+                Ok(())
+            } else {
+                Err(NotReady { reasons })
             }
         })
     }
@@ -91,29 +97,39 @@ impl Cluster {
     fn problems(&self) -> Vec<String> {
         let status = self.registry().health.status();
         let sharding = self.backend().sharding();
-        let best = match sharding.is_some_and(|sharding| sharding.has_healthy_node()) {
-            true => Health::Healthy,
-            false => Health::Impaired,
+
+        let best = if sharding.is_some_and(Sharding::has_healthy_node) {
+            Health::Healthy
+        } else {
+            Health::Impaired
         };
-        let mut problems = status.problems;
-        problems.retain(|_| status.checked.yields_to(best));
+        let mut problems = if status.checked.yields_to(best) {
+            status.problems
+        } else {
+            Vec::new()
+        };
         problems.extend(status.broken_links);
 
-        if sharding
-            .is_some_and(|sharding| !sharding.has_lease() && !sharding.actor_types().is_empty())
+        if let Some(sharding) = sharding
+            && !sharding.has_lease()
+            && !sharding.actor_types().is_empty()
         {
             problems.push(NO_LEASE.to_owned());
         }
 
-        let runtime = self.started_entity_runtime();
-        problems.extend(runtime.iter().flat_map(|it| it.unusable_types()));
+        if let Some(runtime) = self.started_entity_runtime() {
+            problems.extend(runtime.unusable_types());
+        }
 
         // Each database has its own check, because the node is ready while any of them works.
         if !self.0.config.uses_postgres() {
             problems.extend(self.registry().health.writes.overdue(0));
         }
 
-        problems.extend(status.is_drained.then(|| "the node is drained".to_owned()));
+        if status.is_drained {
+            problems.push("the node is drained".to_owned());
+        }
+
         problems
     }
 
@@ -136,8 +152,11 @@ impl Cluster {
         // The first start needs all voters, and afterwards a majority suffices.
         let is_starting = self.backend().is_starting();
         let tolerated = if is_starting { 0 } else { voters.len() / 2 };
-        let reason = || format!("voters are missing: {}", missing.join(", "));
-        Ok((missing.len() > tolerated).then(reason))
+        if missing.len() <= tolerated {
+            return Ok(None);
+        }
+
+        Ok(Some(format!("voters are missing: {}", missing.join(", "))))
     }
 
     /// Returns a router with the [health probes](Self::health_routes) and the routes below. They
@@ -152,8 +171,9 @@ impl Cluster {
     pub fn routes(&self) -> axum::Router {
         let cluster = self.clone();
         let inspect = async move || axum::Json(cluster.inspect().await.redacted());
-        let routes = self.health_routes().merge(self.system().routes());
-        routes.route("/cluster", axum::routing::get(inspect))
+        self.health_routes()
+            .merge(self.system().routes())
+            .route("/cluster", axum::routing::get(inspect))
     }
 
     /// Returns a router with only the health probes.
@@ -179,18 +199,14 @@ impl Cluster {
             None => (StatusCode::OK, "ok\n".to_owned()),
             Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, problem + "\n"),
         };
+
         let cluster = self.clone();
         let healthz = async move || respond(cluster.check_liveness());
 
         let cluster = self.clone();
         let readyz = async move || {
-            respond(
-                cluster
-                    .readiness()
-                    .await
-                    .err()
-                    .map(|error| error.reasons.join("\n")),
-            )
+            let readiness = cluster.readiness().await;
+            respond(readiness.err().map(|error| error.reasons.join("\n")))
         };
 
         axum::Router::new()
@@ -203,6 +219,7 @@ impl Cluster {
         if let Some(failure) = self.system().failed().now_or_never() {
             return Some(format!("fatal error: {failure}"));
         }
+
         let terminated = self.system().terminated().now_or_never();
         terminated.map(|_| "the actor system has stopped".to_owned())
     }
