@@ -90,11 +90,11 @@ impl Faults {
     /// message number and injected fault.
     fn roll_back(&self, fault: Option<Fault>) {
         let mut schedule = self.0.lock();
-        let n = schedule.message_count;
+        let number = schedule.message_count;
         schedule.message_count -= 1;
 
         if let Some(fault) = fault {
-            schedule.faults.insert(n, fault);
+            schedule.faults.insert(number, fault);
         }
     }
 
@@ -158,10 +158,16 @@ impl<M: Send + 'static> FaultyRef<M> {
     ) -> Result<(), Undelivered<M>> {
         let fault = self.faults.next_fault();
         match fault {
-            None => deliver(envelope).inspect_err(|_| self.faults.roll_back(fault)),
-            Some(Fault::Fail) => {
-                envelope.attachment = Some(Arc::new(FailingAttachment(envelope.attachment)));
-                deliver(envelope).inspect_err(|_| self.faults.roll_back(fault))
+            None | Some(Fault::Fail) => {
+                if matches!(fault, Some(Fault::Fail)) {
+                    envelope.attachment = Some(Arc::new(FailingAttachment(envelope.attachment)));
+                }
+
+                let result = deliver(envelope);
+                if result.is_err() {
+                    self.faults.roll_back(fault);
+                }
+                result
             }
             Some(Fault::Drop) => {
                 release_reservation();

@@ -35,7 +35,9 @@ impl<M: Send + 'static> Actor for ProbeActor<M> {
     type Msg = M;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        self.watches.drain(..).for_each(|watch| watch(ctx));
+        for watch in self.watches.drain(..) {
+            watch(ctx);
+        }
         Ok(())
     }
 

@@ -26,8 +26,11 @@ pub fn run<T>(seed: u64, test: impl AsyncFnOnce(System) -> T) -> T {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
         let started_at = Instant::now();
-        let system = System::builder("test").seed(bytes);
-        let system = system.wall_clock(move || wall_time(started_at)).build();
+        let system = System::builder("test")
+            .seed(bytes)
+            .wall_clock(move || wall_time(started_at))
+            .build();
+
         let result = test(system.clone()).await;
 
         if let Err(error) = system.shutdown().await {
@@ -45,15 +48,17 @@ pub(super) fn wall_time(started_at: Instant) -> SystemTime {
 
 /// Runs `future` on a current-thread runtime with a paused, auto-advancing clock.
 pub(super) fn in_virtual_time<T>(seed: u64, future: impl Future<Output = T>) -> T {
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    runtime.enable_time().start_paused(true);
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_time().start_paused(true);
 
     // The order of `select!` branches and of `watch` receivers. Tokio has no stable way to seed it.
     #[cfg(tokio_unstable)]
-    runtime.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
+    builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
     #[cfg(not(tokio_unstable))]
     let _ = seed;
-    let runtime = runtime.build();
-    let runtime = runtime.expect("building a current-thread runtime without I/O cannot fail");
-    runtime.block_on(future)
+
+    builder
+        .build()
+        .expect("building a current-thread runtime without I/O cannot fail")
+        .block_on(future)
 }

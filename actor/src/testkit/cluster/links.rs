@@ -47,17 +47,26 @@ struct State {
 /// A function that receives the sender, the receiver and the bytes of each chunk that is sent.
 pub(super) type SendObserver = Box<dyn Fn(&str, &str, &[u8]) + Send>;
 
-/// One direction of a simulated link: its source address and destination address.
+/// One direction of a simulated link between two addresses.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct Direction(Arc<str>, Arc<str>);
+struct Direction {
+    from: Arc<str>,
+    to: Arc<str>,
+}
 
 impl Direction {
     fn new(from: &str, to: &str) -> Self {
-        Self(from.into(), to.into())
+        Self {
+            from: from.into(),
+            to: to.into(),
+        }
     }
 
     fn reversed(&self) -> Self {
-        Self(Arc::clone(&self.1), Arc::clone(&self.0))
+        Self {
+            from: Arc::clone(&self.to),
+            to: Arc::clone(&self.from),
+        }
     }
 
     /// Returns a map key for this pair of addresses that is the same for both directions.
@@ -112,21 +121,21 @@ impl SimLinks {
 
     pub(super) fn set_link(&self, from: &str, to: &str, link: Link) {
         let direction = Direction::new(from, to);
-        self.update(|state| _ = state.links.insert(direction, link));
+        self.update(|state| {
+            state.links.insert(direction, link);
+        });
     }
 
     pub(super) fn block(&self, from: &str, to: &str) {
         let direction = Direction::new(from, to);
-        self.update(|state| _ = state.blocked.insert(direction));
+        self.update(|state| {
+            state.blocked.insert(direction);
+        });
     }
 
     pub(super) fn reset_connections(&self, a: &str, b: &str) {
-        self.update(|state| {
-            *state
-                .reset_counts
-                .entry(Direction::new(a, b).undirected())
-                .or_default() += 1
-        });
+        let pair = Direction::new(a, b).undirected();
+        self.update(|state| *state.reset_counts.entry(pair).or_default() += 1);
     }
 
     /// Unblocks both directions between `a` and `b`, and restores the default link.
@@ -166,6 +175,7 @@ impl SimLinks {
     ) {
         let mut delay_model = LinkDelayModel::new(self.next_random());
         let (sender, mut in_flight) = mpsc::channel(MAX_CHUNKS_IN_FLIGHT);
+
         let send = async move {
             loop {
                 let mut bytes = Vec::with_capacity(CHUNK_SIZE);
@@ -213,7 +223,7 @@ impl SimLinks {
         (now, arrival, direction, stream_id, bytes).hash(&mut state.trace_hasher);
 
         if let Some(observer) = &state.observer {
-            observer(&direction.0, &direction.1, bytes);
+            observer(&direction.from, &direction.to, bytes);
         }
 
         self.0.started_at + arrival
@@ -225,19 +235,13 @@ impl LinkModel for SimLinks {
         let links = self.clone();
         let direction = Direction::new(from, to);
         Box::pin(async move {
-            let arrival = links.schedule_arrival(
-                &direction,
-                0,
-                &mut LinkDelayModel::new(links.next_random()),
-                &[],
-            );
+            let mut delay_model = LinkDelayModel::new(links.next_random());
+            let arrival = links.schedule_arrival(&direction, 0, &mut delay_model, &[]);
             sleep_until(arrival).await;
 
             let reverse = direction.reversed();
             let is_unblocked = |state: &State| {
-                ![&direction, &reverse]
-                    .iter()
-                    .any(|direction| state.blocked.contains(direction))
+                !state.blocked.contains(&direction) && !state.blocked.contains(&reverse)
             };
             links.wait_until(is_unblocked).await;
         })

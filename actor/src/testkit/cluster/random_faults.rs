@@ -51,8 +51,8 @@ impl TestCluster {
                 2 => self.block(b, a),
                 3 => self.partition(a, b),
                 _ => {
-                    let slow = Link::stream(Duration::ZERO..Duration::from_millis(300));
-                    let slow = slow.stalls(0.05, Duration::ZERO..Duration::from_secs(3));
+                    let slow = Link::stream(Duration::ZERO..Duration::from_millis(300))
+                        .stalls(0.05, Duration::ZERO..Duration::from_secs(3));
                     self.set_link(a, b, slow.clone());
                     self.set_link(b, a, slow);
                 }

@@ -366,9 +366,14 @@ impl TestCluster {
             let running = self.with_host(name, |host| host.running.clone());
             running.is_some_and(|running| !running.process.is_paused())
         });
-        names.iter().for_each(|name| self.pause(name));
+
+        for name in &names {
+            self.pause(name);
+        }
         sleep(duration).await;
-        names.iter().for_each(|name| self.resume(name));
+        for name in &names {
+            self.resume(name);
+        }
     }
 
     /// Sets the virtual time, from the start of the test and not counting
@@ -433,7 +438,9 @@ impl TestCluster {
     pub fn isolate(&self, group: &[&str]) {
         for other in self.names() {
             if !group.contains(&other.as_str()) {
-                group.iter().for_each(|name| self.partition(name, &other));
+                for name in group {
+                    self.partition(name, &other);
+                }
             }
         }
     }
@@ -455,7 +462,9 @@ impl TestCluster {
         let names = self.names();
         for name in &names {
             self.resume(name);
-            names.iter().for_each(|other| self.heal(name, other));
+            for other in &names {
+                self.heal(name, other);
+            }
         }
     }
 
@@ -494,13 +503,14 @@ impl TestCluster {
         setup: impl AsyncFnOnce(System, NodeBuilder) -> T,
     ) -> Option<T> {
         self.links.record(("start", name));
+
         let mut seed = [0; 32];
         for chunk in seed.chunks_mut(8) {
             chunk.copy_from_slice(&self.links.next_random().to_le_bytes());
         }
 
         let process = Arc::new(SimProcess::default());
-        let runtime_process = TaskSpawner {
+        let spawner = TaskSpawner {
             simulated: Some(Arc::clone(&process)),
         };
 
@@ -509,26 +519,24 @@ impl TestCluster {
         let wall_clock = move || {
             let offset = offset.load(Ordering::Relaxed);
             let now = wall_time(started_at);
-            let step = offset.unsigned_abs();
-            match offset < 0 {
-                true => now - Duration::from_millis(step),
-                false => now + Duration::from_millis(step),
-            }
+            let step = Duration::from_millis(offset.unsigned_abs());
+            if offset < 0 { now - step } else { now + step }
         };
 
         let system = System::builder(name)
             .seed(seed)
             .wall_clock(wall_clock)
-            .spawner(runtime_process)
+            .spawner(spawner)
             .build();
         let running = RunningNode {
             process: Arc::clone(&process),
             system: system.clone(),
         };
-
         self.with_host(name, |host| host.running = Some(running));
-        let node = self.with_host(name, |host| Node::builder(&host.node_name, &host.address));
-        let node = node.with_network(&self.network);
+
+        let node = self
+            .with_host(name, |host| Node::builder(&host.node_name, &host.address))
+            .with_network(&self.network);
         process.wrap(setup(system, node)).await
     }
 
