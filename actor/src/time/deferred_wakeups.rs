@@ -47,9 +47,10 @@ impl DeferredWakeups {
     pub(super) fn register(&self, waker: &Waker) -> RegisterOutcome {
         let slot = self.slot_for(waker);
         if let Some(registered) = &*slot.lock() {
-            return match registered.will_wake(waker) {
-                true => RegisterOutcome::Registered,
-                false => RegisterOutcome::SlotOccupied,
+            return if registered.will_wake(waker) {
+                RegisterOutcome::Registered
+            } else {
+                RegisterOutcome::SlotOccupied
             };
         }
 
@@ -61,17 +62,22 @@ impl DeferredWakeups {
         // Wakers may run user code, so they are neither cloned nor woken under the lock.
         let waker = waker.clone();
         let displaced = slot.lock().replace(waker);
-        displaced.into_iter().for_each(wake);
+        if let Some(displaced) = displaced {
+            wake(displaced);
+        }
 
-        match self.timer_scheduled.swap(true, Ordering::AcqRel) {
-            true => RegisterOutcome::Registered,
-            false => RegisterOutcome::NeedsTimer,
+        let was_scheduled = self.timer_scheduled.swap(true, Ordering::AcqRel);
+        if was_scheduled {
+            RegisterOutcome::Registered
+        } else {
+            RegisterOutcome::NeedsTimer
         }
     }
 
     fn slot_for(&self, waker: &Waker) -> &SpinLock<Option<Waker>> {
         let empty = || (0..SLOTS).map(|_| SpinLock::new(None)).collect();
-        &self.slots.get_or_init(empty)[slot_of(waker.data().addr(), SLOTS)]
+        let slots = self.slots.get_or_init(empty);
+        &slots[slot_of(waker.data().addr(), SLOTS)]
     }
 }
 
@@ -79,9 +85,12 @@ impl TimerCallback for DeferredWakeups {
     fn fire(self: Arc<Self>) {
         // Clear the flag before scanning, so that a later registration schedules a new timer.
         self.timer_scheduled.swap(false, Ordering::AcqRel);
+
         for slot in self.slots.get().into_iter().flatten() {
             let registered = slot.lock().take();
-            registered.into_iter().for_each(wake);
+            if let Some(waker) = registered {
+                wake(waker);
+            }
         }
     }
 }

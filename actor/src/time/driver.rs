@@ -120,10 +120,8 @@ impl TimerDriver {
         match self.deferred_wakeups.register(cx.waker()) {
             RegisterOutcome::Registered => true,
             RegisterOutcome::NeedsTimer => {
-                self.schedule(
-                    instant_after(DEFERRED_WAKEUP_DELAY),
-                    Arc::clone(&self.deferred_wakeups) as _,
-                );
+                let wakeups = Arc::clone(&self.deferred_wakeups);
+                self.schedule(instant_after(DEFERRED_WAKEUP_DELAY), wakeups);
                 true
             }
             RegisterOutcome::SlotOccupied => false,
@@ -181,17 +179,20 @@ impl TimerDriver {
         let run = move || {
             // Callbacks may run user code that expects a runtime context.
             let _entered = runtime.enter();
+
             // Publish the thread before the first check of the wheel, so that every new timer is
             // either seen by that check or unparks the thread.
             driver_thread.get_or_init(thread::current);
+
             while let Some(next) = driver.upgrade().map(|driver| driver.fire_due()) {
                 park_until(next);
             }
         };
 
-        let thread = thread::Builder::new().name("greenroom-timer".to_owned());
-        let thread = thread.spawn(run)?.thread().clone();
-        self.thread.get_or_init(|| thread);
+        let handle = thread::Builder::new()
+            .name("greenroom-timer".to_owned())
+            .spawn(run)?;
+        self.thread.get_or_init(|| handle.thread().clone());
         Ok(())
     }
 
@@ -220,8 +221,9 @@ impl TimerDriver {
                 return next.map(|tick| self.origin + Duration::from_millis(tick));
             }
 
-            due.drain(..)
-                .for_each(|callback| suppress_panic(|| callback.fire()));
+            for callback in due.drain(..) {
+                suppress_panic(|| callback.fire());
+            }
         }
     }
 
@@ -334,8 +336,8 @@ mod tests {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .enable_time()
-            .build();
-        let runtime = runtime.expect("the runtime can be built");
+            .build()
+            .expect("the runtime can be built");
         let driver = Arc::new(TimerDriver::new(Instant::now()));
         driver.start(runtime.handle());
 
@@ -355,8 +357,10 @@ mod tests {
 
     #[test]
     fn driver_thread_exits_when_the_driver_is_dropped() {
-        let runtime = Builder::new_multi_thread().worker_threads(1).build();
-        let runtime = runtime.expect("the runtime can be built");
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .build()
+            .expect("the runtime can be built");
         let driver = Arc::new(TimerDriver::new(Instant::now()));
         driver.start(runtime.handle());
 

@@ -28,7 +28,8 @@ const TOKIO_BUDGET: u32 = 128;
 pub(crate) struct TimeSlice {
     /// The start time in microseconds. It wraps after about an hour, far longer than any slice.
     started_micros: u32,
-    /// As wide as the load that reads it, which would otherwise wait for the last store.
+    /// The number of messages handled so far. The field is as wide as the load that reads it, which
+    /// would otherwise wait for the last store.
     messages: u32,
     /// The message count at which the clock is read next.
     next_clock_read: u16,
@@ -67,6 +68,7 @@ impl TimeSlice {
 
     fn is_exhausted(&mut self, origin: &Instant) -> bool {
         let now = origin.elapsed().as_micros() as u32;
+        // The slice is timed from the first clock read.
         if self.messages == 2 {
             self.started_micros = now;
         }
@@ -78,9 +80,10 @@ impl TimeSlice {
 
     /// Yields the thread at the end of this time slice, and returns `Pending`.
     pub(crate) fn poll_yield(&self, driver: &TimerDriver, cx: &mut Context<'_>) -> Poll<()> {
-        match self.messages >= TOKIO_BUDGET {
-            true => driver.poll_yield_locally(cx),
-            false => driver.poll_yield(cx),
+        if self.messages >= TOKIO_BUDGET {
+            driver.poll_yield_locally(cx)
+        } else {
+            driver.poll_yield(cx)
         }
     }
 

@@ -31,6 +31,27 @@ struct Entry<T> {
     next: u32,
 }
 
+/// The indices of the first and the last entry of a linked list.
+#[derive(Debug, Clone, Copy)]
+struct List {
+    head: u32,
+    tail: u32,
+}
+
+impl List {
+    const EMPTY: Self = Self {
+        head: NIL,
+        tail: NIL,
+    };
+}
+
+/// A slot that has entries, and the tick at which the wheel reaches it.
+struct OccupiedSlot {
+    level: usize,
+    slot: usize,
+    at: u64,
+}
+
 /// A set of entries ordered by their deadlines, in ticks. It reads no clock: the caller passes the
 /// current time to `advance`.
 #[derive(Debug)]
@@ -40,9 +61,8 @@ pub(crate) struct Wheel<T> {
     entries: Vec<Entry<T>>,
     /// The generation of the next entry to be inserted.
     next_generation: u32,
-    /// The indices of the first and last entry of each linked list: one list per wheel slot, and
-    /// the free list.
-    lists: Box<[(u32, u32)]>,
+    /// One linked list per wheel slot, and the free list.
+    lists: Box<[List]>,
     /// A bitmap of the non-empty lists of each level. The last element is for the free list.
     occupied: [u64; LEVELS + 1],
     len: usize,
@@ -54,7 +74,7 @@ impl<T> Wheel<T> {
             now: 0,
             entries: Vec::new(),
             next_generation: 0,
-            lists: vec![(NIL, NIL); FREE_LIST + 1].into_boxed_slice(),
+            lists: vec![List::EMPTY; FREE_LIST + 1].into_boxed_slice(),
             occupied: [0; LEVELS + 1],
             len: 0,
         }
@@ -75,7 +95,7 @@ impl<T> Wheel<T> {
             next: NIL,
         };
 
-        let (free, _) = self.lists[FREE_LIST];
+        let free = self.lists[FREE_LIST].head;
         let index = if free == NIL {
             assert!(
                 self.entries.len() < NIL as usize,
@@ -108,18 +128,18 @@ impl<T> Wheel<T> {
 
     /// Returns the next tick at which `advance` has entries to fire or to reinsert.
     pub(crate) fn next_tick(&self) -> Option<u64> {
-        self.next_slot().map(|(_, _, at)| at)
+        self.next_slot().map(|next| next.at)
     }
 
     /// Advances the wheel to `now`, and appends the expired items to `due` in deadline order.
     pub(crate) fn advance(&mut self, now: u64, due: &mut Vec<T>) {
-        while let Some((level, slot, at)) = self.next_slot() {
-            if at > now {
-                break;
-            }
+        while let Some(OccupiedSlot { level, slot, at }) = self.next_slot()
+            && at <= now
+        {
             self.now = at;
             self.process_slot(level, slot, due);
         }
+
         self.now = self.now.max(now);
     }
 
@@ -131,7 +151,7 @@ impl<T> Wheel<T> {
 
     fn process_slot(&mut self, level: usize, slot: usize, due: &mut Vec<T>) {
         let list = level * SLOTS + slot;
-        let (mut index, _) = std::mem::replace(&mut self.lists[list], (NIL, NIL));
+        let mut index = std::mem::replace(&mut self.lists[list], List::EMPTY).head;
         self.occupied[level] &= !(1 << slot);
 
         while index != NIL {
@@ -145,9 +165,8 @@ impl<T> Wheel<T> {
         }
     }
 
-    /// Returns the level, index and tick of the next occupied slot. Lower levels always expire
-    /// before higher ones.
-    fn next_slot(&self) -> Option<(usize, usize, u64)> {
+    /// Returns the next occupied slot. Lower levels always expire before higher ones.
+    fn next_slot(&self) -> Option<OccupiedSlot> {
         (0..LEVELS).find_map(|level| {
             if self.occupied[level] == 0 {
                 return None;
@@ -158,8 +177,8 @@ impl<T> Wheel<T> {
             let distance = self.occupied[level]
                 .rotate_right(current_slot)
                 .trailing_zeros();
-
             let slot = (current_slot + distance) as usize % SLOTS;
+
             let rotation_start = self.now & !((1u64 << (shift + SLOT_BITS)) - 1);
             let mut at = rotation_start + ((slot as u64) << shift);
             if at <= self.now {
@@ -167,7 +186,7 @@ impl<T> Wheel<T> {
                 at += 1u64 << (shift + SLOT_BITS);
             }
 
-            Some((level, slot, at))
+            Some(OccupiedSlot { level, slot, at })
         })
     }
 
@@ -175,6 +194,8 @@ impl<T> Wheel<T> {
         let deadline = self.entries[index as usize].deadline;
         // Clamp a deadline that is beyond the wheel's span. The entry is reinserted later.
         let clamped = deadline.min(self.now + WHEEL_SPAN - WHEEL_SPAN / SLOTS as u64);
+
+        // The highest bit in which the deadline differs from the current tick selects the level.
         let differing = (self.now ^ clamped) | (SLOTS as u64 - 1);
         let level = (((63 - differing.leading_zeros()) / SLOT_BITS) as usize).min(LEVELS - 1);
         let slot = (clamped >> (SLOT_BITS * level as u32)) as usize % SLOTS;
@@ -182,18 +203,18 @@ impl<T> Wheel<T> {
     }
 
     fn append(&mut self, index: u32, list: usize) {
-        let (head, tail) = self.lists[list];
+        let tail = self.lists[list].tail;
         let entry = &mut self.entries[index as usize];
         entry.list = list as u16;
         entry.previous = tail;
         entry.next = NIL;
 
         if tail == NIL {
-            self.lists[list] = (index, index);
+            self.lists[list].head = index;
         } else {
             self.entries[tail as usize].next = index;
-            self.lists[list] = (head, index);
         }
+        self.lists[list].tail = index;
 
         self.occupied[list / SLOTS] |= 1 << (list % SLOTS);
     }
@@ -208,18 +229,18 @@ impl<T> Wheel<T> {
 
         let list = list as usize;
         if previous == NIL {
-            self.lists[list].0 = next;
+            self.lists[list].head = next;
         } else {
             self.entries[previous as usize].next = next;
         }
 
         if next == NIL {
-            self.lists[list].1 = previous;
+            self.lists[list].tail = previous;
         } else {
             self.entries[next as usize].previous = previous;
         }
 
-        if self.lists[list].0 == NIL {
+        if self.lists[list].head == NIL {
             self.occupied[list / SLOTS] &= !(1 << (list % SLOTS));
         }
     }

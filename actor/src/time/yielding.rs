@@ -24,27 +24,32 @@ impl TimerDriver {
         if !has_idle_worker() {
             return self.poll_yield_locally(cx);
         }
+
         cx.waker().wake_by_ref();
         Poll::Pending
     }
 
-    /// Like `poll_yield`, but saves the wakeup of a thread. It is for a task under load, which
-    /// with a tokio channel would exhaust its budget, and so would yield in the same way.
+    /// Like `poll_yield`, but does not wake another worker. Use it for a task under load, which
+    /// would yield in the same way if it read a tokio channel and exhausted its budget.
     pub(crate) fn poll_yield_locally(&self, cx: &mut Context<'_>) -> Poll<()> {
         if self.has_thread() && !self.defer_wakeup(cx) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         pin!(yield_now()).poll(cx)
     }
 }
 
 fn has_idle_worker() -> bool {
-    let runtime = Handle::try_current().ok();
-    let runtime = runtime.filter(|it| it.runtime_flavor() != RuntimeFlavor::CurrentThread);
-    runtime.is_some_and(|runtime| {
-        let metrics = runtime.metrics();
-        // The count is odd while the worker is parked.
-        (0..metrics.num_workers()).any(|worker| metrics.worker_park_unpark_count(worker) % 2 == 1)
-    })
+    let Ok(runtime) = Handle::try_current() else {
+        return false;
+    };
+    if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return false;
+    }
+
+    // The count is odd while the worker is parked.
+    let metrics = runtime.metrics();
+    (0..metrics.num_workers()).any(|worker| metrics.worker_park_unpark_count(worker) % 2 == 1)
 }
