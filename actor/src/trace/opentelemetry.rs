@@ -14,7 +14,8 @@ fn span_context(parent: TraceParent) -> SpanContext {
     let trace = parent.trace_id().into();
     let span = parent.span_id().into();
     let flags = TraceFlags::new(parent.flags());
-    SpanContext::new(trace, span, flags, true, TraceState::NONE)
+    let is_remote = true;
+    SpanContext::new(trace, span, flags, is_remote, TraceState::NONE)
 }
 
 impl Propagator for OpenTelemetry {

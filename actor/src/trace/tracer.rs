@@ -81,19 +81,23 @@ impl Tracer {
     #[must_use]
     pub fn context_of(&self, span: &Span) -> Option<TraceParent> {
         let propagator = self.propagator.as_ref()?;
-        catch_panic(|| propagator.context_of(span)).ok()?
+        catch_panic(|| propagator.context_of(span)).ok().flatten()
     }
 
     /// Makes `span`, which must not have been entered, a child of `parent`.
     pub fn set_parent(&self, span: &Span, parent: Option<TraceParent>) {
-        if let (Some(propagator), Some(parent)) = (&self.propagator, parent) {
+        if let Some(propagator) = &self.propagator
+            && let Some(parent) = parent
+        {
             suppress_panic(|| propagator.set_parent(span, parent));
         }
     }
 
     /// Links `span` to `cause`, without making it part of that trace.
     pub fn add_link(&self, span: &Span, cause: Option<TraceParent>) {
-        if let (Some(propagator), Some(cause)) = (&self.propagator, cause) {
+        if let Some(propagator) = &self.propagator
+            && let Some(cause) = cause
+        {
             suppress_panic(|| propagator.add_link(span, cause));
         }
     }
@@ -101,9 +105,15 @@ impl Tracer {
     /// Returns the current span as the cause of something that happens much later. A span that is
     /// kept open would be exported only then.
     pub(crate) fn lasting_cause(&self) -> Option<Cause> {
-        let span = Some(Span::current()).filter(|span| !span.is_none())?;
-        let detached = self.context_of(&span).map(Cause::Detached);
-        detached.or(Some(Cause::Local(span)))
+        let span = Span::current();
+        if span.is_none() {
+            return None;
+        }
+
+        Some(match self.context_of(&span) {
+            Some(context) => Cause::Detached(context),
+            None => Cause::Local(span),
+        })
     }
 }
 
