@@ -138,7 +138,8 @@ impl<M: Send + 'static> ActorCell<M> {
     /// it was already counted when the actor was abandoned.
     fn dead_letter_one_dequeued(&self, envelope: Envelope<M>) {
         if self.header.stats.dequeued.claim() {
-            return self.dead_letter(envelope, RefusalReason::Stopped, DeadLetterReason::Stopped);
+            self.dead_letter(envelope, RefusalReason::Stopped, DeadLetterReason::Stopped);
+            return;
         }
 
         debug_assert!(
@@ -200,8 +201,8 @@ impl<M: Send + 'static> ActorCell<M> {
                 (RefusalReason::Displaced, DeadLetterReason::Displaced)
             }
         };
-        self.dead_letter(evicted.envelope, refusal, reason.clone());
 
+        self.dead_letter(evicted.envelope, refusal, reason.clone());
         while let Some(envelope) = evicted.additional.pop_front() {
             self.dead_letter(envelope, refusal, reason.clone());
         }
@@ -244,8 +245,15 @@ impl<M: Send + 'static> AnyActor for ActorCell<M> {
     fn progress(&self) -> (Option<u64>, usize) {
         let stats = &self.header.stats;
         let (total_enqueued, pending) = self.mailbox.progress(&stats.dequeued);
-        let total_enqueued = total_enqueued.filter(|_| !stats.has_stashed());
-        (total_enqueued, pending + usize::from(stats.is_active()))
+
+        // An actor that stashes messages may handle them out of order.
+        let total_enqueued = if stats.has_stashed() {
+            None
+        } else {
+            total_enqueued
+        };
+        let in_progress = usize::from(stats.is_active());
+        (total_enqueued, pending + in_progress)
     }
 
     fn utilization(&self) -> f64 {
@@ -290,6 +298,7 @@ impl<M: Send + 'static> Deliver<M> for ActorCell<M> {
         if self.header.traced {
             return self.push_cooperative(Envelope::new(message));
         }
+
         self.handle_push_result(self.mailbox.tell(message))
     }
 
@@ -306,10 +315,8 @@ impl<M: Send + 'static> Deliver<M> for ActorCell<M> {
         reservation: &mut Reservation,
         envelope: Envelope<M>,
     ) -> Result<(), Undelivered<M>> {
-        self.handle_push_result(
-            self.mailbox
-                .push_reserved(reservation, self.with_span(envelope)),
-        )
+        let envelope = self.with_span(envelope);
+        self.handle_push_result(self.mailbox.push_reserved(reservation, envelope))
     }
 
     fn release(&self, reservation: &mut Reservation) {
@@ -318,8 +325,12 @@ impl<M: Send + 'static> Deliver<M> for ActorCell<M> {
 
     #[cfg(feature = "remote")]
     fn recall(&self) -> VecDeque<Envelope<M>> {
-        let recalled = self.mailbox.recall().into_iter();
-        let (kept, recalled): (VecDeque<_>, _) = recalled.partition(Envelope::is_for_instance);
+        // A mailbox with lanes also returns the messages that only this instance may handle.
+        let (kept, recalled): (VecDeque<_>, _) = self
+            .mailbox
+            .recall()
+            .into_iter()
+            .partition(Envelope::is_for_instance);
         for envelope in kept {
             if let Err(Undelivered::Refused(Refused { envelope, reason })) = self.push(envelope) {
                 self.dead_letter(envelope, reason, reason.dead_letter_reason());
@@ -464,7 +475,10 @@ impl CellHeader {
     }
 
     fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
-        (self.used_links()).map_or_else(Vec::new, |it| it.wait_targets.lock().as_slice().to_vec())
+        match self.used_links() {
+            Some(links) => links.wait_targets.lock().as_slice().to_vec(),
+            None => Vec::new(),
+        }
     }
 
     fn remove_wait_target(&self, address: usize) {

@@ -90,7 +90,7 @@ pub(crate) struct Links {
     pub(crate) children: Mutex<Option<Box<Children>>>,
     pub(crate) watchers: Mutex<Watchers>,
     pub(crate) wait_targets: Mutex<WaitTargets>,
-    /// Unless it is the system's.
+    /// The actor's own stop grace period, if it differs from the system's.
     stop_grace: Option<Duration>,
 }
 
@@ -126,9 +126,8 @@ impl ControlChannel {
     /// Returns the sequence number for a new timer of a stop or kill grace period. Older timers use
     /// it to detect that they have been replaced.
     pub(crate) fn next_timer_seq(&mut self) -> u32 {
-        let seq = &mut self.timer_seq;
-        *seq = seq.wrapping_add(1);
-        *seq
+        self.timer_seq = self.timer_seq.wrapping_add(1);
+        self.timer_seq
     }
 
     /// Sets the active grace timer. Returns the previous one, which the caller must cancel.
@@ -169,12 +168,13 @@ impl CellHeader {
         environment: Arc<Environment>,
         spec: ChildSpec,
     ) -> Self {
-        let links = match spec.stop_grace == environment.stop_grace {
-            true => OnceBox::new(),
-            false => OnceBox::with_value(Box::new(Links {
+        let links = if spec.stop_grace == environment.stop_grace {
+            OnceBox::new()
+        } else {
+            OnceBox::with_value(Box::new(Links {
                 stop_grace: Some(spec.stop_grace),
                 ..Links::default()
-            })),
+            }))
         };
 
         Self {
@@ -242,8 +242,8 @@ impl CellHeader {
 
     /// Returns whether the actor has any watchers.
     pub(crate) fn is_watched(&self) -> bool {
-        (self.used_links())
-            .is_some_and(|it| matches!(&*it.watchers.lock(), Watchers::Alive(Some(_))))
+        self.used_links()
+            .is_some_and(|links| matches!(&*links.watchers.lock(), Watchers::Alive(Some(_))))
     }
 
     /// Returns the reason why the actor terminated, or `None` if it is still alive.

@@ -83,7 +83,9 @@ fn advance_group_restart(
     };
 
     suppress_panic(move || drop(removed));
-    if step.execute() {
+
+    let is_complete = step.execute();
+    if is_complete {
         let group = parent
             .header()
             .with_children(|children| children.group_restart.take());
@@ -101,6 +103,7 @@ fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, mut pending: P
         return;
     };
 
+    // A later child may have taken the name of the one that failed.
     if child.header().id != id {
         return;
     }
@@ -109,7 +112,8 @@ fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, mut pending: P
 
     // A child that is already stopping is handled independently of any group restart.
     if pending.stopping || !will_halt {
-        return apply_strategy(parent, &child, &pending);
+        apply_strategy(parent, &child, &pending);
+        return;
     }
 
     tracing::warn!(
@@ -129,21 +133,25 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
             child = %header.path(), failure = format_args!("{failure:#}"), ?directive,
             "a temporary child failed"
         );
-        return send_command(&**child, Command::Terminate);
+        send_command(&**child, Command::Terminate);
+        return;
     }
 
-    let Some((strategy, history)) = parent.header().with_children(|children| {
+    let found = parent.header().with_children(|children| {
         let history = children.history_mut(header);
-        let history = match pending.stopping {
+        let history = if pending.stopping {
             // The failure of a stopping child does not change the history.
-            true => history.clone(),
-            false => std::mem::take(history),
+            history.clone()
+        } else {
+            std::mem::take(history)
         };
         (Arc::clone(&children.strategy), history)
-    }) else {
+    });
+    let Some((strategy, history)) = found else {
         return;
     };
 
+    // The decision may run the user's `on_failure` function, so it is made outside the lock.
     let environment = &header.environment;
     let (directive, history) = decide_for(
         pending.health,
@@ -177,9 +185,8 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
         Directive::Stop => send_command(&**child, Command::Terminate),
         Directive::Escalate => escalate(parent, header, failure.clone()),
         Directive::Restart { delay } => {
-            let path = header.path();
             let signal = Signal::ChildRestarted {
-                path,
+                path: header.path(),
                 failure: failure.clone(),
                 count: 1,
             };
@@ -216,13 +223,14 @@ fn restart_group(
     scope: Scope,
     delay: std::time::Duration,
 ) {
-    let Some(mut members) = parent.header().with_children(|children| {
+    let members = parent.header().with_children(|children| {
         let group = GroupRestart::new(children.strategy.stops_concurrently);
         children
             .group_restart
             .get_or_insert_with(|| Box::new(group));
         children.unordered()
-    }) else {
+    });
+    let Some(mut members) = members else {
         return;
     };
 
@@ -253,16 +261,15 @@ pub(crate) async fn stop_children(parent: &dyn AnyCell) {
         };
 
         let deferred_drop = children.close();
-        (
-            children.in_start_order(),
-            children.strategy.stops_concurrently,
-            deferred_drop,
-        )
+        let concurrently = children.strategy.stops_concurrently;
+        (children.in_start_order(), concurrently, deferred_drop)
     };
-
     suppress_panic(move || drop(deferred_drop));
+
     if concurrently {
-        cells.iter().for_each(|child| Arc::clone(child).stop());
+        for child in &cells {
+            Arc::clone(child).stop();
+        }
     }
 
     let mut killed = false;
@@ -275,10 +282,13 @@ pub(crate) async fn stop_children(parent: &dyn AnyCell) {
             parent.register_waker(cx);
             if !killed && parent.header().has_flag(flag::KILL) {
                 killed = true;
-                let remaining = cells[..=index].iter().rev();
-                remaining.for_each(|child| Arc::clone(child).kill());
+                for remaining in cells[..=index].iter().rev() {
+                    Arc::clone(remaining).kill();
+                }
             }
 
+            // Checked before the events are handled, so that they include the `Terminated` event of
+            // a child that is gone.
             let is_running = is_child(parent, &**child);
             if parent.header().has_flag(flag::CHILD_EVENTS) {
                 handle_child_events(parent);
@@ -298,6 +308,8 @@ pub(crate) async fn stop_children(parent: &dyn AnyCell) {
 
 fn is_child(parent: &dyn AnyCell, child: &dyn AnyCell) -> bool {
     let header = child.header();
-    (parent.header()).with_children(|children| children.contains(&header.name, header.id))
-        == Some(true)
+    parent
+        .header()
+        .with_children(|children| children.contains(&header.name, header.id))
+        .unwrap_or(false)
 }

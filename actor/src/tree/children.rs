@@ -83,10 +83,12 @@ impl Children {
 
     pub(crate) fn remove(&mut self, name: &str, id: ActorId) -> Option<Child> {
         let hash = self.hasher.hash_one(name);
-        let found = self
+        let entry = self
             .table
-            .find_entry(hash, |existing| existing.header().id == id);
-        let (child, _) = found.ok()?.remove();
+            .find_entry(hash, |existing| existing.header().id == id)
+            .ok()?;
+
+        let (child, _) = entry.remove();
         self.histories.remove(&id);
         self.shrink();
 
@@ -109,8 +111,7 @@ impl Children {
         &mut self,
         mut predicate: impl FnMut(&Arc<dyn AnyCell>) -> bool,
     ) -> Vec<Arc<dyn AnyCell>> {
-        let removed = self.table.extract_if(|child| predicate(child));
-        let mut removed: Vec<_> = removed.collect();
+        let mut removed: Vec<_> = self.table.extract_if(|child| predicate(child)).collect();
         for child in &removed {
             self.histories.remove(&child.header().id);
         }
@@ -122,10 +123,9 @@ impl Children {
 
     pub(crate) fn find(&self, name: &str) -> Option<Arc<dyn AnyCell>> {
         let hash = self.hasher.hash_one(name);
-        let found = self
-            .table
-            .find(hash, |existing| *existing.header().name == *name);
-        found.cloned()
+        self.table
+            .find(hash, |existing| *existing.header().name == *name)
+            .cloned()
     }
 
     /// Returns the restart history that applies to `child`: its own for one-for-one strategies, and
@@ -135,9 +135,10 @@ impl Children {
             return &mut self.shared_history;
         }
 
-        match self.contains(&child.name, child.id) {
-            true => self.histories.entry(child.id).or_default(),
-            false => &mut self.scratch_history,
+        if self.contains(&child.name, child.id) {
+            self.histories.entry(child.id).or_default()
+        } else {
+            &mut self.scratch_history
         }
     }
 
@@ -150,8 +151,7 @@ impl Children {
 
     /// Returns all children in arbitrary order.
     pub(crate) fn unordered(&self) -> Vec<Arc<dyn AnyCell>> {
-        let children = self.table.iter();
-        children.cloned().collect()
+        self.table.iter().cloned().collect()
     }
 
     /// Discards the pending group restart, escalation and signals because the instance is

@@ -81,6 +81,7 @@ impl GroupRestart {
         delay: Duration,
     ) -> GroupRestartStep {
         self.delay = self.delay.max(delay);
+
         let mut superseded = None;
         let mut added = Vec::new();
         for member in members {
@@ -99,7 +100,10 @@ impl GroupRestart {
         }
 
         if self.halts_concurrently && !added.is_empty() {
-            self.request.take_if(|_| superseded.is_some());
+            if superseded.is_some() {
+                self.request = None;
+            }
+
             // `members` has no order, and a seeded run must be reproducible.
             added.sort_unstable_by_key(|member| member.header().id);
             return GroupRestartStep::HaltAll(added);
@@ -124,18 +128,22 @@ impl GroupRestart {
     /// Returns whether this restart terminates the actors at `branch`: the descendants of a member,
     /// or a temporary member itself.
     pub(crate) fn terminates(&self, branch: Branch) -> bool {
-        let restart = self.affected.get(&branch.child);
-        restart.is_some_and(|restart| branch.is_descendant || *restart == RestartType::Temporary)
+        self.affected
+            .get(&branch.child)
+            .is_some_and(|restart| branch.is_descendant || *restart == RestartType::Temporary)
     }
 
     /// Returns the members that have failed or stopped their instance, and cannot restart until all
     /// the others have stopped theirs.
     pub(crate) fn halted_members(&self) -> impl Iterator<Item = ActorId> {
-        let halting = matches!(self.request, Some(Request::Halt(_)));
-        let members = self.to_halt.values().chain(self.to_start.values());
-        let headers = members.filter(move |_| halting).map(|cell| cell.header());
-        let halted = headers.filter(|header| header.stats.state() == ActorState::Restarting);
-        halted.map(|header| header.id)
+        let is_halting = matches!(self.request, Some(Request::Halt(_)));
+        self.to_halt
+            .values()
+            .chain(self.to_start.values())
+            .filter(move |_| is_halting)
+            .map(|member| member.header())
+            .filter(|header| header.stats.state() == ActorState::Restarting)
+            .map(|header| header.id)
     }
 
     /// Returns the next action after a member that has yet to halt has failed.
@@ -148,17 +156,21 @@ impl GroupRestart {
 
     /// Records that the child `id` has stopped its instance.
     pub(crate) fn on_halted(&mut self, id: ActorId) -> GroupRestartStep {
-        if self.halts_concurrently || self.complete(Request::Halt(id)) {
-            self.to_start.extend(self.to_halt.remove_entry(&id));
+        let is_expected = self.halts_concurrently || self.complete(Request::Halt(id));
+        if is_expected && let Some(member) = self.to_halt.remove(&id) {
+            self.to_start.insert(id, member);
         }
+
         self.next_step()
     }
 
     /// Records that the child `id` has restarted.
     pub(crate) fn on_started(&mut self, id: ActorId) -> (GroupRestartStep, RemovedMember) {
-        let removed = match self.complete(Request::Start(id)) {
-            true => self.to_start.remove(&id),
-            false => None,
+        let is_expected = self.complete(Request::Start(id));
+        let removed = if is_expected {
+            self.to_start.remove(&id)
+        } else {
+            None
         };
         (self.next_step(), removed)
     }
@@ -167,19 +179,24 @@ impl GroupRestart {
     pub(crate) fn on_terminated(&mut self, id: ActorId) -> (GroupRestartStep, RemovedMember) {
         self.complete(Request::Halt(id));
         self.complete(Request::Start(id));
-        let removed = self.to_halt.remove(&id);
-        let removed = removed.or_else(|| self.to_start.remove(&id));
+
+        let removed = self
+            .to_halt
+            .remove(&id)
+            .or_else(|| self.to_start.remove(&id));
         (self.next_step(), removed)
     }
 
     /// Marks `request` as answered. Returns `false` if it is not the outstanding one.
     fn complete(&mut self, request: Request) -> bool {
-        let completed = self.request.take_if(|current| *current == request);
-        completed.is_some()
+        self.request
+            .take_if(|current| *current == request)
+            .is_some()
     }
 
     fn next_step(&mut self) -> GroupRestartStep {
-        if self.request.is_some() || self.halts_concurrently && !self.to_halt.is_empty() {
+        let awaits_concurrent_halts = self.halts_concurrently && !self.to_halt.is_empty();
+        if self.request.is_some() || awaits_concurrent_halts {
             return GroupRestartStep::Wait;
         }
 
@@ -252,9 +269,12 @@ pub(crate) fn group_restart_terminates(member: &dyn AnyCell, branch: Branch) -> 
     };
 
     let terminates = parent.header().with_children(|children| {
-        (children.group_restart.as_ref()).is_some_and(|group| group.terminates(branch))
+        children
+            .group_restart
+            .as_ref()
+            .is_some_and(|group| group.terminates(branch))
     });
-    terminates == Some(true)
+    terminates.unwrap_or(false)
 }
 
 /// Sends a supervisor's command to `child` and wakes it.

@@ -23,6 +23,7 @@ pub(crate) fn message_span(
         Some(Cause::Local(caller)) if is_ask => caller.id(),
         _ => None,
     };
+
     let actor = header.path();
     let span = info_span!(
         parent: parent, "message",
@@ -43,12 +44,11 @@ pub(crate) fn message_span(
 /// child for `tracing`: a task that asks its own actor could keep an endless chain of spans open.
 pub(crate) fn task_span(header: &CellHeader) -> Span {
     let handler = Span::current();
-    let tracer = &header.environment.tracer;
-
     if handler.is_none() {
         return handler;
     }
 
+    let tracer = &header.environment.tracer;
     let span = info_span!(parent: None, "task", actor = %header.path());
     match tracer.context_of(&handler) {
         None => drop(span.follows_from(handler)),

@@ -114,9 +114,15 @@ pub(crate) struct Sampler(Option<Box<Sample>>);
 #[derive(Debug, Default)]
 struct Sample {
     started_at: Option<Instant>,
-    /// A queueing delay measurement: the `handled` count at which all messages that were queued at
-    /// its start will have been handled, and its start time.
-    probe: Option<(u64, Instant)>,
+    probe: Option<DelayProbe>,
+}
+
+/// A measurement of the queueing delay that is in progress.
+#[derive(Debug, Clone, Copy)]
+struct DelayProbe {
+    /// The `handled` count at which all messages that were queued at its start have been handled.
+    until_handled: u64,
+    started_at: Instant,
 }
 
 impl Sampler {
@@ -141,9 +147,10 @@ impl Sampler {
         sample.started_at = Some(now);
 
         let handled = stats.handled.load(Ordering::Relaxed);
-        sample
-            .probe
-            .get_or_insert_with(|| (handled + queued as u64, now));
+        sample.probe.get_or_insert_with(|| DelayProbe {
+            until_handled: handled + queued as u64,
+            started_at: now,
+        });
     }
 
     /// Records the end of a time slice.
@@ -170,10 +177,11 @@ impl Sample {
             stats.sampled_slices.fetch_add(1, Ordering::Relaxed);
         }
 
-        if let Some((handled, since)) = self.probe
-            && stats.handled.load(Ordering::Relaxed) >= handled
+        if let Some(probe) = self.probe
+            && stats.handled.load(Ordering::Relaxed) >= probe.until_handled
         {
-            let waited = nanos(since).max(1);
+            // Zero would mean that there is no sample.
+            let waited = nanos(probe.started_at).max(1);
             stats.wait_nanos.store(waited, Ordering::Relaxed);
             self.probe = None;
         }

@@ -6,7 +6,7 @@
 //! An actor's name is freed before its termination becomes visible, because code that waits for the
 //! termination often spawns a replacement under the same name.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use super::cell::AnyCell;
@@ -107,7 +107,8 @@ impl TimerCallback for GraceTimer {
             StopStage::Halting => enter_stage(&cell, control, StopStage::Killing, flag::FORCE_HALT),
             StopStage::Killing => {
                 drop(control);
-                return spawn_abandon(&cell);
+                spawn_abandon(&cell);
+                return;
             }
         }
 
@@ -136,7 +137,8 @@ fn abandon(cell: &dyn AnyCell) {
 
     // If the task ever resumes it must terminate, even if it was only being halted for a restart.
     header.set_flags(flag::KILL);
-    if !finalize(cell, &StopReason::Abandoned) {
+    let is_first = finalize(cell, &StopReason::Abandoned);
+    if !is_first {
         return;
     }
 
@@ -145,8 +147,9 @@ fn abandon(cell: &dyn AnyCell) {
         "actor abandoned: its handler does not yield within the kill grace period"
     );
 
-    let children = children.into_iter().flatten().rev();
-    children.for_each(|child| child.kill());
+    for child in children.into_iter().flatten().rev() {
+        child.kill();
+    }
 }
 
 /// Marks the actor as terminated. Returns `false`, and does nothing, on all but the first call.
@@ -161,7 +164,8 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
     {
         // Lock the list first, so that a thread that sees `FINALIZING` also finds the list entry.
         let mut abandoned_list = abandoned.then(|| header.environment.abandoned.lock());
-        if header.set_flags(flag::FINALIZING) != 0 {
+        let was_finalizing = header.set_flags(flag::FINALIZING) != 0;
+        if was_finalizing {
             return false;
         }
 
@@ -178,6 +182,7 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
     }
 
     let has_event = detach_from_parent(header, reason.clone());
+
     // Publish the termination only after detaching, so that a watcher can reuse the name at once.
     let terminated = Watchers::Terminated(reason.clone());
     let watchers = std::mem::replace(&mut *header.links().watchers.lock(), terminated);
@@ -185,6 +190,7 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
 
     // Drain the signals that were queued before the termination became visible.
     cell.drain_mailbox();
+
     if let Watchers::Alive(Some(watchers)) = watchers {
         let path = header.path();
         for callback in watchers.into_values() {
@@ -210,13 +216,15 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
 fn add_to_totals(header: &CellHeader) {
     let totals = &header.environment.totals;
     let stats = &header.stats;
-    let add = |total: &AtomicU64, count: u64| total.fetch_add(count, Ordering::Release);
-    add(&totals.handled, stats.handled.load(Ordering::Relaxed));
-    add(&totals.failed, stats.failed.load(Ordering::Relaxed).into());
-    add(
-        &totals.restarts,
-        stats.restarts.load(Ordering::Relaxed).into(),
-    );
+    let handled = stats.handled.load(Ordering::Relaxed);
+    let failed = stats.failed.load(Ordering::Relaxed);
+    let restarts = stats.restarts.load(Ordering::Relaxed);
+
+    totals.handled.fetch_add(handled, Ordering::Release);
+    totals.failed.fetch_add(failed.into(), Ordering::Release);
+    totals
+        .restarts
+        .fetch_add(restarts.into(), Ordering::Release);
 }
 
 /// Sends an event to the parent's control channel and wakes the parent.
@@ -255,12 +263,11 @@ fn detach_from_parent(header: &CellHeader, reason: StopReason) -> bool {
             .and_then(|children| children.remove(&header.name, header.id));
         add_to_totals(header);
 
-        let has_event = parent.header().parent.is_some()
-            || parent.header().has_flag(flag::CLOSING)
-            || children
-                .as_ref()
-                .is_some_and(|child| child.group_restart.is_some());
-
+        let is_root = parent.header().parent.is_none();
+        let has_group_restart = children
+            .as_ref()
+            .is_some_and(|children| children.group_restart.is_some());
+        let has_event = !is_root || parent.header().has_flag(flag::CLOSING) || has_group_restart;
         if has_event {
             push_child_event(header, &**parent, ChildEventKind::Terminated(reason));
         }

@@ -58,8 +58,10 @@ fn starting_children(cell: &dyn AnyCell) -> Vec<Arc<dyn AnyCell>> {
         return Vec::new();
     }
 
-    let children = cell.header().with_children(|it| it.in_start_order());
-    let mut children = children.unwrap_or_default();
+    let mut children = cell
+        .header()
+        .with_children(|children| children.in_start_order())
+        .unwrap_or_default();
     children.retain(|child| is_starting(&**child));
     children
 }
