@@ -109,6 +109,8 @@ impl Environment {
     ) -> Self {
         let origin = Instant::now();
         let timer_driver = Arc::new(TimerDriver::new(origin));
+        let (fatal, _) = watch_channel::channel(None);
+
         Self {
             name,
             watchdog: Watchdog::new(thresholds, &timer_driver),
@@ -128,7 +130,7 @@ impl Environment {
             on_runtime_ready: Mutex::new(None),
             abandoned: Mutex::new(Vec::new()),
             shutdown: Mutex::new(ShutdownState::default()),
-            fatal: watch_channel::channel(None).0,
+            fatal,
             shutdown_on_fatal_error: true,
             totals: Totals::default(),
         }
@@ -169,6 +171,7 @@ impl Environment {
 
     /// Returns a random number in `[0, 1)`.
     pub(crate) fn jitter(&self) -> f64 {
+        // An `f64` has 53 bits of precision, so this uses the top 53 random bits.
         (self.random() >> 11) as f64 / (1u64 << 53) as f64
     }
 

@@ -19,10 +19,10 @@ impl LogLimiter {
     /// Returns `None` if the line must be suppressed. Otherwise returns the number of lines
     /// suppressed since the last one that was logged.
     pub(crate) fn try_acquire(&mut self, now: Instant) -> Option<u64> {
-        if self
+        let is_new_window = self
             .window_start
-            .is_none_or(|start| now.duration_since(start) >= WINDOW)
-        {
+            .is_none_or(|start| now.duration_since(start) >= WINDOW);
+        if is_new_window {
             self.window_start = Some(now);
             self.lines = 0;
         }

@@ -93,6 +93,33 @@ impl ShutdownHook {
             run: Box::new(move || Box::pin(hook()) as _),
         }
     }
+
+    /// Runs the hook. Returns its name if it timed out or panicked.
+    async fn execute(self, spawner: &TaskSpawner) -> Option<String> {
+        let Self {
+            name,
+            timeout: hook_timeout,
+            run,
+            ..
+        } = self;
+
+        // Run each hook in its own task to isolate panics.
+        let run = async move { run().await };
+        let mut task = spawner.spawn(&Handle::current(), Box::pin(run));
+
+        match timeout(hook_timeout, &mut task).await {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => {
+                tracing::error!(hook = name, %error, "shutdown hook failed");
+                Some(name)
+            }
+            Err(_) => {
+                task.abort();
+                tracing::error!(hook = name, ?hook_timeout, "shutdown hook timed out");
+                Some(name)
+            }
+        }
+    }
 }
 
 /// The registered shutdown hooks, and the result channel once a shutdown has started.
@@ -117,36 +144,11 @@ pub(crate) async fn run_phase(
     hooks: &mut Vec<ShutdownHook>,
     spawner: &TaskSpawner,
 ) -> Vec<String> {
-    let (current, remaining) = std::mem::take(hooks)
+    let (current, remaining): (Vec<_>, _) = std::mem::take(hooks)
         .into_iter()
         .partition(|hook| hook.phase == phase);
     *hooks = remaining;
 
-    let current: Vec<ShutdownHook> = current;
-    let futures = current.into_iter().map(
-        async |ShutdownHook {
-                   name,
-                   timeout: hook_timeout,
-                   run,
-                   ..
-               }| {
-            // Run each hook in its own task to isolate panics.
-            let run = async move { run().await };
-            let mut task = spawner.spawn(&Handle::current(), Box::pin(run));
-            match timeout(hook_timeout, &mut task).await {
-                Ok(Ok(())) => None,
-                Ok(Err(error)) => {
-                    tracing::error!(hook = name, %error, "shutdown hook failed");
-                    Some(name)
-                }
-                Err(_) => {
-                    task.abort();
-                    tracing::error!(hook = name, ?hook_timeout, "shutdown hook timed out");
-                    Some(name)
-                }
-            }
-        },
-    );
-
+    let futures = current.into_iter().map(|hook| hook.execute(spawner));
     join_all(futures).await.into_iter().flatten().collect()
 }

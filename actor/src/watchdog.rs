@@ -51,7 +51,9 @@ pub(crate) trait Monitored: Send + Sync {
 /// How to find out that an actor blocks its thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BlockingCheck {
+    /// A timer samples the count of its polls.
     Sampled,
+    /// Each poll is timed.
     Timed,
     /// The actor has a thread of its own.
     Disabled,
@@ -107,7 +109,7 @@ struct Sample {
 #[derive(Default)]
 struct SampledCount {
     value: u32,
-    /// Periods rather than time, so that a process that was suspended reports nothing.
+    /// Counted in periods rather than time, so that a process that was suspended reports nothing.
     unchanged_periods: u32,
 }
 
@@ -171,7 +173,8 @@ impl Activity {
         let previous = mem::replace(&mut state.name, name);
         if let Some(since) = &mut state.timed_since {
             let now = Instant::now();
-            let elapsed = now - mem::replace(since, now);
+            let elapsed = now - *since;
+            *since = now;
             drop(state);
             self.check_timed(previous, elapsed);
         }
@@ -224,7 +227,7 @@ impl ActivityRecorder {
         count.store(count.load(Relaxed) | 1, Relaxed);
     }
 
-    /// May also be called if no handler has started.
+    /// Records the end of a handler. It may also be called if none has started.
     #[inline]
     pub(crate) fn end_handler(&self) {
         let count = &self.activity.handler;
@@ -255,7 +258,8 @@ impl Watchdog {
         })
     }
 
-    /// The upper bound releases the samples of terminated actors even if the thresholds are huge.
+    /// Returns the time between two samples. The upper bound releases the samples of terminated
+    /// actors even if the thresholds are huge.
     fn period(&self) -> Duration {
         let Thresholds { blocked, slow } = self.thresholds;
         (blocked.min(slow) / 2).clamp(MIN_PERIOD, Duration::from_secs(1))
@@ -282,10 +286,12 @@ impl Watchdog {
     fn check(&self, sample: &mut Sample) -> bool {
         let activity = &sample.activity;
         let period = self.period();
+
         let mut state = activity.state.lock();
         let handler = activity.handler.load(Relaxed);
         let in_poll = period * sample.poll.update(state.poll);
         let in_handler = period * sample.handler.update(handler);
+
         let has_just_exceeded = |time: Duration, limit| time >= limit && time - period < limit;
         let is_blocked = state.check == BlockingCheck::Sampled
             && is_running(state.poll)
@@ -318,9 +324,9 @@ impl TimerCallback for Watchdog {
     fn fire(self: Arc<Self>) {
         let mut samples = self.listed.lock().replace(Vec::new()).unwrap_or_default();
         samples.retain_mut(|sample| self.check(sample));
+
         let mut listed = self.listed.lock();
         listed.get_or_insert_default().append(&mut samples);
-
         let is_idle = listed.take_if(|listed| listed.is_empty()).is_some();
         drop(listed);
 
@@ -333,10 +339,13 @@ impl TimerCallback for Watchdog {
 impl SampledCount {
     /// Returns for how many periods the count has had `value`.
     fn update(&mut self, value: u32) -> u32 {
-        self.unchanged_periods = match mem::replace(&mut self.value, value) == value {
-            true => self.unchanged_periods.saturating_add(1),
-            false => 0,
-        };
+        if self.value == value {
+            self.unchanged_periods = self.unchanged_periods.saturating_add(1);
+        } else {
+            self.value = value;
+            self.unchanged_periods = 0;
+        }
+
         self.unchanged_periods
     }
 }
