@@ -113,16 +113,18 @@ impl DistributedCacheConfig {
             false => Err(ConfigError::new("cache", key, &format!("must be {range}"))),
         };
         let ttl = self.ttl.as_millis();
-        let copies = self.replication_factor as u128;
         check("ttl", ttl, 1, 365 * 86_400_000, "1 ms to 365 days")?;
+
+        let copies = self.replication_factor as u128;
         check("replication_factor", copies, 1, 16, "1 to 16")?;
 
         let size = self.max_value_bytes as u128;
-        let capacity = self.max_bytes.into();
         check("max_value_bytes", size, 1, 3 << 20, "1 byte to 3 MiB")?;
 
+        let capacity = self.max_bytes.into();
         let range = "at least 1 KiB more than `max_value_bytes`";
         check("max_bytes", capacity, size + 1_024, u128::MAX, range)?;
+
         let timeout = self.load_timeout.as_millis();
         check("load_timeout", timeout, 1, 3_600_000, "1 ms to 1 hour")?;
         check("max_loads", self.max_loads as u128, 1, 8_192, "1 to 8,192")?;
@@ -132,8 +134,9 @@ impl DistributedCacheConfig {
         check("heartbeat_interval", interval, 10, 60_000, range)?;
 
         let retained = self.retained_invalidations as u128;
-        let shards = self.shard_count.into();
         check("retained_invalidations", retained, 1, 8_192, "1 to 8,192")?;
+
+        let shards = self.shard_count.into();
         check("shard_count", shards, 1, 65_536, "1 to 65,536")
     }
 

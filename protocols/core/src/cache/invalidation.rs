@@ -60,6 +60,7 @@ impl Peer {
         }
 
         self.sent = log.last();
+
         let after = self.confirmed.max(log.discarded);
         let keys = log.keys.range((after - log.discarded) as usize..);
         let keys = keys.cloned().collect();

@@ -1,10 +1,10 @@
 //! [`CacheNode`]: the state machine of one node of a distributed cache.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, mem};
 
 use greenroom_machine::{Machine, Timers};
 
@@ -161,12 +161,14 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
             return self.outputs.push_back(Output::Respond(caller, Ok(value)));
         }
 
-        let is_full = self.loads.len() >= self.config.max_loads;
-        let current = self.current_loads.get(&key);
-        let current = current.and_then(|id| self.loads.get_mut(id));
-
         // The value of a load that began more than one TTL ago is too old for a new caller.
-        let current = current.filter(|load| now < load.expires_at);
+        let is_full = self.loads.len() >= self.config.max_loads;
+        let current = self
+            .current_loads
+            .get(&key)
+            .and_then(|id| self.loads.get_mut(id))
+            .filter(|load| now < load.expires_at);
+
         if self.waiter_count >= MAX_WAITERS || (is_full && current.is_none()) {
             self.stats.refused += 1;
             let refusal = Output::Respond(caller, Err(LoadError::Overloaded));
@@ -189,7 +191,6 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
 
         let is_ready = awaited.is_empty();
         self.current_loads.insert(key.clone(), id);
-
         let load = Load {
             key,
             expires_at: now + self.config.ttl,
@@ -242,8 +243,10 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         }
 
         self.waiter_count -= load.waiters.len();
-        let respond = |caller| Output::Respond(caller, result.clone());
-        self.outputs.extend(load.waiters.into_iter().map(respond));
+        for caller in load.waiters {
+            self.outputs
+                .push_back(Output::Respond(caller, result.clone()));
+        }
     }
 
     /// Removes the value of `key`, and revokes the leases of the loads that may have read it.
@@ -258,10 +261,15 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         self.stats.invalidations += 1;
         self.log.push(key, self.config.retained_invalidations);
 
-        let peers = self.peers.iter();
-        let live = peers.filter(|(_, peer)| peer.live_since.is_some());
-        let peers: Vec<_> = live.map(|(node, _)| node.clone()).collect();
-        peers.iter().for_each(|node| self.send_invalidations(node));
+        let peers: Vec<_> = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.live_since.is_some())
+            .map(|(node, _)| node.clone())
+            .collect();
+        for node in &peers {
+            self.send_invalidations(node);
+        }
 
         self.pending.push_back(PendingInvalidation {
             sequence: self.log.last(),
@@ -294,7 +302,9 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
             let peers = pending.peers.into_iter();
             let (confirmed, unconfirmed): (Vec<_>, Vec<_>) =
                 peers.partition(|node| has_confirmed(node, pending.sequence));
-            self.stats.unconfirmed_invalidations += u64::from(!unconfirmed.is_empty());
+            if !unconfirmed.is_empty() {
+                self.stats.unconfirmed_invalidations += 1;
+            }
 
             self.outputs.push_back(Output::Invalidated {
                 caller: pending.caller,
@@ -306,8 +316,9 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
 
     fn receive(&mut self, now: Duration, from: N, message: Message<S::Value>) {
         let Message { generation, body } = message;
+
         let peer = self.peers.entry(from.clone()).or_default();
-        let is_new = mem::replace(&mut peer.generation, generation) != generation;
+        let is_new = peer.generation != generation;
         if is_new {
             let live_since = peer.live_since.map(|_| self.log.last());
             *peer = Peer {
@@ -316,8 +327,8 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
                 ..Peer::default()
             };
         }
-
         peer.heard_at = now;
+
         match body {
             Body::Heartbeat(applied) => {
                 if let Some((_, applied)) = applied.filter(|(id, _)| *id == self.generation) {
@@ -338,10 +349,12 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
                 peer.applied = applied.max(after.saturating_add(keys.len() as u64));
 
                 match applied.checked_sub(after) {
-                    Some(known) => keys
-                        .iter()
-                        .skip(known as usize)
-                        .for_each(|key| self.remove(key)),
+                    Some(known) => {
+                        for key in keys.iter().skip(known as usize) {
+                            self.remove(key);
+                        }
+                    }
+                    // The invalidations between `applied` and `after` are missing.
                     None => self.clear(),
                 }
 
@@ -403,11 +416,16 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
 
         let hosts = self.peers.iter().filter(|(_, peer)| peer.is_host());
         let hosts = hosts.map(|(node, _)| node);
-        let known = self.placement.hosts().iter();
-        if !hosts.clone().eq(known.filter(|node| **node != self.id)) {
+        let known = self
+            .placement
+            .hosts()
+            .iter()
+            .filter(|node| **node != self.id);
+        if !hosts.clone().eq(known) {
             let mut hosts: Vec<_> = hosts.chain([&self.id]).cloned().collect();
             hosts.sort();
             self.placement = Arc::new(Placement::new(hosts, &self.config));
+
             let placement = Arc::clone(&self.placement);
             self.outputs.push_back(Output::Placement(placement));
         }
@@ -420,11 +438,14 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         // it could have invalidated has expired.
         let retention = self.config.ttl + self.config.host_timeout();
         self.peers.retain(|_, peer| now < peer.heard_at + retention);
+
         let lifetime = self.config.request_timeout();
         self.leases
             .retain(|_, lease| now < lease.granted_at + lifetime);
+
         self.update_hosts(now);
 
+        // A batch that is still unconfirmed counts as lost, so that it is sent again.
         for peer in self.peers.values_mut() {
             peer.sent = peer.confirmed;
         }

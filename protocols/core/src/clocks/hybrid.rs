@@ -105,8 +105,10 @@ impl HybridClock {
     ) -> Result<HybridTime, ClockSkewError> {
         let offset = Duration::from_millis(remote.millis.saturating_sub(wall_millis));
         if offset > self.max_offset {
-            let max_offset = self.max_offset;
-            return Err(ClockSkewError { offset, max_offset });
+            return Err(ClockSkewError {
+                offset,
+                max_offset: self.max_offset,
+            });
         }
 
         self.last = self.last.max(remote);
@@ -142,7 +144,8 @@ mod tests {
             )
         ) {
             let mut clocks = [HybridClock::new(Duration::from_millis(MAX_OFFSET)); 4];
-            let (mut now, mut latest) = (1_000, 0);
+            let mut now = 1_000;
+            let mut latest = 0;
             for (node, from, elapsed, skew) in steps {
                 now += elapsed;
                 let wall = now - skew;

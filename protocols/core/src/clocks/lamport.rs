@@ -11,7 +11,8 @@
 /// ```
 /// use greenroom_protocols_core::LamportClock;
 ///
-/// let (mut sender, mut receiver) = (LamportClock::default(), LamportClock::default());
+/// let mut sender = LamportClock::default();
+/// let mut receiver = LamportClock::default();
 /// let sent = sender.tick();
 /// let received = receiver.observe(sent);
 /// assert!(received > sent);

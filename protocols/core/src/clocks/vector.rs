@@ -26,7 +26,8 @@ pub enum Causality {
 ///
 /// let mut base = VectorClock::default();
 /// base.tick("a");
-/// let (mut left, mut right) = (base.clone(), base.clone());
+/// let mut left = base.clone();
+/// let mut right = base.clone();
 /// left.tick("a");
 /// right.tick("b");
 /// assert_eq!(base.compare(&left), Causality::Before);

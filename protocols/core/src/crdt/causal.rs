@@ -124,6 +124,7 @@ impl<S: DotStore> Crdt for Causal<S> {
         let mut removed = Vec::new();
         let own = self.writers.get(&writer.replica);
         let mut number = own.map_or(0, |writes| writes.seen.highest());
+
         for entry in self.store.plan(op, &mut removed) {
             number = number.checked_add(1).ok_or(CounterOverflow)?;
             let dot = Dot(writer.replica.clone(), number);
@@ -159,6 +160,7 @@ impl<S: DotStore> Crdt for Causal<S> {
                     self.store.unindex(&Dot(replica.clone(), number), &entry);
                     is_changed = true;
                 }
+
                 is_changed |= ours.seen.insert(first, last);
             }
         }
@@ -195,15 +197,17 @@ impl<S: DotStore> Serialize for Causal<S> {
             (replica, writes.seen.iter().collect(), live.collect())
         });
         let encoded: Encoded<_, _> = writers.collect();
+
         encoded.serialize(serializer)
     }
 }
 
 impl<'de, S: DotStore> Deserialize<'de> for Causal<S> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let encoded = Encoded::<CrdtReplicaId, S::Entry>::deserialize(deserializer)?;
+
         let mut causal = Self::default();
-        for (replica, seen, live) in Encoded::<CrdtReplicaId, S::Entry>::deserialize(deserializer)?
-        {
+        for (replica, seen, live) in encoded {
             let writes = causal.writers.entry(replica.clone()).or_default();
             if seen.is_empty() || seen.iter().any(|(first, last)| first > last) {
                 return Err(D::Error::custom("a causal context has an empty range"));
@@ -215,7 +219,8 @@ impl<'de, S: DotStore> Deserialize<'de> for Causal<S> {
 
             for (number, entry) in live {
                 causal.store.index(Dot(replica.clone(), number), &entry);
-                if !writes.seen.contains(number) || writes.live.insert(number, entry).is_some() {
+                let is_repeated = writes.live.insert(number, entry).is_some();
+                if is_repeated || !writes.seen.contains(number) {
                     let reason = "a dot is repeated or is missing from the causal context";
                     return Err(D::Error::custom(reason));
                 }

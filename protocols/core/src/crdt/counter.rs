@@ -54,7 +54,9 @@ impl Crdt for GCounter {
     }
 
     fn delta(&self, amount: u64, writer: &Writer) -> Result<Self, CounterOverflow> {
+        // The slot is part of the total, so it cannot overflow if the total does not.
         self.value().checked_add(amount).ok_or(CounterOverflow)?;
+
         let count = self.slot(&writer.replica) + amount;
         Ok(Self::from((0, vec![(writer.replica.clone(), count)])))
     }
@@ -106,14 +108,17 @@ impl Crdt for PnCounter {
 
     fn delta(&self, amount: i64, writer: &Writer) -> Result<Self, CounterOverflow> {
         let magnitude = amount.unsigned_abs();
-        Ok(match amount < 0 {
-            false => Self(self.0.delta(magnitude, writer)?, GCounter::default()),
-            true => Self(GCounter::default(), self.1.delta(magnitude, writer)?),
-        })
+        if amount < 0 {
+            Ok(Self(GCounter::default(), self.1.delta(magnitude, writer)?))
+        } else {
+            Ok(Self(self.0.delta(magnitude, writer)?, GCounter::default()))
+        }
     }
 
     fn merge(&mut self, other: &Self) -> bool {
-        self.0.merge(&other.0) | self.1.merge(&other.1)
+        let increments_changed = self.0.merge(&other.0);
+        let decrements_changed = self.1.merge(&other.1);
+        increments_changed || decrements_changed
     }
 
     fn replicas(&self) -> Vec<(CrdtReplicaId, bool)> {

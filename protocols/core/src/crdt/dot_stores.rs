@@ -112,6 +112,7 @@ impl<E: Data + Ord> DotStore for SetStore<E> {
 
     fn index(&mut self, dot: Dot, element: &E) {
         let dots = self.0.entry(element.clone()).or_default();
+        // Only concurrent adds give an element several dots, so spare capacity would be wasted.
         dots.reserve_exact(1);
         dots.push(dot);
     }
@@ -123,6 +124,7 @@ impl<E: Data + Ord> DotStore for SetStore<E> {
                 self.0.remove(element);
             }
         }
+
         self.0.is_empty()
     }
 
@@ -244,14 +246,19 @@ impl<K: Data + Ord, S: DotStore> DotStore for MapStore<K, S> {
     }
 
     fn unindex(&mut self, dot: &Dot, (key, entry): &Self::Entry) -> bool {
-        let value = self.0.get_mut(key);
-        if value.is_some_and(|value| value.unindex(dot, entry)) {
-            self.0.remove(key);
+        if let Some(value) = self.0.get_mut(key) {
+            let is_empty = value.unindex(dot, entry);
+            if is_empty {
+                self.0.remove(key);
+            }
         }
+
         self.0.is_empty()
     }
 
     fn collect_dots(&self, dots: &mut Vec<Dot>) {
-        self.0.values().for_each(|value| value.collect_dots(dots));
+        for value in self.0.values() {
+            value.collect_dots(dots);
+        }
     }
 }
