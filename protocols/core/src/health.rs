@@ -118,9 +118,10 @@ impl HealthTracker {
             self.impairments = 0;
         }
 
-        match self.is_recovering || !self.failed_for.is_zero() {
-            true => Health::Suspect,
-            false => Health::Healthy,
+        if self.is_recovering || !self.failed_for.is_zero() {
+            Health::Suspect
+        } else {
+            Health::Healthy
         }
     }
 }

@@ -107,8 +107,8 @@ impl<N: Ord> Quorum<N> {
     where
         N: 'a,
     {
-        let votes = votes.into_iter();
         let votes: BTreeSet<&N> = votes
+            .into_iter()
             .filter(|member| self.members.contains(member))
             .collect();
         let is_half = votes.len() * 2 == self.members.len();

@@ -108,9 +108,12 @@ impl DistributedCacheConfig {
     ///
     /// Returns an error that names the first invalid setting.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let check = |key, value: u128, min, max, range| match (min..=max).contains(&value) {
-            true => Ok(()),
-            false => Err(ConfigError::new("cache", key, &format!("must be {range}"))),
+        let check = |key, value: u128, min, max, range| {
+            if (min..=max).contains(&value) {
+                Ok(())
+            } else {
+                Err(ConfigError::new("cache", key, &format!("must be {range}")))
+            }
         };
         let ttl = self.ttl.as_millis();
         check("ttl", ttl, 1, 365 * 86_400_000, "1 ms to 365 days")?;

@@ -62,8 +62,11 @@ impl Peer {
         self.sent = log.last();
 
         let after = self.confirmed.max(log.discarded);
-        let keys = log.keys.range((after - log.discarded) as usize..);
-        let keys = keys.cloned().collect();
+        let keys = log
+            .keys
+            .range((after - log.discarded) as usize..)
+            .cloned()
+            .collect();
         Some(Body::Invalidate { after, keys })
     }
 }

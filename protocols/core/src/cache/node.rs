@@ -158,7 +158,8 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
 
     fn get(&mut self, now: Duration, key: String, caller: G) {
         if let Some(value) = self.store.get(now, &key) {
-            return self.outputs.push_back(Output::Respond(caller, Ok(value)));
+            self.outputs.push_back(Output::Respond(caller, Ok(value)));
+            return;
         }
 
         // The value of a load that began more than one TTL ago is too old for a new caller.
@@ -172,18 +173,24 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         if self.waiter_count >= MAX_WAITERS || (is_full && current.is_none()) {
             self.stats.refused += 1;
             let refusal = Output::Respond(caller, Err(LoadError::Overloaded));
-            return self.outputs.push_back(refusal);
+            self.outputs.push_back(refusal);
+            return;
         }
 
         self.waiter_count += 1;
         if let Some(load) = current {
             self.stats.coalesced += 1;
-            return load.waiters.push(caller);
+            load.waiters.push(caller);
+            return;
         }
 
         let id = self.next_id();
-        let others = self.placement.owners(&key).filter(|node| **node != self.id);
-        let awaited: Vec<_> = others.cloned().collect();
+        let awaited: Vec<_> = self
+            .placement
+            .owners(&key)
+            .filter(|node| **node != self.id)
+            .cloned()
+            .collect();
         for owner in &awaited {
             let key = key.clone();
             self.send(owner.clone(), Body::RequestLease { key, load: id });
@@ -200,9 +207,10 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         };
         self.loads.insert(id, load);
 
-        match is_ready {
-            true => self.begin_load(id),
-            false => self.lease_timers.set(id, now + self.config.lease_wait()),
+        if is_ready {
+            self.begin_load(id)
+        } else {
+            self.lease_timers.set(id, now + self.config.lease_wait())
         }
     }
 
@@ -414,8 +422,11 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
             peer.live_since = (is_heard && self.members.contains(node)).then_some(since);
         }
 
-        let hosts = self.peers.iter().filter(|(_, peer)| peer.is_host());
-        let hosts = hosts.map(|(node, _)| node);
+        let hosts = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.is_host())
+            .map(|(node, _)| node);
         let known = self
             .placement
             .hosts()
@@ -492,8 +503,9 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> Machine for CacheNode<N, S, G, I> {
 
     fn poll_timeout(&self) -> Option<Duration> {
         let invalidation = self.pending.front().map(|pending| pending.deadline);
-        let deadlines = [self.lease_timers.next_deadline(), invalidation];
-        let deadlines = deadlines.into_iter().flatten();
+        let deadlines = [self.lease_timers.next_deadline(), invalidation]
+            .into_iter()
+            .flatten();
         Some(deadlines.fold(self.next_heartbeat, Duration::min))
     }
 }

@@ -16,8 +16,10 @@ pub struct Placement<N> {
 
 impl<N: Hash> Placement<N> {
     pub(super) fn new(hosts: Vec<N>, config: &DistributedCacheConfig) -> Self {
-        let weighted = hosts.iter().map(|node| WeightedNode { node, weight: 1 });
-        let weighted: Vec<_> = weighted.collect();
+        let weighted: Vec<_> = hosts
+            .iter()
+            .map(|node| WeightedNode { node, weight: 1 })
+            .collect();
         let mut shards = Hashing::Rendezvous.preference_lists(config.shard_count, &weighted);
         for owners in &mut shards {
             owners.truncate(config.replication_factor);
@@ -36,7 +38,8 @@ impl<N: Hash> Placement<N> {
     /// Returns the owners of `key`, starting with the primary.
     pub fn owners<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a N> + Clone + use<'a, N> {
         let shard = shard_of(key, self.shards.len() as u32);
-        let owners = self.shards[shard as usize].iter();
-        owners.map(|index| &self.hosts[*index])
+        self.shards[shard as usize]
+            .iter()
+            .map(|index| &self.hosts[*index])
     }
 }

@@ -85,8 +85,9 @@ impl<N: Ord + Clone> VectorClock<N> {
     }
 
     fn is_dominated_by(&self, other: &Self) -> bool {
-        let mut counters = self.counters.iter();
-        counters.all(|(node, count)| *count <= other.get(node))
+        self.counters
+            .iter()
+            .all(|(node, count)| *count <= other.get(node))
     }
 
     /// Removes the nodes for which `predicate` returns `false`. Two clocks remain comparable only

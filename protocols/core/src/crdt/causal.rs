@@ -122,8 +122,10 @@ impl<S: DotStore> Crdt for Causal<S> {
     fn delta(&self, op: S::Op, writer: &Writer) -> Result<Self, CounterOverflow> {
         let mut delta = Self::default();
         let mut removed = Vec::new();
-        let own = self.writers.get(&writer.replica);
-        let mut number = own.map_or(0, |writes| writes.seen.highest());
+        let mut number = self
+            .writers
+            .get(&writer.replica)
+            .map_or(0, |writes| writes.seen.highest());
 
         for entry in self.store.plan(op, &mut removed) {
             number = number.checked_add(1).ok_or(CounterOverflow)?;
@@ -171,9 +173,10 @@ impl<S: DotStore> Crdt for Causal<S> {
     fn replicas(&self) -> Vec<(CrdtReplicaId, bool)> {
         // A replica with live entries cannot be pruned: giving them new dots would undo a
         // concurrent remove.
-        let writers = self.writers.iter();
-        let writers = writers.map(|(id, writes)| (id.clone(), writes.live.is_empty()));
-        writers.collect()
+        self.writers
+            .iter()
+            .map(|(id, writes)| (id.clone(), writes.live.is_empty()))
+            .collect()
     }
 
     fn prune(&mut self, pruned: &Pruned) {
@@ -192,11 +195,14 @@ type Encoded<R, E> = Vec<(R, Vec<(u64, u64)>, Vec<(u64, E)>)>;
 
 impl<S: DotStore> Serialize for Causal<S> {
     fn serialize<Z: Serializer>(&self, serializer: Z) -> Result<Z::Ok, Z::Error> {
-        let writers = self.writers.iter().map(|(replica, writes)| {
-            let live = writes.live.iter().map(|(number, entry)| (*number, entry));
-            (replica, writes.seen.iter().collect(), live.collect())
-        });
-        let encoded: Encoded<_, _> = writers.collect();
+        let encoded: Encoded<_, _> = self
+            .writers
+            .iter()
+            .map(|(replica, writes)| {
+                let live = writes.live.iter().map(|(number, entry)| (*number, entry));
+                (replica, writes.seen.iter().collect(), live.collect())
+            })
+            .collect();
 
         encoded.serialize(serializer)
     }

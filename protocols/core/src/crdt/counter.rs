@@ -37,8 +37,10 @@ impl GCounter {
     /// Returns the sum of all increments, or `u64::MAX` if concurrent increments have exceeded it.
     #[must_use]
     pub fn value(&self) -> u64 {
-        let counts = self.slots.values().copied();
-        counts.fold(self.base, u64::saturating_add)
+        self.slots
+            .values()
+            .copied()
+            .fold(self.base, u64::saturating_add)
     }
 
     fn slot(&self, replica: &CrdtReplicaId) -> u64 {

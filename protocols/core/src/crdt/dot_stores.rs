@@ -226,9 +226,14 @@ impl<K: Data + Ord, S: DotStore> DotStore for MapStore<K, S> {
         match op {
             MapOp::Update(key, op) => {
                 let empty = S::default();
-                let entries = self.0.get(&key).unwrap_or(&empty).plan(op, removed);
-                let entries = entries.into_iter().map(|entry| (key.clone(), entry));
-                return entries.collect();
+                return self
+                    .0
+                    .get(&key)
+                    .unwrap_or(&empty)
+                    .plan(op, removed)
+                    .into_iter()
+                    .map(|entry| (key.clone(), entry))
+                    .collect();
             }
             MapOp::Remove(key) => {
                 if let Some(value) = self.0.get(&key) {

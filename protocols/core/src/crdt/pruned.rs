@@ -41,8 +41,10 @@ impl Pruned {
         let nodes = self.floors.keys().chain(other.floors.keys());
 
         let floors = nodes.map(|node| (node.clone(), self.floor(node).max(other.floor(node))));
-        let except = self.except.union(&other.except);
-        let except = except.filter(|replica| !self.contains(replica) && !other.contains(replica));
+        let except = self
+            .except
+            .union(&other.except)
+            .filter(|replica| !self.contains(replica) && !other.contains(replica));
         Self {
             floors: floors.filter(|(_, at)| *at != default_floor).collect(),
             default_floor,
@@ -65,8 +67,10 @@ impl Pruned {
         };
 
         for replica in prune {
-            let floor = added.floors.get_mut(replica.node());
-            let floor = floor.unwrap_or(&mut added.default_floor);
+            let floor = added
+                .floors
+                .get_mut(replica.node())
+                .unwrap_or(&mut added.default_floor);
             *floor = replica.started().saturating_add(1).max(*floor);
         }
 

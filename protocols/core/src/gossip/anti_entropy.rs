@@ -59,9 +59,11 @@ impl<A: Clone + Eq> Gossip<A> {
     /// than that, returns all of them, so that random sampling cannot skip one for long.
     pub(super) fn reconnect_candidates(&mut self) -> Vec<A> {
         let fanout = self.config.fanout;
-        let down = self.random_members(fanout, |state| state == MemberState::Down);
-        let down = down.into_iter().map(|index| self.table.get(index));
-        let down = down.map(|entry| entry.member.address.clone());
+        let down = self
+            .random_members(fanout, |state| state == MemberState::Down)
+            .into_iter()
+            .map(|index| self.table.get(index))
+            .map(|entry| entry.member.address.clone());
         let addresses = self.unreached_seeds().cloned().chain(down).collect();
         self.sample_fanout(addresses)
     }
@@ -163,12 +165,13 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
             RangeSummary::Full(remote) => self.push_missing_updates(span, end_name, &remote),
             RangeSummary::Digest(remote) => {
                 let digest = self.table.range_digest(span.clone());
-                match digest == remote {
-                    true => self.push(end_name, RangeSummary::InSync),
-                    false => match self.full_summary(span.clone()) {
+                if digest == remote {
+                    self.push(end_name, RangeSummary::InSync)
+                } else {
+                    match self.full_summary(span.clone()) {
                         Some(updates) => self.push(end_name, RangeSummary::Full(updates)),
                         None => self.split(&span, end_name),
-                    },
+                    }
                 }
             }
         }
@@ -234,9 +237,10 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
         for start in span.clone().step_by(size) {
             let end = (start + size).min(span.end);
             let digest = RangeSummary::Digest(self.table.range_digest(start..end));
-            let end_name = match end == span.end {
-                true => end_name.take(),
-                false => self.name_at(end),
+            let end_name = if end == span.end {
+                end_name.take()
+            } else {
+                self.name_at(end)
             };
             self.push(end_name, digest);
         }
@@ -253,7 +257,8 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
         for (position, entry) in span.clone().zip(self.table.slice(span.clone())) {
             if self.remaining_bytes == 0 {
                 self.cursor = position;
-                return self.push(self.name_at(position), RangeSummary::InSync);
+                self.push(self.name_at(position), RangeSummary::InSync);
+                return;
             }
 
             let name = Some(&entry.member.id.name);

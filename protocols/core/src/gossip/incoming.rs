@@ -14,13 +14,15 @@ use super::suspicion::Suspicion;
 impl<A: Clone + Eq> Gossip<A> {
     pub(super) fn handle_message(&mut self, now: Duration, from: A, message: Message<A>) {
         if let Body::Refused(reason) = message.body {
-            return self.emit(MembershipEvent::Refused(from, reason.to_string()));
+            self.emit(MembershipEvent::Refused(from, reason.to_string()));
+            return;
         }
 
         if let Some(reason) = self.reject_reason(&message) {
             self.stats.refused_messages += 1;
             self.emit(MembershipEvent::Refused(from.clone(), reason.to_string()));
-            return self.send_with_updates(from, Body::Refused(reason), Vec::new());
+            self.send_with_updates(from, Body::Refused(reason), Vec::new());
+            return;
         }
 
         let sender = message.from;
@@ -42,16 +44,19 @@ impl<A: Clone + Eq> Gossip<A> {
                 (Ordering::Less, _) if !is_request => return,
                 (Ordering::Less, _) => {
                     let newer_generation = vec![entry.identity_update()];
-                    return self.send_with_updates(from, Body::Gossip, newer_generation);
+                    self.send_with_updates(from, Body::Gossip, newer_generation);
+                    return;
                 }
                 (Ordering::Equal, MemberState::Left) if !is_request => return,
                 // The sender is back after leaving, and must rejoin with a new generation.
                 (Ordering::Equal, MemberState::Left) => {
                     let left = vec![entry.to_update()];
-                    return self.send_with_updates(from, Body::Gossip, left);
+                    self.send_with_updates(from, Body::Gossip, left);
+                    return;
                 }
                 (Ordering::Equal, MemberState::Down) => {
-                    return self.handle_down_sender(now, from, &sender, &message.body);
+                    self.handle_down_sender(now, from, &sender, &message.body);
+                    return;
                 }
                 (Ordering::Equal, _) => self.table.get_mut(index).phi_accrual.record_heartbeat(now),
                 (Ordering::Greater, _) => {}
@@ -139,10 +144,12 @@ impl<A: Clone + Eq> Gossip<A> {
 
     pub(super) fn apply_update(&mut self, now: Duration, update: Update<A>) {
         let Some(id) = update.subject().cloned() else {
-            return self.handle_broadcast(now, &update);
+            self.handle_broadcast(now, &update);
+            return;
         };
         if id.name == self.local_member().id.name {
-            return self.apply_local_update(now, &id, &update);
+            self.apply_local_update(now, &id, &update);
+            return;
         }
 
         let Some(index) = self.table.find(&id.name) else {

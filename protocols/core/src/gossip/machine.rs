@@ -240,8 +240,10 @@ impl<A: Clone + Eq> Gossip<A> {
 
     /// Returns the alive and suspected members, including the local one, ordered by name.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Member<A>>> {
-        let active = self.table.iter().filter(|entry| entry.state().is_active());
-        active.map(|entry| &entry.member)
+        self.table
+            .iter()
+            .filter(|entry| entry.state().is_active())
+            .map(|entry| &entry.member)
     }
 
     /// Returns the state of the member `name`, or `None` if it is unknown.

@@ -64,9 +64,10 @@ impl<A> Entry<A> {
     /// Returns `Alive` for an active member, even if it is suspected, and otherwise `Down` or
     /// `Left`.
     pub(super) fn identity_update(&self) -> Update<A> {
-        match self.state.is_active() {
-            true => Update::Alive(self.incarnation, Arc::clone(&self.member)),
-            false => self.to_update(),
+        if self.state.is_active() {
+            Update::Alive(self.incarnation, Arc::clone(&self.member))
+        } else {
+            self.to_update()
         }
     }
 
@@ -283,8 +284,9 @@ impl<A> MemberTable<A> {
 
     /// Returns the member entries at positions `span` of the table when it is sorted by name.
     pub(super) fn slice(&self, span: Range<usize>) -> impl Iterator<Item = &Entry<A>> {
-        let indexes = self.by_name[span].iter();
-        indexes.map(|index| &self.entries[*index as usize])
+        self.by_name[span]
+            .iter()
+            .map(|index| &self.entries[*index as usize])
     }
 
     /// Returns the position in name order that `name` has or would have, or the end for `None`.

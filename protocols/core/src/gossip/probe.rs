@@ -154,7 +154,8 @@ impl<A: Clone + Eq> Gossip<A> {
         );
 
         let Some(index) = self.prober.next_target(&self.table, &mut self.rng) else {
-            return self.contact_seeds();
+            self.contact_seeds();
+            return;
         };
 
         let seq = self.prober.next_seq();
@@ -189,9 +190,15 @@ impl<A: Clone + Eq> Gossip<A> {
     /// peers.
     fn contact_seeds(&mut self) {
         let candidates = self.reconnect_candidates();
-        let seeds = self.seeds.iter().map(|(seed, _)| seed);
-        let addresses = seeds.chain(&self.rejoin_addresses).chain(&candidates);
-        for address in addresses.cloned().collect::<Vec<_>>() {
+        for address in self
+            .seeds
+            .iter()
+            .map(|(seed, _)| seed)
+            .chain(&self.rejoin_addresses)
+            .chain(&candidates)
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             self.start_sync(address);
         }
     }
@@ -202,7 +209,8 @@ impl<A: Clone + Eq> Gossip<A> {
             if let Some((_, acked_probes)) = &mut self.declared_down_by {
                 *acked_probes += 1;
             }
-            return self.health.improve();
+            self.health.improve();
+            return;
         }
 
         self.stats.failed_probes += 1;
@@ -274,8 +282,11 @@ impl<A: Clone + Eq> Gossip<A> {
             return false;
         }
 
-        let probe = self.prober.probe.as_mut();
-        let probe = probe.filter(|pending| pending.seq == seq);
+        let probe = self
+            .prober
+            .probe
+            .as_mut()
+            .filter(|pending| pending.seq == seq);
         probe.is_some_and(|probe| !std::mem::replace(&mut probe.is_acked, true))
     }
 

@@ -179,8 +179,10 @@ impl<A: Clone + Eq> Gossip<A> {
         // Keep room for the members that are still missing since an earlier rejoin.
         self.rejoin_addresses
             .retain(|address| !self.table.has_address(address));
-        let indexes = active.into_iter().chain(down);
-        let addresses = indexes.map(|index| self.table.get(index).member.address.clone());
+        let addresses = active
+            .into_iter()
+            .chain(down)
+            .map(|index| self.table.get(index).member.address.clone());
         self.rejoin_addresses.splice(..0, addresses);
         self.rejoin_addresses.truncate(fanout * 3);
 
@@ -189,10 +191,10 @@ impl<A: Clone + Eq> Gossip<A> {
         let highest = previous.number().max(local.id.generation.number());
         local.id.generation = NodeGeneration::new(0, highest, self.rng.next_u64());
 
-        let peers = members
+        members
             .into_iter()
-            .filter(|member| member.id.name != local.id.name);
-        peers.for_each(|peer| self.pending_down.push(peer));
+            .filter(|member| member.id.name != local.id.name)
+            .for_each(|peer| self.pending_down.push(peer));
         self.flush_down_events(now, true);
         self.emit(MembershipEvent::Rejoining(local.id.clone()));
         self.table = MemberTable::new(local);

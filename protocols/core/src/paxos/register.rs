@@ -99,8 +99,9 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
     /// Returns the voters that this node has to hear from before it can propose the acceptors.
     pub fn missing_voters(&self) -> impl Iterator<Item = &N> {
         let is_joining = self.bootstrap.is_some();
-        let voters = self.voters.iter();
-        voters.filter(move |voter| is_joining && !self.journal_ids.contains_key(voter))
+        self.voters
+            .iter()
+            .filter(move |voter| is_joining && !self.journal_ids.contains_key(voter))
     }
 
     /// Starts the instance that `progress` calls for, and reports the result of the previous one.
@@ -150,12 +151,14 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
             return;
         }
 
-        let ids = self.journal_ids.clone().into_iter();
-        let acceptors: Acceptors<N> = ids
+        let acceptors: Acceptors<N> = self
+            .journal_ids
+            .clone()
+            .into_iter()
             .map(|(node, journal_id)| AcceptorId { node, journal_id })
             .collect();
-        let quorum = Quorum::fixed(acceptors.iter().cloned(), acceptors.len());
-        let quorum = quorum.expect("all members are a majority");
+        let quorum = Quorum::fixed(acceptors.iter().cloned(), acceptors.len())
+            .expect("all members are a majority");
         let state = state.clone();
         let mut paxos = Paxos::open(self.local.clone(), quorum, state, self.fork_rng());
         paxos.handle(now, Input::Propose(acceptors));

@@ -120,8 +120,9 @@ impl Authenticator {
         self.verify_quorum(signatures.iter().map(|(signer, _)| *signer))?;
 
         let bytes = encode(&(Vote::KIND, vote));
-        let mut signatures = signatures.iter();
-        signatures.try_for_each(|(signer, signature)| self.verify_bytes(*signer, &bytes, signature))
+        signatures
+            .iter()
+            .try_for_each(|(signer, signature)| self.verify_bytes(*signer, &bytes, signature))
     }
 
     pub(super) fn verify_view_change(&self, message: &Signed<ViewChange>) -> Verdict {

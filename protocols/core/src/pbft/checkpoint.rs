@@ -19,13 +19,20 @@ impl<S: Service> Replica<S> {
         let mut bytes = encode(&self.replies);
         match self.service.snapshot() {
             Ok(state) => bytes.extend(state),
-            Err(error) => return self.halt(error),
+            Err(error) => {
+                self.halt(error);
+                return;
+            }
         }
 
-        let chunks = bytes.chunks(self.config().chunk_size);
-        let chunks: Vec<_> = chunks.map(|chunk| Payload(chunk.into())).collect();
-        let digests = chunks.iter().map(|chunk| self.auth.crypto.digest(&chunk.0));
-        let digests: Vec<_> = digests.collect();
+        let chunks: Vec<_> = bytes
+            .chunks(self.config().chunk_size)
+            .map(|chunk| Payload(chunk.into()))
+            .collect();
+        let digests: Vec<_> = chunks
+            .iter()
+            .map(|chunk| self.auth.crypto.digest(&chunk.0))
+            .collect();
         let vote = Vote {
             phase: Phase::Checkpoint,
             view: 0,
@@ -59,8 +66,11 @@ impl<S: Service> Replica<S> {
             return;
         };
 
-        let votes = slot.votes.iter().map(|vote| vote.body);
-        let mut votes = votes.filter(|vote| vote.phase == Phase::Checkpoint);
+        let mut votes = slot
+            .votes
+            .iter()
+            .map(|vote| vote.body)
+            .filter(|vote| vote.phase == Phase::Checkpoint);
         let differing = votes.clone().filter(|vote| *vote != own.vote).count();
         let quorum = self.config().quorum();
         if let Some(certificate) = votes.find_map(|vote| slot.certify(vote, quorum)) {
@@ -186,7 +196,8 @@ impl<S: Service> Replica<S> {
 
     fn install(&mut self, snapshot: Arc<Snapshot>) {
         if let Err(error) = self.restore(&snapshot) {
-            return self.halt(error);
+            self.halt(error);
+            return;
         }
 
         self.store_snapshot(snapshot);

@@ -109,7 +109,8 @@ impl<T> Client<T> {
         }
 
         if let Err(reason) = self.auth.verify(&reply) {
-            return self.outputs.push_back(ClientOutput::Rejected(reason));
+            self.outputs.push_back(ClientOutput::Rejected(reason));
+            return;
         }
 
         let digest = self.auth.crypto.digest(&reply.body.result.0);

@@ -30,20 +30,28 @@ impl Slot {
             return None;
         }
 
-        let signatures = matching.map(|vote| (vote.signer, vote.signature));
-        let mut signatures: Vec<_> = signatures.take(quorum).collect();
+        let mut signatures: Vec<_> = matching
+            .map(|vote| (vote.signer, vote.signature))
+            .take(quorum)
+            .collect();
         signatures.sort_by_key(|(signer, _)| *signer);
         Some(Certificate { vote, signatures })
     }
 
     /// Returns the request with `digest`, if the slot has it.
     pub(super) fn request(&self, digest: Digest) -> Option<&SignedRequest> {
-        let certified = self.prepared.iter().chain(&self.committed);
-        let certified = certified.map(|known| (&known.certificate.vote, &known.request));
-        let accepted = self.accepted.iter();
-        let accepted = accepted.map(|known| (&known.vote, &known.request));
-        let mut known = accepted.chain(certified);
-        known.find(|(vote, _)| vote.digest == digest)?.1.as_ref()
+        let certified = self
+            .prepared
+            .iter()
+            .chain(&self.committed)
+            .map(|known| (&known.certificate.vote, &known.request));
+        self.accepted
+            .iter()
+            .map(|known| (&known.vote, &known.request))
+            .chain(certified)
+            .find(|(vote, _)| vote.digest == digest)?
+            .1
+            .as_ref()
     }
 }
 
@@ -61,8 +69,9 @@ impl<S: Service> Replica<S> {
     }
 
     pub(super) fn is_executed(&self, request: &SignedRequest) -> bool {
-        let last = self.replies.get(&request.signer);
-        last.is_some_and(|(timestamp, _)| request.body.timestamp <= *timestamp)
+        self.replies
+            .get(&request.signer)
+            .is_some_and(|(timestamp, _)| request.body.timestamp <= *timestamp)
     }
 
     fn pending_index(&self, client: MemberId) -> Option<usize> {
@@ -307,7 +316,8 @@ impl<S: Service> Replica<S> {
             if let Some(request) = &committed.request
                 && let Err(error) = self.execute(request)
             {
-                return self.halt(error);
+                self.halt(error);
+                return;
             }
 
             let Vote { seq, digest, .. } = committed.certificate.vote;

@@ -134,8 +134,11 @@ impl<S: Service> Replica<S> {
             Wanted::Progress(peer) => self.messages_after(peer),
             Wanted::Requests(_, wanted) => {
                 let wanted = wanted.iter().take(MAX_RESPONSE_SLOTS);
-                let found = wanted.filter_map(|(seq, digest)| self.find_request(*seq, *digest));
-                found.cloned().map(Body::Fetched).collect()
+                wanted
+                    .filter_map(|(seq, digest)| self.find_request(*seq, *digest))
+                    .cloned()
+                    .map(Body::Fetched)
+                    .collect()
             }
             Wanted::Chunk { seq, index } => {
                 Vec::from_iter(self.chunk(*seq, *index).map(Body::Chunk))

@@ -36,9 +36,10 @@ impl ViewTimer {
 impl NewView {
     /// Returns the latest stable checkpoint, from which the view starts.
     fn stable(&self) -> Option<&Certificate> {
-        let changes = self.view_changes.iter();
-        let stable = changes.filter_map(|change| change.body.stable.as_ref());
-        stable.max_by_key(|certificate| certificate.vote.seq)
+        self.view_changes
+            .iter()
+            .filter_map(|change| change.body.stable.as_ref())
+            .max_by_key(|certificate| certificate.vote.seq)
     }
 
     /// Returns the digest that was prepared in the latest view for each sequence number after the
@@ -67,9 +68,11 @@ impl<S: Service> Replica<S> {
         } else {
             // Wait for a quorum of view changes, or an isolated replica would keep raising its
             // view.
-            let changes = self.view_changes.values();
-            let changes = changes.filter(|change| change.body.view >= self.view);
-            changes.count() >= self.config().quorum()
+            self.view_changes
+                .values()
+                .filter(|change| change.body.view >= self.view)
+                .count()
+                >= self.config().quorum()
         };
 
         let remaining = match self.view_timer {
@@ -138,8 +141,12 @@ impl<S: Service> Replica<S> {
         self.view_changes.insert(message.signer, message);
 
         // Of f+1 replicas, at least one is correct, so it is safe to follow them.
-        let views = self.view_changes.values().map(|change| change.body.view);
-        let mut views: Vec<_> = views.filter(|view| *view > self.view).collect();
+        let mut views: Vec<_> = self
+            .view_changes
+            .values()
+            .map(|change| change.body.view)
+            .filter(|view| *view > self.view)
+            .collect();
         views.sort_unstable();
 
         if let Some(view) = views.iter().nth_back(self.config().max_faulty()) {
@@ -153,22 +160,26 @@ impl<S: Service> Replica<S> {
     }
 
     pub(super) fn find_request(&self, seq: u64, digest: Digest) -> Option<&SignedRequest> {
-        let logged = self.slots.get(&seq).and_then(|slot| slot.request(digest));
-        logged.or_else(|| self.fetched.get(&digest))
+        self.slots
+            .get(&seq)
+            .and_then(|slot| slot.request(digest))
+            .or_else(|| self.fetched.get(&digest))
     }
 
     /// Returns the view changes for the view that this replica is to start as its primary.
     fn received_view_changes(&self) -> impl Iterator<Item = &Arc<Signed<ViewChange>>> {
         let is_starting = !self.is_active && self.is_primary();
-        let changes = self.view_changes.values();
-        changes.filter(move |change| is_starting && change.body.view == self.view)
+        self.view_changes
+            .values()
+            .filter(move |change| is_starting && change.body.view == self.view)
     }
 
     /// Returns the requests that `change` names and this replica lacks.
     fn missing_requests(&self, change: &ViewChange) -> Vec<(u64, Digest)> {
-        let named = change.prepared.iter();
-        let named = named.map(|certificate| (certificate.vote.seq, certificate.vote.digest));
-        named
+        change
+            .prepared
+            .iter()
+            .map(|certificate| (certificate.vote.seq, certificate.vote.digest))
             .filter(|(seq, digest)| *seq > self.low_watermark() && *digest != Digest::NULL)
             .filter(|(seq, digest)| self.find_request(*seq, *digest).is_none())
             .collect()
@@ -205,16 +216,21 @@ impl<S: Service> Replica<S> {
     pub(super) fn try_start_view(&mut self) {
         let quorum = self.config().quorum();
         let changes = self.received_view_changes();
-        let complete = changes.filter(|change| self.missing_requests(&change.body).is_empty());
-        let view_changes: Vec<_> = complete.take(quorum).cloned().collect();
+        let view_changes: Vec<_> = changes
+            .filter(|change| self.missing_requests(&change.body).is_empty())
+            .take(quorum)
+            .cloned()
+            .collect();
         if view_changes.len() < quorum {
             return;
         }
 
         let view = self.view;
         let message = Arc::new(self.auth.sign(NewView { view, view_changes }));
-        let required = message.body.required_digests().into_iter();
-        let requests: Vec<_> = required
+        let requests: Vec<_> = message
+            .body
+            .required_digests()
+            .into_iter()
             .map(|(seq, digest)| (seq, self.find_request(seq, digest).cloned()))
             .collect();
         self.enter_view(&message);

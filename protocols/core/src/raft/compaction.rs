@@ -68,9 +68,10 @@ impl<C> Raft<C> {
 
         // Snapshots of a large state can be frequent, but are far more to send than these entries.
         let retained = self.config.max_uncommitted_size;
-        self.log.compact(match digest.length > retained as u64 {
-            true => previous_index.min(self.log.last_index_before(retained)),
-            false => previous_index,
+        self.log.compact(if digest.length > retained as u64 {
+            previous_index.min(self.log.last_index_before(retained))
+        } else {
+            previous_index
         });
         self.outputs.write_snapshot(&snapshot, &self.log);
         self.snapshot = Some(snapshot);
@@ -126,7 +127,8 @@ impl<C> Raft<C> {
         let length = snapshot.length();
         if length == 0 {
             let chunk = SnapshotChunk::new(snapshot, 0, Arc::default());
-            return self.send(to, ImmediateMessage::InstallSnapshot(chunk));
+            self.send(to, ImmediateMessage::InstallSnapshot(chunk));
+            return;
         }
 
         let remaining = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX);
@@ -200,7 +202,8 @@ impl<C> Raft<C> {
             self.commit_index = self.commit_index.max(last_included.index);
             self.received_index = self.received_index.max(last_included.index);
             let accepted = PersistedMessage::AppendAccepted(last_included.index);
-            return self.outputs.send_after_persist(term, from, accepted);
+            self.outputs.send_after_persist(term, from, accepted);
+            return;
         }
 
         let mut partial = match self.partial_snapshot.take() {
@@ -221,9 +224,9 @@ impl<C> Raft<C> {
         let SnapshotDigest { length, .. } = partial.digest;
         if length < partial.snapshot.length() {
             self.partial_snapshot = Some(partial);
-            return self
-                .outputs
+            self.outputs
                 .send_after_persist(term, from, response(length, offset > length));
+            return;
         }
 
         if partial.digest == partial.snapshot.digest {
@@ -244,12 +247,11 @@ impl<C> Raft<C> {
     /// entries after that index can be committed, so they are dropped too (thesis, 5.3).
     fn install_snapshot(&mut self, snapshot: Arc<SnapshotMeta>) {
         let last_included = snapshot.last_included;
-        match self.log.entry_id(last_included.index) == Some(last_included) {
-            true => self.log.compact(last_included.index),
-            false => {
-                self.log = RaftLog::new(last_included, Arc::new(snapshot.configuration.clone()));
-                self.outputs.discard_log();
-            }
+        if self.log.entry_id(last_included.index) == Some(last_included) {
+            self.log.compact(last_included.index)
+        } else {
+            self.log = RaftLog::new(last_included, Arc::new(snapshot.configuration.clone()));
+            self.outputs.discard_log();
         }
 
         self.commit_index = self.commit_index.max(last_included.index);

@@ -19,7 +19,8 @@ impl<C> Raft<C> {
     /// decision needs majorities of both the old and the new members (thesis, 4.3).
     pub(super) fn change_membership(&mut self, id: u64, next: Configuration) {
         if let Err(reason) = self.validate_membership_change(&next) {
-            return self.outputs.refuse(id, reason);
+            self.outputs.refuse(id, reason);
+            return;
         }
 
         self.enter_joint(next);
@@ -38,10 +39,9 @@ impl<C> Raft<C> {
     /// promoted by later calls.
     pub(super) fn maybe_promote_staging(&mut self) {
         let current = self.log.configuration();
-        let staging = current
+        let next = current
             .members()
-            .filter(|(_, kind)| *kind == MemberKind::Staging);
-        let next = staging
+            .filter(|(_, kind)| *kind == MemberKind::Staging)
             .map(|(replica, _)| current.with_promoted(replica.clone()))
             .find(|next| self.validate_membership_change(next).is_ok());
 
@@ -125,9 +125,10 @@ impl<C> Raft<C> {
         let is_committed =
             !configuration.is_joint() && self.commit_index >= self.log.configuration_index();
         let is_voter = configuration.kind_of(&self.local_id) == Some(MemberKind::Voter);
-        let transferee = match self.is_awaiting_repair() || is_committed && !is_voter {
-            true => self.best_transferee(),
-            false => self.healthier_transferee(now),
+        let transferee = if self.is_awaiting_repair() || is_committed && !is_voter {
+            self.best_transferee()
+        } else {
+            self.healthier_transferee(now)
         };
 
         if let Some(transferee) = transferee {
@@ -165,9 +166,10 @@ impl<C> Raft<C> {
             self.commit_index,
             last_index,
         ];
-        let health = match leader.disk.is_slow(now, indexes, &self.config) {
-            true => self.health.min(Health::Impaired),
-            false => self.health,
+        let health = if leader.disk.is_slow(now, indexes, &self.config) {
+            self.health.min(Health::Impaired)
+        } else {
+            self.health
         };
 
         if health >= Health::Suspect && !is_damaged || leader.transfer.is_some() {
@@ -176,10 +178,13 @@ impl<C> Raft<C> {
 
         let round = leader.confirmed_round;
         let index = leader.term_start_index;
-        let mut ready = self.successors(health).filter(|(_, progress)| {
-            progress.acked_round >= round && progress.match_index >= self.commit_index.max(index)
-        });
-        ready.next().map(|(peer, _)| peer.clone())
+        self.successors(health)
+            .filter(|(_, progress)| {
+                progress.acked_round >= round
+                    && progress.match_index >= self.commit_index.max(index)
+            })
+            .next()
+            .map(|(peer, _)| peer.clone())
     }
 
     /// Returns the best transfer target among the voters with a state and this term's first entry,

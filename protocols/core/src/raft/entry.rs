@@ -69,9 +69,10 @@ impl<C> Entry<C> {
 
     /// Returns the part of [`size`](Self::size) that is not in memory.
     pub(super) const fn evicted_size(&self) -> usize {
-        match self.is_evicted() {
-            true => self.size().saturating_sub(Self::EVICTED_SIZE),
-            false => 0,
+        if self.is_evicted() {
+            self.size().saturating_sub(Self::EVICTED_SIZE)
+        } else {
+            0
         }
     }
 

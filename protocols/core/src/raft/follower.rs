@@ -66,7 +66,8 @@ impl<C> Raft<C> {
             }
 
             if index <= self.commit_index.max(compacted_index) {
-                return self.halt(FatalError::SafetyViolation(from));
+                self.halt(FatalError::SafetyViolation(from));
+                return;
             }
 
             self.log.truncate(index);
@@ -106,7 +107,8 @@ impl<C> Raft<C> {
         }
 
         if self.has_lost_entries(heartbeat) {
-            return self.halt(FatalError::JournalRolledBack(heartbeat.match_index));
+            self.halt(FatalError::JournalRolledBack(heartbeat.match_index));
+            return;
         }
 
         // Entries acknowledged before a restart count only if their term could be verified.
@@ -128,9 +130,10 @@ impl<C> Raft<C> {
                 round,
                 received_index,
                 // It would ignore a leadership transfer.
-                health: match self.is_starting(now) {
-                    true => Health::Withdrawn,
-                    false => self.health,
+                health: if self.is_starting(now) {
+                    Health::Withdrawn
+                } else {
+                    self.health
                 },
                 election_timeout: self.config.election_timeout_min,
                 is_damaged: self.is_damaged(),

@@ -126,9 +126,10 @@ impl Progress {
 
     /// Returns whether another `AppendEntries` should be sent for a log that ends at `last_index`.
     pub(super) fn should_send(&self, last_index: u64, max_inflight_msgs: usize) -> bool {
-        match self.is_probing {
-            true => self.inflight.is_empty(),
-            false => self.next_index <= last_index && self.inflight.len() < max_inflight_msgs,
+        if self.is_probing {
+            self.inflight.is_empty()
+        } else {
+            self.next_index <= last_index && self.inflight.len() < max_inflight_msgs
         }
     }
 

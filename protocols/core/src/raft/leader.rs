@@ -27,15 +27,20 @@ impl<C> Raft<C> {
             return None;
         };
 
-        let timeouts = leader.peers.values().map(|peer| peer.election_timeout);
-        timeouts
+        leader
+            .peers
+            .values()
+            .map(|peer| peer.election_timeout)
             .min()
             .filter(|it| *it < self.config.election_timeout_min)
     }
 
     fn heartbeat_interval(&self) -> Duration {
-        let needed = self.shorter_follower_timeout().map(|timeout| timeout / 10);
-        let needed = needed.unwrap_or(Duration::MAX).max(MIN_HEARTBEAT_INTERVAL);
+        let needed = self
+            .shorter_follower_timeout()
+            .map(|timeout| timeout / 10)
+            .unwrap_or(Duration::MAX)
+            .max(MIN_HEARTBEAT_INTERVAL);
         self.config.heartbeat_interval.min(needed)
     }
 
@@ -139,17 +144,17 @@ impl<C> Raft<C> {
         let uncommitted_size = leader.proposals.uncommitted_size + self.throttle.waiting_size;
 
         if size > limit {
-            return self
-                .outputs
+            self.outputs
                 .refuse(id, RequestError::TooLarge { size, limit });
+            return;
         }
 
         if uncommitted_size + size as usize > max_uncommitted_size {
             let size = uncommitted_size;
             let limit = max_uncommitted_size;
-            return self
-                .outputs
+            self.outputs
                 .refuse(id, RequestError::UncommittedLimit { size, limit });
+            return;
         }
 
         self.admit(now, id, size, command);
@@ -278,7 +283,8 @@ impl<C> Raft<C> {
     /// a heartbeat round is in flight are batched into the next round.
     pub(super) fn advance_leader(&mut self, now: Duration) {
         let Role::Leader(leader) = &self.role else {
-            return self.advance_throttle(now);
+            self.advance_throttle(now);
+            return;
         };
 
         let awaited_round = leader.reads.last_awaited_round();
@@ -305,12 +311,13 @@ impl<C> Raft<C> {
         };
 
         // The transfer target needs the whole log.
-        let last_index = match leader.transfer.is_some() || self.commit_index >= leader.batch_end {
-            true => self.log.last_entry_id().index,
-            false => (self
+        let last_index = if leader.transfer.is_some() || self.commit_index >= leader.batch_end {
+            self.log.last_entry_id().index
+        } else {
+            (self
                 .outputs
                 .submitted_index(self.config.max_inflight_writes))
-            .max(leader.batch_end),
+            .max(leader.batch_end)
         };
         leader.batch_end = last_index;
 

@@ -120,12 +120,13 @@ impl PendingProposals {
         let count = self
             .queue
             .partition_point(|proposal| proposal.index <= commit_index);
-        let committed = self.queue.drain(..count);
-        let committed = committed.map(|proposal| {
-            self.uncommitted_size -= proposal.size;
-            (proposal.index, proposal.id)
-        });
-        committed.collect()
+        self.queue
+            .drain(..count)
+            .map(|proposal| {
+                self.uncommitted_size -= proposal.size;
+                (proposal.index, proposal.id)
+            })
+            .collect()
     }
 }
 

@@ -271,8 +271,10 @@ impl<C> Raft<C> {
             Role::Leader(leader) => Some(&leader.peers),
             _ => None,
         };
-        let peers = peers.into_iter().flatten();
-        peers.map(|(id, progress)| (id, progress.match_index))
+        peers
+            .into_iter()
+            .flatten()
+            .map(|(id, progress)| (id, progress.match_index))
     }
 
     /// Returns the sequence number of the last durable journal write. This is not a log index.
@@ -322,7 +324,8 @@ impl<C> Raft<C> {
 
         let should_ignore = is_vote_request && !is_transfer_vote && self.in_leader_lease(now);
         if should_ignore {
-            return self.reject_non_member(&from);
+            self.reject_non_member(&from);
+            return;
         }
 
         if term > self.hard_state.term {
@@ -429,9 +432,10 @@ impl<C> Raft<C> {
         let is_ahead = self.is_leader()
             && committed > self.applied_index.max(persisted)
             && self.log.is_range_within(persisted, committed, limit);
-        match is_ahead {
-            true => committed,
-            false => committed.min(persisted),
+        if is_ahead {
+            committed
+        } else {
+            committed.min(persisted)
         }
     }
 
@@ -489,7 +493,10 @@ impl<C> Machine for Raft<C> {
             }
             Input::PersistFailed(seq) => self.halt(FatalError::PersistFailed(seq)),
             // A proposal creates no work for `advance_leader`.
-            Input::Propose { id, size, command } => return self.propose(now, id, size, command),
+            Input::Propose { id, size, command } => {
+                self.propose(now, id, size, command);
+                return;
+            }
             Input::Read(id) => self.handle_read(now, id),
             Input::ChangeMembership { id, members } => self.change_membership(id, members),
             Input::TransferLeader(to) => self.transfer_leader(now, to),

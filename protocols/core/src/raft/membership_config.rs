@@ -105,8 +105,10 @@ impl Configuration {
     /// Returns the members. A joint configuration yields the new members and then the old ones, so
     /// a replica in both sets appears twice.
     pub fn members(&self) -> impl Iterator<Item = (&ReplicaId, MemberKind)> {
-        let members = self.members.iter().chain(&self.outgoing);
-        members.map(|(replica, kind)| (replica, *kind))
+        self.members
+            .iter()
+            .chain(&self.outgoing)
+            .map(|(replica, kind)| (replica, *kind))
     }
 
     /// Returns whether this is a joint configuration, that is, a membership change is in progress.
@@ -119,23 +121,28 @@ impl Configuration {
     /// returns its new kind, or its old kind if it is being removed.
     #[must_use]
     pub fn kind_of(&self, replica: &ReplicaId) -> Option<MemberKind> {
-        let kind = self.members.get(replica);
-        kind.or_else(|| self.outgoing.get(replica)).copied()
+        self.members
+            .get(replica)
+            .or_else(|| self.outgoing.get(replica))
+            .copied()
     }
 
     /// Returns whether `replica` votes in either the old or the new member set.
     pub(super) fn is_voting(&self, replica: &ReplicaId) -> bool {
         let halves = [&self.members, &self.outgoing];
-        let mut kinds = halves.iter().filter_map(|half| half.get(replica));
-        kinds.any(|kind| kind.is_voting())
+        halves
+            .iter()
+            .filter_map(|half| half.get(replica))
+            .any(|kind| kind.is_voting())
     }
 
     /// Returns the voter, if there is exactly one. A joint configuration counts only its outgoing
     /// voters, which may not have stored it yet.
     pub(super) fn sole_voter(&self) -> Option<&ReplicaId> {
-        let members = match self.is_joint() {
-            true => &self.outgoing,
-            false => &self.members,
+        let members = if self.is_joint() {
+            &self.outgoing
+        } else {
+            &self.members
         };
         let mut voters = members.iter().filter(|(_, kind)| kind.is_voting());
         let (first, _) = voters.next()?;
@@ -173,9 +180,10 @@ impl Configuration {
         value: impl Fn(&ReplicaId) -> V,
     ) -> V {
         let members = majority_value(&self.members, &value);
-        match self.is_joint() {
-            true => members.min(majority_value(&self.outgoing, &value)),
-            false => members,
+        if self.is_joint() {
+            members.min(majority_value(&self.outgoing, &value))
+        } else {
+            members
         }
     }
 }
@@ -186,8 +194,11 @@ fn majority_value<V: Ord + Copy + Default>(
     members: &BTreeMap<ReplicaId, MemberKind>,
     value: impl Fn(&ReplicaId) -> V,
 ) -> V {
-    let voters = members.iter().filter(|(_, kind)| kind.is_voting());
-    let mut values: Vec<V> = voters.map(|(replica, _)| value(replica)).collect();
+    let mut values: Vec<V> = members
+        .iter()
+        .filter(|(_, kind)| kind.is_voting())
+        .map(|(replica, _)| value(replica))
+        .collect();
     values.sort_unstable();
     let median = values.len().saturating_sub(1) / 2;
     values.get(median).copied().unwrap_or_default()

@@ -203,9 +203,10 @@ impl<C> OutputQueue<C> {
 
     pub(super) fn send(&mut self, term: u64, to: &ReplicaId, body: ImmediateMessage<C>) {
         let message = self.message(term, to, Body::Immediate(body));
-        self.queue.push_back(match message.has_evicted_entries() {
-            true => Output::LoadAndSend(message),
-            false => Output::Send(message),
+        self.queue.push_back(if message.has_evicted_entries() {
+            Output::LoadAndSend(message)
+        } else {
+            Output::Send(message)
         });
     }
 
@@ -327,9 +328,10 @@ impl<C> OutputQueue<C> {
 
     /// Returns the sequence number of the write that contains the most recent change.
     pub(super) fn last_write_seq(&self) -> u64 {
-        match self.has_staged() {
-            true => self.staged.seq,
-            false => self.staged.seq - 1,
+        if self.has_staged() {
+            self.staged.seq
+        } else {
+            self.staged.seq - 1
         }
     }
 

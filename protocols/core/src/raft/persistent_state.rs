@@ -137,10 +137,9 @@ impl<C> PersistentState<C> {
 
         for chunk in &write.chunks {
             let partial = self.partial_snapshot.take();
-            let partial =
-                partial.filter(|partial| partial.snapshot == chunk.snapshot && chunk.offset > 0);
-            let mut partial =
-                partial.unwrap_or_else(|| PartialSnapshot::new(Arc::clone(&chunk.snapshot)));
+            let mut partial = partial
+                .filter(|partial| partial.snapshot == chunk.snapshot && chunk.offset > 0)
+                .unwrap_or_else(|| PartialSnapshot::new(Arc::clone(&chunk.snapshot)));
 
             if !partial.append(chunk) {
                 let last = partial.digest.length;

@@ -58,8 +58,11 @@ impl<C> Raft<C> {
         };
 
         let possible = self.snapshot_index() + 1..=self.applied_index;
-        let responsive = leader.peers.values().filter(|peer| peer.is_responsive());
-        let mut requests = responsive.filter_map(|progress| progress.repair_index);
+        let mut requests = leader
+            .peers
+            .values()
+            .filter(|peer| peer.is_responsive())
+            .filter_map(|progress| progress.repair_index);
         self.repair_index.is_none() && requests.any(|index| possible.contains(&index))
     }
 

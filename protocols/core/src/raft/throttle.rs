@@ -71,7 +71,8 @@ impl<C> Raft<C> {
     pub(super) fn admit(&mut self, now: Duration, id: u64, size: u32, command: C) {
         let throttle = &mut self.throttle;
         if !throttle.is_active {
-            return self.append_proposal(id, size, command);
+            self.append_proposal(id, size, command);
+            return;
         }
 
         throttle.waiting.push_back((id, size, command));

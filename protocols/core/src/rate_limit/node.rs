@@ -174,8 +174,9 @@ impl RateLimitNode {
         self.coordinator = coordinator.clone();
 
         // The estimate decays quickly, so that a node does not hold permits that others need.
-        let demand = u32::try_from(usage.demand.saturating_mul(2)).unwrap_or(u32::MAX);
-        let demand = demand.max(self.expected_demand / 2);
+        let demand = u32::try_from(usage.demand.saturating_mul(2))
+            .unwrap_or(u32::MAX)
+            .max(self.expected_demand / 2);
         self.expected_demand = demand.min(self.config.burst.div_ceil(3));
 
         // The reserve needs no coordinator. Any more must come from the pool, which enforces the
@@ -187,9 +188,10 @@ impl RateLimitNode {
 
         let available = usage.available + kept;
         self.wanted = self.batch_size().saturating_sub(available);
-        let surplus = match available < self.reserve() {
-            true => 0,
-            false => std::mem::take(&mut self.credit),
+        let surplus = if available < self.reserve() {
+            0
+        } else {
+            std::mem::take(&mut self.credit)
         };
 
         let request = Request {
@@ -275,9 +277,10 @@ impl Machine for RateLimitNode {
         match input {
             Input::Renew(usage) => self.renew(now, usage),
             Input::Received(message) => {
-                let reservation = match message.is_leaving {
-                    true => Duration::ZERO,
-                    false => self.config.reclaim_after,
+                let reservation = if message.is_leaving {
+                    Duration::ZERO
+                } else {
+                    self.config.reclaim_after
                 };
                 if message.from != self.name && self.peers.record(now, &message.from, reservation) {
                     self.receive(now, message.from, message.body);

@@ -65,11 +65,14 @@ impl<R: Clone> Progress<R> {
 
     /// Merges `other` into this view, and returns `false` if nothing changed.
     pub fn merge(&mut self, other: &Self) -> bool {
-        let statuses = other.0.iter().enumerate();
-        let statuses = statuses.filter_map(|(step, status)| Some((step, status.clone()?)));
-        statuses.fold(false, |is_new, (step, status)| {
-            self.record(step, status) || is_new
-        })
+        other
+            .0
+            .iter()
+            .enumerate()
+            .filter_map(|(step, status)| Some((step, status.clone()?)))
+            .fold(false, |is_new, (step, status)| {
+                self.record(step, status) || is_new
+            })
     }
 
     /// Returns the action that the participant responsible for `step` should take now, if any. A

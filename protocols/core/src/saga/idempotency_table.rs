@@ -96,12 +96,14 @@ impl<R: Clone> IdempotencyTable<R> {
         &mut self,
         key: &IdempotencyKey,
     ) -> Result<&mut ExecutorState<R>, ReceiverError> {
-        let state = self.0.entry(key.executor.clone());
-        let state = state.or_insert_with(|| ExecutorState {
-            epoch: 0,
-            open_runs: vec![(0, u64::MAX)],
-            outcomes: BTreeMap::new(),
-        });
+        let state = self
+            .0
+            .entry(key.executor.clone())
+            .or_insert_with(|| ExecutorState {
+                epoch: 0,
+                open_runs: vec![(0, u64::MAX)],
+                outcomes: BTreeMap::new(),
+            });
         if key.epoch < state.epoch || !contains(&state.open_runs, key.run) {
             return Err(ReceiverError::Stale);
         }
@@ -161,10 +163,11 @@ impl<R: Clone> IdempotencyTable<R> {
     /// [`ReceiverError::Stale`] if no outcome is recorded.
     pub fn outcome(&self, key: &IdempotencyKey) -> Result<R, ReceiverError> {
         let outcomes = self.0.get(&key.executor).map(|state| &state.outcomes);
-        let outcome = outcomes.and_then(|outcomes| outcomes.get(&(key.run, key.step.clone())));
-        outcome.map_or(Err(ReceiverError::Stale), |result| {
-            result.clone().map_err(ReceiverError::Refused)
-        })
+        outcomes
+            .and_then(|outcomes| outcomes.get(&(key.run, key.step.clone())))
+            .map_or(Err(ReceiverError::Stale), |result| {
+                result.clone().map_err(ReceiverError::Refused)
+            })
     }
 
     /// Returns the recorded outcome of a step. If there is none, permanently refuses the step.

@@ -188,11 +188,18 @@ impl<R: Clone> Saga<R> {
                 self.signals.insert(step, None);
                 (step, StepState::Elapsed)
             }
-            SagaLogRecord::AbortRequested(_) => return self.abort_requested = true,
-            SagaLogRecord::CompensationStarted => return self.is_compensating = true,
+            SagaLogRecord::AbortRequested(_) => {
+                self.abort_requested = true;
+                return;
+            }
+            SagaLogRecord::CompensationStarted => {
+                self.is_compensating = true;
+                return;
+            }
             SagaLogRecord::Finished(outcome) => {
                 self.timers = Timers::new();
-                return self.outcome = Some(outcome);
+                self.outcome = Some(outcome);
+                return;
             }
         };
 
@@ -255,10 +262,11 @@ impl<R: Clone> Saga<R> {
             return None;
         }
 
-        let ends = (0..self.steps.len())
+        (0..self.steps.len())
             .map(Timer::Wait)
-            .chain([Timer::Deadline]);
-        ends.filter_map(|timer| self.timers.get(&timer)).min()
+            .chain([Timer::Deadline])
+            .filter_map(|timer| self.timers.get(&timer))
+            .min()
     }
 
     /// Returns whether all records so far have been persisted.
@@ -277,12 +285,14 @@ impl<R: Clone> Saga<R> {
     /// retriable step has started.
     #[must_use]
     pub fn is_irreversible(&self) -> bool {
-        let mut steps = self.steps.iter().enumerate();
-        steps.any(|(step, state)| match self.kind(step) {
-            StepKind::Pivot => state.is_done(),
-            StepKind::Retriable => !state.has_no_effect(),
-            _ => false,
-        })
+        self.steps
+            .iter()
+            .enumerate()
+            .any(|(step, state)| match self.kind(step) {
+                StepKind::Pivot => state.is_done(),
+                StepKind::Retriable => !state.has_no_effect(),
+                _ => false,
+            })
     }
 
     fn kind(&self, step: usize) -> StepKind {
@@ -381,9 +391,10 @@ impl<R: Clone> Saga<R> {
         let mut has_changed = true;
         while std::mem::take(&mut has_changed) {
             for step in 0..self.steps.len() {
-                let is_changed = match self.is_compensating {
-                    true => self.maybe_compensate_step(step),
-                    false => self.maybe_start_step(now, step),
+                let is_changed = if self.is_compensating {
+                    self.maybe_compensate_step(step)
+                } else {
+                    self.maybe_start_step(now, step)
                 };
                 has_changed |= is_changed && self.kind(step).is_wait();
             }

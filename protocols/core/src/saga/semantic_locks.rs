@@ -43,9 +43,10 @@ impl<K: Ord> SemanticLocks<K> {
     pub fn try_lock(&mut self, resource: K, key: &IdempotencyKey) -> Result<(), LockConflict> {
         let owner = || (key.executor.clone(), key.saga);
         let (executor, saga) = self.0.entry(resource).or_insert_with(owner).clone();
-        match (&executor, saga) == (&key.executor, key.saga) {
-            true => Ok(()),
-            false => Err(LockConflict { executor, saga }),
+        if (&executor, saga) == (&key.executor, key.saga) {
+            Ok(())
+        } else {
+            Err(LockConflict { executor, saga })
         }
     }
 

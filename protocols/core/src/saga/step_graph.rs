@@ -281,8 +281,10 @@ fn validate(steps: &[Step]) -> Result<(), StepGraphError> {
     }
 
     let name = |index: usize| steps[index].name.clone();
-    let cyclic = (0..steps.len()).filter(|i| ancestors[*i].is_none());
-    let cyclic: Vec<_> = cyclic.map(name).collect();
+    let cyclic: Vec<_> = (0..steps.len())
+        .filter(|i| ancestors[*i].is_none())
+        .map(name)
+        .collect();
     if !cyclic.is_empty() {
         return Err(StepGraphError::Cycle(cyclic));
     }

@@ -135,9 +135,10 @@ impl NodeState {
     }
 
     fn update_digest(&mut self, unhosted_types: &BTreeSet<String>) {
-        self.digest = match self.moves.is_empty() && unhosted_types.is_empty() {
-            true => 0,
-            false => hash(&(&self.moves, unhosted_types)),
+        self.digest = if self.moves.is_empty() && unhosted_types.is_empty() {
+            0
+        } else {
+            hash(&(&self.moves, unhosted_types))
         };
     }
 }
@@ -382,8 +383,10 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
 
             // Failover does not wait for further changes, and the first moves must not follow a
             // plan that lacks a node which renewed just now.
-            let types = self.shard_map.actor_types();
-            let types = types.chain(self.plans.keys().map(String::as_str));
+            let types = self
+                .shard_map
+                .actor_types()
+                .chain(self.plans.keys().map(String::as_str));
             self.rebalance_at
                 .extend(types.map(|name| (name.to_owned(), now)));
             self.update_unhosted_types();
@@ -561,8 +564,10 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         for (name, mut grant) in grants {
             grant.has_healthy_node = has_healthy_node;
             if !grant.owners.is_empty() {
-                let nodes = self.nodes.iter();
-                let nodes = nodes.map(|(node, it)| (node.clone(), it.health() == Health::Impaired));
+                let nodes = self
+                    .nodes
+                    .iter()
+                    .map(|(node, it)| (node.clone(), it.health() == Health::Impaired));
                 grant.live_nodes = nodes.collect();
             }
             self.outputs.push_back(Output::Grant(name, grant));
@@ -600,8 +605,12 @@ impl<N: Clone + Ord + Hash> Machine for ShardCoordinator<N> {
         };
         let nodes = nodes.flat_map(|node| [Some(node.lease_expiry), reply_deadline(node)]);
 
-        let rebalance_at = self.rebalance_at.values().copied().min();
-        let rebalance_at = rebalance_at.filter(|_| self.assigning.is_none());
+        let rebalance_at = self
+            .rebalance_at
+            .values()
+            .copied()
+            .min()
+            .filter(|_| self.assigning.is_none());
         let may_move_at = (!self.may_move).then_some(self.previous_leases_expiry);
         nodes
             .chain([rebalance_at, may_move_at, self.record_lease_at()])

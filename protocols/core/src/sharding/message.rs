@@ -42,16 +42,18 @@ impl LeaseRenewal {
 
     /// Returns the sender's weight for `actor_type`, which is zero if it does not host the type.
     pub(super) fn weight_for(&self, actor_type: &str) -> u32 {
-        match self.actor_types.contains(actor_type) {
-            true => self.weight,
-            false => 0,
+        if self.actor_types.contains(actor_type) {
+            self.weight
+        } else {
+            0
         }
     }
 
     /// Returns whether the sender has given up its ownership of `shard` in `epoch`.
     pub(super) fn has_released(&self, actor_type: &str, shard: u32, epoch: u64) -> bool {
-        let released = self.released.get(actor_type);
-        released.is_some_and(|shards| shards.get(&shard) == Some(&epoch))
+        self.released
+            .get(actor_type)
+            .is_some_and(|shards| shards.get(&shard) == Some(&epoch))
     }
 }
 

@@ -194,8 +194,9 @@ fn rebalance_partial<'a, N: Hash + Eq + Clone + 'a>(
     }
 
     fill_underloaded(&mut assignment, &preferences, &mut loads);
-    let assignment = assignment.into_iter().flatten();
     assignment
+        .into_iter()
+        .flatten()
         .map(|index| members[index].node.clone())
         .collect()
 }

@@ -141,8 +141,9 @@ impl<N: Clone + Ord> ShardRegion<N> {
     /// [`RegionInput::Released`]. A later grant can withdraw the move.
     #[must_use]
     pub fn is_moving(&self, actor_type: &str, shard: u32) -> bool {
-        let moves = self.moves.get(actor_type);
-        moves.is_some_and(|shards| shards.contains(&shard))
+        self.moves
+            .get(actor_type)
+            .is_some_and(|shards| shards.contains(&shard))
             && self.unreleased_epoch(actor_type, shard).is_some()
     }
 
@@ -195,12 +196,12 @@ impl<N: Clone + Ord> ShardRegion<N> {
     /// Returns whether the last known owner of any shard satisfies `condition`. Ignores the
     /// [unhosted](Self::is_unhosted) types, whose owners have left.
     pub fn has_owner(&self, mut condition: impl FnMut(&N) -> bool) -> bool {
-        let hosted = self
-            .owners
+        self.owners
             .iter()
-            .filter(|owner| !self.is_unhosted(owner.0));
-        let mut owners = hosted.flat_map(|(_, owners)| owners).flatten();
-        owners.any(|owner| condition(&owner.node))
+            .filter(|owner| !self.is_unhosted(owner.0))
+            .flat_map(|(_, owners)| owners)
+            .flatten()
+            .any(|owner| condition(&owner.node))
     }
 
     /// Returns the epoch in which this node owns `shard`, unless it has released the shard.

@@ -84,7 +84,8 @@ impl TwoPhaseConfig {
     /// shorter one would resend messages that are only slow.
     pub(super) fn backoff(&self, attempts: u32, jitter: Option<&mut SeededRng>) -> Duration {
         let delay = exponential_backoff(self.resend_interval, attempts.min(4));
-        let jitter = jitter.filter(|_| attempts > 0);
-        jitter.map_or(delay, |rng| jittered(delay, rng.next_u64()))
+        jitter
+            .filter(|_| attempts > 0)
+            .map_or(delay, |rng| jittered(delay, rng.next_u64()))
     }
 }

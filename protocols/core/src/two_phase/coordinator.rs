@@ -181,10 +181,11 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         operations: BTreeMap<N, W>,
     ) {
         if self.transactions.len() >= self.config.max_in_flight {
-            return self.outputs.push_back(CoordinatorOutput::Decided(
+            self.outputs.push_back(CoordinatorOutput::Decided(
                 client,
                 Err(CommitError::Overloaded),
             ));
+            return;
         }
 
         let id = TransactionId {
@@ -210,12 +211,11 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         };
 
         self.transactions.insert(id.clone(), transaction);
-        match needs_initial_record {
-            true => {
-                let record = CoordinatorRecord::Decision(id.clone(), Decision::Abort, participants);
-                self.persist(record, Some(&id));
-            }
-            false => self.start_voting(now, &id),
+        if needs_initial_record {
+            let record = CoordinatorRecord::Decision(id.clone(), Decision::Abort, participants);
+            self.persist(record, Some(&id));
+        } else {
+            self.start_voting(now, &id)
         }
     }
 
@@ -236,10 +236,9 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
     /// Returns the low watermark: the transaction number below which all transactions of this
     /// coordinator epoch are decided and need no further notifications.
     fn low_watermark(&self) -> u64 {
-        let current_epoch = self.transactions.keys();
-        let mut current_epoch =
-            current_epoch.filter(|id| id.coordinator == self.local_id && id.epoch == self.epoch);
-        current_epoch
+        self.transactions
+            .keys()
+            .filter(|id| id.coordinator == self.local_id && id.epoch == self.epoch)
             .next()
             .map_or(self.next_number, |id| id.number)
     }
@@ -263,8 +262,9 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             let timeouts = [
                 deadline,
                 deadline.saturating_add(self.config.prepare_timeout),
-            ];
-            let timeouts = timeouts.into_iter().filter(|timeout| *timeout > now);
+            ]
+            .into_iter()
+            .filter(|timeout| *timeout > now);
             wake_at = timeouts.fold(wake_at, Duration::min);
         }
 
@@ -290,11 +290,12 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             Phase::Voting(deadline) if transaction.participants.len() == 1 => {
                 if now >= deadline.saturating_add(self.config.prepare_timeout) {
                     let sole_participant = transaction.participants.into_iter().next();
-                    return self.finish(
+                    self.finish(
                         id,
                         sole_participant
                             .map_or(Ok(()), |participant| Err(CommitError::Unknown(participant))),
                     );
+                    return;
                 }
 
                 let inquiry = Message::Inquiry(id.clone(), Presumption::Abort);
@@ -345,7 +346,8 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                 {
                     transaction.to_notify.insert(from.clone());
                 }
-                return self.abort(now, id, CommitError::Refused(from.clone(), reason));
+                self.abort(now, id, CommitError::Refused(from.clone(), reason));
+                return;
             }
         }
 
@@ -366,7 +368,10 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         let yes_voters = transaction.to_notify.clone();
         let record = match presumption {
             // All participants are read-only, so there is no second phase.
-            Presumption::Abort if yes_voters.is_empty() => return self.finish(id, Ok(())),
+            Presumption::Abort if yes_voters.is_empty() => {
+                self.finish(id, Ok(()));
+                return;
+            }
             Presumption::Abort => {
                 CoordinatorRecord::Decision(id.clone(), Decision::Commit, yes_voters)
             }

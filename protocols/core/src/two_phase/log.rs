@@ -146,8 +146,10 @@ impl CoordinatorHistory {
 
     /// Returns the outcome of the transaction, if it is recorded.
     pub(super) fn outcome(&self, epoch: u64, number: u64) -> Option<BranchOutcome> {
-        let outcome = self.finished.get(&number);
-        outcome.filter(|_| epoch == self.epoch).copied()
+        self.finished
+            .get(&number)
+            .filter(|_| epoch == self.epoch)
+            .copied()
     }
 }
 

@@ -113,9 +113,10 @@ impl<N: Ord + Clone, W> Participant<N, W> {
     /// Recovers a participant from `log`, and schedules inquiries for its in-doubt transactions.
     #[must_use]
     pub fn open(now: Duration, log: ParticipantLog<N>, config: TwoPhaseConfig) -> Self {
-        let prepared = log.prepared.iter();
-        let in_doubt =
-            prepared.map(|(id, info)| (id.clone(), BranchState::InDoubt(info.clone(), now, 0)));
+        let in_doubt = log
+            .prepared
+            .iter()
+            .map(|(id, info)| (id.clone(), BranchState::InDoubt(info.clone(), now, 0)));
         let mut participant = Self {
             config,
             branches: in_doubt.collect(),
@@ -186,7 +187,8 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         let coordinator = id.coordinator.clone();
         match self.branches.get(&id) {
             Some(BranchState::InDoubt(..)) => {
-                return self.send(&coordinator, Message::Vote(id, Vote::Yes));
+                self.send(&coordinator, Message::Vote(id, Vote::Yes));
+                return;
             }
             Some(_) => return,
             None => {}
@@ -205,7 +207,8 @@ impl<N: Ord + Clone, W> Participant<N, W> {
                 }
                 BranchOutcome::ReadOnly => Message::Vote(id, Vote::ReadOnly),
             };
-            return self.send(&coordinator, message);
+            self.send(&coordinator, message);
+            return;
         }
 
         if history.is_some_and(|seen| seen.is_stale(id.epoch, id.number)) {
@@ -226,21 +229,21 @@ impl<N: Ord + Clone, W> Participant<N, W> {
                 self.record_outcome(&id, BranchOutcome::Decided(Decision::Abort));
             }
 
-            return self.send(
+            self.send(
                 &coordinator,
                 Message::Vote(id, Vote::No(NoVoteReason::Overloaded)),
             );
+            return;
         }
 
         self.log
             .history_mut(&id)
             .observe(id.epoch, info.low_watermark);
 
-        let record = match is_one_phase {
-            true => {
-                ParticipantRecord::Finished(id.clone(), BranchOutcome::Decided(Decision::Commit))
-            }
-            false => ParticipantRecord::Prepared(id.clone(), info.clone()),
+        let record = if is_one_phase {
+            ParticipantRecord::Finished(id.clone(), BranchOutcome::Decided(Decision::Commit))
+        } else {
+            ParticipantRecord::Prepared(id.clone(), info.clone())
         };
 
         self.branches.insert(id, BranchState::Preparing(info));
@@ -266,7 +269,8 @@ impl<N: Ord + Clone, W> Participant<N, W> {
                 }
             };
             self.record_outcome(&id, BranchOutcome::Decided(decision));
-            return self.send(&coordinator, message);
+            self.send(&coordinator, message);
+            return;
         }
 
         let outcome = match vote {
@@ -274,7 +278,8 @@ impl<N: Ord + Clone, W> Participant<N, W> {
                 self.branches
                     .insert(id.clone(), BranchState::InDoubt(info, now, 0));
                 self.schedule_inquiry(now, &id, 0);
-                return self.send(&coordinator, Message::Vote(id, Vote::Yes));
+                self.send(&coordinator, Message::Vote(id, Vote::Yes));
+                return;
             }
             Vote::No(_) => BranchOutcome::Decided(Decision::Abort),
             Vote::ReadOnly => BranchOutcome::ReadOnly,
@@ -372,11 +377,14 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             // Ignore the decision until this participant has voted.
             Some(BranchState::Preparing(_)) => {}
             None if is_from_coordinator => {
-                let history = self.log.coordinators.get(&id.coordinator);
-                let is_known = history.is_some_and(|seen| {
-                    seen.is_stale(id.epoch, id.number)
-                        || seen.outcome(id.epoch, id.number).is_some()
-                });
+                let is_known = self
+                    .log
+                    .coordinators
+                    .get(&id.coordinator)
+                    .is_some_and(|seen| {
+                        seen.is_stale(id.epoch, id.number)
+                            || seen.outcome(id.epoch, id.number).is_some()
+                    });
 
                 match decision {
                     // The abort overtook the prepare request. Record it so that the request is
@@ -396,10 +404,13 @@ impl<N: Ord + Clone, W> Participant<N, W> {
 
     /// Applies an operator's decision to a transaction that is in doubt or unknown.
     fn handle_heuristic_decision(&mut self, id: &TransactionId<N>, decision: Decision) {
-        let history = self.log.coordinators.get(&id.coordinator);
-        let is_known = history.is_some_and(|seen| {
-            seen.is_stale(id.epoch, id.number) || seen.outcome(id.epoch, id.number).is_some()
-        });
+        let is_known = self
+            .log
+            .coordinators
+            .get(&id.coordinator)
+            .is_some_and(|seen| {
+                seen.is_stale(id.epoch, id.number) || seen.outcome(id.epoch, id.number).is_some()
+            });
         let is_undecided = match self.branches.get(id) {
             None => !is_known,
             Some(branch) => matches!(branch, BranchState::InDoubt(..)),
@@ -422,7 +433,8 @@ impl<N: Ord + Clone, W> Participant<N, W> {
 
         let history = self.log.coordinators.get(&id.coordinator);
         if let Some(outcome) = history.and_then(|seen| seen.outcome(id.epoch, id.number)) {
-            return self.send_decision(&from, id, outcome);
+            self.send_decision(&from, id, outcome);
+            return;
         }
 
         let is_stale = history.is_some_and(|seen| seen.is_stale(id.epoch, id.number));
@@ -451,8 +463,13 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         };
 
         let presumption = info.presumption;
-        let recipients = info.other_participants.iter().filter(|_| *attempts > 0);
-        let recipients: Vec<_> = recipients.chain([&id.coordinator]).cloned().collect();
+        let recipients: Vec<_> = info
+            .other_participants
+            .iter()
+            .filter(|_| *attempts > 0)
+            .chain([&id.coordinator])
+            .cloned()
+            .collect();
         *attempts += 1;
 
         let attempts = *attempts;

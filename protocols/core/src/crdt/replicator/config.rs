@@ -111,13 +111,16 @@ impl ReplicatorConfig {
     }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
-        let check = |is_valid: bool, key, requirement| match is_valid {
-            true => Ok(()),
-            false => Err(ConfigError::new(
-                "replicator",
-                key,
-                &format!("must be {requirement}"),
-            )),
+        let check = |is_valid: bool, key, requirement| {
+            if is_valid {
+                Ok(())
+            } else {
+                Err(ConfigError::new(
+                    "replicator",
+                    key,
+                    &format!("must be {requirement}"),
+                ))
+            }
         };
 
         for (key, duration) in [

@@ -201,8 +201,10 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
 
     /// Returns the nodes that count toward quorums but are not reachable.
     pub fn unreachable_nodes(&self) -> impl Iterator<Item = &NodeName> {
-        let others = self.roster.active().filter(|n| *n != self.replica.node());
-        others.filter(|node| !self.members.contains(node))
+        self.roster
+            .active()
+            .filter(|n| *n != self.replica.node())
+            .filter(|node| !self.members.contains(node))
     }
 
     /// Returns the counters.

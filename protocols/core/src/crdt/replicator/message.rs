@@ -106,8 +106,11 @@ impl<K, T> Codec<K, T> {
     /// Decodes a batch and all its records.
     pub(super) fn decode_batch(&self, bytes: &[u8]) -> Result<(Batch, Vec<Record<K, T>>), String> {
         let batch: Batch = postcard::from_bytes(bytes).map_err(|error| error.to_string())?;
-        let records = batch.records.iter().map(|record| (self.decode)(record));
-        let records = records.collect::<Result<_, _>>()?;
+        let records = batch
+            .records
+            .iter()
+            .map(|record| (self.decode)(record))
+            .collect::<Result<_, _>>()?;
         Ok((batch, records))
     }
 }

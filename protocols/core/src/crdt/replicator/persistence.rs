@@ -107,9 +107,10 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
 
         let records = checkpoint.unwrap_or(deltas);
         let bytes = Batch { records, sync: 0 }.encode();
-        match is_checkpoint {
-            true => disk.checkpoint_bytes = bytes.len(),
-            false => disk.bytes_since_checkpoint += bytes.len(),
+        if is_checkpoint {
+            disk.checkpoint_bytes = bytes.len()
+        } else {
+            disk.bytes_since_checkpoint += bytes.len()
         }
 
         disk.index += 1;

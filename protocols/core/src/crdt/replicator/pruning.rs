@@ -110,9 +110,11 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             cutoff,
             roster: self.roster.clone(),
         };
-        let entries = self.entries.values();
-        let mut replicas = entries.flat_map(|entry| entry.value.replicas());
-        let has_work = replicas.any(|(id, is_prunable)| is_prunable && round.has_ended(&id));
+        let has_work = self
+            .entries
+            .values()
+            .flat_map(|entry| entry.value.replicas())
+            .any(|(id, is_prunable)| is_prunable && round.has_ended(&id));
         self.last_sync += u64::from(has_work);
 
         self.pruning = has_work.then_some(round);
@@ -140,9 +142,10 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             let mut prune = Vec::new();
             let mut keep = Vec::new();
             for (replica, is_prunable) in entry.value.replicas() {
-                match is_prunable && round.has_ended(&replica) {
-                    true => prune.push(replica),
-                    false => keep.push(replica),
+                if is_prunable && round.has_ended(&replica) {
+                    prune.push(replica)
+                } else {
+                    keep.push(replica)
                 }
             }
 

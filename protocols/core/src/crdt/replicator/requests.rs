@@ -100,9 +100,10 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         consistency: CrdtConsistency,
     ) {
         // An update that has timed out is no longer a request, but still waits for a stalled disk.
-        let applied = match self.disk.unwritten_updates < 2 * MAX_REQUESTS {
-            true => self.check_capacity(consistency, self.config.is_durable),
-            false => Err(ReplicatorError::Overloaded),
+        let applied = if self.disk.unwritten_updates < 2 * MAX_REQUESTS {
+            self.check_capacity(consistency, self.config.is_durable)
+        } else {
+            Err(ReplicatorError::Overloaded)
         };
 
         match applied.and_then(|()| self.apply(key, op, consistency)) {
@@ -116,7 +117,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     pub(super) fn start_read(&mut self, id: u64, consistency: CrdtConsistency) {
         let result = self.check_capacity(consistency, false);
         if result.is_err() || consistency == CrdtConsistency::Local {
-            return self.outputs.push_back(Output::Done(id, result));
+            self.outputs.push_back(Output::Done(id, result));
+            return;
         }
 
         self.last_sync += 1;
@@ -138,9 +140,10 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let is_full = waits
             && self.requests.len() >= MAX_REQUESTS
             && self.requests.iter().filter(is_similar).count() >= MAX_REQUESTS;
-        match is_full {
-            true => Err(ReplicatorError::Overloaded),
-            false => Ok(()),
+        if is_full {
+            Err(ReplicatorError::Overloaded)
+        } else {
+            Ok(())
         }
     }
 
@@ -157,8 +160,9 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let empty = Entry::default();
 
         let entry = self.entries.get(&key).unwrap_or(&empty);
-        let delta = entry.value.delta(op, &writer);
-        let delta = delta
+        let delta = entry
+            .value
+            .delta(op, &writer)
             .map_err(|CounterOverflow| ReplicatorError::Invalid(CounterOverflow.to_string()))?;
         let bytes = self.codec.encode_content(entry.content(key, delta));
 
@@ -220,12 +224,13 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             };
         }
 
-        match local == 1 && responded >= required {
-            true => Ok(()),
-            false => Err(ReplicatorError::Timeout {
+        if local == 1 && responded >= required {
+            Ok(())
+        } else {
+            Err(ReplicatorError::Timeout {
                 responded,
                 required,
-            }),
+            })
         }
     }
 
@@ -246,12 +251,13 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
 
         let responded = self.voters.iter().filter(has_responded).count();
         let required = self.voters.len() / 2 + 1;
-        match responded >= required {
-            true => Ok(()),
-            false => Err(ReplicatorError::Timeout {
+        if responded >= required {
+            Ok(())
+        } else {
+            Err(ReplicatorError::Timeout {
                 responded,
                 required,
-            }),
+            })
         }
     }
 

@@ -28,11 +28,10 @@ impl Generation {
 impl Roster {
     /// Returns the nodes that were not removed.
     pub(super) fn active(&self) -> impl Iterator<Item = &NodeName> {
-        let active = self
-            .0
+        self.0
             .iter()
-            .filter(|(_, generation)| generation.removed_at.is_none());
-        active.map(|(node, _)| node)
+            .filter(|(_, generation)| generation.removed_at.is_none())
+            .map(|(node, _)| node)
     }
 
     /// Merges `other` and returns whether this roster changed. Nodes that were removed before

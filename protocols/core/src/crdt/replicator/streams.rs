@@ -92,10 +92,11 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         if let (Body::Hello(kind), false) = (&message.body, is_known) {
             let own = (self.codec.kind)();
             if *kind != own {
-                return self.report(format!(
+                self.report(format!(
                     "{from} replicates {kind}, but this node replicates {own}; use the same type \
                      on all nodes"
                 ));
+                return;
             }
 
             // A stale message can cause this too. It is safe, because everything is sent again.
@@ -105,7 +106,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
 
         let is_current = is_known && message.to == Some(self.replica.nonce());
         let Some(peer) = self.peers.get_mut(from).filter(|_| is_current) else {
-            return self.send(from, Body::Hello((self.codec.kind)()));
+            self.send(from, Body::Hello((self.codec.kind)()));
+            return;
         };
 
         match message.body {
@@ -243,9 +245,13 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             peer.sync_sent < last_sync || (has_data && peer.outgoing.is_none())
         };
 
-        let peers = self.peers.iter();
-        let peers = peers.filter(|(node, peer)| has_work(peer) && self.members.contains(node));
-        for node in peers.map(|(node, _)| node.clone()).collect::<Vec<_>>() {
+        for node in self
+            .peers
+            .iter()
+            .filter(|(node, peer)| has_work(peer) && self.members.contains(node))
+            .map(|(node, _)| node.clone())
+            .collect::<Vec<_>>()
+        {
             let mut peer = self.peers.remove(&node).expect("the peer was just listed");
             let needs_sync = std::mem::replace(&mut peer.sync_sent, last_sync) < last_sync;
 
@@ -272,8 +278,10 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             match peer.cursor.and_then(|at| self.log.since(at, peer.session)) {
                 Some(deltas) => batch.records = deltas,
                 None => {
-                    let entries = self.entries.iter();
-                    let changed = entries.filter(|(_, entry)| Some(entry.changed_at) > peer.cursor);
+                    let changed = self
+                        .entries
+                        .iter()
+                        .filter(|(_, entry)| Some(entry.changed_at) > peer.cursor);
                     peer.backlog = changed.map(|(key, _)| key.clone()).collect();
                     batch.records.push(self.encode_roster());
                 }
@@ -287,8 +295,10 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             && let Some(key) = peer.backlog.last()
         {
             // Nothing is dropped on failure: the whole stream starts again.
-            let record = self.encode_value(key).inspect_err(|_| peer.cursor = None);
-            let record = record.inspect_err(|_| peer.backlog.clear())?;
+            let record = self
+                .encode_value(key)
+                .inspect_err(|_| peer.cursor = None)
+                .inspect_err(|_| peer.backlog.clear())?;
             peer.backlog.pop();
             self.stats.full_states_sent += 1;
             size += record.len();
