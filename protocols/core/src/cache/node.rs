@@ -208,9 +208,9 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         self.loads.insert(id, load);
 
         if is_ready {
-            self.begin_load(id)
+            self.begin_load(id);
         } else {
-            self.lease_timers.set(id, now + self.config.lease_wait())
+            self.lease_timers.set(id, now + self.config.lease_wait());
         }
     }
 

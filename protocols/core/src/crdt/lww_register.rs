@@ -54,11 +54,12 @@ impl<V: Data> Crdt for LwwRegister<V> {
         // A merge cannot refuse a timestamp, so skew has no limit. Each register has its own clock,
         // which confines the effect of a fast wall clock to the registers that its node writes.
         let observed = self.timestamp().unwrap_or_default();
-        let time = HybridClock::new(Duration::MAX).observe(writer.unix_millis, observed);
-        let time = time
+        let time = HybridClock::new(Duration::MAX)
+            .observe(writer.unix_millis, observed)
             .ok()
             .filter(|time| *time > observed)
             .ok_or(CounterOverflow)?;
+
         let marker = (time.millis, time.counter, writer.replica.clone());
         Ok(Self(Some((marker, value))))
     }

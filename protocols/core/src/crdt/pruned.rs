@@ -39,14 +39,16 @@ impl Pruned {
     pub(super) fn union(&self, other: &Self) -> Self {
         let default_floor = self.default_floor.max(other.default_floor);
         let nodes = self.floors.keys().chain(other.floors.keys());
-
         let floors = nodes.map(|node| (node.clone(), self.floor(node).max(other.floor(node))));
         let except = self
             .except
             .union(&other.except)
             .filter(|replica| !self.contains(replica) && !other.contains(replica));
+
         Self {
-            floors: floors.filter(|(_, at)| *at != default_floor).collect(),
+            floors: floors
+                .filter(|(_, floor)| *floor != default_floor)
+                .collect(),
             default_floor,
             except: except.cloned().collect(),
         }

@@ -36,9 +36,11 @@ impl DeltaLog {
     /// were dropped.
     pub(super) fn since(&self, position: u64, session: u64) -> Option<Vec<Bytes>> {
         let count = usize::try_from(self.head - position).ok()?;
+        let start = self.records.len().checked_sub(count)?;
+
         let needed = self
             .records
-            .range(self.records.len().checked_sub(count)?..)
+            .range(start..)
             .filter(|(_, origin)| *origin != Some(session));
         Some(needed.map(|(record, _)| record.clone()).collect())
     }

@@ -147,12 +147,11 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         codec: Codec<K, T>,
     ) -> Result<Self, ConfigError> {
         config.validate()?;
-        let initial = config.initial_nodes.iter();
-        let roster = Roster(
-            initial
-                .map(|node| (node.clone(), Generation::default()))
-                .collect(),
-        );
+        let initial = config
+            .initial_nodes
+            .iter()
+            .map(|node| (node.clone(), Generation::default()));
+        let roster = Roster(initial.collect());
 
         let mut replicator = Self {
             next_pruning: config.prune_after / 2,
@@ -203,8 +202,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     pub fn unreachable_nodes(&self) -> impl Iterator<Item = &NodeName> {
         self.roster
             .active()
-            .filter(|n| *n != self.replica.node())
-            .filter(|node| !self.members.contains(node))
+            .filter(|node| *node != self.replica.node() && !self.members.contains(node))
     }
 
     /// Returns the counters.
@@ -272,14 +270,16 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     pub(super) fn encode_value(&self, key: &K) -> Result<Bytes, String> {
         let entry = &self.entries[key];
         let content = entry.content(key.clone(), entry.value.clone());
-        let encoded = self.codec.encode_content(content);
-        encoded.map_err(|error| format!("cannot encode a value: {error}"))
+        self.codec
+            .encode_content(content)
+            .map_err(|error| format!("cannot encode a value: {error}"))
     }
 
     pub(super) fn encode_roster(&self) -> Bytes {
         let content = Content::Roster(self.roster.clone());
-        let encoded = self.codec.encode_content(content);
-        encoded.expect("a roster consists of strings and integers")
+        self.codec
+            .encode_content(content)
+            .expect("a roster consists of strings and integers")
     }
 }
 
@@ -330,12 +330,14 @@ impl<K: Clone + Ord, T: Value> Machine for Replicator<K, T> {
 
     fn poll_output(&mut self) -> Option<Output<K>> {
         // Deferred until now, so that consecutive inputs share disk writes and transfers.
-        if std::mem::take(&mut self.needs_flush) {
+        if self.needs_flush {
+            self.needs_flush = false;
             self.finish_pruning();
             self.start_write();
             self.finish_requests();
             self.flush_streams();
         }
+
         self.outputs.pop_front()
     }
 

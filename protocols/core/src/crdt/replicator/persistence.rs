@@ -13,14 +13,20 @@ pub(super) struct Persistence<K> {
     pub(super) unwritten_updates: usize,
     /// The index of the last write.
     index: u64,
-    /// The log position that the write in flight covers, and whether it is a checkpoint.
-    in_flight: Option<(u64, bool)>,
+    in_flight: Option<Write>,
     /// The log position up to which records are durable.
     position: u64,
     checkpoint_bytes: usize,
     bytes_since_checkpoint: usize,
     /// The outputs that wait until a log position is durable.
     waiting: VecDeque<(u64, Output<K>)>,
+}
+
+/// A write that is not yet durable.
+struct Write {
+    /// The log position that the write covers.
+    position: u64,
+    is_checkpoint: bool,
 }
 
 impl<K> Default for Persistence<K> {
@@ -52,11 +58,11 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         }
 
         self.outputs.clear();
+
         match self.disk.index {
             0 => self.disk.checkpoint_bytes = bytes.len(),
             _ => self.disk.bytes_since_checkpoint += bytes.len(),
         }
-
         self.disk.index = index;
 
         // Of all that was merged, only this generation's entry in the roster is not on the disk.
@@ -89,10 +95,8 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let mut checkpoint = None;
         if self.disk.bytes_since_checkpoint > threshold {
             let values = self.entries.keys().map(|key| self.encode_value(key));
-            match std::iter::once(Ok(self.encode_roster()))
-                .chain(values)
-                .collect()
-            {
+            let roster = std::iter::once(Ok(self.encode_roster()));
+            match roster.chain(values).collect() {
                 Ok(records) => checkpoint = Some(records),
                 Err(error) => self.report(error),
             }
@@ -108,19 +112,28 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let records = checkpoint.unwrap_or(deltas);
         let bytes = Batch { records, sync: 0 }.encode();
         if is_checkpoint {
-            disk.checkpoint_bytes = bytes.len()
+            disk.checkpoint_bytes = bytes.len();
         } else {
-            disk.bytes_since_checkpoint += bytes.len()
+            disk.bytes_since_checkpoint += bytes.len();
         }
 
         disk.index += 1;
-        disk.in_flight = Some((self.log.head(), is_checkpoint));
+        disk.in_flight = Some(Write {
+            position: self.log.head(),
+            is_checkpoint,
+        });
         self.outputs.push_back(Output::Persist(disk.index, bytes));
     }
 
     pub(super) fn persisted(&mut self, index: u64) {
-        let is_current = index == self.disk.index;
-        let Some((position, is_checkpoint)) = self.disk.in_flight.take_if(|_| is_current) else {
+        if index != self.disk.index {
+            return;
+        }
+        let Some(Write {
+            position,
+            is_checkpoint,
+        }) = self.disk.in_flight.take()
+        else {
             return;
         };
 

@@ -99,6 +99,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         }
 
         self.next_pruning = self.now + self.config.prune_after / 2;
+
         let cutoff = self.cutoff();
         let roster = &mut self.roster.0;
         roster.retain(|_, generation| !generation.is_removed_before(cutoff));
@@ -110,13 +111,15 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             cutoff,
             roster: self.roster.clone(),
         };
+
         let has_work = self
             .entries
             .values()
             .flat_map(|entry| entry.value.replicas())
             .any(|(id, is_prunable)| is_prunable && round.has_ended(&id));
-        self.last_sync += u64::from(has_work);
-
+        if has_work {
+            self.last_sync += 1;
+        }
         self.pruning = has_work.then_some(round);
     }
 
@@ -143,9 +146,9 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             let mut keep = Vec::new();
             for (replica, is_prunable) in entry.value.replicas() {
                 if is_prunable && round.has_ended(&replica) {
-                    prune.push(replica)
+                    prune.push(replica);
                 } else {
-                    keep.push(replica)
+                    keep.push(replica);
                 }
             }
 

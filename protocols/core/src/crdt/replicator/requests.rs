@@ -100,13 +100,15 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         consistency: CrdtConsistency,
     ) {
         // An update that has timed out is no longer a request, but still waits for a stalled disk.
-        let applied = if self.disk.unwritten_updates < 2 * MAX_REQUESTS {
-            self.check_capacity(consistency, self.config.is_durable)
-        } else {
+        let admitted = if self.disk.unwritten_updates >= 2 * MAX_REQUESTS {
             Err(ReplicatorError::Overloaded)
+        } else if self.config.is_durable || consistency != CrdtConsistency::Local {
+            self.check_capacity(consistency)
+        } else {
+            Ok(())
         };
 
-        match applied.and_then(|()| self.apply(key, op, consistency)) {
+        match admitted.and_then(|()| self.apply(key, op, consistency)) {
             // An update without effect waits too, because the earlier update that made it redundant
             // may not be stored yet.
             Ok(()) => self.enqueue(id, consistency, Awaits::Acks(self.log.head())),
@@ -115,9 +117,12 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     }
 
     pub(super) fn start_read(&mut self, id: u64, consistency: CrdtConsistency) {
-        let result = self.check_capacity(consistency, false);
-        if result.is_err() || consistency == CrdtConsistency::Local {
-            self.outputs.push_back(Output::Done(id, result));
+        if consistency == CrdtConsistency::Local {
+            self.outputs.push_back(Output::Done(id, Ok(())));
+            return;
+        }
+        if let Err(error) = self.check_capacity(consistency) {
+            self.outputs.push_back(Output::Done(id, Err(error)));
             return;
         }
 
@@ -125,20 +130,14 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         self.enqueue(id, consistency, Awaits::Sync(self.last_sync));
     }
 
-    fn check_capacity(
-        &self,
-        consistency: CrdtConsistency,
-        is_stored: bool,
-    ) -> Result<(), ReplicatorError> {
-        let waits = is_stored || consistency != CrdtConsistency::Local;
+    /// Checks that there is room for another request that waits for other nodes or for the disk.
+    fn check_capacity(&self, consistency: CrdtConsistency) -> Result<(), ReplicatorError> {
         // Local writes have their own limit, so that they succeed while no quorum is reachable.
-        let is_similar = |request: &&Request| {
-            (request.consistency == CrdtConsistency::Local)
-                == (consistency == CrdtConsistency::Local)
-        };
+        let is_local = consistency == CrdtConsistency::Local;
+        let is_similar =
+            |request: &&Request| (request.consistency == CrdtConsistency::Local) == is_local;
 
-        let is_full = waits
-            && self.requests.len() >= MAX_REQUESTS
+        let is_full = self.requests.len() >= MAX_REQUESTS
             && self.requests.iter().filter(is_similar).count() >= MAX_REQUESTS;
         if is_full {
             Err(ReplicatorError::Overloaded)
@@ -157,16 +156,18 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             replica: self.replica.clone(),
             unix_millis: self.unix_millis(),
         };
-        let empty = Entry::default();
 
+        let empty = Entry::default();
         let entry = self.entries.get(&key).unwrap_or(&empty);
         let delta = entry
             .value
             .delta(op, &writer)
             .map_err(|CounterOverflow| ReplicatorError::Invalid(CounterOverflow.to_string()))?;
-        let bytes = self.codec.encode_content(entry.content(key, delta));
 
-        let bytes = bytes.map_err(ReplicatorError::Invalid)?;
+        let bytes = self
+            .codec
+            .encode_content(entry.content(key, delta))
+            .map_err(ReplicatorError::Invalid)?;
         let size = bytes.len();
         let limit = self.config.max_update_bytes;
         if size > limit {
@@ -207,12 +208,12 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         consistency: CrdtConsistency,
         awaits: Awaits,
     ) -> Result<(), ReplicatorError> {
-        let local = match awaits {
-            Awaits::Acks(position) => usize::from(self.is_stored(position)),
-            Awaits::Sync(_) => 1,
+        let is_met_locally = match awaits {
+            Awaits::Acks(position) => self.is_stored(position),
+            Awaits::Sync(_) => true,
         };
 
-        let mut responded = local;
+        let mut responded = if is_met_locally { 1 } else { 0 };
         let mut required = 1;
         if consistency != CrdtConsistency::Local {
             let nodes = self.nodes();
@@ -224,7 +225,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             };
         }
 
-        if local == 1 && responded >= required {
+        if is_met_locally && responded >= required {
             Ok(())
         } else {
             Err(ReplicatorError::Timeout {
@@ -263,6 +264,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
 
     pub(super) fn finish_requests(&mut self) {
         // Requests of one kind finish in order, so each kind is checked up to its first failure.
+        // A kind is a consistency level, combined with whether the request is a read.
         let mut is_blocked = [[false; 2]; 3];
         let mut requests = std::mem::take(&mut self.requests);
         requests.retain(|request| {
@@ -283,7 +285,9 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         let now = self.now;
         while let Some(request) = self.requests.pop_front_if(|first| first.deadline <= now) {
             let result = self.outcome(&request);
-            self.stats.timeouts += u64::from(result.is_err());
+            if result.is_err() {
+                self.stats.timeouts += 1;
+            }
             self.outputs.push_back(Output::Done(request.id, result));
         }
     }

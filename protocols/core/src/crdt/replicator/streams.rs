@@ -89,7 +89,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         }
 
         let mut is_known = self.peers.get(from).map(|peer| peer.session) == Some(message.from);
-        if let (Body::Hello(kind), false) = (&message.body, is_known) {
+        if !is_known && let Body::Hello(kind) = &message.body {
             let own = (self.codec.kind)();
             if *kind != own {
                 self.report(format!(
@@ -160,8 +160,11 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             incoming.transfer = chunk.transfer;
         }
 
+        if chunk.transfer < incoming.transfer {
+            return Ok(None);
+        }
+
         match incoming.state {
-            _ if chunk.transfer < incoming.transfer => return Ok(None),
             IncomingState::Rejected => return Ok(None),
             IncomingState::Merged => return Ok(Some(chunk.total)),
             IncomingState::Partial => {}
@@ -206,6 +209,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         };
 
         outgoing.sent_at = self.now;
+
         let offset = outgoing.offset;
         let total = outgoing.bytes.len();
         let end = total.min(offset + self.config.chunk_bytes);
@@ -227,7 +231,9 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
                 continue;
             };
 
+            // An unanswered sync request counts as lost, so that the next flush sends it again.
             peer.sync_sent = peer.synced;
+
             let is_due =
                 |sent: &Outgoing| sent.sent_at + self.config.retransmit_interval <= self.now;
             if peer.outgoing.as_ref().is_some_and(is_due) {
@@ -245,15 +251,17 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             peer.sync_sent < last_sync || (has_data && peer.outgoing.is_none())
         };
 
-        for node in self
+        let nodes: Vec<_> = self
             .peers
             .iter()
             .filter(|(node, peer)| has_work(peer) && self.members.contains(node))
             .map(|(node, _)| node.clone())
-            .collect::<Vec<_>>()
-        {
+            .collect();
+
+        for node in nodes {
             let mut peer = self.peers.remove(&node).expect("the peer was just listed");
-            let needs_sync = std::mem::replace(&mut peer.sync_sent, last_sync) < last_sync;
+            let needs_sync = peer.sync_sent < last_sync;
+            peer.sync_sent = last_sync;
 
             let is_idle = peer.outgoing.is_none();
             if is_idle && let Err(error) = self.start_transfer(&mut peer) {
@@ -294,11 +302,16 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         while size < self.config.chunk_bytes
             && let Some(key) = peer.backlog.last()
         {
-            // Nothing is dropped on failure: the whole stream starts again.
-            let record = self
-                .encode_value(key)
-                .inspect_err(|_| peer.cursor = None)
-                .inspect_err(|_| peer.backlog.clear())?;
+            let record = match self.encode_value(key) {
+                Ok(record) => record,
+                Err(error) => {
+                    // The whole stream starts again, so that no value is skipped.
+                    peer.cursor = None;
+                    peer.backlog.clear();
+                    return Err(error);
+                }
+            };
+
             peer.backlog.pop();
             self.stats.full_states_sent += 1;
             size += record.len();
