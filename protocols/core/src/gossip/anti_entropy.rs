@@ -35,7 +35,10 @@ impl<A: Clone + Eq> Gossip<A> {
             Timer::Reconnect,
             now.saturating_add(self.config.reconnect_interval),
         );
-        for address in [self.reconnect_candidates(), self.missing_former_members()].concat() {
+
+        let mut addresses = self.reconnect_candidates();
+        addresses.extend(self.missing_former_members());
+        for address in addresses {
             self.start_sync(address);
         }
     }
@@ -89,17 +92,19 @@ impl<A: Clone + Eq> Gossip<A> {
 
     fn sample_fanout(&mut self, mut addresses: Vec<A>) -> Vec<A> {
         while addresses.len() > self.config.fanout {
-            addresses.swap_remove(self.random_below(addresses.len()));
+            let position = self.random_below(addresses.len());
+            addresses.swap_remove(position);
         }
+
         addresses
     }
 
     pub(super) fn start_sync(&mut self, to: A) {
-        let updates = SyncRange {
+        let all_members = SyncRange {
             end: None,
             summary: RangeSummary::Digest(self.table.digest()),
         };
-        self.send(to, Body::Sync(vec![updates]));
+        self.send(to, Body::Sync(vec![all_members]));
     }
 
     /// Applies the entries in a peer's `ranges` and replies with the remaining differences.
@@ -130,13 +135,14 @@ impl<A: Clone + Eq> Gossip<A> {
         let SyncReplyBuilder {
             ranges, updates, ..
         } = reply;
-        match ranges
+
+        let is_in_sync = ranges
             .iter()
-            .all(|range| range.summary == RangeSummary::InSync)
-        {
-            true if updates.is_empty() => {}
-            true => self.send_with_updates(from, Body::Gossip, updates),
-            false => self.send_with_updates(from, Body::Sync(ranges), updates),
+            .all(|range| range.summary == RangeSummary::InSync);
+        if !is_in_sync {
+            self.send_with_updates(from, Body::Sync(ranges), updates);
+        } else if !updates.is_empty() {
+            self.send_with_updates(from, Body::Gossip, updates);
         }
     }
 }
@@ -166,12 +172,11 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
             RangeSummary::Digest(remote) => {
                 let digest = self.table.range_digest(span.clone());
                 if digest == remote {
-                    self.push(end_name, RangeSummary::InSync)
+                    self.push(end_name, RangeSummary::InSync);
+                } else if let Some(updates) = self.full_summary(span.clone()) {
+                    self.push(end_name, RangeSummary::Full(updates));
                 } else {
-                    match self.full_summary(span.clone()) {
-                        Some(updates) => self.push(end_name, RangeSummary::Full(updates)),
-                        None => self.split(&span, end_name),
-                    }
+                    self.split(&span, end_name);
                 }
             }
         }
@@ -212,8 +217,8 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
                 RANGE_OVERHEAD + updates.iter().map(Update::size).sum::<usize>()
             }
         };
-
         self.remaining_bytes = self.remaining_bytes.saturating_sub(size);
+
         match self.ranges.last_mut() {
             Some(last)
                 if last.summary == RangeSummary::InSync && summary == RangeSummary::InSync =>
@@ -262,12 +267,17 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
             }
 
             let name = Some(&entry.member.id.name);
-            let mut remote = remote.iter();
-
-            let remote = remote.find(|update| update.subject().map(|id| &id.name) == name);
+            let known = remote
+                .iter()
+                .find(|update| update.subject().map(|id| &id.name) == name);
             let update = entry.to_update();
-            let is_active = entry.state().is_active();
-            if remote.map_or(is_active, |remote| *remote != update) {
+            let is_missing = match known {
+                Some(known) => *known != update,
+                // A tombstone cannot introduce a member to the peer.
+                None => entry.state().is_active(),
+            };
+
+            if is_missing {
                 self.remaining_bytes = self.remaining_bytes.saturating_sub(update.size());
                 self.updates.push(update);
             }

@@ -113,17 +113,22 @@ impl BroadcastQueue {
         }
 
         for ((transmits, seq), queued) in taken {
-            let priority = (transmits + 1, seq);
-            let is_exhausted = priority.0 >= retransmit_limit;
-            match &queued {
-                QueuedUpdate::Member(member) if is_exhausted => drop(self.members.remove(member)),
-                QueuedUpdate::Member(member) => drop(self.members.insert(*member, priority)),
-                QueuedUpdate::Broadcast(_) => self.broadcast_count -= usize::from(is_exhausted),
+            let transmits = transmits + 1;
+            if transmits >= retransmit_limit {
+                match &queued {
+                    QueuedUpdate::Member(member) => {
+                        self.members.remove(member);
+                    }
+                    QueuedUpdate::Broadcast(_) => self.broadcast_count -= 1,
+                }
+                continue;
             }
 
-            if !is_exhausted {
-                self.queue.insert(priority, queued);
+            let priority = (transmits, seq);
+            if let QueuedUpdate::Member(member) = &queued {
+                self.members.insert(*member, priority);
             }
+            self.queue.insert(priority, queued);
         }
 
         updates
@@ -159,20 +164,20 @@ impl<A: Clone + Eq> Gossip<A> {
 
     pub(super) fn broadcast(&mut self, now: Duration, payload: BroadcastPayload) {
         self.broadcast_seq += 1;
-        let from = self.local_member().id.clone();
-        self.queue_broadcast(
-            now,
-            Broadcast {
-                from,
-                seq: self.broadcast_seq,
-                payload,
-            },
-        );
+        let broadcast = Broadcast {
+            from: self.local_member().id.clone(),
+            seq: self.broadcast_seq,
+            payload,
+        };
+        self.queue_broadcast(now, broadcast);
     }
 
     fn queue_broadcast(&mut self, now: Duration, broadcast: Broadcast) {
-        self.stats.broadcast_overflows +=
-            u64::from(!self.broadcast_queue.push_broadcast(broadcast));
+        let had_room = self.broadcast_queue.push_broadcast(broadcast);
+        if !had_room {
+            self.stats.broadcast_overflows += 1;
+        }
+
         self.schedule_gossip(now);
     }
 
@@ -185,10 +190,12 @@ impl<A: Clone + Eq> Gossip<A> {
         };
 
         let entry = self.table.get_mut(index);
-        if entry.member.id == broadcast.from
-            && entry.dedup.get_or_insert_default().insert(broadcast.seq)
-            && index != LOCAL_INDEX
-        {
+        if entry.member.id != broadcast.from {
+            return;
+        }
+
+        let is_new = entry.dedup.get_or_insert_default().insert(broadcast.seq);
+        if is_new && index != LOCAL_INDEX {
             self.emit(MembershipEvent::BroadcastReceived(
                 broadcast.from.clone(),
                 broadcast.payload.clone(),

@@ -17,8 +17,11 @@ impl DedupWindow {
     /// Marks broadcast `seq` as received. Returns `false` if it is a duplicate or too old to track.
     pub(super) fn insert(&mut self, seq: u32) -> bool {
         if seq > self.highest_seq {
+            // The window advances, so clear the bits that the new sequence numbers reuse.
             let oldest = seq.saturating_sub(WINDOW_SIZE - 1);
-            (oldest.max(self.highest_seq + 1)..=seq).for_each(|new| *self.word(new) &= !bit(new));
+            for new in oldest.max(self.highest_seq + 1)..=seq {
+                *self.word(new) &= !bit(new);
+            }
             self.highest_seq = seq;
         }
 
@@ -51,7 +54,8 @@ mod tests {
     proptest! {
         #[test]
         fn accepts_each_seq_once_and_is_exact_within_the_window(seqs in vec(1_u32..800, 0..900)) {
-            let (mut window, mut model) = (DedupWindow::default(), BTreeSet::new());
+            let mut window = DedupWindow::default();
+            let mut model = BTreeSet::new();
             for seq in seqs {
                 let highest_seq = model.last().copied().unwrap_or(0);
                 let is_too_old = highest_seq >= seq + WINDOW_SIZE;

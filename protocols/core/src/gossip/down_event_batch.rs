@@ -24,19 +24,24 @@ impl<A> DownEventBatch<A> {
 }
 
 impl<A: Clone + Eq> Gossip<A> {
-    /// Emits the down members that have not been reported yet as one `MembershipEvent::Down`.
-    /// Unless `force` is set, waits up to two probe intervals for outstanding suspicions to
-    /// resolve.
-    pub(super) fn flush_down_events(&mut self, now: Duration, force: bool) {
+    /// Reports the pending down members, but first waits up to two probe intervals for outstanding
+    /// suspicions to resolve.
+    pub(super) fn flush_or_defer_down_events(&mut self, now: Duration) {
         if self.pending_down.0.is_empty() {
             return;
         }
 
-        if !force && self.table.suspect_count() > 0 {
-            if self.timers.get(&Timer::FlushDownEvents).is_none() {
-                self.timers
-                    .set(Timer::FlushDownEvents, now + self.config.probe_interval * 2);
-            }
+        if self.table.suspect_count() == 0 {
+            self.flush_down_events();
+        } else if self.timers.get(&Timer::FlushDownEvents).is_none() {
+            let deadline = now + self.config.probe_interval * 2;
+            self.timers.set(Timer::FlushDownEvents, deadline);
+        }
+    }
+
+    /// Emits the down members that have not been reported yet as one `MembershipEvent::Down`.
+    pub(super) fn flush_down_events(&mut self) {
+        if self.pending_down.0.is_empty() {
             return;
         }
 

@@ -115,7 +115,8 @@ impl<A: Clone + Eq> Gossip<A> {
                 self.send_with_updates(from, Body::Gossip, local_update);
             }
             Body::Ack { seq, digest } => {
-                if self.handle_ack(seq)
+                let is_first_ack = self.handle_ack(seq);
+                if is_first_ack
                     && !self.broadcast_queue.has_member_updates()
                     && digest != self.table.digest()
                 {
@@ -147,6 +148,7 @@ impl<A: Clone + Eq> Gossip<A> {
             self.handle_broadcast(now, &update);
             return;
         };
+
         if id.name == self.local_member().id.name {
             self.apply_local_update(now, &id, &update);
             return;
@@ -220,9 +222,10 @@ impl<A: Clone + Eq> Gossip<A> {
 
     /// Removes the oldest tombstone early to make room for a new member.
     fn evict_oldest_tombstone(&mut self) {
-        let indexes = 0..self.table.slot_count();
-        let tombstones =
-            indexes.filter_map(|index| Some((self.timers.get(&Timer::Tombstone(index))?, index)));
+        let tombstones = (0..self.table.slot_count()).filter_map(|index| {
+            let deadline = self.timers.get(&Timer::Tombstone(index))?;
+            Some((deadline, index))
+        });
         if let Some((_, index)) = tombstones.min() {
             self.remove_tombstone(index);
         }
@@ -248,7 +251,9 @@ impl<A: Clone + Eq> Gossip<A> {
                 .push(Arc::clone(&self.table.get(index).member));
         }
 
-        self.flush_down_events(now, true);
+        // Do not wait, so that the old generation is reported down before the new one joins.
+        self.flush_down_events();
+
         self.timers.cancel(&Timer::Suspicion(index));
         self.timers.cancel(&Timer::Tombstone(index));
 
@@ -256,6 +261,7 @@ impl<A: Clone + Eq> Gossip<A> {
         self.table
             .replace(index, Arc::clone(&member), incarnation, phi_accrual);
         self.match_seed(index);
+
         self.disseminate(now, index);
         self.emit(MembershipEvent::Joined(member));
     }
@@ -268,6 +274,7 @@ impl<A: Clone + Eq> Gossip<A> {
         member: Arc<Member<A>>,
     ) {
         self.timers.cancel(&Timer::Suspicion(index));
+
         let was_suspect = self.table.get(index).state() == MemberState::Suspect;
         let previous = self.table.modify(index, |entry| {
             entry.incarnation = incarnation;

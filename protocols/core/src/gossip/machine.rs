@@ -229,6 +229,7 @@ impl<A: Clone + Eq> Gossip<A> {
                 self.add_member(Duration::ZERO, member, 0);
             }
         }
+
         self
     }
 
@@ -303,16 +304,18 @@ impl<A: Clone + Eq> Gossip<A> {
     pub(super) fn replace_seeds(&mut self, seeds: Vec<A>) -> Vec<(A, u32)> {
         let seeds = seeds.into_iter().map(|seed| (seed, LOCAL_INDEX)).collect();
         let previous = std::mem::replace(&mut self.seeds, seeds);
-        (0..self.table.slot_count()).for_each(|index| self.match_seed(index));
+        for index in 0..self.table.slot_count() {
+            self.match_seed(index);
+        }
+
         previous
     }
 
     /// Associates the member at `index` with the seed that has the same address, if any.
     pub(super) fn match_seed(&mut self, index: u32) {
         let address = &self.table.get(index).member.address;
-        let mut seeds = self.seeds.iter_mut();
-        if let Some(seed) = seeds.find(|(seed, _)| seed == address) {
-            seed.1 = index;
+        if let Some((_, seed_index)) = self.seeds.iter_mut().find(|(seed, _)| seed == address) {
+            *seed_index = index;
         }
     }
 
@@ -385,7 +388,7 @@ impl<A: Clone + Eq> Gossip<A> {
     fn flush(&mut self, now: Duration) {
         match self.phase {
             Phase::Stopped => self.timers = Timers::new(),
-            Phase::Active | Phase::Leaving => self.flush_down_events(now, false),
+            Phase::Active | Phase::Leaving => self.flush_or_defer_down_events(now),
         }
     }
 
@@ -395,10 +398,10 @@ impl<A: Clone + Eq> Gossip<A> {
             Timer::ProbeTimeout => self.send_ping_reqs(),
             Timer::Gossip => self.gossip(now),
             Timer::Reconnect => self.reconnect(now),
-            // A node without peers needs them to find its cluster.
+            // A node without peers still needs its former members to find its cluster.
             Timer::FormerMembers if self.peer_count() == 0 => {}
             Timer::FormerMembers => self.rejoin_addresses.clear(),
-            Timer::FlushDownEvents => self.flush_down_events(now, true),
+            Timer::FlushDownEvents => self.flush_down_events(),
             Timer::Relay(seq) => self.handle_relay_timeout(seq),
             Timer::Suspicion(index) => self.mark_down(now, index),
             Timer::Tombstone(index) => self.remove_tombstone(index),
@@ -443,6 +446,7 @@ impl<A: Clone + Eq> Machine for Gossip<A> {
         while let Some(timer) = self.timers.pop_expired(now) {
             self.handle_timer(now, timer);
         }
+
         self.flush(now);
     }
 

@@ -122,12 +122,8 @@ impl<A> MemberTable<A> {
             digest: 0,
         };
 
-        table.add(
-            Arc::new(local_member),
-            0,
-            PhiAccrual::new(Duration::ZERO, Duration::ZERO),
-        );
-
+        let phi_accrual = PhiAccrual::new(Duration::ZERO, Duration::ZERO);
+        table.add(Arc::new(local_member), 0, phi_accrual);
         table
     }
 
@@ -224,9 +220,9 @@ impl<A> MemberTable<A> {
 
     /// Applies `f` to the entry at `index`, keeping the counts and the digest up to date.
     pub(super) fn modify<R>(&mut self, index: u32, f: impl FnOnce(&mut Entry<A>) -> R) -> R {
-        self.adjust_totals(index, false);
+        self.subtract_from_totals(index);
         let result = f(&mut self.entries[index as usize]);
-        self.adjust_totals(index, true);
+        self.add_to_totals(index);
         result
     }
 
@@ -240,22 +236,25 @@ impl<A> MemberTable<A> {
         });
     }
 
-    fn adjust_totals(&mut self, index: u32, is_added: bool) {
+    fn add_to_totals(&mut self, index: u32) {
         let entry = &self.entries[index as usize];
-        let active = entry.state.is_active();
-        let suspect = entry.state == MemberState::Suspect;
+        self.digest = self.digest.wrapping_add(entry.digest());
+        if entry.state.is_active() {
+            self.active_count += 1;
+        }
+        if entry.state == MemberState::Suspect {
+            self.suspect_count += 1;
+        }
+    }
 
-        let active = usize::from(active);
-        let suspect = usize::from(suspect);
-        let digest = entry.digest();
-        if is_added {
-            (self.active_count, self.suspect_count) =
-                (self.active_count + active, self.suspect_count + suspect);
-            self.digest = self.digest.wrapping_add(digest);
-        } else {
-            (self.active_count, self.suspect_count) =
-                (self.active_count - active, self.suspect_count - suspect);
-            self.digest = self.digest.wrapping_sub(digest);
+    fn subtract_from_totals(&mut self, index: u32) {
+        let entry = &self.entries[index as usize];
+        self.digest = self.digest.wrapping_sub(entry.digest());
+        if entry.state.is_active() {
+            self.active_count -= 1;
+        }
+        if entry.state == MemberState::Suspect {
+            self.suspect_count -= 1;
         }
     }
 

@@ -139,12 +139,12 @@ impl BroadcastPayload {
     ///
     /// Returns [`BroadcastTooLarge`] if `bytes` is longer than [`MAX_SIZE`](Self::MAX_SIZE).
     pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, BroadcastTooLarge> {
-        match bytes.as_ref() {
-            oversized if oversized.len() > Self::MAX_SIZE => {
-                Err(BroadcastTooLarge(oversized.len()))
-            }
-            bytes => Ok(Self(bytes.into())),
+        let bytes = bytes.as_ref();
+        if bytes.len() > Self::MAX_SIZE {
+            return Err(BroadcastTooLarge(bytes.len()));
         }
+
+        Ok(Self(bytes.into()))
     }
 }
 
@@ -271,6 +271,7 @@ impl<A> Update<A> {
             Self::Broadcast(broadcast) => broadcast.payload.len(),
             Self::Down(..) | Self::Left(_) => 0,
         };
+
         OVERHEAD + name_size + payload_size
     }
 }

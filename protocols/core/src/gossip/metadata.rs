@@ -108,10 +108,12 @@ impl Metadata {
     }
 
     fn validated(self) -> Result<Self, MetadataTooLarge> {
-        match self.size() {
-            size if size > Self::MAX_SIZE => Err(MetadataTooLarge { size }),
-            _ => Ok(self),
+        let size = self.size();
+        if size > Self::MAX_SIZE {
+            return Err(MetadataTooLarge { size });
         }
+
+        Ok(self)
     }
 }
 

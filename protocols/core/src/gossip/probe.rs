@@ -78,12 +78,15 @@ impl<A> Prober<A> {
     fn next_target(&mut self, table: &MemberTable<impl Sized>, rng: &mut SeededRng) -> Option<u32> {
         let is_eligible =
             |index: &u32| *index != LOCAL_INDEX && table.get(*index).state().is_active();
+
+        // If the current round has no eligible member left, try once more with a new round.
         for _ in 0..2 {
             while let Some(index) = self.round.pop() {
                 if is_eligible(&index) {
                     return Some(index);
                 }
             }
+
             for index in (0..table.slot_count()).filter(is_eligible) {
                 self.add(index, rng);
             }
@@ -114,6 +117,7 @@ impl<A: Clone + Eq> Gossip<A> {
         let is_eligible = |gossip: &Self, index| {
             index != LOCAL_INDEX && predicate(gossip.table.get(index).state())
         };
+
         let mut chosen = Vec::with_capacity(count);
 
         // Most members are active, so a few random draws usually suffice. A full scan is slow with
@@ -161,7 +165,6 @@ impl<A: Clone + Eq> Gossip<A> {
         let seq = self.prober.next_seq();
         let target = self.table.get(index);
         let id = target.member.id.clone();
-
         let to = target.member.address.clone();
         let generation = id.generation;
         let ping = Body::Ping { seq, generation };
@@ -190,15 +193,16 @@ impl<A: Clone + Eq> Gossip<A> {
     /// peers.
     fn contact_seeds(&mut self) {
         let candidates = self.reconnect_candidates();
-        for address in self
+        let addresses: Vec<_> = self
             .seeds
             .iter()
             .map(|(seed, _)| seed)
             .chain(&self.rejoin_addresses)
             .chain(&candidates)
             .cloned()
-            .collect::<Vec<_>>()
-        {
+            .collect();
+
+        for address in addresses {
             self.start_sync(address);
         }
     }
@@ -218,6 +222,7 @@ impl<A: Clone + Eq> Gossip<A> {
         // Missing nacks point to a local problem rather than to the target. If no indirect probes
         // were sent, there is no evidence either way.
         self.health.degrade(probe.missing_nacks);
+
         let Some(index) = self.table.find(&probe.target.name) else {
             return;
         };
@@ -242,11 +247,11 @@ impl<A: Clone + Eq> Gossip<A> {
 
         let seq = probe.seq;
         let generation = probe.target.generation;
-
         let Some(target) = self.table.find(&probe.target.name) else {
             return;
         };
 
+        // Draw one more than needed, because the target may be among them.
         let mut helpers =
             self.random_members(self.config.indirect_checks + 1, MemberState::is_active);
         helpers.retain(|helper| *helper != target);
@@ -255,7 +260,6 @@ impl<A: Clone + Eq> Gossip<A> {
         for helper in &helpers {
             let address = self.table.get(target).member.address.clone();
             let to = self.table.get(*helper).member.address.clone();
-
             let ping = Body::PingReq {
                 seq,
                 address,
@@ -282,12 +286,13 @@ impl<A: Clone + Eq> Gossip<A> {
             return false;
         }
 
-        let probe = self
-            .prober
-            .probe
-            .as_mut()
-            .filter(|pending| pending.seq == seq);
-        probe.is_some_and(|probe| !std::mem::replace(&mut probe.is_acked, true))
+        match &mut self.prober.probe {
+            Some(probe) if probe.seq == seq && !probe.is_acked => {
+                probe.is_acked = true;
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Pings `to` on behalf of a member whose direct probe timed out.

@@ -26,10 +26,13 @@ use super::probe::Prober;
 
 impl<A: Clone + Eq> Gossip<A> {
     pub(super) fn apply_local_update(&mut self, now: Duration, id: &MemberId, update: &Update<A>) {
+        if self.phase != Phase::Active {
+            return;
+        }
+
         let local_incarnation = self.table.local().incarnation;
         let local = self.local_member();
         match (id.cmp_generation(&local.id), update) {
-            _ if self.phase != Phase::Active => {}
             (Ordering::Less, _) => {}
             (Ordering::Greater, Update::Alive(_, conflicting))
                 if conflicting.address != local.address =>
@@ -100,8 +103,12 @@ impl<A: Clone + Eq> Gossip<A> {
 
     /// Returns the number of active members other than this node.
     pub(super) fn peer_count(&self) -> u32 {
-        let peer_count = self.table.active_count() - usize::from(self.phase == Phase::Active);
-        peer_count as u32
+        let active_count = self.table.active_count() as u32;
+        if self.phase == Phase::Active {
+            active_count - 1
+        } else {
+            active_count
+        }
     }
 
     /// Handles a message from a member that is down in the local view by telling it to rejoin. If
@@ -136,13 +143,18 @@ impl<A: Clone + Eq> Gossip<A> {
         /// disagrees with the peer that declared it down.
         const MIN_ACKED_PROBES: u32 = 3;
 
+        if self.peer_count() < 2 {
+            self.rejoin_via(now, from);
+            return;
+        }
+
         match &self.declared_down_by {
-            _ if self.peer_count() < 2 => self.rejoin_via(now, from),
             Some((declarer, acked_probes)) if *declarer == sender.name => {
                 if *acked_probes >= MIN_ACKED_PROBES {
                     self.send_declared_down(from, sender);
                 }
             }
+            // A second member agrees, and no probe was acked in between.
             Some((_, 0)) => self.rejoin_via(now, from),
             _ => self.declared_down_by = Some((sender.name.clone(), 0)),
         }
@@ -191,33 +203,35 @@ impl<A: Clone + Eq> Gossip<A> {
         let highest = previous.number().max(local.id.generation.number());
         local.id.generation = NodeGeneration::new(0, highest, self.rng.next_u64());
 
-        members
-            .into_iter()
-            .filter(|member| member.id.name != local.id.name)
-            .for_each(|peer| self.pending_down.push(peer));
-        self.flush_down_events(now, true);
+        for member in members {
+            if member.id.name != local.id.name {
+                self.pending_down.push(member);
+            }
+        }
+        self.flush_down_events();
         self.emit(MembershipEvent::Rejoining(local.id.clone()));
-        self.table = MemberTable::new(local);
-        self.seeds
-            .iter_mut()
-            .for_each(|(_, index)| *index = LOCAL_INDEX);
 
+        self.table = MemberTable::new(local);
+        for (_, index) in &mut self.seeds {
+            *index = LOCAL_INDEX;
+        }
         self.broadcast_queue = BroadcastQueue::default();
         self.prober = Prober::new(self.rng.next_u32());
         self.timers = Timers::new();
         self.broadcast_seq = 0;
         self.declared_down_by = None;
+
         self.timers
             .set(Timer::ProbeInterval, now + self.config.probe_interval);
         self.timers.set(
             Timer::Reconnect,
             now.saturating_add(self.config.reconnect_interval),
         );
-
         self.timers.set(
             Timer::FormerMembers,
             now.saturating_add(self.config.tombstone_timeout),
         );
+
         self.disseminate(now, LOCAL_INDEX);
     }
 }

@@ -57,11 +57,12 @@ impl Suspicion {
 
         // The suspect and the first accuser cannot provide confirmations.
         let expected = config.indirect_checks.min(member_count.saturating_sub(2));
-        let fraction = match expected {
-            _ if self.is_declared_down => 1.0,
-            0 => 1.0,
-            _ => ((confirmations + 1.0).ln() / (expected as f64 + 1.0).ln()).min(1.0),
+        let fraction = if self.is_declared_down || expected == 0 {
+            1.0
+        } else {
+            ((confirmations + 1.0).ln() / (expected as f64 + 1.0).ln()).min(1.0)
         };
+
         let timeout =
             Duration::try_from_secs_f64(max_timeout - (max_timeout - min_timeout) * fraction);
         self.started_at
