@@ -16,8 +16,9 @@ pub struct AcceptorState<N, V> {
 /// The state of a node on its first start.
 impl<N, V> Default for AcceptorState<N, V> {
     fn default() -> Self {
-        let promised = None;
-        let accepted = None;
-        Self { promised, accepted }
+        Self {
+            promised: None,
+            accepted: None,
+        }
     }
 }

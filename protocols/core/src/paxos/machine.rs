@@ -175,7 +175,8 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
 
         match message {
             Message::AfterPersist(PersistedMessage::Prepare(ballot)) => {
-                if self.try_promise(&from, &ballot) {
+                let is_promised = self.try_promise(&from, &ballot);
+                if is_promised {
                     let accepted = self.acceptor.accepted.clone();
                     let response = PersistedMessage::Promise(ballot, accepted);
                     self.outputs.send_after_persist(from, response);
@@ -185,7 +186,8 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
                 self.handle_promise(now, from, &ballot, accepted);
             }
             Message::Immediate(ImmediateMessage::Accept(proposal)) => {
-                if self.try_promise(&from, &proposal.ballot) {
+                let is_promised = self.try_promise(&from, &proposal.ballot);
+                if is_promised {
                     let response = PersistedMessage::Accepted(proposal.ballot.clone());
                     self.acceptor.accepted = Some(proposal);
                     self.outputs.send_after_persist(from, response);
@@ -230,9 +232,9 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
             && proposer.ballot == *ballot
             && !proposer.in_accept_phase
         {
-            accepted
-                .into_iter()
-                .for_each(|proposal| proposer.adopt(proposal));
+            if let Some(proposal) = accepted {
+                proposer.adopt(proposal);
+            }
             proposer.responders.insert(from);
 
             if self.quorum.is_reached(&proposer.responders) {
@@ -304,6 +306,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Machine for Paxos<N, V> {
         if self.timers.pop_expired(now).is_some() {
             self.retry(now);
         }
+
         self.flush(now);
     }
 

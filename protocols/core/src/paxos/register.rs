@@ -143,11 +143,14 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
             return;
         };
 
-        if !self.voters.contains(&id.node)
-            || self.journal_ids.insert(id.node.clone(), id.journal_id) == Some(id.journal_id)
-            || self.journal_ids.len() < self.voters.len()
-            || !self.voters.contains(&self.local.node)
-        {
+        if !self.voters.contains(&id.node) {
+            return;
+        }
+
+        let previous = self.journal_ids.insert(id.node.clone(), id.journal_id);
+        let is_changed = previous != Some(id.journal_id);
+        let knows_all_voters = self.journal_ids.len() >= self.voters.len();
+        if !is_changed || !knows_all_voters || !self.voters.contains(&self.local.node) {
             return;
         }
 
@@ -159,10 +162,10 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
             .collect();
         let quorum = Quorum::fixed(acceptors.iter().cloned(), acceptors.len())
             .expect("all members are a majority");
+
         let state = state.clone();
         let mut paxos = Paxos::open(self.local.clone(), quorum, state, self.fork_rng());
         paxos.handle(now, Input::Propose(acceptors));
-
         self.bootstrap = Some(paxos);
     }
 
@@ -217,9 +220,8 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
 
     fn persist(&mut self, progress: Progress<N, V>) {
         self.progress = progress.clone();
-        let journal_id = self.local.journal_id;
         let state = RegisterState {
-            journal_id,
+            journal_id: self.local.journal_id,
             progress,
         };
         self.outputs.push_back(RegisterOutput::Persist(state));
@@ -250,8 +252,8 @@ impl<N: Ord + Clone, V: Clone + Eq> Register<N, V> {
             }
         }
 
-        while let (Some(paxos), Progress::Deciding(acceptors, _)) =
-            (&mut self.decision, &self.progress)
+        while let Some(paxos) = &mut self.decision
+            && let Progress::Deciding(acceptors, _) = &self.progress
             && let Some(output) = paxos.poll_output()
         {
             let acceptors = acceptors.clone();
@@ -281,6 +283,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Machine for Register<N, V> {
             RegisterInput::Propose(value) => self.propose(now, value),
             RegisterInput::Received(packet) => self.receive(now, packet),
         }
+
         self.flush(now);
     }
 

@@ -120,9 +120,11 @@ impl Authenticator {
         self.verify_quorum(signatures.iter().map(|(signer, _)| *signer))?;
 
         let bytes = encode(&(Vote::KIND, vote));
-        signatures
-            .iter()
-            .try_for_each(|(signer, signature)| self.verify_bytes(*signer, &bytes, signature))
+        for (signer, signature) in signatures {
+            self.verify_bytes(*signer, &bytes, signature)?;
+        }
+
+        Ok(())
     }
 
     pub(super) fn verify_view_change(&self, message: &Signed<ViewChange>) -> Verdict {
@@ -144,7 +146,7 @@ impl Authenticator {
         Ok(())
     }
 
-    /// Verifies a new view, except for the view changes that `is_verified`.
+    /// Verifies a new view. Skips the view changes for which `is_verified` returns `true`.
     pub(super) fn verify_new_view(
         &self,
         message: &Signed<NewView>,

@@ -33,6 +33,7 @@ impl<S: Service> Replica<S> {
             .iter()
             .map(|chunk| self.auth.crypto.digest(&chunk.0))
             .collect();
+
         let vote = Vote {
             phase: Phase::Checkpoint,
             view: 0,
@@ -62,7 +63,10 @@ impl<S: Service> Replica<S> {
     /// reached it.
     pub(super) fn check_checkpoint(&mut self, latest: Vote) {
         let seq = latest.seq;
-        let (Some(own), Some(slot)) = (self.snapshots.get(&seq), self.slots.get(&seq)) else {
+        let Some(own) = self.snapshots.get(&seq) else {
+            return;
+        };
+        let Some(slot) = self.slots.get(&seq) else {
             return;
         };
 
@@ -73,6 +77,7 @@ impl<S: Service> Replica<S> {
             .filter(|vote| vote.phase == Phase::Checkpoint);
         let differing = votes.clone().filter(|vote| *vote != own.vote).count();
         let quorum = self.config().quorum();
+
         if let Some(certificate) = votes.find_map(|vote| slot.certify(vote, quorum)) {
             self.stabilize(certificate);
         } else if differing > self.config().max_faulty() {
@@ -104,9 +109,11 @@ impl<S: Service> Replica<S> {
         self.outputs.persist(Entry::Stable(certificate.clone()));
         self.outputs.emit(Event::CheckpointStable(seq));
         self.stable = Some(certificate);
+
         self.slots.retain(|slot, _| *slot > seq);
         self.snapshots.retain(|snapshot, _| *snapshot >= seq);
         self.transfer.clear();
+
         self.discard_diverged_state();
         self.fetch_chunk();
     }
@@ -136,6 +143,7 @@ impl<S: Service> Replica<S> {
     fn restore(&mut self, snapshot: &Snapshot) -> Result<(), String> {
         let chunks: Vec<_> = snapshot.chunks.iter().map(|chunk| &*chunk.0).collect();
         let bytes = chunks.concat();
+
         let (replies, state) = postcard::take_from_bytes(&bytes)
             .map_err(|error| format!("cannot decode the replies in a snapshot: {error}"))?;
         self.service.restore(snapshot.vote.seq, state)?;
@@ -168,8 +176,9 @@ impl<S: Service> Replica<S> {
         let Some(vote) = self.stable.as_ref().map(|stable| stable.vote) else {
             return Ok(());
         };
-        if !self.is_fetching_state() || (chunk.seq, chunk.index) != (vote.seq, self.transfer.len())
-        {
+
+        let is_next = chunk.seq == vote.seq && chunk.index == self.transfer.len();
+        if !self.is_fetching_state() || !is_next {
             return Ok(());
         }
 
@@ -177,8 +186,8 @@ impl<S: Service> Replica<S> {
         let is_valid = self.auth.snapshot_digest(&digests) == vote.digest
             && digests.get(chunk.index) == Some(&self.auth.crypto.digest(&data.0));
         ensure(is_valid, "the chunk does not match the stable checkpoint")?;
-        self.transfer.push(data);
 
+        self.transfer.push(data);
         if self.transfer.len() < digests.len() {
             self.fetch_chunk();
             return Ok(());

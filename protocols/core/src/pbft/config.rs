@@ -71,6 +71,7 @@ impl Config {
             ("view_change_timeout", view_change),
             ("request_timeout", self.request_timeout),
         ];
+
         let refuse = |key, reason| Err(ConfigError::new("PBFT", key, reason));
 
         // The keys are the setters of `PbftConfig`, through which users configure a group.
@@ -87,7 +88,10 @@ impl Config {
             refuse("max_command_size", "must be between 1 byte and 1 MiB")
         } else if !(1..=MAX_PAYLOAD_SIZE).contains(&self.chunk_size) {
             refuse("chunk_size", "must be between 1 byte and 1 MiB")
-        } else if let Some(&(key, _)) = durations.iter().find(|(_, it)| !TIMEOUTS.contains(it)) {
+        } else if let Some(&(key, _)) = durations
+            .iter()
+            .find(|(_, duration)| !TIMEOUTS.contains(duration))
+        {
             refuse(key, "must be between 1 ms and 1 hour")
         } else if view_change < 2 * retransmit {
             refuse(

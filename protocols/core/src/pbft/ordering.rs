@@ -40,18 +40,20 @@ impl Slot {
 
     /// Returns the request with `digest`, if the slot has it.
     pub(super) fn request(&self, digest: Digest) -> Option<&SignedRequest> {
+        let accepted = self
+            .accepted
+            .iter()
+            .map(|known| (&known.vote, &known.request));
         let certified = self
             .prepared
             .iter()
             .chain(&self.committed)
             .map(|known| (&known.certificate.vote, &known.request));
-        self.accepted
-            .iter()
-            .map(|known| (&known.vote, &known.request))
+
+        let (_, request) = accepted
             .chain(certified)
-            .find(|(vote, _)| vote.digest == digest)?
-            .1
-            .as_ref()
+            .find(|(vote, _)| vote.digest == digest)?;
+        request.as_ref()
     }
 }
 
@@ -75,8 +77,9 @@ impl<S: Service> Replica<S> {
     }
 
     fn pending_index(&self, client: MemberId) -> Option<usize> {
-        let mut pending = self.pending.iter();
-        pending.position(|pending| pending.request.signer == client)
+        self.pending
+            .iter()
+            .position(|pending| pending.request.signer == client)
     }
 
     pub(super) fn on_request(&mut self, request: SignedRequest) -> Verdict {
@@ -176,7 +179,6 @@ impl<S: Service> Replica<S> {
             seq,
             digest,
         };
-
         let accepted = Accepted { vote, request };
         self.outputs.persist(Entry::Accepted(accepted.clone()));
         let prepare = self.set_accepted(accepted);
@@ -184,8 +186,10 @@ impl<S: Service> Replica<S> {
         self.check_prepared(vote);
 
         // The commits may have overtaken the pre-prepare.
-        let phase = Phase::Commit;
-        self.check_committed(Vote { phase, ..vote });
+        self.check_committed(Vote {
+            phase: Phase::Commit,
+            ..vote
+        });
     }
 
     /// Stores `accepted`, and returns this replica's prepare for it.
@@ -206,8 +210,10 @@ impl<S: Service> Replica<S> {
         let supersedes = |known: &Signed<Vote>| {
             known.signer == vote.signer && known.body.phase == phase && known.body.view >= view
         };
+
         let slot = self.slots.get(&vote.body.seq);
         let is_known = slot.is_some_and(|slot| slot.votes.iter().any(supersedes));
+
         if !is_known && self.is_in_window(vote.body.seq) {
             let is_valid = phase != Phase::Checkpoint || view == 0;
             ensure(is_valid, "the checkpoint has a view")?;
@@ -240,8 +246,10 @@ impl<S: Service> Replica<S> {
     }
 
     pub(super) fn sign_commit(&self, prepare: Vote) -> Signed<Vote> {
-        let phase = Phase::Commit;
-        self.auth.sign(Vote { phase, ..prepare })
+        self.auth.sign(Vote {
+            phase: Phase::Commit,
+            ..prepare
+        })
     }
 
     fn check_prepared(&mut self, vote: Vote) {
@@ -353,7 +361,10 @@ impl<S: Service> Replica<S> {
             self.failed_views = 0;
         }
 
-        if let Some(pending) = index.and_then(|index| self.pending.remove(index))
+        // The pending request stays only if it is newer than the executed one. It then moves to the
+        // back of the queue.
+        if let Some(index) = index
+            && let Some(pending) = self.pending.remove(index)
             && !self.is_executed(&pending.request)
         {
             self.pending.push_back(pending);

@@ -160,9 +160,12 @@ impl<S: Service> Replica<S> {
             queries: Queries::new(id, session),
         };
 
-        let records = records.into_iter().map(|record| (record.key(), record.0));
         // In key order, the view and the low watermark precede the records that depend on them.
-        for entry in records.collect::<BTreeMap<_, _>>().into_values() {
+        let entries: BTreeMap<_, _> = records
+            .into_iter()
+            .map(|record| (record.key(), record.0))
+            .collect();
+        for entry in entries.into_values() {
             replica.recover(entry);
         }
 
@@ -291,8 +294,11 @@ impl<S: Service> Machine for Replica<S> {
     type Output = Output;
 
     fn handle(&mut self, now: Duration, input: Input) {
+        if self.is_halted {
+            return;
+        }
+
         match input {
-            _ if self.is_halted => return,
             Input::Persisted => self.on_persisted(),
             Input::Received(_) if self.outputs.is_backlogged() => return,
             Input::Received(message) => {

@@ -1,7 +1,6 @@
 //! Recovery from message loss: the queries of a replica, and its answers to those of its peers.
 
 use std::collections::BTreeMap;
-use std::mem::replace;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,7 +36,8 @@ impl Queries {
     pub(super) const fn new(id: MemberId, session: u64) -> Self {
         Self {
             next_tick: Duration::ZERO,
-            state_source: MemberId((id.0 == 0) as u16),
+            // The first replica other than this one.
+            state_source: MemberId(if id.0 == 0 { 1 } else { 0 }),
             is_stalled: true,
             executed_at_tick: 0,
             timestamp: Timestamp::new(session),
@@ -75,7 +75,9 @@ impl<S: Service> Replica<S> {
         let id = self.auth.id;
         let config = &self.auth.config;
         let queries = &mut self.queries;
-        queries.is_stalled = replace(&mut queries.executed_at_tick, self.executed) == self.executed;
+
+        queries.is_stalled = queries.executed_at_tick == self.executed;
+        queries.executed_at_tick = self.executed;
 
         for (_, count) in queries.received.values_mut() {
             *count = 0;
@@ -84,7 +86,6 @@ impl<S: Service> Replica<S> {
         // Rotate the source, in case the current one is faulty or lacks the snapshot.
         let next = |source: MemberId| MemberId((source.0 + 1) % config.replicas);
         queries.state_source = next(queries.state_source);
-
         if queries.state_source == id {
             queries.state_source = next(id);
         }
@@ -132,14 +133,13 @@ impl<S: Service> Replica<S> {
 
         let answers = match &query.body.wanted {
             Wanted::Progress(peer) => self.messages_after(peer),
-            Wanted::Requests(_, wanted) => {
-                let wanted = wanted.iter().take(MAX_RESPONSE_SLOTS);
-                wanted
-                    .filter_map(|(seq, digest)| self.find_request(*seq, *digest))
-                    .cloned()
-                    .map(Body::Fetched)
-                    .collect()
-            }
+            Wanted::Requests(_, wanted) => wanted
+                .iter()
+                .take(MAX_RESPONSE_SLOTS)
+                .filter_map(|(seq, digest)| self.find_request(*seq, *digest))
+                .cloned()
+                .map(Body::Fetched)
+                .collect(),
             Wanted::Chunk { seq, index } => {
                 Vec::from_iter(self.chunk(*seq, *index).map(Body::Chunk))
             }
@@ -162,7 +162,7 @@ impl<S: Service> Replica<S> {
 
         if !self.is_active && peer.view <= self.view {
             messages.extend(self.view_changes.get(&id).cloned().map(Body::ViewChange));
-        } else if (peer.view, peer.is_active) < (self.view, true) {
+        } else if peer.view < self.view || (peer.view == self.view && !peer.is_active) {
             messages.extend(self.new_view.clone().map(Body::NewView));
         }
 

@@ -68,11 +68,11 @@ impl<S: Service> Replica<S> {
         } else {
             // Wait for a quorum of view changes, or an isolated replica would keep raising its
             // view.
-            self.view_changes
+            let changes = self
+                .view_changes
                 .values()
-                .filter(|change| change.body.view >= self.view)
-                .count()
-                >= self.config().quorum()
+                .filter(|change| change.body.view >= self.view);
+            changes.count() >= self.config().quorum()
         };
 
         let remaining = match self.view_timer {
@@ -104,12 +104,13 @@ impl<S: Service> Replica<S> {
             stable: self.stable.clone(),
             prepared: prepared.map(|known| known.certificate.clone()).collect(),
         }));
+
         self.failed_views = self.failed_views.saturating_add(1);
         self.outputs.emit(Event::ViewChangeStarted(view));
         self.outputs
             .persist(Entry::ViewChange(Arc::clone(&message)));
-
         self.broadcast(&Body::ViewChange(Arc::clone(&message)));
+
         self.set_view_change(message);
         self.try_start_view();
         self.fetch_requests();
@@ -127,7 +128,7 @@ impl<S: Service> Replica<S> {
 
     /// Returns whether this replica has entered `view` or moved beyond it.
     const fn has_reached(&self, view: u64) -> bool {
-        view < self.view || view == self.view && self.is_active
+        view < self.view || (view == self.view && self.is_active)
     }
 
     pub(super) fn on_view_change(&mut self, message: Arc<Signed<ViewChange>>) -> Verdict {
@@ -191,7 +192,6 @@ impl<S: Service> Replica<S> {
         for change in changes {
             let mut missing = self.missing_requests(&change.body);
             missing.truncate(MAX_RESPONSE_SLOTS);
-
             if !missing.is_empty() {
                 let query = self.sign_query(Wanted::Requests(change.signer, missing));
                 self.outputs.send(change.signer, query);
@@ -215,8 +215,8 @@ impl<S: Service> Replica<S> {
     /// As the next primary, starts the view if a quorum of view changes is complete.
     pub(super) fn try_start_view(&mut self) {
         let quorum = self.config().quorum();
-        let changes = self.received_view_changes();
-        let view_changes: Vec<_> = changes
+        let view_changes: Vec<_> = self
+            .received_view_changes()
             .filter(|change| self.missing_requests(&change.body).is_empty())
             .take(quorum)
             .cloned()
@@ -233,6 +233,7 @@ impl<S: Service> Replica<S> {
             .into_iter()
             .map(|(seq, digest)| (seq, self.find_request(seq, digest).cloned()))
             .collect();
+
         self.enter_view(&message);
         self.broadcast(&Body::NewView(message));
 
@@ -250,6 +251,7 @@ impl<S: Service> Replica<S> {
                 .verify_new_view(message, |change| known.get(&change.signer) == Some(change))?;
             self.enter_view(message);
         }
+
         Ok(())
     }
 
@@ -261,6 +263,7 @@ impl<S: Service> Replica<S> {
         if let Some(stable) = message.body.stable() {
             self.stabilize(stable.clone());
         }
+
         self.set_new_view(Arc::clone(message));
     }
 
