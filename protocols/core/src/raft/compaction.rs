@@ -51,12 +51,13 @@ impl<C> Raft<C> {
             return;
         };
 
-        if index > self.applied_index
-            || index <= previous_index
-            // A write applies its compaction before its entries.
-            || previous_index > self.outputs.persisted_index()
-            || self.follower_needs_entries_before(previous_index)
-        {
+        if index > self.applied_index || index <= previous_index {
+            return;
+        }
+
+        // A write applies its compaction before its entries.
+        let is_previous_persisted = previous_index <= self.outputs.persisted_index();
+        if !is_previous_persisted || self.follower_needs_entries_before(previous_index) {
             return;
         }
 
@@ -66,13 +67,16 @@ impl<C> Raft<C> {
             digest,
         });
 
-        // Snapshots of a large state can be frequent, but are far more to send than these entries.
+        // A large state can have frequent snapshots. Keep its latest entries anyway, because they
+        // cost far less to send than a snapshot.
         let retained = self.config.max_uncommitted_size;
-        self.log.compact(if digest.length > retained as u64 {
+        let compact_index = if digest.length > retained as u64 {
             previous_index.min(self.log.last_index_before(retained))
         } else {
             previous_index
-        });
+        };
+
+        self.log.compact(compact_index);
         self.outputs.write_snapshot(&snapshot, &self.log);
         self.snapshot = Some(snapshot);
     }
@@ -86,18 +90,21 @@ impl<C> Raft<C> {
             return false;
         };
 
-        let length = self
+        let snapshot_length = self
             .snapshot
             .as_ref()
             .map_or(0, |snapshot| snapshot.length());
+        let max_retained_size = self
+            .config
+            .max_uncommitted_size
+            .max(snapshot_length as usize);
+        let has_room = self.log.resident_size() < max_retained_size
+            && self.log.total_size() / MAX_RETAINED_FACTOR < max_retained_size;
 
-        let max_retained_size = self.config.max_uncommitted_size.max(length as usize);
-        let mut peers = leader.peers.values();
-        self.log.resident_size() < max_retained_size
-            && self.log.total_size() / MAX_RETAINED_FACTOR < max_retained_size
-            && peers.any(|peer| {
-                (peer.match_index < index || peer.snapshot_transfer.is_some())
-                    && peer.is_responsive()
+        has_room
+            && leader.peers.values().any(|peer| {
+                let is_behind = peer.match_index < index || peer.snapshot_transfer.is_some();
+                is_behind && peer.is_responsive()
             })
     }
 
@@ -107,7 +114,10 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        let (Some(progress), Some(latest)) = (leader.peers.get_mut(to), &self.snapshot) else {
+        let Some(progress) = leader.peers.get_mut(to) else {
+            return;
+        };
+        let Some(latest) = &self.snapshot else {
             return;
         };
 
@@ -116,10 +126,7 @@ impl<C> Raft<C> {
             return;
         }
 
-        let max_inflight_bytes = self
-            .config
-            .max_size_per_msg
-            .saturating_mul(self.config.max_inflight_msgs);
+        let max_inflight_bytes = self.config.max_inflight_bytes();
         let Some((snapshot, offset)) = progress.next_chunk(latest, max_inflight_bytes) else {
             return;
         };
@@ -211,36 +218,35 @@ impl<C> Raft<C> {
             _ => PartialSnapshot::new(Arc::clone(&chunk.snapshot)),
         };
 
-        if partial.append(&chunk) {
+        let is_appended = partial.append(&chunk);
+        if is_appended {
             self.outputs.write_chunk(chunk);
         }
 
-        let response = |length, has_gap| PersistedMessage::InstallSnapshotResponse {
-            last_included,
-            length,
-            has_gap,
-        };
-
-        let SnapshotDigest { length, .. } = partial.digest;
+        let length = partial.digest.length;
         if length < partial.snapshot.length() {
             self.partial_snapshot = Some(partial);
-            self.outputs
-                .send_after_persist(term, from, response(length, offset > length));
+            let response = PersistedMessage::InstallSnapshotResponse {
+                last_included,
+                length,
+                has_gap: offset > length,
+            };
+            self.outputs.send_after_persist(term, from, response);
             return;
         }
 
-        if partial.digest == partial.snapshot.digest {
+        let response = if partial.digest == partial.snapshot.digest {
             self.install_snapshot(partial.snapshot);
-            self.outputs.send_after_persist(
-                term,
-                from,
-                PersistedMessage::AppendAccepted(last_included.index),
-            );
+            PersistedMessage::AppendAccepted(last_included.index)
         } else {
             self.outputs.emit(Event::CorruptSnapshot(from.clone()));
-            self.outputs
-                .send_after_persist(term, from, response(0, false));
-        }
+            PersistedMessage::InstallSnapshotResponse {
+                last_included,
+                length: 0,
+                has_gap: false,
+            }
+        };
+        self.outputs.send_after_persist(term, from, response);
     }
 
     /// Replaces the log up to `snapshot`. If the log lacks the snapshot's last entry, none of its
@@ -248,7 +254,7 @@ impl<C> Raft<C> {
     fn install_snapshot(&mut self, snapshot: Arc<SnapshotMeta>) {
         let last_included = snapshot.last_included;
         if self.log.entry_id(last_included.index) == Some(last_included) {
-            self.log.compact(last_included.index)
+            self.log.compact(last_included.index);
         } else {
             self.log = RaftLog::new(last_included, Arc::new(snapshot.configuration.clone()));
             self.outputs.discard_log();

@@ -12,6 +12,7 @@ use super::membership_config::{Configuration, MemberKind};
 use super::message::ImmediateMessage;
 use super::output::Event;
 use super::role::Role;
+use super::slow_disk::LogIndexes;
 use crate::Health;
 
 impl<C> Raft<C> {
@@ -59,6 +60,7 @@ impl<C> Raft<C> {
         };
 
         let current = self.log.configuration();
+
         // A change left by a previous leader can still be overwritten until this leader has
         // committed an entry in its own term.
         if current.is_joint()
@@ -67,16 +69,8 @@ impl<C> Raft<C> {
             return Err(RequestError::MembershipChangeInProgress);
         }
 
-        let mut voters = next
-            .members()
-            .filter(|(_, kind)| *kind == MemberKind::Voter);
-
         // A replica counts as caught up if its lag fits within the in-flight window.
-        let max_lag_bytes = self
-            .config
-            .max_size_per_msg
-            .saturating_mul(self.config.max_inflight_msgs);
-
+        let max_lag_bytes = self.config.max_inflight_bytes();
         let has_caught_up = |replica: &ReplicaId| {
             let match_index = leader
                 .peers
@@ -84,10 +78,13 @@ impl<C> Raft<C> {
                 .map_or(0, |progress| progress.match_index);
             // A replica that has never responded is not caught up, however short the log is.
             current.is_voting(replica)
-                || match_index >= leader.term_start_index
-                    && self.log.is_lag_within(match_index, max_lag_bytes)
+                || (match_index >= leader.term_start_index
+                    && self.log.is_lag_within(match_index, max_lag_bytes))
         };
 
+        let mut voters = next
+            .members()
+            .filter(|(_, kind)| *kind == MemberKind::Voter);
         match voters.find(|(replica, _)| !has_caught_up(replica)) {
             Some((replica, _)) => Err(RequestError::LearnerNotCaughtUp(replica.clone())),
             None => Ok(()),
@@ -125,7 +122,8 @@ impl<C> Raft<C> {
         let is_committed =
             !configuration.is_joint() && self.commit_index >= self.log.configuration_index();
         let is_voter = configuration.kind_of(&self.local_id) == Some(MemberKind::Voter);
-        let transferee = if self.is_awaiting_repair() || is_committed && !is_voter {
+
+        let transferee = if self.is_awaiting_repair() || (is_committed && !is_voter) {
             self.best_transferee()
         } else {
             self.healthier_transferee(now)
@@ -160,30 +158,28 @@ impl<C> Raft<C> {
             return None;
         };
 
-        let last_index = self.log.last_entry_id().index;
-        let indexes = [
-            self.outputs.persisted_index(),
-            self.commit_index,
-            last_index,
-        ];
+        let indexes = LogIndexes {
+            persisted: self.outputs.persisted_index(),
+            committed: self.commit_index,
+            last: self.log.last_entry_id().index,
+        };
         let health = if leader.disk.is_slow(now, indexes, &self.config) {
             self.health.min(Health::Impaired)
         } else {
             self.health
         };
 
-        if health >= Health::Suspect && !is_damaged || leader.transfer.is_some() {
+        let is_fit = health >= Health::Suspect && !is_damaged;
+        if is_fit || leader.transfer.is_some() {
             return None;
         }
 
         let round = leader.confirmed_round;
-        let index = leader.term_start_index;
+        let min_index = self.commit_index.max(leader.term_start_index);
         self.successors(health)
-            .filter(|(_, progress)| {
-                progress.acked_round >= round
-                    && progress.match_index >= self.commit_index.max(index)
+            .find(|(_, progress)| {
+                progress.acked_round >= round && progress.match_index >= min_index
             })
-            .next()
             .map(|(peer, _)| peer.clone())
     }
 
@@ -196,6 +192,9 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &self.role else {
             return None;
         };
+        if leader.transfer.is_some() {
+            return None;
+        }
 
         let configuration = self.log.configuration();
         let voters = leader.peers.iter().filter(|(peer, progress)| {
@@ -205,9 +204,8 @@ impl<C> Raft<C> {
         });
 
         let is_responsive = |progress: &Progress| progress.acked_round >= leader.confirmed_round;
-        let best =
-            voters.max_by_key(|(_, progress)| (is_responsive(progress), progress.match_index));
-        best.filter(|_| leader.transfer.is_none())
+        voters
+            .max_by_key(|(_, progress)| (is_responsive(progress), progress.match_index))
             .map(|(peer, _)| peer.clone())
     }
 
@@ -219,10 +217,9 @@ impl<C> Raft<C> {
             Role::Leader(leader)
                 if leader.transfer.is_none() && to != self.local_id && is_voter =>
             {
-                let timeout_now_sent = false;
                 leader.transfer = Some(LeaderTransfer {
                     to,
-                    timeout_now_sent,
+                    timeout_now_sent: false,
                 });
 
                 let deadline = now.saturating_add(self.config.election_timeout_max);
@@ -246,10 +243,12 @@ impl<C> Raft<C> {
             return;
         };
 
-        let progress = leader.peers.get(&transfer.to);
-        if progress.is_none_or(|progress| progress.match_index < self.log.last_entry_id().index)
-            || leader.proposals.last_index() > self.commit_index
-        {
+        let last_index = self.log.last_entry_id().index;
+        let has_whole_log = leader
+            .peers
+            .get(&transfer.to)
+            .is_some_and(|progress| progress.match_index >= last_index);
+        if !has_whole_log || leader.proposals.last_index() > self.commit_index {
             return;
         }
 
@@ -257,6 +256,7 @@ impl<C> Raft<C> {
         leader.transfer_seq += 1;
         let to = transfer.to.clone();
         let transfer_seq = leader.transfer_seq;
+
         self.end_lease(now);
         self.send(&to, ImmediateMessage::TimeoutNow(transfer_seq));
     }

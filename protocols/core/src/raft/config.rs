@@ -233,6 +233,11 @@ impl RaftConfig {
         self.lease_for(self.election_timeout_min)
     }
 
+    /// Returns the approximate number of bytes that may be in flight to one follower.
+    pub(super) const fn max_inflight_bytes(&self) -> usize {
+        self.max_size_per_msg.saturating_mul(self.max_inflight_msgs)
+    }
+
     /// Returns the length of the lease if the followers ignore vote requests for `timeout`.
     pub(super) fn lease_for(&self, timeout: Duration) -> Duration {
         let drift = f64::from(self.max_clock_drift_ppm.min(1_000_000)) / 1e6;

@@ -42,12 +42,14 @@ impl<C> Raft<C> {
             let mut members = configuration.members();
             members.any(|(replica, kind)| kind.is_voting() && *replica != self.local_id)
         };
+
         let current = self.log.configuration();
+        if !current.is_voting(&self.local_id) || has_other_voter(current) {
+            return false;
+        }
+
         let index = self.log.configuration_index();
-        current.is_voting(&self.local_id)
-            && !has_other_voter(current)
-            && (index <= self.commit_index
-                || !has_other_voter(self.log.configuration_at(index - 1)))
+        index <= self.commit_index || !has_other_voter(self.log.configuration_at(index - 1))
     }
 
     /// Schedules an election after a random delay, to avoid split votes (thesis, 3.4).
@@ -101,6 +103,7 @@ impl<C> Raft<C> {
         self.timers.cancel(&Timer::CheckQuorum);
         self.timers.cancel(&Timer::LeaseExpiry);
         self.timers.cancel(&Timer::Transfer);
+
         self.role = Role::Follower;
         self.leader = None;
         self.outputs.emit(Event::SteppedDown(reason));
@@ -113,7 +116,6 @@ impl<C> Raft<C> {
     pub(super) fn become_pre_candidate(&mut self, now: Duration) {
         self.defer_election(now);
         self.leader = None;
-
         if !self.may_campaign() {
             return;
         }
@@ -121,10 +123,12 @@ impl<C> Raft<C> {
         self.pre_vote_round += 1;
         let round = self.pre_vote_round;
         let last_entry = self.log.last_entry_id();
+
         self.role = Role::PreCandidate(BTreeSet::new());
         self.for_each_other_voter(|raft, voter| {
             raft.send(voter, ImmediateMessage::PreVote { round, last_entry })
         });
+
         self.handle_pre_vote_response(now, self.local_id.clone(), round);
     }
 
@@ -134,24 +138,31 @@ impl<C> Raft<C> {
     /// In the second case, replicas that lack the entry need its vote but cannot get it, so it must
     /// remain electable until the entry is replicated (thesis, 4.2.2).
     fn may_campaign(&self) -> bool {
-        let configuration_index = self.log.configuration_index();
-        let was_voting = || {
-            self.log
-                .configuration_at(configuration_index - 1)
+        if self.log.configuration().is_voting(&self.local_id) {
+            return true;
+        }
+
+        let index = self.log.configuration_index();
+        index > self.commit_index
+            && self
+                .log
+                .configuration_at(index - 1)
                 .is_voting(&self.local_id)
-        };
-        self.log.configuration().is_voting(&self.local_id)
-            || configuration_index > self.commit_index && was_voting()
     }
 
     fn for_each_other_voter(&mut self, send: impl Fn(&mut Self, &ReplicaId)) {
-        let members = self.log.configuration().members();
-        let others: BTreeSet<_> = members.map(|(replica, _)| replica.clone()).collect();
-        let configuration = self.log.configuration().clone();
-        let is_other_voter =
-            |other: &&ReplicaId| **other != self.local_id && configuration.is_voting(other);
-        let voters: Vec<_> = others.iter().filter(is_other_voter).collect();
-        voters.into_iter().for_each(|voter| send(self, voter));
+        // The set removes the duplicates of a joint configuration.
+        let configuration = self.log.configuration();
+        let voters: BTreeSet<_> = configuration
+            .members()
+            .map(|(replica, _)| replica)
+            .filter(|replica| **replica != self.local_id && configuration.is_voting(replica))
+            .cloned()
+            .collect();
+
+        for voter in &voters {
+            send(self, voter);
+        }
     }
 
     /// Answers a vote request with `NotAMember` if this replica is the leader and `from` has been
@@ -188,11 +199,9 @@ impl<C> Raft<C> {
             && round == self.pre_vote_round
         {
             granted.insert(from);
-            if self
-                .log
-                .configuration()
-                .quorum_value(|voter| granted.contains(voter))
-            {
+
+            let configuration = self.log.configuration();
+            if configuration.quorum_value(|voter| granted.contains(voter)) {
                 self.campaign(now, None);
             }
         }
@@ -204,6 +213,7 @@ impl<C> Raft<C> {
         self.become_follower(now, self.hard_state.term + 1);
         self.hard_state.voted_for = Some(self.local_id.clone());
         self.outputs.write_hard_state(&self.hard_state);
+
         self.role = Role::Candidate {
             vote_seq: self.outputs.last_write_seq(),
             votes: BTreeSet::new(),
@@ -253,11 +263,9 @@ impl<C> Raft<C> {
     pub(super) fn handle_vote_response(&mut self, now: Duration, from: ReplicaId) {
         if let Role::Candidate { votes, .. } = &mut self.role {
             votes.insert(from);
-            if self
-                .log
-                .configuration()
-                .quorum_value(|voter| votes.contains(voter))
-            {
+
+            let configuration = self.log.configuration();
+            if configuration.quorum_value(|voter| votes.contains(voter)) {
                 self.become_leader(now);
             }
         }

@@ -8,6 +8,7 @@ use super::id::ReplicaId;
 use super::machine::Raft;
 use super::message::{Heartbeat, ImmediateMessage, PersistedMessage};
 use super::output::{Event, FatalError};
+use super::repair::RepairSource;
 use super::role::Role;
 use crate::Health;
 
@@ -42,16 +43,18 @@ impl<C> Raft<C> {
         entries: Vec<Arc<Entry<C>>>,
         leader_commit: u64,
     ) {
-        if !is_contiguous(prev, &entries) || !self.accept_leader(now, &from) {
+        if !is_contiguous(prev, &entries) {
             return;
         }
 
-        if self.has_no_room_until_repair(leader_commit) {
+        let is_accepted = self.accept_leader(now, &from);
+        if !is_accepted || self.has_no_room_until_repair(leader_commit) {
             return;
         }
 
-        let compacted_index = self.log.compacted().index;
         // Compacted entries are committed, so they are known to match the leader's.
+        let compacted_index = self.log.compacted().index;
+
         if prev.index >= compacted_index && self.log.term(prev.index) != Some(prev.term) {
             let hint = self.log.find_conflict(prev);
             self.send(&from, ImmediateMessage::AppendRejected { prev, hint });
@@ -86,12 +89,14 @@ impl<C> Raft<C> {
     /// the term at the heartbeat's `match_index` as well as the log length, because a journal
     /// restored from an old copy may hold a different entry at that index.
     fn has_lost_entries(&self, heartbeat: &Heartbeat) -> bool {
-        let terms = self
-            .log
-            .term(heartbeat.match_index)
-            .zip(heartbeat.match_term);
-        heartbeat.match_index > self.log.last_entry_id().index
-            || terms.is_some_and(|(local_term, leader_term)| local_term != leader_term.get())
+        if heartbeat.match_index > self.log.last_entry_id().index {
+            return true;
+        }
+
+        match (self.log.term(heartbeat.match_index), heartbeat.match_term) {
+            (Some(local_term), Some(leader_term)) => local_term != leader_term.get(),
+            _ => false,
+        }
     }
 
     /// Acknowledges a heartbeat, advances the commit index, and repeats `AppendAccepted` if the
@@ -116,30 +121,33 @@ impl<C> Raft<C> {
             self.received_index = self.received_index.max(heartbeat.match_index);
         }
 
-        self.update_repair(!heartbeat.is_damaged);
-        let round = heartbeat.round;
+        self.update_repair(if heartbeat.is_damaged {
+            RepairSource::Unavailable
+        } else {
+            RepairSource::IntactLeader
+        });
+
         let received_index = self.received_index;
         self.revoked_transfer = self.revoked_transfer.max(Some(heartbeat.revoked_transfer));
         self.commit_index = self
             .commit_index
             .max(heartbeat.leader_commit.min(received_index));
 
-        self.send(
-            from,
-            ImmediateMessage::HeartbeatResponse {
-                round,
-                received_index,
-                // It would ignore a leadership transfer.
-                health: if self.is_starting(now) {
-                    Health::Withdrawn
-                } else {
-                    self.health
-                },
-                election_timeout: self.config.election_timeout_min,
-                is_damaged: self.is_damaged(),
-                repair_index: self.repair_index,
-            },
-        );
+        // A replica in its startup grace period would ignore a leadership transfer.
+        let health = if self.is_starting(now) {
+            Health::Withdrawn
+        } else {
+            self.health
+        };
+        let response = ImmediateMessage::HeartbeatResponse {
+            round: heartbeat.round,
+            received_index,
+            health,
+            election_timeout: self.config.election_timeout_min,
+            is_damaged: self.is_damaged(),
+            repair_index: self.repair_index,
+        };
+        self.send(from, response);
 
         if received_index > heartbeat.match_index {
             let response = PersistedMessage::AppendAccepted(received_index);
@@ -152,9 +160,12 @@ impl<C> Raft<C> {
 /// Returns whether `entries` follow `prev` with consecutive indexes and non-decreasing terms.
 fn is_contiguous<C>(prev: EntryId, entries: &[Arc<Entry<C>>]) -> bool {
     let mut last = prev;
-    entries.iter().all(|entry| {
-        let follows = entry.id.index == last.index + 1 && entry.id.term >= last.term;
+    for entry in entries {
+        if entry.id.index != last.index + 1 || entry.id.term < last.term {
+            return false;
+        }
         last = entry.id;
-        follows
-    })
+    }
+
+    true
 }

@@ -152,10 +152,8 @@ impl Progress {
         self.is_probing = false;
         self.end_useless_transfer();
 
-        while self
-            .inflight
-            .front()
-            .is_some_and(|last_index| *last_index <= index)
+        while let Some(last_index) = self.inflight.front()
+            && *last_index <= index
         {
             self.inflight.pop_front();
         }
@@ -164,7 +162,11 @@ impl Progress {
     /// Ends the transfer of a snapshot that the follower would not install.
     fn end_useless_transfer(&mut self) {
         let lowest = self.repair_index.unwrap_or(self.match_index + 1);
-        (self.snapshot_transfer).take_if(|it| it.snapshot.last_included.index < lowest);
+        if let Some(transfer) = &self.snapshot_transfer
+            && transfer.snapshot.last_included.index < lowest
+        {
+            self.snapshot_transfer = None;
+        }
     }
 
     /// Returns whether a snapshot is sent alongside entries. Their progress must then not hide the
@@ -220,7 +222,6 @@ impl Progress {
 
         let length = transfer.snapshot.length();
         let has_more = transfer.sent_bytes < length || length == 0;
-
         let can_pipeline = is_progressing && transfer.acked_bytes >= transfer.recovery_offset;
         let window = if can_pipeline {
             max_inflight_bytes as u64
@@ -228,10 +229,12 @@ impl Progress {
             1
         };
         let has_capacity = transfer.sent_bytes - transfer.acked_bytes < window;
-        let should_load = !transfer.is_loading && has_more && has_capacity;
-        transfer.is_loading |= should_load;
+        if transfer.is_loading || !has_more || !has_capacity {
+            return None;
+        }
 
-        should_load.then(|| (Arc::clone(&transfer.snapshot), transfer.sent_bytes))
+        transfer.is_loading = true;
+        Some((Arc::clone(&transfer.snapshot), transfer.sent_bytes))
     }
 
     /// Returns the transfer if it is waiting for the chunk of `snapshot` at `offset` to be loaded.
@@ -253,13 +256,11 @@ impl Progress {
         length: u64,
         has_gap: bool,
     ) {
-        let transfer = self.snapshot_transfer.as_mut();
-        let Some(transfer) =
-            transfer.filter(|transfer| transfer.snapshot.last_included == last_included)
-        else {
+        let Some(transfer) = &mut self.snapshot_transfer else {
             return;
         };
-        if length >= transfer.snapshot.length() {
+        if transfer.snapshot.last_included != last_included || length >= transfer.snapshot.length()
+        {
             return;
         }
 
@@ -329,6 +330,7 @@ impl Progress {
     pub(super) fn tick(&mut self) {
         self.silent_ticks = INACTIVE_TICKS.min(self.silent_ticks + 1);
         self.backoff_ticks = self.backoff_ticks.saturating_sub(1);
+
         let transfer = self
             .snapshot_transfer
             .as_mut()
@@ -345,10 +347,11 @@ impl Progress {
                 transfer.rewind();
             }
 
-            match self.is_probing {
+            if self.is_probing {
                 // The match point is still unknown, so repeat the probe at the same index.
-                true => self.inflight.clear(),
-                false => self.become_probe(self.match_index),
+                self.inflight.clear();
+            } else {
+                self.become_probe(self.match_index);
             }
         }
     }

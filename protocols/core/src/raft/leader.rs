@@ -12,6 +12,7 @@ use super::leader_state::LeaderState;
 use super::machine::{Raft, Timer};
 use super::message::{Heartbeat, ImmediateMessage};
 use super::output::Event;
+use super::repair::RepairSource;
 use super::role::Role;
 use crate::Epoch;
 
@@ -32,7 +33,7 @@ impl<C> Raft<C> {
             .values()
             .map(|peer| peer.election_timeout)
             .min()
-            .filter(|it| *it < self.config.election_timeout_min)
+            .filter(|timeout| *timeout < self.config.election_timeout_min)
     }
 
     fn heartbeat_interval(&self) -> Duration {
@@ -49,16 +50,19 @@ impl<C> Raft<C> {
         let term_start_index = self.log.last_entry_id().index + 1;
         self.role = Role::Leader(Box::new(LeaderState::new(term_start_index)));
         self.revoked_transfer = Some(0);
-        self.update_repair(false);
+        self.update_repair(RepairSource::Unavailable);
         self.sync_progress();
+
         self.leader = Some(self.local_id.clone());
         self.timers.cancel(&Timer::Election);
         self.timers.cancel(&Timer::LeaderLease);
 
         let deadline = now.saturating_add(self.config.election_timeout_max);
         self.timers.set(Timer::CheckQuorum, deadline);
+
         let epoch = Epoch::new(self.group, self.hard_state.term);
         self.outputs.emit(Event::BecameLeader(epoch));
+
         self.append_entry(0, Payload::Noop);
         self.tick_heartbeat(now);
     }
@@ -70,7 +74,9 @@ impl<C> Raft<C> {
         self.timers.set(Timer::Heartbeat, next_heartbeat);
 
         if let Role::Leader(leader) = &mut self.role {
-            leader.peers.values_mut().for_each(Progress::tick);
+            for progress in leader.peers.values_mut() {
+                progress.tick();
+            }
         }
 
         self.broadcast_heartbeat(now);
@@ -124,6 +130,7 @@ impl<C> Raft<C> {
                 let Some(transfer) = &leader.transfer else {
                     return true;
                 };
+
                 let reason = RequestError::TransferInProgress(transfer.to.clone());
                 self.outputs.refuse(id, reason);
             }
@@ -135,7 +142,10 @@ impl<C> Raft<C> {
 
     /// Appends `command` to the log, possibly after a delay, or refuses request `id`.
     pub(super) fn propose(&mut self, now: Duration, id: u64, size: u32, command: C) {
-        let (true, Role::Leader(leader)) = (self.accepts_proposal(id), &self.role) else {
+        if !self.accepts_proposal(id) {
+            return;
+        }
+        let Role::Leader(leader) = &self.role else {
             return;
         };
 
@@ -150,10 +160,11 @@ impl<C> Raft<C> {
         }
 
         if uncommitted_size + size as usize > max_uncommitted_size {
-            let size = uncommitted_size;
-            let limit = max_uncommitted_size;
-            self.outputs
-                .refuse(id, RequestError::UncommittedLimit { size, limit });
+            let reason = RequestError::UncommittedLimit {
+                size: uncommitted_size,
+                limit: max_uncommitted_size,
+            };
+            self.outputs.refuse(id, reason);
             return;
         }
 
@@ -177,6 +188,7 @@ impl<C> Raft<C> {
         };
 
         leader.heartbeat_round += 1;
+
         let round = leader.heartbeat_round;
         for (peer, progress) in &leader.peers {
             let heartbeat = ImmediateMessage::Heartbeat(Heartbeat {
@@ -190,7 +202,6 @@ impl<C> Raft<C> {
                 revoked_transfer: self.revoked_transfer.unwrap_or_default(),
                 is_damaged,
             });
-
             self.outputs.send(self.hard_state.term, peer, heartbeat);
         }
 
@@ -207,7 +218,8 @@ impl<C> Raft<C> {
     }
 
     pub(super) fn end_lease(&mut self, now: Duration) {
-        if self.timers.cancel(&Timer::LeaseExpiry) {
+        let had_lease = self.timers.cancel(&Timer::LeaseExpiry);
+        if had_lease {
             self.outputs.emit(Event::LeaseExtended(now));
         }
     }
@@ -217,8 +229,10 @@ impl<C> Raft<C> {
     /// both measured from when that round was sent.
     fn confirm_leadership(&mut self, now: Duration) {
         let can_hold_lease = self.can_hold_lease();
-        let timeout = self.shorter_follower_timeout();
-        let lease = (self.config).lease_for(timeout.unwrap_or(self.config.election_timeout_min));
+        let timeout = self
+            .shorter_follower_timeout()
+            .unwrap_or(self.config.election_timeout_min);
+        let lease = self.config.lease_for(timeout);
 
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -237,6 +251,8 @@ impl<C> Raft<C> {
 
         if let Some(quorum_deadline) = self.timers.get(&Timer::HeartbeatRound(round)) {
             self.timers.set(Timer::CheckQuorum, quorum_deadline);
+
+            // The round was sent one `election_timeout_max` before its deadline.
             let lease_expiry = quorum_deadline + lease - self.config.election_timeout_max;
             if can_hold_lease && lease_expiry > now && leader.can_extend_lease(round) {
                 self.timers.set(Timer::LeaseExpiry, lease_expiry);
@@ -314,15 +330,17 @@ impl<C> Raft<C> {
         let last_index = if leader.transfer.is_some() || self.commit_index >= leader.batch_end {
             self.log.last_entry_id().index
         } else {
-            (self
-                .outputs
-                .submitted_index(self.config.max_inflight_writes))
-            .max(leader.batch_end)
+            self.outputs
+                .submitted_index(self.config.max_inflight_writes)
+                .max(leader.batch_end)
         };
         leader.batch_end = last_index;
 
         let term = self.hard_state.term;
-        let snapshot_index = self.snapshot.as_ref().map(|it| it.last_included.index);
+        let snapshot_index = self
+            .snapshot
+            .as_ref()
+            .map(|snapshot| snapshot.last_included.index);
         let mut need_snapshot = Vec::new();
         for (peer, progress) in &mut leader.peers {
             if progress.repair_index.is_some() && progress.repair_index <= snapshot_index {
@@ -352,9 +370,9 @@ impl<C> Raft<C> {
         }
 
         // These followers are damaged, or need entries that have been compacted.
-        need_snapshot
-            .iter()
-            .for_each(|peer| self.send_snapshot(peer));
+        for peer in &need_snapshot {
+            self.send_snapshot(peer);
+        }
     }
 
     /// Records that `from` has persisted the log up to `index`.
@@ -415,10 +433,11 @@ impl<C> Raft<C> {
             && let Some(progress) = leader.peers.get_mut(from)
         {
             let round = round.min(leader.heartbeat_round);
-            let timeout = progress.election_timeout;
+            let previous_timeout = progress.election_timeout;
             progress.handle_heartbeat_response(round, received_index, state);
 
-            if progress.election_timeout < timeout {
+            // A shorter timeout needs more frequent heartbeats, starting with the next one.
+            if progress.election_timeout < previous_timeout {
                 let due = now.saturating_add(self.heartbeat_interval());
                 let due = self
                     .timers

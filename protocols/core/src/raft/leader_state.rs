@@ -106,6 +106,8 @@ struct PendingRead {
 
 impl PendingProposals {
     pub(super) fn push(&mut self, index: u64, id: u64, size: usize) {
+        debug_assert!(index > self.last_index(), "proposals must be in log order");
+
         self.queue.push_back(PendingProposal { index, id, size });
         self.uncommitted_size += size;
     }
@@ -120,13 +122,14 @@ impl PendingProposals {
         let count = self
             .queue
             .partition_point(|proposal| proposal.index <= commit_index);
-        self.queue
-            .drain(..count)
-            .map(|proposal| {
-                self.uncommitted_size -= proposal.size;
-                (proposal.index, proposal.id)
-            })
-            .collect()
+
+        let mut committed = Vec::with_capacity(count);
+        for proposal in self.queue.drain(..count) {
+            self.uncommitted_size -= proposal.size;
+            committed.push((proposal.index, proposal.id));
+        }
+
+        committed
     }
 }
 

@@ -70,12 +70,14 @@ impl<C> RaftLog<C> {
 
     /// Returns the active configuration: the latest in the log, committed or not (thesis, 4.1).
     pub(super) fn configuration(&self) -> &Arc<Configuration> {
-        &self.configurations[self.configurations.len() - 1].1
+        let (_, configuration) = &self.configurations[self.configurations.len() - 1];
+        configuration
     }
 
     /// Returns the index at which the active configuration took effect.
     pub(super) fn configuration_index(&self) -> u64 {
-        self.configurations[self.configurations.len() - 1].0
+        let (start_index, _) = self.configurations[self.configurations.len() - 1];
+        start_index
     }
 
     /// Returns the configuration at the compaction point and all later ones.
@@ -90,7 +92,8 @@ impl<C> RaftLog<C> {
         let count = self
             .configurations
             .partition_point(|(start_index, _)| *start_index <= index);
-        &self.configurations[count.saturating_sub(1)].1
+        let (_, configuration) = &self.configurations[count.saturating_sub(1)];
+        configuration
     }
 
     fn offset(&self, index: u64) -> Option<usize> {
@@ -129,11 +132,8 @@ impl<C> RaftLog<C> {
             .entries
             .partition_point(|entry| entry.id.term <= id.term);
 
-        match term_count
-            .min(max_count)
-            .min(self.entries.len())
-            .checked_sub(1)
-        {
+        let count = term_count.min(max_count).min(self.entries.len());
+        match count.checked_sub(1) {
             Some(offset) => self.entries[offset].id,
             None if self.compacted.term <= id.term && self.compacted.index <= id.index => {
                 self.compacted
@@ -154,14 +154,18 @@ impl<C> RaftLog<C> {
 
         let first = offset.min(self.entries.len());
         let mut remaining = max_size;
-        let fitting = self.entries.range(first..).take_while(|entry| {
+        let mut count = 0;
+        for entry in self.entries.range(first..) {
             let index = entry.id.index;
-            let fits = index <= last_index && (index == from || entry.size() <= remaining);
-            remaining = remaining.saturating_sub(entry.size());
-            fits
-        });
+            let fits = index == from || entry.size() <= remaining;
+            if index > last_index || !fits {
+                break;
+            }
 
-        let count = fitting.count();
+            remaining = remaining.saturating_sub(entry.size());
+            count += 1;
+        }
+
         self.entries.range(first..first + count).cloned().collect()
     }
 
@@ -173,25 +177,37 @@ impl<C> RaftLog<C> {
 
     /// Like [`is_lag_within`](Self::is_lag_within), for the entries up to `last_index`.
     pub(super) fn is_range_within(&self, index: u64, last_index: u64, max_size: usize) -> bool {
+        if index < self.compacted.index {
+            return false;
+        }
+
         let later = self.last_entry_id().index.saturating_sub(last_index) as usize;
         let count = last_index.saturating_sub(index) as usize;
-        let entries = self.entries.iter().rev().skip(later).take(count);
-        let mut sizes = entries.scan(0, |total, entry| {
-            *total += entry.size();
-            Some(*total)
-        });
-        index >= self.compacted.index && sizes.all(|total| total <= max_size)
+        let mut total = 0;
+        for entry in self.entries.iter().rev().skip(later).take(count) {
+            total += entry.size();
+            if total > max_size {
+                return false;
+            }
+        }
+
+        true
     }
 
     /// Returns the highest index after which the entries total at least `size` bytes, or the
     /// compaction point if there is none.
     pub(super) fn last_index_before(&self, size: usize) -> u64 {
         let mut remaining = self.total_size;
-        let surplus = self.entries.iter().take_while(|entry| {
+        let mut index = self.compacted.index;
+        for entry in &self.entries {
             remaining -= entry.size();
-            remaining >= size
-        });
-        self.compacted.index + surplus.count() as u64
+            if remaining < size {
+                break;
+            }
+            index += 1;
+        }
+
+        index
     }
 
     /// Appends `entry`. Panics unless it has the next index and its term does not decrease.
@@ -221,6 +237,7 @@ impl<C> RaftLog<C> {
         {
             let removed = self.entries.drain(offset..);
             self.total_size -= removed.map(|entry| entry.size()).sum::<usize>();
+
             while self.configurations.len() > 1 && self.configuration_index() >= from {
                 self.configurations.pop_back();
             }
@@ -229,10 +246,10 @@ impl<C> RaftLog<C> {
 
     /// Discards the entries up to and including `last_index`.
     pub(super) fn compact(&mut self, last_index: u64) {
-        let Some(compacted) = self
-            .entry_id(last_index)
-            .filter(|_| last_index > self.compacted.index)
-        else {
+        if last_index <= self.compacted.index {
+            return;
+        }
+        let Some(compacted) = self.entry_id(last_index) else {
             return;
         };
 

@@ -133,8 +133,11 @@ impl<C> Raft<C> {
         }
 
         state.validate()?;
+
         let mut log = RaftLog::new(state.compacted, Arc::new(state.configuration));
-        state.entries.into_iter().for_each(|entry| log.push(entry));
+        for entry in state.entries {
+            log.push(entry);
+        }
 
         let applied_index = state
             .snapshot
@@ -271,6 +274,7 @@ impl<C> Raft<C> {
             Role::Leader(leader) => Some(&leader.peers),
             _ => None,
         };
+
         peers
             .into_iter()
             .flatten()
@@ -432,6 +436,7 @@ impl<C> Raft<C> {
         let is_ahead = self.is_leader()
             && committed > self.applied_index.max(persisted)
             && self.log.is_range_within(persisted, committed, limit);
+
         if is_ahead {
             committed
         } else {
@@ -532,10 +537,12 @@ impl<C> Machine for Raft<C> {
     }
 
     fn poll_output(&mut self) -> Option<Output<C>> {
-        self.outputs.poll().or_else(|| {
-            self.flush();
-            self.outputs.poll()
-        })
+        if let Some(output) = self.outputs.poll() {
+            return Some(output);
+        }
+
+        self.flush();
+        self.outputs.poll()
     }
 
     fn poll_timeout(&self) -> Option<Duration> {

@@ -67,7 +67,9 @@ impl Configuration {
     /// ```
     /// use greenroom_protocols_core::raft::{Configuration, MemberKind, ReplicaId};
     ///
-    /// let replica = |node: &str, journal_id| ReplicaId { node: node.parse().unwrap(), journal_id
+    /// let replica = |node: &str, journal_id| ReplicaId {
+    ///     node: node.parse().unwrap(),
+    ///     journal_id,
     /// };
     /// let a = (replica("a", 7), MemberKind::Voter);
     /// let b = (replica("b", 8), MemberKind::Voter);
@@ -199,7 +201,9 @@ fn majority_value<V: Ord + Copy + Default>(
         .filter(|(_, kind)| kind.is_voting())
         .map(|(replica, _)| value(replica))
         .collect();
+
     values.sort_unstable();
+
     let median = values.len().saturating_sub(1) / 2;
     values.get(median).copied().unwrap_or_default()
 }

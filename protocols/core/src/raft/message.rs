@@ -66,10 +66,11 @@ impl<C> Message<C> {
             _ => [zero; 2],
         };
 
-        let mut ids = ids.iter();
         self.term < MAX_TERM_OR_INDEX
             && !self.has_evicted_entries()
-            && ids.all(|id| id.term <= self.term && id.index < MAX_TERM_OR_INDEX)
+            && ids
+                .iter()
+                .all(|id| id.term <= self.term && id.index < MAX_TERM_OR_INDEX)
     }
 }
 

@@ -212,11 +212,11 @@ impl<C> OutputQueue<C> {
 
     pub(super) fn send_after_persist(&mut self, term: u64, to: &ReplicaId, body: PersistedMessage) {
         let message = self.message(term, to, Body::AfterPersist(body));
-        match self.last_write_seq() {
-            write_seq if write_seq <= self.persisted_seq => {
-                self.queue.push_back(Output::Send(message))
-            }
-            write_seq => self.awaiting_persist.push_back((write_seq, message)),
+        let write_seq = self.last_write_seq();
+        if write_seq <= self.persisted_seq {
+            self.queue.push_back(Output::Send(message));
+        } else {
+            self.awaiting_persist.push_back((write_seq, message));
         }
     }
 
@@ -294,15 +294,18 @@ impl<C> OutputQueue<C> {
     pub(super) fn discard_log(&mut self) {
         self.staged.entries.clear();
         self.persisted_index = 0;
-        self.inflight_writes
-            .iter_mut()
-            .for_each(|(_, last_index)| *last_index = 0);
+        for (_, last_index) in &mut self.inflight_writes {
+            *last_index = 0;
+        }
     }
 
     /// Stages a snapshot received from the leader, after which `log` is what remains.
     pub(super) fn install_snapshot(&mut self, snapshot: &Arc<SnapshotMeta>, log: &RaftLog<C>) {
         // A write applies its compaction before its entries.
-        (self.staged.entries).retain(|entry| entry.id.index > log.compacted().index);
+        self.staged
+            .entries
+            .retain(|entry| entry.id.index > log.compacted().index);
+
         self.last_index = log.last_entry_id().index;
         self.installed_seq = self.staged.seq;
         self.write_snapshot(snapshot, log);
@@ -322,8 +325,7 @@ impl<C> OutputQueue<C> {
             ..
         } = &self.staged;
 
-        let is_empty = chunks.is_empty() && entries.is_empty();
-        hard_state.is_some() || compaction.is_some() || !is_empty
+        hard_state.is_some() || compaction.is_some() || !chunks.is_empty() || !entries.is_empty()
     }
 
     /// Returns the sequence number of the write that contains the most recent change.
@@ -344,8 +346,11 @@ impl<C> OutputQueue<C> {
     /// Returns the last log index that will be durable after the in-flight writes, and after the
     /// staged write if it can start now.
     pub(super) fn submitted_index(&self, max_inflight_writes: usize) -> u64 {
+        if self.can_flush(max_inflight_writes) {
+            return self.last_index;
+        }
+
         match self.inflight_writes.back() {
-            _ if self.can_flush(max_inflight_writes) => self.last_index,
             Some((_, last_index)) => *last_index,
             None => self.persisted_index,
         }

@@ -136,15 +136,18 @@ impl<C> PersistentState<C> {
         }
 
         for chunk in &write.chunks {
-            let partial = self.partial_snapshot.take();
-            let mut partial = partial
+            let mut partial = self
+                .partial_snapshot
+                .take()
                 .filter(|partial| partial.snapshot == chunk.snapshot && chunk.offset > 0)
                 .unwrap_or_else(|| PartialSnapshot::new(Arc::clone(&chunk.snapshot)));
 
-            if !partial.append(chunk) {
-                let last = partial.digest.length;
-                let next = chunk.offset;
-                return Err(LogGapError { last, next });
+            let is_appended = partial.append(chunk);
+            if !is_appended {
+                return Err(LogGapError {
+                    last: partial.digest.length,
+                    next: chunk.offset,
+                });
             }
 
             self.partial_snapshot = Some(partial);

@@ -30,6 +30,13 @@ pub enum Integrity {
     Lost,
 }
 
+/// Whether there is a leader whose snapshot can repair this replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RepairSource {
+    IntactLeader,
+    Unavailable,
+}
+
 impl<C> Raft<C> {
     /// Returns the integrity that was last [set](super::Input::SetIntegrity), or
     /// [`Intact`](Integrity::Intact) if a snapshot has been installed since.
@@ -70,16 +77,25 @@ impl<C> Raft<C> {
         if self.integrity != Integrity::Lost {
             self.integrity = integrity;
         }
-        self.update_repair(self.is_awaiting_repair());
+
+        // Only a heartbeat shows whether the leader is intact, so a wait that has begun continues.
+        self.update_repair(if self.is_awaiting_repair() {
+            RepairSource::IntactLeader
+        } else {
+            RepairSource::Unavailable
+        });
     }
 
     /// Starts or ends the wait for a snapshot.
-    pub(super) fn update_repair(&mut self, has_intact_leader: bool) {
+    pub(super) fn update_repair(&mut self, source: RepairSource) {
         let must_wait = match self.integrity {
             Integrity::Intact => false,
-            Integrity::Damaged { wants_repair } => wants_repair && has_intact_leader,
+            Integrity::Damaged { wants_repair } => {
+                wants_repair && source == RepairSource::IntactLeader
+            }
             Integrity::Lost => true,
         };
+
         let index = self.applied_index.max(self.snapshot_index()) + 1;
         self.repair_index = must_wait.then(|| self.repair_index.unwrap_or(index));
     }

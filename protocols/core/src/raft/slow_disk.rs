@@ -29,15 +29,29 @@ struct Sample {
     commit_time: Option<Duration>,
 }
 
+/// The progress of the leader's log.
+#[derive(Clone, Copy)]
+pub(super) struct LogIndexes {
+    pub(super) persisted: u64,
+    pub(super) committed: u64,
+    pub(super) last: u64,
+}
+
 impl DiskMonitor {
     /// Takes the leader's indexes, and returns whether its writes have been slow for a whole
     /// election timeout. A write that is shorter than a heartbeat interval is never slow.
     pub(super) fn is_slow(
         &mut self,
         now: Duration,
-        [persisted, committed, last]: [u64; 3],
+        indexes: LogIndexes,
         config: &RaftConfig,
     ) -> bool {
+        let LogIndexes {
+            persisted,
+            committed,
+            last,
+        } = indexes;
+
         let mut pending = Duration::ZERO;
         if let Some(sample) = &mut self.sample {
             let elapsed = now.saturating_sub(sample.started_at);
@@ -46,14 +60,16 @@ impl DiskMonitor {
             }
 
             let is_slow = sample.commit_time.is_some_and(|commit_time| {
-                elapsed
-                    > config
-                        .heartbeat_interval
-                        .max(commit_time.saturating_mul(SLOWDOWN))
+                let limit = commit_time.saturating_mul(SLOWDOWN);
+                elapsed > limit.max(config.heartbeat_interval)
             });
 
             if persisted >= sample.index {
-                self.slow_for = (self.slow_for.saturating_add(elapsed)) * u32::from(is_slow);
+                self.slow_for = if is_slow {
+                    self.slow_for.saturating_add(elapsed)
+                } else {
+                    Duration::ZERO
+                };
                 self.sample = None;
             } else if is_slow {
                 pending = elapsed;

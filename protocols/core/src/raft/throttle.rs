@@ -52,14 +52,20 @@ impl<C> Raft<C> {
 
     /// Starts to throttle once a follower lags by the limit, and stops once none lags at all.
     pub(super) fn update_throttle(&mut self) {
-        let (Role::Leader(leader), Some(limit)) = (&self.role, self.config.max_follower_lag) else {
+        let Role::Leader(leader) = &self.role else {
+            return;
+        };
+        let Some(limit) = self.config.max_follower_lag else {
             return;
         };
 
         let limit = if self.throttle.is_active { 0 } else { limit };
         let log = &self.log;
         let committed = self.commit_index;
-        let mut peers = leader.peers.iter().filter(|(_, it)| it.is_responsive());
+        let mut peers = leader
+            .peers
+            .iter()
+            .filter(|(_, progress)| progress.is_responsive());
         self.throttle.is_active = peers.any(|(peer, progress)| {
             // A promotion needs the uncommitted entries too, so there must be few of them.
             log.configuration().kind_of(peer) == Some(MemberKind::Staging)
@@ -84,16 +90,22 @@ impl<C> Raft<C> {
     /// waiting proposals.
     pub(super) fn advance_throttle(&mut self, now: Duration) {
         let throttle = &mut self.throttle;
-        throttle.is_active &= matches!(&self.role, Role::Leader(it) if it.transfer.is_none());
+        let can_throttle = matches!(&self.role, Role::Leader(leader) if leader.transfer.is_none());
+        if !can_throttle {
+            throttle.is_active = false;
+        }
 
         let mut room = usize::MAX;
         if throttle.is_active {
-            if let Some((_, start)) = throttle
-                .window
-                .take_if(|window| window.0 <= self.commit_index)
+            if let Some((last_index, appended_at)) = throttle.window
+                && last_index <= self.commit_index
             {
-                // The commit may have waited for a quorum to return.
-                let pause = (now.saturating_sub(start)).min(self.config.election_timeout_min);
+                throttle.window = None;
+
+                // The pause is limited, because the commit may have waited for a quorum to return.
+                let pause = now
+                    .saturating_sub(appended_at)
+                    .min(self.config.election_timeout_min);
                 self.timers.set(Timer::Throttle, now.saturating_add(pause));
             }
 
@@ -101,15 +113,16 @@ impl<C> Raft<C> {
                 return;
             }
 
-            room = (self.config.max_size_per_msg).saturating_mul(self.config.max_inflight_msgs);
+            room = self.config.max_inflight_bytes();
         }
 
         throttle.window = None;
         while room > 0
             && let Some((id, size, command)) = self.throttle.waiting.pop_front()
         {
-            self.throttle.waiting_size -= size as usize + PROPOSAL_OVERHEAD;
-            room = room.saturating_sub(size as usize + PROPOSAL_OVERHEAD);
+            let waiting_size = size as usize + PROPOSAL_OVERHEAD;
+            self.throttle.waiting_size -= waiting_size;
+            room = room.saturating_sub(waiting_size);
 
             if self.accepts_proposal(id) {
                 self.append_proposal(id, size, command);

@@ -21,7 +21,7 @@ impl Cluster {
         for node in self.nodes.clone() {
             if self
                 .raft(node)
-                .is_some_and(|it| it.health != Health::Healthy)
+                .is_some_and(|raft| raft.health != Health::Healthy)
             {
                 self.input(node, Input::SetHealth(Health::Healthy));
             }

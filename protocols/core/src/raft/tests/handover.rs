@@ -24,7 +24,8 @@ fn respond(leader: &mut TestNode, healths: [Health; 2]) {
 
 fn successor(leader: &mut TestNode) -> Option<String> {
     let mut sent = leader.take_sent().into_iter();
-    let transfer = sent.find(|it| matches!(it.1, Body::Immediate(ImmediateMessage::TimeoutNow(_))));
+    let transfer =
+        sent.find(|(_, body)| matches!(body, Body::Immediate(ImmediateMessage::TimeoutNow(_))));
     transfer.map(|(to, _)| to)
 }
 

@@ -16,12 +16,14 @@ impl Cluster {
     /// catch up without the snapshot of a damaged one.
     fn can_lose(&self, node: NodeId) -> bool {
         let raft = |node: &NodeId| Some(&self.world.node(*node).replica.as_ref()?.0);
-        let (lost, intact): (Vec<&NodeId>, Vec<_>) =
-            (self.nodes.iter()).partition(|it| **it == node || self.world.node(**it).is_damaged);
+        let (lost, intact): (Vec<&NodeId>, Vec<_>) = self
+            .nodes
+            .iter()
+            .partition(|other| **other == node || self.world.node(**other).is_damaged);
         let needed = lost.into_iter().filter_map(raft).map(Raft::snapshot_index);
         let stored = intact.into_iter().filter_map(raft);
         stored
-            .map(|it| it.commit_index.min(it.persisted_index()))
+            .map(|raft| raft.commit_index.min(raft.persisted_index()))
             .max()
             >= needed.max()
     }
