@@ -65,14 +65,14 @@ impl<R: Clone> Progress<R> {
 
     /// Merges `other` into this view, and returns `false` if nothing changed.
     pub fn merge(&mut self, other: &Self) -> bool {
-        other
-            .0
-            .iter()
-            .enumerate()
-            .filter_map(|(step, status)| Some((step, status.clone()?)))
-            .fold(false, |is_new, (step, status)| {
-                self.record(step, status) || is_new
-            })
+        let mut is_changed = false;
+        for (step, status) in other.0.iter().enumerate() {
+            if let Some(status) = status {
+                is_changed |= self.record(step, status.clone());
+            }
+        }
+
+        is_changed
     }
 
     /// Returns the action that the participant responsible for `step` should take now, if any. A
@@ -81,11 +81,9 @@ impl<R: Clone> Progress<R> {
     #[must_use]
     pub fn next_action(&self, graph: &StepGraph, step: usize) -> Option<StepAction> {
         let node = graph.as_slice().get(step)?;
-        let has_status = |step: &usize, compensated: bool| match self.get(*step) {
-            Some(StepStatus::Completed(_)) => !compensated,
-            Some(StepStatus::Compensated) => compensated,
-            None => false,
-        };
+        let is_completed = |step: &usize| matches!(self.get(*step), Some(StepStatus::Completed(_)));
+        let is_compensated =
+            |step: &usize| matches!(self.get(*step), Some(StepStatus::Compensated));
 
         let is_compensating = self
             .0
@@ -94,16 +92,14 @@ impl<R: Clone> Progress<R> {
             .any(|status| matches!(status, StepStatus::Compensated));
 
         match self.get(step) {
-            None if !is_compensating => node
-                .dependencies
-                .iter()
-                .all(|dependency| has_status(dependency, false))
-                .then_some(StepAction::Execute),
-            None | Some(StepStatus::Completed(_)) if is_compensating => node
-                .dependents
-                .iter()
-                .all(|dependent| has_status(dependent, true))
-                .then_some(StepAction::Compensate),
+            None if !is_compensating => {
+                let is_ready = node.dependencies.iter().all(is_completed);
+                is_ready.then_some(StepAction::Execute)
+            }
+            None | Some(StepStatus::Completed(_)) if is_compensating => {
+                let is_ready = node.dependents.iter().all(is_compensated);
+                is_ready.then_some(StepAction::Compensate)
+            }
             _ => None,
         }
     }
@@ -116,11 +112,13 @@ impl<R: Clone> Progress<R> {
                 .iter()
                 .all(|slot| slot.as_ref().is_some_and(predicate))
         };
-        if all_steps(|status| matches!(status, StepStatus::Completed(_))) {
-            return Some(SagaOutcome::Completed);
-        }
 
-        all_steps(|status| matches!(status, StepStatus::Compensated))
-            .then_some(SagaOutcome::Compensated)
+        if all_steps(|status| matches!(status, StepStatus::Completed(_))) {
+            Some(SagaOutcome::Completed)
+        } else if all_steps(|status| matches!(status, StepStatus::Compensated)) {
+            Some(SagaOutcome::Compensated)
+        } else {
+            None
+        }
     }
 }

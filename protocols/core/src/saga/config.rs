@@ -191,7 +191,8 @@ impl SagaPlan {
     ///
     /// Panics if the graph has no such step.
     pub fn set_config(&mut self, step: usize, config: StepConfig) {
-        self.steps[step].0 = config;
+        let (current, _) = &mut self.steps[step];
+        *current = config;
     }
 
     /// Replaces the [deadline](SagaConfig::deadline).
@@ -205,7 +206,8 @@ impl SagaPlan {
     ///
     /// Panics if the graph has no such step.
     pub fn set_wait(&mut self, step: usize, duration: Duration) {
-        self.steps[step].1 = duration;
+        let (_, wait) = &mut self.steps[step];
+        *wait = duration;
     }
 
     /// Returns the settings of `step`.
@@ -214,10 +216,12 @@ impl SagaPlan {
     ///
     /// Panics if the graph has no such step.
     pub fn config(&self, step: usize) -> &StepConfig {
-        &self.steps[step].0
+        let (config, _) = &self.steps[step];
+        config
     }
 
     pub(super) fn wait(&self, step: usize) -> Duration {
-        self.steps[step].1
+        let (_, wait) = self.steps[step];
+        wait
     }
 }

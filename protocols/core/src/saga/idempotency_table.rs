@@ -17,7 +17,8 @@ use super::idempotency_key::IdempotencyKey;
 ///
 /// # let key = IdempotencyKey::default();
 /// # let demo = async {
-/// let (mut rooms, mut table) = (1, IdempotencyTable::default());
+/// let mut rooms = 1;
+/// let mut table = IdempotencyTable::default();
 /// for attempt in 0..3 {
 ///     let reserve = async {
 ///         rooms -= 1;
@@ -81,9 +82,18 @@ fn intersect(ours: &[(u64, u64)], theirs: impl Iterator<Item = (u64, u64)>) -> V
         // Keeps the result ascending, whatever a key contains.
         let start = start.max(last_end);
         last_end = end.max(start);
-        let later = &ours[ours.partition_point(|our| our.1 <= start)..];
-        let overlapping = later.iter().take_while(|it| it.0 < end && start < end);
-        both.extend(overlapping.map(|it| (it.0.max(start), it.1.min(end))));
+
+        if start >= end {
+            continue;
+        }
+
+        let first = ours.partition_point(|(_, our_end)| *our_end <= start);
+        for &(our_start, our_end) in &ours[first..] {
+            if our_start >= end {
+                break;
+            }
+            both.push((our_start.max(start), our_end.min(end)));
+        }
     }
 
     both
@@ -104,6 +114,7 @@ impl<R: Clone> IdempotencyTable<R> {
                 open_runs: vec![(0, u64::MAX)],
                 outcomes: BTreeMap::new(),
             });
+
         if key.epoch < state.epoch || !contains(&state.open_runs, key.run) {
             return Err(ReceiverError::Stale);
         }
@@ -162,12 +173,12 @@ impl<R: Clone> IdempotencyTable<R> {
     /// Returns [`ReceiverError::Refused`] if the step was refused or compensated, and
     /// [`ReceiverError::Stale`] if no outcome is recorded.
     pub fn outcome(&self, key: &IdempotencyKey) -> Result<R, ReceiverError> {
-        let outcomes = self.0.get(&key.executor).map(|state| &state.outcomes);
-        outcomes
-            .and_then(|outcomes| outcomes.get(&(key.run, key.step.clone())))
-            .map_or(Err(ReceiverError::Stale), |result| {
-                result.clone().map_err(ReceiverError::Refused)
-            })
+        let outcome = self
+            .0
+            .get(&key.executor)
+            .and_then(|state| state.outcomes.get(&(key.run, key.step.clone())))
+            .ok_or(ReceiverError::Stale)?;
+        outcome.clone().map_err(ReceiverError::Refused)
     }
 
     /// Returns the recorded outcome of a step. If there is none, permanently refuses the step.
@@ -177,15 +188,12 @@ impl<R: Clone> IdempotencyTable<R> {
     /// Returns [`ReceiverError::Refused`] if the step was never executed, was refused or was
     /// compensated, and [`ReceiverError::Stale`] if `key` is stale.
     pub fn resolve_or_reject(&mut self, key: &IdempotencyKey) -> Result<R, ReceiverError> {
-        let entry = self
+        let outcome = self
             .executor_state(key)?
             .outcomes
-            .entry((key.run, key.step.clone()));
-        let refused = || Err("step was rejected before it was executed".to_owned());
-        entry
-            .or_insert_with(refused)
-            .clone()
-            .map_err(ReceiverError::Refused)
+            .entry((key.run, key.step.clone()))
+            .or_insert_with(|| Err("step was rejected before it was executed".to_owned()));
+        outcome.clone().map_err(ReceiverError::Refused)
     }
 
     /// Runs `compensation` if the step was executed, and refuses the step from then on.
@@ -209,8 +217,10 @@ impl<R: Clone> IdempotencyTable<R> {
     ) -> Result<(), ReceiverError> {
         let step_key = (key.run, key.step.clone());
         let executed = match self.executor_state(key)?.outcomes.get(&step_key) {
-            Some(outcome) => outcome.clone().ok().map(Some),
-            None => key.completed_earlier.then_some(None),
+            Some(Ok(result)) => Some(Some(result.clone())),
+            // The step was executed in an earlier run, whose outcomes are gone.
+            None if key.completed_earlier => Some(None),
+            Some(Err(_)) | None => None,
         };
 
         if let Some(result) = executed {

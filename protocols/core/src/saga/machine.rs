@@ -139,32 +139,40 @@ impl<R: Clone> Saga<R> {
             outputs: OutputQueue::new(),
         };
 
-        records.into_iter().for_each(|record| saga.apply(record));
+        for record in records {
+            saga.apply(record);
+        }
+
         if saga.outcome.is_none() {
-            let is_late = saga.plan.deadline.is_some_and(|deadline| deadline <= now);
-            if is_late && saga.steps.iter().any(StepState::is_unsettled) {
-                saga.request_abort(AbortCause::Deadline);
-            }
-
-            // Check this first, to avoid retrying steps that are about to be compensated.
-            if saga.abort_requested && !saga.is_compensating {
-                saga.maybe_start_compensation();
-            }
-
-            for step in 0..saga.steps.len() {
-                if !saga.is_compensating && matches!(saga.steps[step], StepState::Executing(_)) {
-                    saga.attempt(step);
-                }
-            }
-
-            if let Some(deadline) = saga.plan.deadline {
-                saga.timers.set(Timer::Deadline, deadline);
-            }
-
-            saga.advance(now);
+            saga.start(now);
         }
 
         saga
+    }
+
+    /// Continues an unfinished saga from the state that its records describe.
+    fn start(&mut self, now: Duration) {
+        let is_late = self.plan.deadline.is_some_and(|deadline| deadline <= now);
+        if is_late && self.steps.iter().any(StepState::is_unsettled) {
+            self.request_abort(AbortCause::Deadline);
+        }
+
+        // Check this first, to avoid retrying steps that are about to be compensated.
+        if self.abort_requested && !self.is_compensating {
+            self.maybe_start_compensation();
+        }
+
+        for step in 0..self.steps.len() {
+            if !self.is_compensating && matches!(self.steps[step], StepState::Executing(_)) {
+                self.attempt(step);
+            }
+        }
+
+        if let Some(deadline) = self.plan.deadline {
+            self.timers.set(Timer::Deadline, deadline);
+        }
+
+        self.advance(now);
     }
 
     /// Makes the change that `record` describes.
@@ -213,7 +221,6 @@ impl<R: Clone> Saga<R> {
 
         self.timers.cancel(&Timer::Retry(step));
         self.timers.cancel(&Timer::Wait(step));
-
         if let StepState::Waiting(until) = state {
             self.timers.set(Timer::Wait(step), until);
         }
@@ -243,10 +250,11 @@ impl<R: Clone> Saga<R> {
     #[must_use]
     pub fn signal(&self, step: usize) -> SignalState<&R> {
         let kind = self.plan.graph.kind_of(step);
+        if !matches!(kind, Some(StepKind::Signal | StepKind::OptionalSignal)) {
+            return SignalState::Closed;
+        }
+
         match self.signals.get(&step) {
-            _ if !matches!(kind, Some(StepKind::Signal | StepKind::OptionalSignal)) => {
-                SignalState::Closed
-            }
             Some(Some(value)) => SignalState::Received(value),
             Some(None) => SignalState::TimedOut,
             None if self.is_compensating || self.outcome.is_some() => SignalState::Closed,
@@ -317,7 +325,7 @@ impl<R: Clone> Saga<R> {
         })
     }
 
-    /// Returns whether `retry` applies, which it does not if `step` has moved on since.
+    /// Makes `step` wait for its stored `retry`. Returns `false` if the step has moved on since.
     fn restore_retry(&mut self, step: usize, retry: StepRetry) -> bool {
         use StepState::{Compensating, Executing, Resolving};
 
@@ -334,10 +342,11 @@ impl<R: Clone> Saga<R> {
 
     /// Requests the next attempt to execute, resolve or compensate `step`.
     fn attempt(&mut self, step: usize) {
-        if let Some(retry) = self.retries.remove(&step)
-            && self.restore_retry(step, retry)
-        {
-            return;
+        if let Some(retry) = self.retries.remove(&step) {
+            let is_restored = self.restore_retry(step, retry);
+            if is_restored {
+                return;
+            }
         }
 
         match &mut self.steps[step] {
@@ -389,7 +398,8 @@ impl<R: Clone> Saga<R> {
 
         // A wait can end at once, which makes further steps ready.
         let mut has_changed = true;
-        while std::mem::take(&mut has_changed) {
+        while has_changed {
+            has_changed = false;
             for step in 0..self.steps.len() {
                 let is_changed = if self.is_compensating {
                     self.maybe_compensate_step(step)
@@ -400,19 +410,17 @@ impl<R: Clone> Saga<R> {
             }
         }
 
-        let is_deadline_void = || self.is_compensating || self.is_irreversible();
-        if self.plan.deadline.is_some() && is_deadline_void() {
+        // The deadline can only start the compensation, which has begun or is no longer possible.
+        if self.plan.deadline.is_some() && (self.is_compensating || self.is_irreversible()) {
             self.timers.cancel(&Timer::Deadline);
         }
 
-        match self.is_compensating {
-            true if self.steps.iter().all(StepState::has_no_effect) => {
+        if self.is_compensating {
+            if self.steps.iter().all(StepState::has_no_effect) {
                 self.finish(SagaOutcome::Compensated);
             }
-            false if self.steps.iter().all(StepState::is_done) => {
-                self.finish(SagaOutcome::Completed);
-            }
-            _ => {}
+        } else if self.steps.iter().all(StepState::is_done) {
+            self.finish(SagaOutcome::Completed);
         }
     }
 
@@ -430,7 +438,7 @@ impl<R: Clone> Saga<R> {
     }
 
     /// Starts `step` if all its dependencies have completed. The start is persisted before the step
-    /// executes, so that recovery knows to compensate it.
+    /// executes, so that recovery knows to compensate it. Returns whether the step was started.
     fn maybe_start_step(&mut self, now: Duration, step: usize) -> bool {
         let dependencies = &self.plan.graph.as_slice()[step].dependencies;
         let is_ready = matches!(self.steps[step], StepState::Pending)
@@ -439,36 +447,46 @@ impl<R: Clone> Saga<R> {
                 .iter()
                 .all(|dependency| self.steps[*dependency].is_done());
 
-        if is_ready && self.kind(step).is_wait() {
+        if !is_ready {
+            return false;
+        }
+
+        if self.kind(step).is_wait() {
             let until = now.saturating_add(self.plan.wait(step));
             self.record(SagaLogRecord::WaitStarted(step, until));
-        } else if is_ready {
+        } else {
             self.record(SagaLogRecord::StepStarted(step));
             self.attempt(step);
         }
 
-        is_ready
+        true
     }
 
-    /// Compensates `step` if it may have executed and all its dependents are compensated.
+    /// Compensates `step` if it may have executed and all its dependents are compensated. Returns
+    /// whether its state has changed.
     fn maybe_compensate_step(&mut self, step: usize) -> bool {
         let state = &self.steps[step];
         let node = &self.plan.graph.as_slice()[step];
-
         let may_have_run =
             state.is_done() || matches!(state, StepState::Executing(_) | StepState::Waiting(_));
-        let mut dependents = node.dependents.iter();
-        let is_ready =
-            may_have_run && dependents.all(|dependent| self.steps[*dependent].has_no_effect());
-        if is_ready && node.kind.is_wait() {
+        let is_ready = may_have_run
+            && node
+                .dependents
+                .iter()
+                .all(|dependent| self.steps[*dependent].has_no_effect());
+        if !is_ready {
+            return false;
+        }
+
+        if node.kind.is_wait() {
             // This needs no record, because recovery comes to the same conclusion.
             self.set_state(step, StepState::Compensated);
-        } else if is_ready {
+        } else {
             self.set_state(step, StepState::Compensating(0));
             self.attempt(step);
         }
 
-        is_ready
+        true
     }
 
     /// Starts compensation unless the saga has passed its pivot. A pivot in flight is resolved
@@ -528,6 +546,7 @@ impl<R: Clone> Saga<R> {
         }
 
         self.advance(now);
+
         if !self.outputs.has_deferred() {
             self.timers.cancel(&Timer::Flush);
         } else if self.timers.get(&Timer::Flush).is_none() {
@@ -537,11 +556,10 @@ impl<R: Clone> Saga<R> {
     }
 
     fn handle_compensation_finished(&mut self, now: Duration, step: usize, succeeded: bool) {
-        let Some(StepState::Compensating(attempts)) = self.steps.get(step) else {
+        let Some(&StepState::Compensating(attempts)) = self.steps.get(step) else {
             return;
         };
 
-        let attempts = *attempts;
         if succeeded {
             self.record(SagaLogRecord::StepCompensated(step));
             self.advance(now);
@@ -559,6 +577,7 @@ impl<R: Clone> Saga<R> {
         if self.kind(step) == StepKind::Signal {
             self.request_abort(AbortCause::TimedOut(step));
         }
+
         self.advance(now);
     }
 
@@ -614,10 +633,13 @@ impl<R: Clone> Machine for Saga<R> {
             let is_late = self
                 .timers
                 .get(&Timer::Deadline)
-                .is_some_and(|timer| timer <= now);
+                .is_some_and(|deadline| deadline <= now);
 
-            let can_start = |step| self.kind(step) != StepKind::Signal;
-            if is_late && matches!(timer, Timer::Wait(step) if can_start(step)) {
+            // The timeout of a required signal aborts the saga itself, and starts no step.
+            if is_late
+                && let Timer::Wait(step) = timer
+                && self.kind(step) != StepKind::Signal
+            {
                 self.request_abort(AbortCause::Deadline);
             }
 

@@ -127,7 +127,12 @@ impl<R> OutputQueue<R> {
     }
 
     pub(super) fn emit_after_persist(&mut self, output: Output<R>) {
-        let write_seq = self.next_seq - u64::from(self.staged.is_empty());
+        // Wait for the staged records, or for the last write if there are none.
+        let write_seq = if self.staged.is_empty() {
+            self.next_seq - 1
+        } else {
+            self.next_seq
+        };
         self.queue.push_back((write_seq, output));
         self.flush();
     }
@@ -140,23 +145,21 @@ impl<R> OutputQueue<R> {
     }
 
     pub(super) fn poll(&mut self) -> Option<Output<R>> {
-        if self
-            .queue
-            .front()
-            .is_some_and(|(write_seq, _)| *write_seq <= self.persisted_seq)
-        {
-            return self.queue.pop_front().map(|(_, output)| output);
+        let is_released = |(write_seq, _): &mut (u64, _)| *write_seq <= self.persisted_seq;
+        if let Some((_, output)) = self.queue.pop_front_if(is_released) {
+            return Some(output);
         }
 
         if self.is_writing || !self.is_due {
             return None;
         }
 
-        self.next_seq = self.next_seq + 1;
+        let seq = self.next_seq;
+        self.next_seq += 1;
         self.is_writing = true;
         self.is_due = false;
 
         let records = std::mem::take(&mut self.staged);
-        Some(Output::Persist(self.next_seq - 1, records))
+        Some(Output::Persist(seq, records))
     }
 }

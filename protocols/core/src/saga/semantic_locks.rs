@@ -43,7 +43,7 @@ impl<K: Ord> SemanticLocks<K> {
     pub fn try_lock(&mut self, resource: K, key: &IdempotencyKey) -> Result<(), LockConflict> {
         let owner = || (key.executor.clone(), key.saga);
         let (executor, saga) = self.0.entry(resource).or_insert_with(owner).clone();
-        if (&executor, saga) == (&key.executor, key.saga) {
+        if executor == key.executor && saga == key.saga {
             Ok(())
         } else {
             Err(LockConflict { executor, saga })

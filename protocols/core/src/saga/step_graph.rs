@@ -174,7 +174,10 @@ impl StepGraph {
     /// Returns the name, kind and dependency names of each step, in index order.
     pub fn describe(&self) -> impl Iterator<Item = (&str, StepKind, Vec<&str>)> {
         self.steps.iter().map(|step| {
-            let dependencies = step.dependencies.iter().map(|i| &*self.steps[*i].name);
+            let dependencies = step
+                .dependencies
+                .iter()
+                .map(|index| &*self.steps[*index].name);
             (&*step.name, step.kind, dependencies.collect())
         })
     }
@@ -249,8 +252,10 @@ impl StepGraphBuilder {
         }
 
         validate(&steps)?;
-        let name = self.name;
-        Ok(StepGraph { name, steps })
+        Ok(StepGraph {
+            name: self.name,
+            steps,
+        })
     }
 }
 
@@ -275,14 +280,14 @@ fn validate(steps: &[Step]) -> Result<(), StepGraphError> {
         let dependencies = &steps[next].dependencies;
         let inherited = dependencies
             .iter()
-            .filter_map(|i| ancestors[*i].as_ref())
+            .filter_map(|dependency| ancestors[*dependency].as_ref())
             .flatten();
         ancestors[next] = Some(inherited.chain(dependencies).copied().collect());
     }
 
     let name = |index: usize| steps[index].name.clone();
     let cyclic: Vec<_> = (0..steps.len())
-        .filter(|i| ancestors[*i].is_none())
+        .filter(|index| ancestors[*index].is_none())
         .map(name)
         .collect();
     if !cyclic.is_empty() {
@@ -295,7 +300,7 @@ fn validate(steps: &[Step]) -> Result<(), StepGraphError> {
             .is_some_and(|set| set.contains(&first))
     };
 
-    let mut pivots = (0..steps.len()).filter(|i| steps[*i].kind == StepKind::Pivot);
+    let mut pivots = (0..steps.len()).filter(|index| steps[*index].kind == StepKind::Pivot);
     if let (Some(first), Some(second)) = (pivots.next(), pivots.next()) {
         return Err(StepGraphError::MultiplePivots(name(first), name(second)));
     }
@@ -304,15 +309,18 @@ fn validate(steps: &[Step]) -> Result<(), StepGraphError> {
     for later in 0..steps.len() {
         for first in 0..steps.len() {
             let phases = steps[first].kind.phase().zip(steps[later].kind.phase());
-            if phases.is_some_and(|(first, later)| first < later) && !is_before(first, later) {
-                let earlier = name(first);
-                let later = name(later);
+            let must_precede =
+                phases.is_some_and(|(first_phase, later_phase)| first_phase < later_phase);
+            if must_precede && !is_before(first, later) {
                 return Err(match steps[first].kind {
                     StepKind::Signal => StepGraphError::LateSignal {
-                        signal: earlier,
-                        later,
+                        signal: name(first),
+                        later: name(later),
                     },
-                    _ => StepGraphError::InvalidOrder { earlier, later },
+                    _ => StepGraphError::InvalidOrder {
+                        earlier: name(first),
+                        later: name(later),
+                    },
                 });
             }
         }

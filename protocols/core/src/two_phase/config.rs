@@ -84,8 +84,9 @@ impl TwoPhaseConfig {
     /// shorter one would resend messages that are only slow.
     pub(super) fn backoff(&self, attempts: u32, jitter: Option<&mut SeededRng>) -> Duration {
         let delay = exponential_backoff(self.resend_interval, attempts.min(4));
-        jitter
-            .filter(|_| attempts > 0)
-            .map_or(delay, |rng| jittered(delay, rng.next_u64()))
+        match jitter {
+            Some(rng) if attempts > 0 => jittered(delay, rng.next_u64()),
+            _ => delay,
+        }
     }
 }

@@ -196,10 +196,10 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         self.next_number += 1;
 
         let participants: BTreeSet<_> = operations.keys().cloned().collect();
+
         // A sole participant decides by itself (one-phase commit), so no initial record is needed.
         let needs_initial_record =
             self.config.presumption == Presumption::Commit && participants.len() > 1;
-
         let transaction = Transaction {
             client: Some(client),
             conflict_retries,
@@ -215,7 +215,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             let record = CoordinatorRecord::Decision(id.clone(), Decision::Abort, participants);
             self.persist(record, Some(&id));
         } else {
-            self.start_voting(now, &id)
+            self.start_voting(now, &id);
         }
     }
 
@@ -238,8 +238,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
     fn low_watermark(&self) -> u64 {
         self.transactions
             .keys()
-            .filter(|id| id.coordinator == self.local_id && id.epoch == self.epoch)
-            .next()
+            .find(|id| id.coordinator == self.local_id && id.epoch == self.epoch)
             .map_or(self.next_number, |id| id.number)
     }
 
@@ -259,16 +258,16 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         let mut wake_at = now.saturating_add(delay);
         if let Phase::Voting(deadline) = transaction.phase {
             // A sole participant gets a second period, in which it is asked for its decision.
-            let timeouts = [
-                deadline,
-                deadline.saturating_add(self.config.prepare_timeout),
-            ]
-            .into_iter()
-            .filter(|timeout| *timeout > now);
-            wake_at = timeouts.fold(wake_at, Duration::min);
+            let second_deadline = deadline.saturating_add(self.config.prepare_timeout);
+            for timeout in [deadline, second_deadline] {
+                if timeout > now {
+                    wake_at = wake_at.min(timeout);
+                }
+            }
         }
 
         self.timers.set(id.clone(), wake_at);
+
         let transaction = transaction.clone();
         match transaction.phase {
             Phase::Voting(deadline) if deadline > now => {
@@ -289,20 +288,18 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             // makes it abort.
             Phase::Voting(deadline) if transaction.participants.len() == 1 => {
                 if now >= deadline.saturating_add(self.config.prepare_timeout) {
-                    let sole_participant = transaction.participants.into_iter().next();
-                    self.finish(
-                        id,
-                        sole_participant
-                            .map_or(Ok(()), |participant| Err(CommitError::Unknown(participant))),
-                    );
+                    let result = match transaction.participants.into_iter().next() {
+                        Some(participant) => Err(CommitError::Unknown(participant)),
+                        None => Ok(()),
+                    };
+                    self.finish(id, result);
                     return;
                 }
 
                 let inquiry = Message::Inquiry(id.clone(), Presumption::Abort);
-                transaction
-                    .missing_votes
-                    .keys()
-                    .for_each(|to| self.send(to, inquiry.clone()));
+                for to in transaction.missing_votes.keys() {
+                    self.send(to, inquiry.clone());
+                }
             }
             Phase::Voting(_) => {
                 let missing_votes = transaction.missing_votes.into_keys().collect();
@@ -315,10 +312,9 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                 }
 
                 let message = Message::Decision(id.clone(), decision);
-                transaction
-                    .to_notify
-                    .iter()
-                    .for_each(|to| self.send(to, message.clone()));
+                for to in &transaction.to_notify {
+                    self.send(to, message.clone());
+                }
             }
             Phase::Initiating | Phase::Committing => {}
         }
@@ -328,6 +324,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         let Some(transaction) = self.transactions.get_mut(id) else {
             return;
         };
+
         if !matches!(transaction.phase, Phase::Voting(_))
             || !transaction.missing_votes.contains_key(from)
         {
@@ -336,7 +333,9 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
         transaction.missing_votes.remove(from);
         match vote {
-            Vote::Yes => drop(transaction.to_notify.insert(from.clone())),
+            Vote::Yes => {
+                transaction.to_notify.insert(from.clone());
+            }
             Vote::ReadOnly => {}
             Vote::No(reason) => {
                 // The participant logged nothing and may still prepare on a resent request, so it
@@ -346,6 +345,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                 {
                     transaction.to_notify.insert(from.clone());
                 }
+
                 self.abort(now, id, CommitError::Refused(from.clone(), reason));
                 return;
             }
@@ -356,17 +356,15 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
     /// Commits the transaction if all participants have voted and none voted no.
     fn maybe_commit(&mut self, id: &TransactionId<N>) {
-        let presumption = self.config.presumption;
-        let Some(transaction) = self
-            .transactions
-            .get(id)
-            .filter(|txn| txn.missing_votes.is_empty())
-        else {
+        let Some(transaction) = self.transactions.get(id) else {
             return;
         };
+        if !transaction.missing_votes.is_empty() {
+            return;
+        }
 
         let yes_voters = transaction.to_notify.clone();
-        let record = match presumption {
+        let record = match self.config.presumption {
             // All participants are read-only, so there is no second phase.
             Presumption::Abort if yes_voters.is_empty() => {
                 self.finish(id, Ok(()));
@@ -389,13 +387,16 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             return;
         };
 
-        let phase = self.transactions.get(&id).map(|txn| txn.phase);
+        let phase = self
+            .transactions
+            .get(&id)
+            .map(|transaction| transaction.phase);
         match (phase, self.config.presumption) {
             (Some(Phase::Initiating), _) => self.start_voting(now, &id),
             (Some(Phase::Committing), presumption) => {
                 self.set_phase(&id, Phase::Notifying(Decision::Commit));
-                self.send_pending(now, &id);
 
+                self.send_pending(now, &id);
                 if presumption == Presumption::Commit {
                     // Under presumed commit, participants do not acknowledge a commit.
                     self.finish(&id, Ok(()));
@@ -407,10 +408,10 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
     fn abort(&mut self, now: Duration, id: &TransactionId<N>, error: CommitError<N>) {
         self.reply_to_client(id, Err(error));
-        let is_one_phase = |txn: &Transaction<_, _>| txn.participants.len() == 1;
-        let is_one_phase = self.transactions.get(id).is_some_and(is_one_phase);
 
+        let mut is_one_phase = false;
         if let Some(transaction) = self.transactions.get_mut(id) {
+            is_one_phase = transaction.participants.len() == 1;
             let missing_votes = std::mem::take(&mut transaction.missing_votes);
             transaction.to_notify.extend(missing_votes.into_keys());
         }
@@ -427,8 +428,9 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
     }
 
     fn reply_to_client(&mut self, id: &TransactionId<N>, result: Result<(), CommitError<N>>) {
-        let client = self.transactions.get_mut(id);
-        if let Some(client) = client.and_then(|txn| txn.client.take()) {
+        if let Some(transaction) = self.transactions.get_mut(id)
+            && let Some(client) = transaction.client.take()
+        {
             self.outputs
                 .push_back(CoordinatorOutput::Decided(client, result));
         }
@@ -446,22 +448,18 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
     /// Records that `from` has applied the decision.
     fn handle_ack(&mut self, from: &N, id: &TransactionId<N>) {
-        let transaction = self.transactions.get_mut(id);
-        let Some(transaction) = transaction.filter(|txn| matches!(txn.phase, Phase::Notifying(_)))
-        else {
-            return;
-        };
-
-        transaction.to_notify.remove(from);
-        self.maybe_end(id);
+        if let Some(transaction) = self.transactions.get_mut(id)
+            && matches!(transaction.phase, Phase::Notifying(_))
+        {
+            transaction.to_notify.remove(from);
+            self.maybe_end(id);
+        }
     }
 
     /// Removes the transaction and logs its end once all participants have acknowledged.
     fn maybe_end(&mut self, id: &TransactionId<N>) {
-        if self
-            .transactions
-            .get(id)
-            .is_some_and(|txn| txn.to_notify.is_empty())
+        if let Some(transaction) = self.transactions.get(id)
+            && transaction.to_notify.is_empty()
         {
             self.finish(id, Ok(()));
             self.persist(CoordinatorRecord::End(id.clone()), None);
@@ -472,11 +470,16 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
     /// transaction is unknown.
     fn handle_inquiry(&mut self, from: &N, id: TransactionId<N>, presumption: Presumption) {
         let is_own = id.coordinator == self.local_id && id.epoch <= self.epoch;
-        let decision = match self.transactions.get(&id).map(|txn| txn.phase) {
+        let decision = match self
+            .transactions
+            .get(&id)
+            .map(|transaction| transaction.phase)
+        {
             Some(Phase::Notifying(decision)) => decision,
             None if is_own => presumption.decision(),
             _ => return,
         };
+
         self.send(from, Message::Decision(id, decision));
     }
 
@@ -487,8 +490,9 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             Message::Inquiry(id, presumption) => self.handle_inquiry(from, id, presumption),
             // One-phase commit: the sole participant reports its decision.
             Message::Decision(id, decision) => {
-                let transaction = self.transactions.get(&id);
-                if transaction.is_some_and(|txn| txn.participants.iter().eq([from])) {
+                if let Some(transaction) = self.transactions.get(&id)
+                    && transaction.participants.iter().eq([from])
+                {
                     let result = match decision {
                         Decision::Commit => Ok(()),
                         Decision::Abort => Err(CommitError::Refused(

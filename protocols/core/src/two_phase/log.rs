@@ -41,7 +41,9 @@ impl<N: Ord + Clone> CoordinatorLog<N> {
                 let pending = (*decision, to_notify.clone());
                 self.0.insert(transaction.clone(), pending);
             }
-            CoordinatorRecord::End(transaction) => drop(self.0.remove(transaction)),
+            CoordinatorRecord::End(transaction) => {
+                self.0.remove(transaction);
+            }
         }
     }
 }
@@ -110,9 +112,8 @@ impl CoordinatorHistory {
     /// transactions are decided), and discards the outcomes of older transactions.
     pub(super) fn observe(&mut self, epoch: u64, low_watermark: u64) {
         if epoch > self.epoch {
-            let last_record = self.last_record;
             *self = Self {
-                last_record,
+                last_record: self.last_record,
                 ..Self::new(epoch)
             };
         }
@@ -125,7 +126,7 @@ impl CoordinatorHistory {
 
     /// Returns `true` if the transaction with this `epoch` and `number` can no longer start.
     pub(super) const fn is_stale(&self, epoch: u64, number: u64) -> bool {
-        epoch < self.epoch || epoch == self.epoch && number < self.low_watermark
+        epoch < self.epoch || (epoch == self.epoch && number < self.low_watermark)
     }
 
     pub(super) fn record_outcome(&mut self, epoch: u64, number: u64, outcome: BranchOutcome) {
@@ -146,10 +147,11 @@ impl CoordinatorHistory {
 
     /// Returns the outcome of the transaction, if it is recorded.
     pub(super) fn outcome(&self, epoch: u64, number: u64) -> Option<BranchOutcome> {
-        self.finished
-            .get(&number)
-            .filter(|_| epoch == self.epoch)
-            .copied()
+        if epoch != self.epoch {
+            return None;
+        }
+
+        self.finished.get(&number).copied()
     }
 }
 
@@ -177,10 +179,11 @@ impl<N: Ord + Clone> ParticipantLog<N> {
             }
             ParticipantRecord::Finished(transaction, outcome) => {
                 self.prepared.remove(transaction);
-                let epoch = transaction.epoch;
-                let number = transaction.number;
-                self.history_mut(transaction)
-                    .record_outcome(epoch, number, *outcome);
+                self.history_mut(transaction).record_outcome(
+                    transaction.epoch,
+                    transaction.number,
+                    *outcome,
+                );
             }
         }
     }
@@ -189,7 +192,8 @@ impl<N: Ord + Clone> ParticipantLog<N> {
         &mut self,
         transaction: &TransactionId<N>,
     ) -> &mut CoordinatorHistory {
-        let history = self.coordinators.entry(transaction.coordinator.clone());
-        history.or_insert_with(|| CoordinatorHistory::new(transaction.epoch))
+        self.coordinators
+            .entry(transaction.coordinator.clone())
+            .or_insert_with(|| CoordinatorHistory::new(transaction.epoch))
     }
 }

@@ -142,22 +142,17 @@ impl<N: Ord + Clone, W> Participant<N, W> {
 
     /// Returns the in-doubt transactions. They hold their locks until they are decided.
     pub fn in_doubt(&self) -> impl Iterator<Item = InDoubt<'_, N>> {
-        self.branches
-            .iter()
-            .filter_map(|(id, branch)| match branch {
-                BranchState::InDoubt(
-                    PrepareInfo {
-                        other_participants, ..
-                    },
-                    since,
-                    _,
-                ) => Some(InDoubt {
-                    id,
-                    other_participants,
-                    since: *since,
-                }),
-                _ => None,
+        self.branches.iter().filter_map(|(id, branch)| {
+            let BranchState::InDoubt(info, since, _) = branch else {
+                return None;
+            };
+
+            Some(InDoubt {
+                id,
+                other_participants: &info.other_participants,
+                since: *since,
             })
+        })
     }
 
     /// Returns the number of coordinators that this participant remembers, and its
@@ -195,8 +190,6 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         }
 
         let is_one_phase = info.other_participants.is_empty();
-        let max_in_flight = self.config.max_in_flight;
-
         let history = self.log.coordinators.get(&coordinator);
         if let Some(outcome) = history.and_then(|seen| seen.outcome(id.epoch, id.number)) {
             let message = match outcome {
@@ -207,6 +200,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
                 }
                 BranchOutcome::ReadOnly => Message::Vote(id, Vote::ReadOnly),
             };
+
             self.send(&coordinator, message);
             return;
         }
@@ -214,25 +208,21 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         if history.is_some_and(|seen| seen.is_stale(id.epoch, id.number)) {
             // A forgotten one-phase transaction may have committed, so it must not be refused.
             if !is_one_phase {
-                self.send(
-                    &coordinator,
-                    Message::Vote(id, Vote::No(NoVoteReason::AlreadyFinished)),
-                );
+                let vote = Vote::No(NoVoteReason::AlreadyFinished);
+                self.send(&coordinator, Message::Vote(id, vote));
             }
             return;
         }
 
-        if self.branches.len() >= max_in_flight {
+        if self.branches.len() >= self.config.max_in_flight {
             if is_one_phase {
                 // Record the abort, so that a resent request does not commit once capacity is
                 // available.
                 self.record_outcome(&id, BranchOutcome::Decided(Decision::Abort));
             }
 
-            self.send(
-                &coordinator,
-                Message::Vote(id, Vote::No(NoVoteReason::Overloaded)),
-            );
+            let vote = Vote::No(NoVoteReason::Overloaded);
+            self.send(&coordinator, Message::Vote(id, vote));
             return;
         }
 
@@ -255,7 +245,10 @@ impl<N: Ord + Clone, W> Participant<N, W> {
     fn handle_prepared(&mut self, now: Duration, id: TransactionId<N>, vote: Vote) {
         let info = match self.branches.remove(&id) {
             Some(BranchState::Preparing(info)) => info,
-            Some(branch) => return drop(self.branches.insert(id, branch)),
+            Some(branch) => {
+                self.branches.insert(id, branch);
+                return;
+            }
             None => return,
         };
 
@@ -268,6 +261,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
                     (decision, Message::Decision(id.clone(), decision))
                 }
             };
+
             self.record_outcome(&id, BranchOutcome::Decided(decision));
             self.send(&coordinator, message);
             return;
@@ -296,9 +290,9 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             // transaction that others have committed. Under presumed commit, it could also prepare
             // again and be told that the transaction committed.
             _ => {
-                let vote = Some(vote);
-                let pending = PendingOutcome::new(outcome);
-                self.finish(&id, PendingOutcome { vote, ..pending });
+                let mut pending = PendingOutcome::new(outcome);
+                pending.vote = Some(vote);
+                self.finish(&id, pending);
             }
         }
     }
@@ -323,11 +317,14 @@ impl<N: Ord + Clone, W> Participant<N, W> {
     fn handle_finished(&mut self, id: &TransactionId<N>) {
         let pending = match self.branches.remove(id) {
             Some(BranchState::Finishing(pending)) => pending,
-            Some(branch) => return drop(self.branches.insert(id.clone(), branch)),
+            Some(branch) => {
+                self.branches.insert(id.clone(), branch);
+                return;
+            }
             None => return,
         };
-        self.record_outcome(id, pending.outcome);
 
+        self.record_outcome(id, pending.outcome);
         if let Some(vote) = pending.vote {
             self.send(&id.coordinator, Message::Vote(id.clone(), vote));
         }
@@ -351,10 +348,10 @@ impl<N: Ord + Clone, W> Participant<N, W> {
     /// Applies a decision received from the coordinator or another participant.
     fn handle_decision(&mut self, from: &N, id: &TransactionId<N>, decision: Decision) {
         let is_from_coordinator = *from == id.coordinator;
-        let pending = PendingOutcome::new(BranchOutcome::Decided(decision));
+        let outcome = BranchOutcome::Decided(decision);
         let pending = PendingOutcome {
             needs_ack: is_from_coordinator,
-            ..pending
+            ..PendingOutcome::new(outcome)
         };
 
         match self.branches.get_mut(id) {
@@ -362,13 +359,10 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             Some(BranchState::InDoubt(info, ..)) if info.presumption.decision() == decision => {
                 self.timers.cancel(id);
                 self.branches.remove(id);
-                self.record_outcome(id, BranchOutcome::Decided(decision));
+                self.record_outcome(id, outcome);
 
                 self.outputs.push_back(ParticipantOutput::Finish {
-                    record: ParticipantRecord::Finished(
-                        id.clone(),
-                        BranchOutcome::Decided(decision),
-                    ),
+                    record: ParticipantRecord::Finished(id.clone(), outcome),
                     is_forced: false,
                 });
             }
@@ -377,15 +371,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             // Ignore the decision until this participant has voted.
             Some(BranchState::Preparing(_)) => {}
             None if is_from_coordinator => {
-                let is_known = self
-                    .log
-                    .coordinators
-                    .get(&id.coordinator)
-                    .is_some_and(|seen| {
-                        seen.is_stale(id.epoch, id.number)
-                            || seen.outcome(id.epoch, id.number).is_some()
-                    });
-
+                let is_known = self.is_finished_or_stale(id);
                 match decision {
                     // The abort overtook the prepare request. Record it so that the request is
                     // refused.
@@ -402,17 +388,19 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         }
     }
 
+    /// Returns whether the transaction has a recorded outcome or can no longer start.
+    fn is_finished_or_stale(&self, id: &TransactionId<N>) -> bool {
+        let Some(history) = self.log.coordinators.get(&id.coordinator) else {
+            return false;
+        };
+
+        history.is_stale(id.epoch, id.number) || history.outcome(id.epoch, id.number).is_some()
+    }
+
     /// Applies an operator's decision to a transaction that is in doubt or unknown.
     fn handle_heuristic_decision(&mut self, id: &TransactionId<N>, decision: Decision) {
-        let is_known = self
-            .log
-            .coordinators
-            .get(&id.coordinator)
-            .is_some_and(|seen| {
-                seen.is_stale(id.epoch, id.number) || seen.outcome(id.epoch, id.number).is_some()
-            });
         let is_undecided = match self.branches.get(id) {
-            None => !is_known,
+            None => !self.is_finished_or_stale(id),
             Some(branch) => matches!(branch, BranchState::InDoubt(..)),
         };
 
@@ -439,19 +427,16 @@ impl<N: Ord + Clone, W> Participant<N, W> {
 
         let is_stale = history.is_some_and(|seen| seen.is_stale(id.epoch, id.number));
         let is_full = self.branches.len() >= self.config.max_in_flight;
+        if is_stale || is_full {
+            return;
+        }
 
         // The read-only optimization loses no outcome that matters for a one-phase commit.
         let is_one_phase = from == id.coordinator;
-        if !is_stale && !is_full && (is_one_phase || !self.config.read_only_optimization) {
-            let pending = PendingOutcome::new(BranchOutcome::Decided(Decision::Abort));
-            let inquirers = [from].into();
-            self.finish(
-                id,
-                PendingOutcome {
-                    inquirers,
-                    ..pending
-                },
-            );
+        if is_one_phase || !self.config.read_only_optimization {
+            let mut pending = PendingOutcome::new(BranchOutcome::Decided(Decision::Abort));
+            pending.inquirers.insert(from);
+            self.finish(id, pending);
         }
     }
 
@@ -463,15 +448,13 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         };
 
         let presumption = info.presumption;
-        let recipients: Vec<_> = info
-            .other_participants
-            .iter()
-            .filter(|_| *attempts > 0)
-            .chain([&id.coordinator])
-            .cloned()
-            .collect();
-        *attempts += 1;
+        let mut recipients = Vec::new();
+        if *attempts > 0 {
+            recipients.extend(info.other_participants.iter().cloned());
+        }
+        recipients.push(id.coordinator.clone());
 
+        *attempts += 1;
         let attempts = *attempts;
         self.schedule_inquiry(now, id, attempts);
 
