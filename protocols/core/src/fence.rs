@@ -26,7 +26,8 @@ pub struct Fenced<T, S> {
 /// ```
 /// use greenroom_protocols_core::{Epoch, FenceGuard, Fenced};
 ///
-/// let (first, second) = (Epoch::new("stock", 4), Epoch::new("stock", 5));
+/// let first = Epoch::new("stock", 4);
+/// let second = Epoch::new("stock", 5);
 /// let mut guard = FenceGuard::new("stock", 0);
 /// assert_eq!(guard.admit(Fenced::new(first, "take 3")), Ok("take 3"));
 /// assert_eq!(guard.admit(Fenced::new(second, "take 1")), Ok("take 1"));

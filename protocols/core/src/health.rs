@@ -96,24 +96,34 @@ impl HealthTracker {
     pub fn record(&mut self, elapsed: Duration, has_passed: bool) -> Health {
         if !has_passed {
             self.passed_for = Duration::ZERO;
-            self.failed_for = (self.failed_for.saturating_add(elapsed)).min(self.failure_duration);
+            self.failed_for = self
+                .failed_for
+                .saturating_add(elapsed)
+                .min(self.failure_duration);
 
             if self.failed_for < self.failure_duration {
                 return Health::Suspect;
             }
 
-            self.impairments += u32::from(!self.is_recovering);
-            self.is_recovering = true;
+            if !self.is_recovering {
+                self.is_recovering = true;
+                self.impairments += 1;
+            }
             return Health::Impaired;
         }
 
         self.passed_for = self.passed_for.saturating_add(elapsed);
         self.failed_for = self.failed_for.saturating_sub(elapsed / 2);
-        let doubled =
-            |times: u32| (self.recovery_duration).saturating_mul(1 << times.min(MAX_DOUBLINGS));
-        self.is_recovering &= self.passed_for < doubled(self.impairments.saturating_sub(1));
 
-        // A relapse is one that comes within several times the last wait.
+        let doubled = |times: u32| {
+            self.recovery_duration
+                .saturating_mul(1 << times.min(MAX_DOUBLINGS))
+        };
+        if self.passed_for >= doubled(self.impairments.saturating_sub(1)) {
+            self.is_recovering = false;
+        }
+
+        // After the checks have passed for this long, the next impairment is not a relapse.
         if self.passed_for >= doubled(self.impairments).saturating_mul(4) {
             self.impairments = 0;
         }

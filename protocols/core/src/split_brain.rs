@@ -199,7 +199,8 @@ mod tests {
             sides in prop::collection::vec(0..3_usize, 1..12), pick in 0..12_u8
         ) {
             let (members, partitions) = split_members(&sides);
-            let (count, quorum_size) = (members.len(), usize::from(pick));
+            let count = members.len();
+            let quorum_size = usize::from(pick);
             let mut strategies =
                 vec![SplitBrainStrategy::keep_majority(), SplitBrainStrategy::keep_referee(pick)];
             strategies.extend(SplitBrainStrategy::static_quorum(quorum_size, count));

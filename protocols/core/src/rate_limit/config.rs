@@ -91,8 +91,9 @@ impl GlobalRateLimitConfig {
             return refuse(name, "must be greater than zero");
         }
 
-        let leased = u128::from(self.permits) * RENEW_INTERVAL.as_nanos() * MIN_BURST_RENEWALS;
-        let leased = leased.div_ceil(self.period.as_nanos());
+        let leased_nanos =
+            u128::from(self.permits) * RENEW_INTERVAL.as_nanos() * MIN_BURST_RENEWALS;
+        let leased = leased_nanos.div_ceil(self.period.as_nanos());
         let burst = self.burst;
         let minimum = leased.max(self.max_cost.into());
         if u128::from(burst) < minimum {

@@ -149,9 +149,10 @@ impl RateLimitNode {
     fn replenish(&mut self, now: Duration) {
         let elapsed = now.saturating_sub(self.renewed_at).min(LEASE_DURATION);
         self.renewed_at = now;
+
         let per_period = u128::from(self.config.permits) * u128::from(UNITS_PER_PERMIT);
-        let total = per_period * elapsed.as_nanos() / u128::from(self.node_count());
-        let total = total + self.remainder;
+        let total =
+            per_period * elapsed.as_nanos() / u128::from(self.node_count()) + self.remainder;
         let period = self.config.period.as_nanos();
         self.remainder = total % period;
 
@@ -256,8 +257,10 @@ impl RateLimitNode {
 
     fn send_heartbeats(&mut self) {
         let heartbeat = self.message(Body::Heartbeat);
-        let send = |member: &NodeName| Output::Send(member.clone(), heartbeat.clone());
-        self.outputs.extend(self.peers.members().iter().map(send));
+        for member in self.peers.members() {
+            self.outputs
+                .push_back(Output::Send(member.clone(), heartbeat.clone()));
+        }
     }
 
     fn message(&self, body: Body) -> Message {
@@ -276,13 +279,16 @@ impl Machine for RateLimitNode {
     fn handle(&mut self, now: Duration, input: Input) {
         match input {
             Input::Renew(usage) => self.renew(now, usage),
+            Input::Received(message) if message.from == self.name => {}
             Input::Received(message) => {
                 let reservation = if message.is_leaving {
                     Duration::ZERO
                 } else {
                     self.config.reclaim_after
                 };
-                if message.from != self.name && self.peers.record(now, &message.from, reservation) {
+
+                let is_tracked = self.peers.record(now, &message.from, reservation);
+                if is_tracked {
                     self.receive(now, message.from, message.body);
                 }
             }

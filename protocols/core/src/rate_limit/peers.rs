@@ -78,7 +78,10 @@ impl Peers {
     }
 
     fn share(&mut self, peer: &NodeName) -> Option<&mut Share> {
-        let has_room = self.shares.len() < MAX_PEERS || self.shares.contains_key(peer);
-        has_room.then(|| self.shares.entry(peer.clone()).or_default())
+        if self.shares.len() >= MAX_PEERS && !self.shares.contains_key(peer) {
+            return None;
+        }
+
+        Some(self.shares.entry(peer.clone()).or_default())
     }
 }

@@ -41,12 +41,12 @@ impl Pool {
         self.leases.insert(from.clone(), lease);
         self.leases.retain(|_, lease| now < lease.expires_at);
 
-        let (held, wanted) = self.leases.values().fold((0, 0), |(held, wanted), lease| {
-            (
-                held + u64::from(lease.held),
-                wanted + u64::from(lease.wanted),
-            )
-        });
+        let mut held = 0;
+        let mut wanted = 0;
+        for lease in self.leases.values() {
+            held += u64::from(lease.held);
+            wanted += u64::from(lease.wanted);
+        }
 
         // The pool is limited to its clients' share of the burst, because another coordinator may
         // pool the rest.

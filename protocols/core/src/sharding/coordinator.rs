@@ -17,7 +17,6 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hash;
-use std::mem;
 use std::time::Duration;
 
 use greenroom_machine::Machine;
@@ -164,19 +163,26 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
     pub fn new(now: Duration, epoch: u64, shard_map: ShardMap<N>, config: ShardingConfig) -> Self {
         // If no shard was ever assigned, there are no earlier leases to wait for.
         let is_first = shard_map.actor_types().next().is_none();
-        // The owners also need a whole lease of this coordinator's duration to find it.
-        let longest_lease = shard_map.longest_lease().max(config.lease_duration);
-        let previous_leases_expiry = now + longest_lease * u32::from(!is_first);
-        let nodes = shard_map
+        let previous_leases_expiry = if is_first {
+            now
+        } else {
+            // The owners also need a whole lease of this coordinator's duration to find it.
+            now + shard_map.longest_lease().max(config.lease_duration)
+        };
+
+        let owners: BTreeSet<_> = shard_map
             .actor_types()
             .flat_map(|actor_type| shard_map.owners(actor_type))
-            .map(|owner| &owner.node);
+            .map(|owner| &owner.node)
+            .collect();
+        let nodes = owners
+            .into_iter()
+            .map(|node| (node.clone(), NodeState::new(previous_leases_expiry)))
+            .collect();
 
-        let nodes = nodes.collect::<BTreeSet<_>>().into_iter();
-        let nodes = nodes.map(|node| (node.clone(), NodeState::new(previous_leases_expiry)));
         let mut coordinator = Self {
             epoch,
-            nodes: nodes.collect(),
+            nodes,
             shard_map,
             previous_leases_expiry,
             is_recording_lease: false,
@@ -258,7 +264,11 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         // Answer a node's first renewal immediately: it may have waited through a leader change.
         let is_first = previous.is_none();
         let lease = self.config.lease_duration.min(renewal.lease_duration);
-        let delay = long_poll_timeout(lease) * u32::from(!is_first);
+        let delay = if is_first {
+            Duration::ZERO
+        } else {
+            long_poll_timeout(lease)
+        };
 
         // A pending deadline stays, or a steady stream of releases would keep postponing the grant
         // until the node loses its lease.
@@ -270,7 +280,10 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         state.is_losing_shards = is_losing_shards;
 
         let previous = previous.unwrap_or_default();
-        self.needs_reconcile |= previous.released != renewal.released;
+        if previous.released != renewal.released {
+            self.needs_reconcile = true;
+        }
+
         let has_changed = is_first
             || previous.weight != renewal.weight
             || previous.health != renewal.health
@@ -335,12 +348,12 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
     /// Returns when to record this coordinator's lease duration: at once if that raises the record,
     /// and after the longer leases have expired if it lowers it.
     fn record_lease_at(&self) -> Option<Duration> {
-        match self
-            .config
-            .lease_duration
-            .cmp(&self.shard_map.longest_lease())
-        {
-            _ if self.is_recording_lease => None,
+        if self.is_recording_lease {
+            return None;
+        }
+
+        let recorded = self.shard_map.longest_lease();
+        match self.config.lease_duration.cmp(&recorded) {
             Ordering::Equal => None,
             Ordering::Greater => Some(Duration::ZERO),
             Ordering::Less => Some(self.previous_leases_expiry),
@@ -372,15 +385,19 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
 
     fn advance(&mut self, now: Duration) {
         self.record_lease_if_due(now);
-        let before = self.nodes.len();
+
+        let node_count = self.nodes.len();
         self.nodes.retain(|_, node| now < node.lease_expiry);
+        let has_lost_nodes = self.nodes.len() < node_count;
 
         let have_all_renewed = || self.nodes.values().all(|node| node.last_renewal.is_some());
         let has_waited =
             !self.may_move && (now >= self.previous_leases_expiry || have_all_renewed());
-        if self.nodes.len() < before || has_waited {
-            self.may_move |= has_waited;
+        if has_waited {
+            self.may_move = true;
+        }
 
+        if has_lost_nodes || has_waited {
             // Failover does not wait for further changes, and the first moves must not follow a
             // plan that lacks a node which renewed just now.
             let types = self
@@ -393,13 +410,17 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         }
 
         if self.assigning.is_none() {
-            let due = self.rebalance_at.extract_if(.., |_, at| *at <= now);
-            for (actor_type, _) in due.collect::<Vec<_>>() {
+            let due: Vec<_> = self
+                .rebalance_at
+                .extract_if(.., |_, at| *at <= now)
+                .collect();
+            for (actor_type, _) in due {
                 self.rebalance(actor_type);
                 self.needs_reconcile = true;
             }
 
-            if mem::take(&mut self.needs_reconcile) {
+            if self.needs_reconcile {
+                self.needs_reconcile = false;
                 self.reconcile();
             }
         }
@@ -425,14 +446,20 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
 
     /// Returns the nodes that should own the shards of `actor_type`.
     fn hosts(&self, actor_type: &str) -> Vec<WeightedNode<N>> {
-        let candidates = || (self.nodes.iter()).filter(|(_, it)| it.weight_for(actor_type) > 0);
+        let candidates = || {
+            self.nodes
+                .iter()
+                .filter(|(_, state)| state.weight_for(actor_type) > 0)
+        };
         let best = candidates().map(|(_, state)| state.health()).max();
+
         let plan = self.plans.get(actor_type);
         let owners = self.shard_map.owners(actor_type);
         let is_host = |node: &N| match plan.filter(|plan| plan.is_complete) {
             Some(plan) => plan.hosts.iter().any(|host| host.node == *node),
             None => owners.iter().any(|owner| owner.node == *node),
         };
+
         let stays = |(node, state): &(&N, &NodeState)| match state.health() {
             Health::Healthy => true,
             health => !best.is_some_and(|best| health.yields_to(best)) && is_host(node),
@@ -464,11 +491,10 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             };
 
             let targets = rebalance_partitions(&hosts, &self.config, owner_of);
-            let is_complete = self.may_move;
             let plan = Plan {
                 hosts,
                 targets,
-                is_complete,
+                is_complete: self.may_move,
             };
             self.plans.insert(actor_type, plan);
         } else if let Some(plan) = self.plans.get_mut(&actor_type) {
@@ -534,8 +560,10 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         let version = self.shard_map.version();
         let mut grants = Vec::new();
         for (name, node) in &mut self.nodes {
-            let (Some(reply_deadline), Some(renewal)) = (node.reply_deadline, &node.last_renewal)
-            else {
+            let Some(reply_deadline) = node.reply_deadline else {
+                continue;
+            };
+            let Some(renewal) = &node.last_renewal else {
                 continue;
             };
 
@@ -564,12 +592,13 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         for (name, mut grant) in grants {
             grant.has_healthy_node = has_healthy_node;
             if !grant.owners.is_empty() {
-                let nodes = self
+                grant.live_nodes = self
                     .nodes
                     .iter()
-                    .map(|(node, it)| (node.clone(), it.health() == Health::Impaired));
-                grant.live_nodes = nodes.collect();
+                    .map(|(node, state)| (node.clone(), state.health() == Health::Impaired))
+                    .collect();
             }
+
             self.outputs.push_back(Output::Grant(name, grant));
         }
     }
@@ -586,6 +615,7 @@ impl<N: Clone + Ord + Hash> Machine for ShardCoordinator<N> {
             Input::Assigned => self.handle_assigned(),
             Input::LeaseRecorded => self.handle_lease_recorded(),
         }
+
         self.advance(now);
     }
 
@@ -598,12 +628,14 @@ impl<N: Clone + Ord + Hash> Machine for ShardCoordinator<N> {
     }
 
     fn poll_timeout(&self) -> Option<Duration> {
-        let nodes = self.nodes.values();
         let reply_deadline = |node: &NodeState| {
             node.reply_deadline
                 .filter(|_| self.may_grant() && !node.is_losing_shards)
         };
-        let nodes = nodes.flat_map(|node| [Some(node.lease_expiry), reply_deadline(node)]);
+        let node_deadlines = self
+            .nodes
+            .values()
+            .flat_map(|node| [Some(node.lease_expiry), reply_deadline(node)]);
 
         let rebalance_at = self
             .rebalance_at
@@ -612,7 +644,8 @@ impl<N: Clone + Ord + Hash> Machine for ShardCoordinator<N> {
             .min()
             .filter(|_| self.assigning.is_none());
         let may_move_at = (!self.may_move).then_some(self.previous_leases_expiry);
-        nodes
+
+        node_deadlines
             .chain([rebalance_at, may_move_at, self.record_lease_at()])
             .flatten()
             .min()

@@ -105,7 +105,8 @@ fn ring_successors(shard: u32, ring: &[(u64, usize)], node_count: usize) -> Vec<
     let mut order = Vec::with_capacity(node_count);
     let mut seen = vec![false; node_count];
     for (_, index) in ring[first..].iter().chain(&ring[..first]) {
-        if !std::mem::replace(&mut seen[*index], true) {
+        if !seen[*index] {
+            seen[*index] = true;
             order.push(*index);
             if order.len() == node_count {
                 break;

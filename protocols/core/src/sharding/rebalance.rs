@@ -88,29 +88,33 @@ pub(super) fn rebalance_partitions<'a, N: Hash + Eq + Clone + 'a>(
     let mut members = Vec::from_iter(members);
     members.sort_by_cached_key(|member| hash(&member.node));
     let total_weight: u128 = members.iter().map(|member| u128::from(member.weight)).sum();
+
+    let boundary = |weight: u128| (weight * u128::from(shard_count) / total_weight.max(1)) as u32;
+
+    let mut intervals = Vec::with_capacity(members.len());
     let mut weight_so_far = 0;
-    let mut advance = |weight: u32| {
-        weight_so_far += u128::from(weight);
-        (weight_so_far * u128::from(shard_count) / total_weight.max(1)) as u32
-    };
-    let intervals: Vec<_> = members
-        .iter()
-        .map(|member| advance(0)..advance(member.weight))
-        .collect();
+    for member in &members {
+        let start = boundary(weight_so_far);
+        weight_so_far += u128::from(member.weight);
+        intervals.push(start..boundary(weight_so_far));
+    }
 
     let mut assignment = Vec::new();
     let mut start = 0;
     for &end in config.partition_starts.iter().chain([&shard_count]) {
         let end = end.clamp(start, shard_count);
-        let hosts = members
+        let hosts: Vec<_> = members
             .iter()
             .zip(&intervals)
-            .map(|(member, it)| WeightedNode {
+            .map(|(member, interval)| WeightedNode {
                 node: member.node.clone(),
-                weight: it.end.min(end).saturating_sub(it.start.max(start)),
-            });
+                weight: interval
+                    .end
+                    .min(end)
+                    .saturating_sub(interval.start.max(start)),
+            })
+            .collect();
 
-        let hosts: Vec<_> = hosts.collect();
         let owner_of = |shard| owner_of(start as usize + shard);
         assignment.extend(rebalance_partial(
             &hosts,
@@ -148,6 +152,7 @@ fn rebalance_partial<'a, N: Hash + Eq + Clone + 'a>(
         .iter()
         .map(|member| Load::from_fair_share(fair_share(member)))
         .collect();
+
     let index_of = |node: &N| members.iter().position(|member| member.node == *node);
     let preferences = hashing.preference_lists(shard_count, &members);
 
@@ -157,12 +162,10 @@ fn rebalance_partial<'a, N: Hash + Eq + Clone + 'a>(
         .filter_map(|shard| Some((shard, index_of(owner_of(shard)?)?)))
         .collect();
     existing.sort_by_key(|(shard, index)| {
-        (
-            preferences[*shard]
-                .iter()
-                .position(|candidate| candidate == index),
-            *shard,
-        )
+        let rank = preferences[*shard]
+            .iter()
+            .position(|candidate| candidate == index);
+        (rank, *shard)
     });
 
     for (shard, index) in existing {
@@ -178,7 +181,6 @@ fn rebalance_partial<'a, N: Hash + Eq + Clone + 'a>(
             let underloaded = preferences
                 .iter()
                 .find(|index| loads[**index].assigned < loads[**index].min);
-
             let with_capacity = || {
                 preferences
                     .iter()
@@ -187,13 +189,14 @@ fn rebalance_partial<'a, N: Hash + Eq + Clone + 'a>(
             let index = *underloaded
                 .or_else(with_capacity)
                 .unwrap_or(&preferences[0]);
-            assignment[shard] = Some(index);
 
+            assignment[shard] = Some(index);
             loads[index].assigned += 1;
         }
     }
 
     fill_underloaded(&mut assignment, &preferences, &mut loads);
+
     assignment
         .into_iter()
         .flatten()

@@ -198,7 +198,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
     pub fn has_owner(&self, mut condition: impl FnMut(&N) -> bool) -> bool {
         self.owners
             .iter()
-            .filter(|owner| !self.is_unhosted(owner.0))
+            .filter(|(actor_type, _)| !self.is_unhosted(actor_type))
             .flat_map(|(_, owners)| owners)
             .flatten()
             .any(|owner| condition(&owner.node))
@@ -224,6 +224,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
         let lease = local_lease_duration(self.config.lease_duration);
         self.unanswered
             .retain(|(_, sent_at)| now < *sent_at + lease);
+
         self.last_seq += 1;
         self.unanswered.push((self.last_seq, now));
         self.next_renewal = now + renewal_timeout(self.lease_duration);
@@ -249,11 +250,11 @@ impl<N: Clone + Ord> ShardRegion<N> {
             || grant.unhosted_types != self.unhosted_types
             || !grant.owners.is_empty()
             || now >= self.lease_expiry;
+
         self.lease_duration = self.config.lease_duration.min(grant.lease_duration);
         self.lease_expiry = sent_at + local_lease_duration(self.lease_duration);
         self.has_healthy_node = grant.has_healthy_node;
         self.holds_lease = true;
-
         self.renewal.version = grant.version;
         self.renewal.seen_digest = grant.digest;
         self.moves = grant.moves;
@@ -305,7 +306,11 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
         let has_expired = self.check_lease_expiry(now);
         match input {
             RegionInput::Granted(seq, grant) => {
-                let Some(&(_, sent_at)) = self.unanswered.iter().find(|(it, _)| *it == seq) else {
+                let Some(&(_, sent_at)) = self
+                    .unanswered
+                    .iter()
+                    .find(|(sent_seq, _)| *sent_seq == seq)
+                else {
                     return;
                 };
 
@@ -320,9 +325,8 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
             }
             // Retry soon, since another node may be about to become the leader.
             RegionInput::NotLeader(seq) if seq == self.last_seq => {
-                self.next_renewal = self
-                    .next_renewal
-                    .min(now + long_poll_timeout(self.lease_duration) / 2);
+                let retry_at = now + long_poll_timeout(self.lease_duration) / 2;
+                self.next_renewal = self.next_renewal.min(retry_at);
             }
             RegionInput::Host(actor_type) => {
                 self.renewal.actor_types.insert(actor_type);
@@ -357,7 +361,10 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
     }
 
     fn poll_timeout(&self) -> Option<Duration> {
-        let lease_expiry = self.holds_lease.then_some(self.lease_expiry);
-        lease_expiry.into_iter().chain([self.next_renewal]).min()
+        if self.holds_lease {
+            Some(self.next_renewal.min(self.lease_expiry))
+        } else {
+            Some(self.next_renewal)
+        }
     }
 }

@@ -116,9 +116,9 @@ impl<N: Clone + Ord> ShardMap<N> {
         for (actor_type, shards) in &types {
             let shard_count = *shard_count.get_or_insert(shards.len());
             let is_complete = shard_count > 0 && shards.len() == shard_count;
-            if shards.keys().any(|shard| *shard as usize >= shard_count)
-                || !(is_complete || self.owners.contains_key(actor_type))
-            {
+            let is_assigned = self.owners.contains_key(actor_type);
+            let is_in_range = shards.keys().all(|shard| (*shard as usize) < shard_count);
+            if !is_in_range || (!is_assigned && !is_complete) {
                 return Err(ShardMapError::ShardMismatch);
             }
         }

@@ -129,14 +129,14 @@ proptest! {
         for members in joins.chain([&all[1..]]) {
             let new = rebalance_partitions(members, &config, |shard| old.get(shard));
             prop_assert_eq!(new.len(), 256);
-            prop_assert_eq!(&rebalance_partitions(members, &config, |it| new.get(it)), &new);
+            prop_assert_eq!(&rebalance_partitions(members, &config, |shard| new.get(shard)), &new);
             let partitions = (0..).map(|shard| starts.range(..=shard).count());
             let pairs: BTreeSet<_> = new.iter().zip(partitions).collect();
             prop_assert!(pairs.len() <= members.len() + starts.len(), "{:?}", pairs);
-            let total_weight: u32 = members.iter().map(|it| it.weight).sum();
+            let total_weight: u32 = members.iter().map(|member| member.weight).sum();
             for member in members {
                 let fair_share = 256.0 * f64::from(member.weight) / f64::from(total_weight);
-                let owned = new.iter().filter(|it| **it == member.node).count() as f64;
+                let owned = new.iter().filter(|owner| **owner == member.node).count() as f64;
                 // The interval is rounded, and so is the share of each partition at its ends.
                 prop_assert!((owned - fair_share).abs() <= fair_share * 0.1 + 3.0);
             }

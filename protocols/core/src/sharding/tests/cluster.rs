@@ -139,7 +139,8 @@ impl Cluster {
                     self.check_no_double_owner(&shards);
                     let mut targets = shards.iter();
                     assert!(
-                        targets.all(|(name, it)| it.values().all(|(to, _)| hosts(*to, name))),
+                        targets
+                            .all(|(name, shards)| shards.values().all(|(to, _)| hosts(*to, name))),
                         "expected only hosts of each type in {shards:?}"
                     );
 
@@ -160,7 +161,9 @@ impl Cluster {
             let is_up = self.world.is_up(*node);
             for (name, shard, epoch) in owned.iter().filter(|_| is_up && now < *expiry) {
                 assert!(
-                    !assigned.get(*name).is_some_and(|it| it.contains_key(shard)),
+                    !assigned
+                        .get(*name)
+                        .is_some_and(|shards| shards.contains_key(shard)),
                     "{node} still owns reassigned shard {name}/{shard} in epoch {epoch} at {now:?}"
                 );
             }

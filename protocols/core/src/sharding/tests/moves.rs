@@ -138,7 +138,7 @@ fn type_is_placed_only_on_its_hosts() {
     assert!(group.regions[2].actor_types().eq([CART, USER]));
     assert_eq!(
         group.regions[2].live_nodes(),
-        [0, 1, 2].map(|it| (it, false))
+        [0, 1, 2].map(|node| (node, false))
     );
 
     // A new type waits for further hosts.
@@ -270,7 +270,7 @@ fn burst_of_releases_is_reported_in_one_renewal() {
     // The new epochs supersede the releases, so idle renewals are small again.
     let mut outputs = std::iter::from_fn(|| group.regions[0].poll_output());
     let renew = outputs.find(|output| matches!(output, RegionOutput::RenewLease(..)));
-    assert!(matches!(renew, Some(RegionOutput::RenewLease(_, it)) if it == renewal(2)));
+    assert!(matches!(renew, Some(RegionOutput::RenewLease(_, sent)) if sent == renewal(2)));
 }
 
 #[test]

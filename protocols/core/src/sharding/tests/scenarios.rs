@@ -212,9 +212,10 @@ fn shards_move_only_from_impaired_nodes_to_healthy_ones() {
         // Less than a lease, which the coordinator need not wait for once all owners have renewed.
         let outputs = coordinator.renew_for(ms(1_000), &renewals);
         let is_moving = |node| {
-            let moves =
-                |it: &_| matches!(it, Output::Grant(to, it) if *to == node && !it.moves.is_empty());
-            outputs.iter().any(moves)
+            outputs.iter().any(|output| match output {
+                Output::Grant(to, grant) => *to == node && !grant.moves.is_empty(),
+                _ => false,
+            })
         };
         assert_eq!([0, 1].map(is_moving), expected, "{healths:?}");
     }
@@ -231,8 +232,9 @@ fn type_is_not_unhosted_before_all_owners_have_renewed_or_expired() {
 
     let mut is_unhosted_within = |duration| {
         let outputs = coordinator.renew_for(duration, &[(0, leaving.clone())]);
-        (outputs.iter())
-            .any(|it| matches!(it, Output::Grant(_, it) if !it.unhosted_types.is_empty()))
+        outputs.iter().any(
+            |output| matches!(output, Output::Grant(_, grant) if !grant.unhosted_types.is_empty()),
+        )
     };
     assert!(!is_unhosted_within(ms(100)));
     assert!(is_unhosted_within(test_config().lease_duration + ms(500)));
@@ -252,5 +254,5 @@ fn node_with_mismatched_shard_count_gets_no_shards() {
         outputs.any(|output| matches!(output, Output::Grant(to, _) if *to == node))
     };
     assert!(is_granted(1) && !is_granted(2), "{outputs:?}");
-    assert!(coordinator.0.nodes().all(|it| it.node == 1));
+    assert!(coordinator.0.nodes().all(|host| host.node == 1));
 }
