@@ -93,21 +93,27 @@ enum ErrorKind {
 }
 
 fn find_error(name: &str) -> Option<ErrorKind> {
-    let allowed = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '-');
     if name.len() > MAX_NAME_LEN {
         return Some(ErrorKind::TooLong(name.len()));
     }
 
-    name.split('.').find_map(|label| match label.len() {
-        0 => Some(ErrorKind::EmptyLabel),
-        _ if let Some(c) = label.chars().find(|c| !allowed(*c)) => {
-            Some(ErrorKind::InvalidCharacter(c))
-        }
-        _ if label.starts_with('-') || label.ends_with('-') => {
-            Some(ErrorKind::LeadingOrTrailingHyphen)
-        }
-        length => (length > MAX_LABEL_LEN).then_some(ErrorKind::LabelTooLong(length)),
-    })
+    name.split('.').find_map(find_label_error)
+}
+
+fn find_label_error(label: &str) -> Option<ErrorKind> {
+    let is_allowed = |c: &char| matches!(c, 'a'..='z' | '0'..='9' | '-');
+
+    if label.is_empty() {
+        Some(ErrorKind::EmptyLabel)
+    } else if let Some(invalid) = label.chars().find(|c| !is_allowed(c)) {
+        Some(ErrorKind::InvalidCharacter(invalid))
+    } else if label.starts_with('-') || label.ends_with('-') {
+        Some(ErrorKind::LeadingOrTrailingHyphen)
+    } else if label.len() > MAX_LABEL_LEN {
+        Some(ErrorKind::LabelTooLong(label.len()))
+    } else {
+        None
+    }
 }
 
 impl fmt::Display for InvalidNodeName {

@@ -36,6 +36,7 @@ impl SeededRng {
 
     /// Returns a uniformly distributed number in `[0, 1)`.
     pub fn random_fraction(&mut self) -> f64 {
+        // An `f64` has 53 bits of precision.
         (self.0.next_u64() >> 11) as f64 * (-53_f64).exp2()
     }
 
@@ -51,6 +52,7 @@ impl SeededRng {
         if span == 0 {
             return range.start;
         }
+
         range.start + Duration::from_nanos(self.random_below(span))
     }
 

@@ -71,9 +71,9 @@ impl<K: Ord + Clone> Timers<K> {
 
     /// Returns the remaining time of each timer, which is zero for overdue ones.
     fn remaining(&self) -> impl Iterator<Item = (&K, Duration)> {
-        let now = self.now;
-        let time_left = move |(key, deadline): (_, &Duration)| (key, deadline.saturating_sub(now));
-        self.deadlines.iter().map(time_left)
+        self.deadlines
+            .iter()
+            .map(|(key, deadline)| (key, deadline.saturating_sub(self.now)))
     }
 }
 
@@ -94,7 +94,9 @@ impl<K: Ord + Clone> Eq for Timers<K> {}
 impl<K: Ord + Clone + Hash> Hash for Timers<K> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_usize(self.deadlines.len());
-        self.remaining().for_each(|timer| timer.hash(state));
+        for timer in self.remaining() {
+            timer.hash(state);
+        }
     }
 }
 
