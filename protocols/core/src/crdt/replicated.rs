@@ -19,7 +19,6 @@ pub trait Crdt: Data + Default {
 
     /// Returns the name of the data type, without its element types. Nodes compare it before they
     /// exchange values.
-
     fn kind() -> String;
 
     /// Returns the delta that applies `op` to this state. Merge it before the same writer computes
