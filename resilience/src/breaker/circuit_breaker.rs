@@ -49,8 +49,8 @@ use crate::sync_primitives::{AtomicU64, Mutex, lock_with_backoff};
 #[doc(alias = "CircuitBreakerPolicy")]
 pub struct CircuitBreaker {
     /// A summary of the breaker's state for lock-free reads: the generation (a counter of state
-    /// transitions) shifted left by 3 bits, combined with the flags [`NEEDS_LOCK`], [`NEEDS_CLOCK`]
-    /// and [`SUCCESS_IS_NOOP`].
+    /// transitions) shifted left by [`GENERATION_SHIFT`] bits, combined with the flags
+    /// [`NEEDS_LOCK`], [`NEEDS_CLOCK`] and [`SUCCESS_IS_NOOP`].
     state_word: AtomicU64,
     /// The end of the open state in nanoseconds since the clock's origin, or 0 if the breaker is
     /// not open. Allows calls to be rejected without locking.
@@ -93,6 +93,7 @@ impl CircuitBreaker {
     /// Returns an error if [`CircuitBreakerConfig::validate`] rejects `config`.
     pub fn new(config: CircuitBreakerConfig, seed: u64) -> Result<Self, ConfigError> {
         config.validate()?;
+
         let core = BreakerCore::new(config);
         Ok(Self {
             state_word: AtomicU64::new(encode_state_word(&core)),
@@ -145,9 +146,10 @@ impl CircuitBreaker {
             return None;
         }
 
+        let needs_clock = state_word & NEEDS_CLOCK != 0;
         Some(CallPermit {
-            permit: Permit::new(state_word >> 3),
-            started_at: (state_word & NEEDS_CLOCK != 0).then(|| now.since_origin(&self.clock)),
+            permit: Permit::new(state_word >> GENERATION_SHIFT),
+            started_at: needs_clock.then(|| now.since_origin(&self.clock)),
         })
     }
 
@@ -179,8 +181,10 @@ impl CircuitBreaker {
     ) -> Result<CallPermit, CallNotPermitted> {
         let now = now.since_origin(&self.clock);
         let permit = self.with_core(|core, rng| core.try_acquire(now, rng))?;
-        let started_at = Some(now);
-        Ok(CallPermit { permit, started_at })
+        Ok(CallPermit {
+            permit,
+            started_at: Some(now),
+        })
     }
 
     /// Records the result of the call that `call_permit` was acquired for. The result is ignored if
@@ -221,9 +225,8 @@ impl CircuitBreaker {
         classification: Option<Classification>,
         retry_after: Option<Duration>,
     ) {
-        if classification != Some(Classification::Success)
-            || !self.is_success_noop(&call_permit.permit)
-        {
+        let is_success = classification == Some(Classification::Success);
+        if !is_success || !self.is_success_noop(&call_permit.permit) {
             self.complete_slow(call_permit, classification, retry_after);
         }
     }
@@ -242,13 +245,16 @@ impl CircuitBreaker {
 
         // Reading the clock is the most expensive step. Skip it for a success that has no start
         // time, because such a success rarely needs the current time.
-        let now = (!is_success || call_permit.started_at.is_some()).then(|| self.clock.now());
-        let elapsed = now.zip(call_permit.started_at);
-        let elapsed = elapsed.map_or(Duration::ZERO, |(now, started_at)| {
-            now.saturating_sub(started_at)
-        });
+        let needs_clock = !is_success || call_permit.started_at.is_some();
+        let now = needs_clock.then(|| self.clock.now());
+        let elapsed = match (now, call_permit.started_at) {
+            (Some(now), Some(started_at)) => now.saturating_sub(started_at),
+            _ => Duration::ZERO,
+        };
 
-        if is_success && now.is_some_and(|now| self.fast_path.try_increment(&permit, elapsed, now))
+        if is_success
+            && let Some(now) = now
+            && self.fast_path.try_increment(&permit, elapsed, now)
         {
             return;
         }
@@ -257,10 +263,13 @@ impl CircuitBreaker {
             let now = match now {
                 Some(now) => now,
                 None if core.success_may_trip() => self.clock.now(),
+                // The state machine replaces this with the latest time that it has seen.
                 None => Duration::ZERO,
             };
+
             let Some(classification) = classification else {
-                return core.cancel(permit, elapsed, now, rng);
+                core.cancel(permit, elapsed, now, rng);
+                return;
             };
 
             let result = CallResult {
@@ -295,6 +304,7 @@ impl CircuitBreaker {
     /// `config`.
     pub fn reconfigure(&self, config: CircuitBreakerConfig) -> Result<(), ConfigError> {
         config.validate()?;
+
         let now = self.clock.now();
         self.with_core(|core, _| core.reconfigure(config, now));
         Ok(())
@@ -337,16 +347,19 @@ impl CircuitBreaker {
     /// only reads shared memory, so cores do not contend for the cache line.
     #[inline]
     fn is_success_noop(&self, permit: &Permit) -> bool {
-        self.state_word.load(Ordering::Acquire) == permit.generation() << 3 | SUCCESS_IS_NOOP
+        let noop_word = (permit.generation() << GENERATION_SHIFT) | SUCCESS_IS_NOOP;
+        self.state_word.load(Ordering::Acquire) == noop_word
     }
 
     #[inline]
     fn with_core<R>(&self, f: impl FnOnce(&mut BreakerCore, &mut ChaCha8Rng) -> R) -> R {
         let mut inner = lock_with_backoff(&self.inner);
         let Inner { core, rng } = &mut *inner;
-        core.add_successes(self.fast_path.disable_and_take());
 
+        // The successes that were counted without locking came first, so `f` must see them.
+        core.add_successes(self.fast_path.disable_and_take());
         let result = f(core, rng);
+
         // Publish the state word under the lock, so that it never reverts to an earlier state.
         // Write it only when it changes, because every caller reads it.
         let previous = self.state_word.load(Ordering::Relaxed);
@@ -362,7 +375,8 @@ impl CircuitBreaker {
         }
 
         // A new generation indicates a state transition.
-        if previous >> 3 != state_word >> 3 {
+        if previous >> GENERATION_SHIFT != state_word >> GENERATION_SHIFT {
+            // The listener runs without the lock, and `notify_listener` takes it again.
             drop(inner);
             self.notify_listener();
         }
@@ -382,7 +396,8 @@ impl CircuitBreaker {
             return;
         };
 
-        if self.pending_notifications.fetch_add(1, Ordering::AcqRel) > 0 {
+        let already_pending = self.pending_notifications.fetch_add(1, Ordering::AcqRel);
+        if already_pending > 0 {
             return;
         }
 
@@ -390,7 +405,9 @@ impl CircuitBreaker {
             if let Some(transition) = self.take_transition() {
                 let _ = catch_unwind(AssertUnwindSafe(|| listener(transition)));
             }
-            if self.pending_notifications.fetch_sub(1, Ordering::AcqRel) == 1 {
+
+            let was_last = self.pending_notifications.fetch_sub(1, Ordering::AcqRel) == 1;
+            if was_last {
                 break;
             }
         }
@@ -405,6 +422,9 @@ impl fmt::Debug for CircuitBreaker {
     }
 }
 
+/// The position of the generation in the state word. The bits below it hold the flags.
+const GENERATION_SHIFT: u32 = 3;
+
 /// Flag: the breaker is open, half-open or forced open, so a permit must be acquired with
 /// `try_acquire_locked`.
 const NEEDS_LOCK: u64 = 1;
@@ -418,9 +438,16 @@ fn encode_state_word(core: &BreakerCore) -> u64 {
         core.state(),
         BreakerState::Closed | BreakerState::Disabled | BreakerState::MetricsOnly
     );
-    let flag = |is_set: bool, flag: u64| if is_set { flag } else { 0 };
-    core.generation() << 3
-        | flag(!admits_all, NEEDS_LOCK)
-        | flag(core.needs_clock(), NEEDS_CLOCK)
-        | flag(core.is_success_noop(), SUCCESS_IS_NOOP)
+
+    let mut state_word = core.generation() << GENERATION_SHIFT;
+    if !admits_all {
+        state_word |= NEEDS_LOCK;
+    }
+    if core.needs_clock() {
+        state_word |= NEEDS_CLOCK;
+    }
+    if core.is_success_noop() {
+        state_word |= SUCCESS_IS_NOOP;
+    }
+    state_word
 }

@@ -134,7 +134,6 @@ impl CircuitBreakerConfig {
     }
 
     const fn defaults() -> Self {
-        let second = Duration::from_secs(1);
         Self {
             failure_rate: None,
             slow_calls: None,
@@ -143,7 +142,7 @@ impl CircuitBreakerConfig {
             min_calls: 20,
             open_backoff: Backoff::exponential(Duration::from_secs(5)..=Duration::from_secs(60))
                 .jitter(Jitter::Equal),
-            max_retry_after: second.saturating_mul(300),
+            max_retry_after: Duration::from_secs(300),
             half_open: HalfOpen::Calls(10),
             half_open_timeout: None,
             longest_call: Duration::ZERO,
@@ -316,10 +315,12 @@ impl CircuitBreakerConfig {
         }
 
         self.validate_window()?;
+
         self.open_backoff
             .validate()
             .map_err(|error| error.within("circuit_breaker.open_duration"))?;
 
+        // A random fraction of zero gives the shortest possible open duration.
         if self.open_backoff.delay(0, None, 0.0).is_zero() {
             return Err(ConfigError::new(
                 "circuit_breaker.open_duration",

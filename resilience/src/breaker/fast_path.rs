@@ -62,10 +62,10 @@ impl FastPathCounter {
     #[inline]
     pub(super) fn try_increment(&self, permit: &Permit, elapsed: Duration, now: Duration) -> bool {
         let tag = enabled_tag(permit.generation());
+
         // Load `packed` first, so that the bounds come from the same update or a later one. If they
         // come from a later update, the call is counted as if it had completed then.
         let mut packed = self.packed.load(Ordering::Acquire);
-
         if saturating_nanos(now) >= self.valid_until.load(Ordering::Relaxed)
             || saturating_nanos(elapsed) > self.max_elapsed.load(Ordering::Relaxed)
         {
@@ -79,7 +79,6 @@ impl FastPathCounter {
                 Ordering::AcqRel,
                 Ordering::Acquire,
             );
-
             match exchanged {
                 Ok(_) => return true,
                 Err(actual) => packed = actual,
@@ -97,6 +96,7 @@ impl FastPathCounter {
         if self.packed.load(Ordering::Relaxed) & ENABLED == 0 {
             return 0;
         }
+
         (self.packed.swap(0, Ordering::AcqRel) & MAX_COUNT) as u32
     }
 

@@ -37,6 +37,15 @@ enum TrialKind {
     },
 }
 
+/// The decision that ends the trial of a half-open breaker.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum TrialVerdict {
+    /// The service has recovered.
+    Close,
+    /// The trial calls reached a threshold.
+    Reopen,
+}
+
 impl HalfOpenTrial {
     pub(super) fn new(config: &CircuitBreakerConfig, now: Duration) -> Self {
         let kind = match config.half_open {
@@ -95,7 +104,9 @@ impl HalfOpenTrial {
             }
         };
 
-        self.in_flight = self.in_flight.saturating_add(admitted.into());
+        if admitted {
+            self.in_flight = self.in_flight.saturating_add(1);
+        }
         admitted
     }
 
@@ -105,17 +116,15 @@ impl HalfOpenTrial {
         self.in_flight -= 1;
     }
 
-    /// Records a completed trial call. Returns `Some(true)` to close the breaker, `Some(false)` to
-    /// reopen it, or `None` to continue the trial.
+    /// Records a completed trial call. Returns `None` if the trial continues.
     pub(super) fn record(
         &mut self,
         sample: CallSample,
         config: &CircuitBreakerConfig,
         now: Duration,
-    ) -> Option<bool> {
+    ) -> Option<TrialVerdict> {
         self.release();
         self.completed.add(sample);
-
         self.consecutive_failures = if sample.failed {
             self.consecutive_failures + 1
         } else {
@@ -134,20 +143,29 @@ impl HalfOpenTrial {
     /// Returns whether all trial calls have been admitted and `half_open_timeout` has elapsed since
     /// the last one was. A ramp never times out, because it keeps admitting calls.
     pub(super) fn is_timed_out(&self, config: &CircuitBreakerConfig, now: Duration) -> bool {
-        matches!(
-            self.kind,
-            TrialKind::Calls(max_calls) if self.in_flight + self.completed.calls >= max_calls
-        ) && now.saturating_sub(self.started_at) >= config.effective_half_open_timeout()
+        let TrialKind::Calls(max_calls) = self.kind else {
+            return false;
+        };
+
+        let all_admitted = self.in_flight + self.completed.calls >= max_calls;
+        all_admitted && now.saturating_sub(self.started_at) >= config.effective_half_open_timeout()
     }
 
-    /// Returns `Some(false)` to reopen the breaker as soon as a threshold is reached, `Some(true)`
-    /// to close it once all `max_calls` trial calls have completed, and `None` until then. Rates
-    /// are fractions of `max_calls`, not of the calls completed so far.
-    fn evaluate_calls(&self, max_calls: u32, config: &CircuitBreakerConfig) -> Option<bool> {
+    /// Returns `Reopen` as soon as a threshold is reached, `Close` once all `max_calls` trial calls
+    /// have completed, and `None` until then. Rates are fractions of `max_calls`, not of the calls
+    /// completed so far.
+    fn evaluate_calls(
+        &self,
+        max_calls: u32,
+        config: &CircuitBreakerConfig,
+    ) -> Option<TrialVerdict> {
         if self.exceeds_thresholds(max_calls, config) {
-            return Some(false);
+            Some(TrialVerdict::Reopen)
+        } else if self.completed.calls == max_calls {
+            Some(TrialVerdict::Close)
+        } else {
+            None
         }
-        (self.completed.calls == max_calls).then_some(true)
     }
 
     fn evaluate_ramp_step(
@@ -156,9 +174,9 @@ impl HalfOpenTrial {
         step: usize,
         config: &CircuitBreakerConfig,
         now: Duration,
-    ) -> Option<bool> {
+    ) -> Option<TrialVerdict> {
         if self.exceeds_thresholds(self.completed.calls, config) {
-            return Some(false);
+            return Some(TrialVerdict::Reopen);
         }
 
         if now.saturating_sub(self.started_at) < step_duration {
@@ -166,7 +184,7 @@ impl HalfOpenTrial {
         }
 
         if step + 1 == RAMP_FRACTIONS.len() {
-            return Some(true);
+            return Some(TrialVerdict::Close);
         }
 
         self.next_step(step_duration, step, now);
@@ -177,10 +195,9 @@ impl HalfOpenTrial {
     /// `step` is the last one, which ends only when a call completes after `step_duration`.
     fn next_step(&mut self, step_duration: Duration, step: usize, now: Duration) {
         if step + 1 < RAMP_FRACTIONS.len() {
-            let step = step + 1;
             self.kind = TrialKind::Ramp {
                 step_duration,
-                step,
+                step: step + 1,
             };
             self.started_at = now;
             self.completed = Counts::default();
@@ -193,13 +210,15 @@ impl HalfOpenTrial {
         let Counts { failed, slow, .. } = self.completed;
         let reached = |rate: f64, count: u32| ratio::reaches(count, calls, rate);
         let failure_rate = config.failure_rate.unwrap_or(DEFAULT_FAILURE_RATE);
+
         let too_many_consecutive = config
             .consecutive_failures
             .is_some_and(|limit| self.consecutive_failures >= limit);
-        too_many_consecutive
-            || reached(failure_rate, failed)
-            || config
-                .slow_calls
-                .is_some_and(|limit| reached(limit.rate_threshold, slow))
+        let too_many_failed = reached(failure_rate, failed);
+        let too_many_slow = config
+            .slow_calls
+            .is_some_and(|limit| reached(limit.rate_threshold, slow));
+
+        too_many_consecutive || too_many_failed || too_many_slow
     }
 }

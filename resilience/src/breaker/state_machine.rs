@@ -6,7 +6,7 @@ use rand_core::Rng;
 
 use super::config::{CircuitBreakerConfig, OnCancel};
 use super::fast_path::FastPathBounds;
-use super::half_open::HalfOpenTrial;
+use super::half_open::{HalfOpenTrial, TrialVerdict};
 use super::observable_state::{BreakerState, ManualControl, StateTransition};
 use super::permit::{CallNotPermitted, CallResult, Permit};
 use super::window::{CallSample, Counts, SlidingWindow};
@@ -89,6 +89,7 @@ impl BreakerCore {
             if now < until {
                 return Err(self.reject(Some(until - now)));
             }
+
             self.transition_to(State::HalfOpen(HalfOpenTrial::new(&self.config, now)), None);
         }
 
@@ -133,9 +134,11 @@ impl BreakerCore {
             .slow_calls
             .is_some_and(|slow| result.elapsed > slow.duration_threshold);
         let sample = CallSample { failed, slow };
-        self.consecutive_failures = match failed {
-            true => self.consecutive_failures.saturating_add(1),
-            false => 0,
+
+        self.consecutive_failures = if failed {
+            self.consecutive_failures.saturating_add(1)
+        } else {
+            0
         };
 
         match &mut self.state {
@@ -146,8 +149,8 @@ impl BreakerCore {
                 }
             }
             State::HalfOpen(trial) => match trial.record(sample, &self.config, now) {
-                Some(true) => self.close(),
-                Some(false) => self.open(now, result.retry_after, rng),
+                Some(TrialVerdict::Close) => self.close(),
+                Some(TrialVerdict::Reopen) => self.open(now, result.retry_after, rng),
                 None => {}
             },
             // An open breaker issues no permits, and earlier permits have an older generation.
@@ -183,6 +186,7 @@ impl BreakerCore {
         let from = self.state();
         self.control = control;
         self.reset_counters();
+
         self.state = State::Closed;
         self.generation += 1;
         self.record_transition(from, None);
@@ -203,6 +207,7 @@ impl BreakerCore {
             Some(mut previous) => previous.resized(window, now),
             None => SlidingWindow::new(window),
         });
+
         self.config = config;
     }
 
@@ -242,7 +247,7 @@ impl BreakerCore {
     pub(super) fn is_success_noop(&self) -> bool {
         // A window full of successes implies that `consecutive_failures` is already zero.
         let is_all_success = !self.needs_clock() && self.window.is_all_success();
-        self.control == ManualControl::Disable || self.state == State::Closed && is_all_success
+        self.control == ManualControl::Disable || (self.state == State::Closed && is_all_success)
     }
 
     /// Returns the time at which the open state ends, or `None` if the breaker is not open.
@@ -274,8 +279,7 @@ impl BreakerCore {
 
         Some(FastPathBounds {
             valid_until: self.window.current_bucket_end()?,
-            max_elapsed: (self.config.slow_calls)
-                .map_or(Duration::MAX, |slow| slow.duration_threshold),
+            max_elapsed: self.config.slow_call_threshold().unwrap_or(Duration::MAX),
         })
     }
 
@@ -340,9 +344,11 @@ impl BreakerCore {
         };
 
         let last_calls = fallback.add(sample, now);
-        match counts.calls < self.config.min_calls && (sample.failed || sample.slow) {
-            true => last_calls,
-            false => counts,
+        let has_too_few_calls = counts.calls < self.config.min_calls;
+        if has_too_few_calls && (sample.failed || sample.slow) {
+            last_calls
+        } else {
+            counts
         }
     }
 
@@ -356,15 +362,21 @@ impl BreakerCore {
         let too_many_consecutive = config
             .consecutive_failures
             .is_some_and(|limit| self.consecutive_failures >= limit);
+        if too_many_consecutive {
+            return true;
+        }
 
-        let rate_exceeded = counts.calls >= config.min_calls
-            && (config
-                .failure_rate
-                .is_some_and(|rate| reached(rate, counts.failed))
-                || config
-                    .slow_calls
-                    .is_some_and(|slow| reached(slow.rate_threshold, counts.slow)));
-        too_many_consecutive || rate_exceeded
+        if counts.calls < config.min_calls {
+            return false;
+        }
+
+        let too_many_failed = config
+            .failure_rate
+            .is_some_and(|rate| reached(rate, counts.failed));
+        let too_many_slow = config
+            .slow_calls
+            .is_some_and(|slow| reached(slow.rate_threshold, counts.slow));
+        too_many_failed || too_many_slow
     }
 
     /// Reopens a half-open breaker if its trial calls have not all completed within
@@ -391,9 +403,10 @@ impl BreakerCore {
         );
         let requested_delay = retry_after.unwrap_or_default().min(config.max_retry_after);
         let open_duration = backoff_delay.max(requested_delay);
-        self.consecutive_opens = self.consecutive_opens.saturating_add(1);
 
+        self.consecutive_opens = self.consecutive_opens.saturating_add(1);
         self.last_open_duration = Some(backoff_delay);
+
         let until = now.saturating_add(open_duration);
         self.transition_to(State::Open { until }, Some(open_duration));
     }

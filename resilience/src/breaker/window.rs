@@ -131,6 +131,7 @@ impl SlidingWindow {
     #[inline]
     pub(super) fn add(&mut self, sample: CallSample, now: Duration) -> Counts {
         self.advance(now);
+
         match &mut self.storage {
             WindowStorage::Calls { samples, next } => {
                 if self.counts.calls as usize == samples.len() {
@@ -194,7 +195,6 @@ impl SlidingWindow {
             WindowStorage::Calls { samples, .. } => calls as usize == samples.len(),
             WindowStorage::Time(_) => false,
         };
-
         is_full && failed == 0 && slow == 0
     }
 
@@ -213,11 +213,13 @@ impl SlidingWindow {
     /// The copy is empty if one is count-based and the other is time-based.
     pub(super) fn resized(&mut self, window: Window, now: Duration) -> Self {
         self.advance(now);
+
         let mut resized = Self::new(window);
         match (&self.storage, &mut resized.storage, window) {
             (WindowStorage::Calls { samples, next }, WindowStorage::Calls { .. }, _) => {
                 let (newer, older) = samples.split_at(*next);
                 let is_full = self.counts.calls as usize == samples.len();
+                // Until the buffer is full, the entries from `next` on hold no calls.
                 let older = if is_full { older } else { &[] };
                 for &sample in older.iter().chain(newer) {
                     resized.add(sample, now);
@@ -234,6 +236,7 @@ impl SlidingWindow {
                     sum.add_all(counts);
                 });
             }
+            // The calls of one kind of window cannot be placed in the other kind.
             _ => {}
         }
 
