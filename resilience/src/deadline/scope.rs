@@ -19,8 +19,16 @@ thread_local! {
 #[derive(Debug, Clone, Copy)]
 struct ScopeDeadline {
     deadline: Deadline,
-    /// Whether an enclosing pipeline cancels the work at this deadline and reports the timeout.
-    enforced: bool,
+    enforcement: Enforcement,
+}
+
+/// Whether an enclosing pipeline enforces a deadline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Enforcement {
+    /// An enclosing pipeline cancels the work at the deadline and reports the timeout.
+    Enforced,
+    /// A pipeline that runs in this scope must enforce the deadline itself.
+    Unenforced,
 }
 
 /// The way a deadline scope changes the deadline that it inherits: by shortening or removing it.
@@ -40,7 +48,7 @@ pub(crate) struct ScopeGuard {
 impl ScopeGuard {
     fn new(action: ScopeAction) -> Self {
         match action {
-            ScopeAction::Tighten(deadline) => Self::tighten(deadline, false),
+            ScopeAction::Tighten(deadline) => Self::tighten(deadline, Enforcement::Unenforced),
             ScopeAction::Clear => Self {
                 previous: CURRENT.take(),
             },
@@ -48,10 +56,13 @@ impl ScopeGuard {
     }
 
     #[inline]
-    fn tighten(deadline: Deadline, enforced: bool) -> Self {
+    fn tighten(deadline: Deadline, enforcement: Enforcement) -> Self {
         let previous = CURRENT.get();
         if previous.is_none_or(|previous| deadline < previous.deadline) {
-            CURRENT.set(Some(ScopeDeadline { deadline, enforced }));
+            CURRENT.set(Some(ScopeDeadline {
+                deadline,
+                enforcement,
+            }));
         }
         Self { previous }
     }
@@ -78,8 +89,10 @@ impl Deadline {
     /// timer for the same instant would fire first and keep that pipeline from reporting the
     /// timeout.
     pub(crate) fn current_unenforced() -> Option<Self> {
-        let scope = CURRENT.get().filter(|scope| !scope.enforced);
-        scope.map(|scope| scope.deadline)
+        CURRENT
+            .get()
+            .filter(|scope| scope.enforcement == Enforcement::Unenforced)
+            .map(|scope| scope.deadline)
     }
 
     /// Runs `future` with this deadline.
@@ -149,7 +162,7 @@ impl Deadline {
     /// assert_eq!(Deadline::current(), None);
     /// ```
     pub fn sync_scope<R>(self, f: impl FnOnce() -> R) -> R {
-        let _guard = ScopeGuard::tighten(self, false);
+        let _guard = ScopeGuard::tighten(self, Enforcement::Unenforced);
         f()
     }
 
@@ -158,7 +171,7 @@ impl Deadline {
     /// The guard must be dropped within the same poll.
     #[inline]
     pub(crate) fn enter_enforced(self) -> ScopeGuard {
-        ScopeGuard::tighten(self, true)
+        ScopeGuard::tighten(self, Enforcement::Enforced)
     }
 
     /// Marks the current deadline as not enforced until the guard is dropped, so that nested
@@ -167,7 +180,7 @@ impl Deadline {
     pub(crate) fn enter_unenforced() -> ScopeGuard {
         let unenforced = Self::current().map(|deadline| ScopeDeadline {
             deadline,
-            enforced: false,
+            enforcement: Enforcement::Unenforced,
         });
         ScopeGuard {
             previous: CURRENT.replace(unenforced),

@@ -66,8 +66,10 @@ where
                 StageProjection::Calling(mut call) => match ready!(call.as_mut().poll(cx)) {
                     Err(failure) if failure.outcome() != Outcome::Done => {
                         call.pipeline().emit_fallback();
+
                         // Drop the call first, to release whatever its closure still holds.
                         this.stage.set(Stage::Done);
+
                         let fallback = this.fallback.take().expect("a call completes only once");
                         this.stage.set(Stage::FallingBack(fallback(failure)));
                         continue;

@@ -128,8 +128,10 @@ where
 
     fn make_attempt(&mut self, number: u32, _: impl FnOnce() -> bool) -> Fut {
         let last_error = self.last_error.take();
-        let last_error = last_error.as_ref();
-        (self.make_attempt)(Attempt { number, last_error })
+        (self.make_attempt)(Attempt {
+            number,
+            last_error: last_error.as_ref(),
+        })
     }
 
     fn on_retry(&mut self, error: CallError<E>) {

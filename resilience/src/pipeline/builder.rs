@@ -309,13 +309,15 @@ impl PipelineBuilder {
             .map(make_policy)
             .collect::<Result<_, _>>()?;
 
+        let needs_start_time = self
+            .specs
+            .iter()
+            .any(|spec| matches!(spec, PolicySpec::Retry(retry) if retry.max_elapsed.is_some()));
         Ok(Shared {
             name: PipelineName::new(event_bus.pipeline_name()),
             event_bus: Arc::clone(event_bus),
             needs_queue_delay: self.specs.iter().any(PolicySpec::needs_queue_delay),
-            needs_start_time: self.specs.iter().any(
-                |spec| matches!(spec, PolicySpec::Retry(retry) if retry.max_elapsed.is_some()),
-            ),
+            needs_start_time,
             retrier: policies.iter().find_map(Policy::as_retrier).cloned(),
             policies,
             idempotent: self.idempotency == Idempotency::Idempotent,
@@ -329,10 +331,10 @@ impl PipelineBuilder {
     ///
     /// Returns the first of the [`validation_errors`](Self::validation_errors).
     pub fn validate(&self) -> Result<(), ConfigError> {
-        self.validation_errors()
-            .into_iter()
-            .next()
-            .map_or(Ok(()), Err)
+        match self.validation_errors().into_iter().next() {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// Returns the validation errors, or an empty list if the builder is valid. Each policy
@@ -369,9 +371,13 @@ impl PipelineBuilder {
             }
         }
 
+        // Without a call timeout, an attempt can wait for each permit and then run until its own
+        // timeout.
         let waits = self.specs.iter().filter_map(PolicySpec::max_wait);
-        let attempt = attempt_timeout.map(|limit| waits.fold(limit, Duration::saturating_add));
-        let longest_call = timeout.or(attempt).unwrap_or_default();
+        let longest_attempt =
+            attempt_timeout.map(|limit| waits.fold(limit, Duration::saturating_add));
+        let longest_call = timeout.or(longest_attempt).unwrap_or_default();
+
         for spec in &mut self.specs {
             match spec {
                 PolicySpec::Retry(retry) => retry.hedged_attempts = hedged_attempts,

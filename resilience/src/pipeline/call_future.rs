@@ -12,7 +12,7 @@ use super::attempt::MakeAttempt;
 use super::call_options::CallOptions;
 use super::classifier::Classify;
 use super::error::CallError;
-use super::execution::Execution;
+use super::execution::{Execution, WaitMode};
 use super::pipeline::{Pipeline, Shared};
 use super::reloadable::PolicyGuard;
 
@@ -87,7 +87,7 @@ impl<P: Borrow<Pipeline>, K, M, Fut, E> CallFuture<P, K, M, Fut, E> {
 
         // Use the lowest priority, so that a call that will not wait cannot displace a queued one.
         let priority = execution.as_mut().replace_priority(0);
-        let polled = execution.as_mut().poll(shared, cx, false);
+        let polled = execution.as_mut().poll(shared, cx, WaitMode::NoWait);
         execution.replace_priority(priority);
 
         match polled {
@@ -110,7 +110,7 @@ where
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
         let shared = this.policy_guard.load((*this.pipeline).borrow());
-        this.execution.poll(shared, cx, true)
+        this.execution.poll(shared, cx, WaitMode::Wait)
     }
 }
 

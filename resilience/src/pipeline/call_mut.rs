@@ -53,8 +53,10 @@ where
     type Future = Fut;
 
     fn make_attempt(&mut self, _: u32, _: impl FnOnce() -> bool) -> Fut {
-        let guard = Arc::clone(&self.client).try_lock_owned();
-        (self.make_attempt)(MutGuard(guard.expect("checked by `can_retry`")))
+        let guard = Arc::clone(&self.client)
+            .try_lock_owned()
+            .expect("checked by `can_retry`");
+        (self.make_attempt)(MutGuard(guard))
     }
 
     /// Returns whether another attempt can borrow the value. It cannot while an attempt is running.

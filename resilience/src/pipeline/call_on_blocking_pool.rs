@@ -24,6 +24,7 @@ use super::call_builder::CallBuilder;
 use super::call_future::CallFuture;
 use super::classifier::Classify;
 use super::error::{CallError, RejectReason};
+use super::execution::WaitMode;
 use super::pipeline::{Pipeline, PolicySource, Shared};
 use super::policy_state::Policy;
 use crate::adaptive;
@@ -106,26 +107,23 @@ impl<K> CallBuilder<'_, K> {
         K: Classify<T, E>,
     {
         let blocking = Arc::new(BlockingCall::new(self.pipeline.current_policies()));
+
         // The call and its threads must use the same policies, even if the pipeline is reloaded.
-        let source = PolicySource::Fixed(Arc::clone(&blocking.shared));
+        let pipeline = Pipeline {
+            source: PolicySource::Fixed(Arc::clone(&blocking.shared)),
+        };
         let factory = BlockingFactory {
             call: Arc::clone(&blocking),
             operation: Arc::new(operation),
         };
-
-        let pipeline = Pipeline { source };
-        let mut call = pin!(CallFuture::new(
-            pipeline,
-            self.options,
-            self.classifier,
-            factory
-        ));
+        let call = CallFuture::new(pipeline, self.options, self.classifier, factory);
+        let mut call = pin!(call);
 
         let mut result = poll_fn(|cx| {
             let (mut execution, shared) = call.as_mut().execution();
             // Poll without a timer first, because timers panic once the runtime has shut down.
-            for may_wait in [false, true] {
-                if let Poll::Ready(result) = execution.as_mut().poll(shared, cx, may_wait) {
+            for mode in [WaitMode::NoWait, WaitMode::Wait] {
+                if let Poll::Ready(result) = execution.as_mut().poll(shared, cx, mode) {
                     return Poll::Ready(result);
                 }
 
@@ -187,8 +185,9 @@ impl BlockingCall {
 
     /// Returns whether a retry acquires a new bulkhead permit instead of reusing the call's.
     fn is_bulkhead_inside_retry(&self) -> bool {
-        let policies = self.shared.policies.iter();
-        policies
+        self.shared
+            .policies
+            .iter()
             .take_while(|policy| !matches!(policy, Policy::Bulkhead(_)))
             .any(|policy| matches!(policy, Policy::Retry(_)))
     }
@@ -220,11 +219,19 @@ impl BlockingCall {
         operation: impl FnOnce() -> R + Send + 'static,
     ) -> R {
         let _call_permit = self.reserve_thread(&task).await;
+
         let mut abandon = AbandonOnDrop {
             call: self,
             task: Some(Arc::clone(&task)),
         };
-        let joined = spawn_blocking(move || task.try_start().then(operation)).await;
+        let run_unless_canceled = move || {
+            if task.try_start() {
+                Some(operation())
+            } else {
+                None
+            }
+        };
+        let joined = spawn_blocking(run_unless_canceled).await;
         abandon.task = None;
 
         match joined.map_err(JoinError::try_into_panic) {
@@ -243,7 +250,8 @@ impl BlockingCall {
     /// A task that is still queued gets permits too, although its operation will never run, so that
     /// the limits also bound the blocking pool's queue.
     fn abandon(&self, task: &BlockingTask) {
-        if !task.cancel() {
+        let has_started = !task.cancel();
+        if has_started {
             self.has_abandoned_thread.store(true, Ordering::Relaxed);
         }
 
@@ -251,10 +259,14 @@ impl BlockingCall {
         for policy in &self.shared.policies {
             match policy {
                 Policy::Bulkhead(bulkhead) if permits.bulkhead.is_none() => {
-                    permits.bulkhead = Some(bulkhead.try_acquire_raw().unwrap_or_else(|| {
-                        self.is_over_limit.store(true, Ordering::Relaxed);
-                        bulkhead.force_acquire()
-                    }));
+                    let permit = match bulkhead.try_acquire_raw() {
+                        Some(permit) => permit,
+                        None => {
+                            self.is_over_limit.store(true, Ordering::Relaxed);
+                            bulkhead.force_acquire()
+                        }
+                    };
+                    permits.bulkhead = Some(permit);
                 }
                 Policy::Adaptive(limiter) => permits.adaptive = Some(limiter.force_acquire()),
                 Policy::LoadShed(shedder) => {
@@ -355,6 +367,7 @@ where
             started: OnceLock::new(),
             permits: Mutex::default(),
         });
+
         let deadline = Deadline::current();
         let span = Span::current();
         let operation = Arc::clone(&self.operation);
@@ -371,13 +384,17 @@ where
     }
 
     fn reclaim(&mut self, attempt: Pin<&mut Self::Future>) -> bool {
+        // An attempt reached the service if it is too late to keep its operation from starting.
         !attempt.task.cancel()
     }
 
     fn can_retry(&self) -> bool {
         let call = &self.call;
-        !call.is_shut_down.load(Ordering::Relaxed)
-            && (!call.is_over_limit.load(Ordering::Relaxed) || call.is_bulkhead_inside_retry())
+        if call.is_shut_down.load(Ordering::Relaxed) {
+            return false;
+        }
+
+        !call.is_over_limit.load(Ordering::Relaxed) || call.is_bulkhead_inside_retry()
     }
 }
 

@@ -13,6 +13,7 @@ use super::call_builder::CallBuilder;
 use super::call_state::{CallState, Stage};
 use super::classifier::Classify;
 use super::error::CallError;
+use super::execution::WaitMode;
 use super::pipeline::{Pipeline, Shared};
 use super::policy_rejection::PolicyRejection;
 use crate::deadline::Deadline;
@@ -92,16 +93,14 @@ impl<K> CallBuilder<'_, K> {
 
         let (mut execution, shared) = call.execution();
         let cx = &mut Context::from_waker(Waker::noop());
-        let mut polled = execution.as_mut().poll(shared, cx, false);
+        let mut polled = execution.as_mut().poll(shared, cx, WaitMode::NoWait);
         loop {
-            match polled {
-                Poll::Ready(result) => return result,
-                Poll::Pending => {
-                    polled = execution
-                        .as_mut()
-                        .resume(shared, |state| block_on_wait(state, shared));
-                }
+            if let Poll::Ready(result) = polled {
+                return result;
             }
+            polled = execution
+                .as_mut()
+                .resume(shared, |state| block_on_wait(state, shared));
         }
     }
 }
@@ -124,7 +123,8 @@ fn block_on_wait(state: &mut CallState, shared: &Shared) -> Result<(), PolicyRej
         // The wait is not repeated until tokio's clock reaches its end, because that clock may be
         // paused.
         let deadline = state.wait_deadline(wake_at);
-        if !signal.wait_for(deadline.saturating_duration_since(Instant::now())) {
+        let is_woken = signal.wait_for(deadline.saturating_duration_since(Instant::now()));
+        if !is_woken {
             // The thread may wake late, and must not start an attempt after a timeout.
             return state.finish_wait(shared, wake_at.max(Instant::now()));
         }

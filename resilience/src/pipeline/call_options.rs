@@ -141,11 +141,12 @@ impl CallOptions {
         };
 
         let mut guard = PolicyGuard::default();
-        let mut policies = guard.load(pipeline).policies.iter();
-        let configured = policies.find_map(|policy| match policy {
+        let policies = &guard.load(pipeline).policies;
+        let configured = policies.iter().find_map(|policy| match policy {
             Policy::Timeout(timeout) => Some(*timeout),
             _ => None,
         });
+
         let timeout = self.timeout.or(configured).unwrap_or(Duration::MAX);
         self.timeout(timeout.min(deadline.remaining()))
     }

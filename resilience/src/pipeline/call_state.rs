@@ -143,7 +143,9 @@ impl CallState {
         }
 
         if let Some(retry_state) = &mut self.permits.retry {
-            if let (0, Some(retrier)) = (self.attempts, &shared.retrier) {
+            if self.attempts == 0
+                && let Some(retrier) = &shared.retrier
+            {
                 // The first attempt is not a retry, even if a policy rejected it earlier.
                 retry_state.refund(retrier);
                 retrier.record_call(&mut now);
@@ -159,8 +161,9 @@ impl CallState {
 
     /// Returns whether any policy that has admitted the call may start a retry or a hedged attempt.
     pub(super) fn may_retry(&self, shared: &Shared) -> bool {
-        let mut entered = shared.policies[..self.depth].iter();
-        entered.any(|policy| policy.may_retry(&self.permits))
+        shared.policies[..self.depth]
+            .iter()
+            .any(|policy| policy.may_retry(&self.permits))
     }
 
     /// Returns the instant of the earliest timeout or the next hedged attempt, whichever is first.
@@ -177,10 +180,8 @@ impl CallState {
         fired_at: Instant,
         can_hedge: bool,
     ) -> TimerAction {
-        if self
-            .permits
-            .deadline()
-            .is_some_and(|until| until <= fired_at)
+        if let Some(deadline) = self.permits.deadline()
+            && deadline <= fired_at
         {
             return TimerAction::TimeOut;
         }
@@ -189,9 +190,10 @@ impl CallState {
             schedule.advance(fired_at);
         }
 
-        match can_hedge && self.try_start_hedge(shared, Instant::now()) {
-            true => TimerAction::StartHedge,
-            false => TimerAction::KeepWaiting,
+        if can_hedge && self.try_start_hedge(shared, Instant::now()) {
+            TimerAction::StartHedge
+        } else {
+            TimerAction::KeepWaiting
         }
     }
 
@@ -210,22 +212,25 @@ impl CallState {
 
         let mut now = CachedNow::default();
         *retry_after = (*retry_after).max(schedule.pushback_remaining(now.instant()));
-
         if let Some(delay) = *retry_after {
             schedule.push_back(now.deadline_after(delay));
         }
 
         let now = now.instant();
-        let starts = can_hedge
+        let may_start = can_hedge
             && schedule.has_attempts_left()
-            && self.permits.deadline().is_none_or(|at| now < at)
-            && self.try_start_hedge(shared, now);
-
-        if starts && let Some(schedule) = self.permits.hedge_mut() {
-            schedule.advance(now);
+            && self
+                .permits
+                .deadline()
+                .is_none_or(|deadline| now < deadline);
+        if !may_start || !self.try_start_hedge(shared, now) {
+            return false;
         }
 
-        starts
+        if let Some(schedule) = self.permits.hedge_mut() {
+            schedule.advance(now);
+        }
+        true
     }
 
     /// Counts a hedged attempt and returns `true`, unless the service's pushback, the caller's
@@ -249,7 +254,6 @@ impl CallState {
         shared
             .event_bus
             .emit("hedge", || EventKind::Hedged { attempts });
-
         true
     }
 
@@ -259,8 +263,9 @@ impl CallState {
         classification: Classification,
         reached_service: bool,
     ) {
-        self.any_outcome_unknown |=
-            classification.for_attempt(reached_service) == Classification::Unknown;
+        if classification.for_attempt(reached_service) == Classification::Unknown {
+            self.any_outcome_unknown = true;
+        }
         if reached_service {
             self.permits.consume_reservation();
         }
@@ -303,7 +308,10 @@ impl CallState {
         retry_after: Option<Duration>,
         summary: AttemptSummary,
     ) -> NextStep {
-        self.any_outcome_unknown |= classification == Classification::Unknown;
+        if classification == Classification::Unknown {
+            self.any_outcome_unknown = true;
+        }
+
         let completion = Completion {
             classification: Some(classification),
             retry_after,
@@ -325,21 +333,29 @@ impl CallState {
     ) -> NextStep {
         let attempted = self.was_attempted();
         let is_injected_fault = attempted && self.stage != Stage::Running;
-        self.attempts += u32::from(is_injected_fault);
+        if is_injected_fault {
+            // Admission ended before it counted this attempt.
+            self.attempts += 1;
+        }
 
         let reason = &rejection.reason;
         let retry_after = rejection.retry_after;
         let event = || EventKind::from_rejection(*reason, retry_after);
         shared.event_bus.emit(reason.policy(), event);
 
-        let classification = match attempted {
-            true => reason.classification(),
+        let classification = if attempted {
+            reason.classification()
+        } else {
             // A local rejection carries no information about the health of the service.
-            false => Classification::Ignored,
+            Classification::Ignored
         };
+
         let reached_service = attempted && (summary.reached_service || is_injected_fault);
-        let classification = classification.for_attempt(reached_service && !summary.is_rolled_back);
-        self.any_outcome_unknown |= attempted && classification == Classification::Unknown;
+        let may_have_effect = reached_service && !summary.is_rolled_back;
+        let classification = classification.for_attempt(may_have_effect);
+        if attempted && classification == Classification::Unknown {
+            self.any_outcome_unknown = true;
+        }
 
         let completion = Completion {
             classification: Some(classification),
@@ -377,7 +393,8 @@ impl CallState {
         let failure = completion.failure_outcome().filter(|_| can_retry);
         while let Some(depth) = self.depth.checked_sub(1) {
             let policy = &shared.policies[depth];
-            if let (Policy::Retry(retrier), Some(outcome)) = (policy, failure)
+            if let Policy::Retry(retrier) = policy
+                && let Some(outcome) = failure
                 && let Some(delay) = self.retry_delay(shared, retrier, completion, outcome)
             {
                 self.stage = Stage::Waiting(CachedNow::default().deadline_after(delay));
@@ -409,6 +426,8 @@ impl CallState {
         let mut now = CachedNow::default();
         let deadline = Deadline::current().map(Deadline::instant);
         let earliest_deadline = deadline.into_iter().chain(self.permits.deadline()).min();
+
+        // `decide_retry` fills in the attempt number, the elapsed time and the previous delay.
         let failed_attempt = FailedAttempt {
             idempotent: self.options.is_idempotent(shared),
             rejected_by_pipeline: !completion.attempted,
@@ -421,12 +440,11 @@ impl CallState {
         let retry_state = self.permits.retry.as_mut()?;
         let attempts = self.attempts;
         match retry_state.decide_retry(retrier, failed_attempt, &mut now) {
-            Decision::Retry { delay: after } => {
-                shared.event_bus.emit("retry", || EventKind::Retried {
-                    attempts,
-                    delay: after,
-                });
-                Some(after)
+            Decision::Retry { delay } => {
+                shared
+                    .event_bus
+                    .emit("retry", || EventKind::Retried { attempts, delay });
+                Some(delay)
             }
             Decision::GiveUp(reason) => {
                 shared.event_bus.emit_gave_up(reason);
@@ -445,7 +463,9 @@ impl CallState {
             attempted,
             reached_service: attempted,
         };
-        self.release_or_retry(shared, &completion, false);
+
+        let can_retry = false;
+        self.release_or_retry(shared, &completion, can_retry);
     }
 
     /// Returns whether an attempt is running, or an injected fault is simulating one.
@@ -490,8 +510,11 @@ impl CallState {
     /// caller's deadline. That deadline is ignored if an enclosing pipeline enforces it.
     pub(super) fn wait_deadline(&self, wake_at: Instant) -> Instant {
         let deadline = Deadline::current_unenforced().map(Deadline::instant);
-        let deadlines = self.permits.deadline().into_iter().chain(deadline);
-        deadlines.fold(wake_at, Instant::min)
+        self.permits
+            .deadline()
+            .into_iter()
+            .chain(deadline)
+            .fold(wake_at, Instant::min)
     }
 
     /// Ends a wait that was due to last until `wake_at`, so that admission can continue.
@@ -505,8 +528,10 @@ impl CallState {
     ) -> Result<(), PolicyRejection> {
         let is_before_wake = |at: &Instant| *at < wake_at;
         let timeout_at = self.permits.deadline().filter(is_before_wake);
-        let deadline = Deadline::current_unenforced().map(Deadline::instant);
-        let deadline = deadline.filter(is_before_wake);
+        let deadline = Deadline::current_unenforced()
+            .map(Deadline::instant)
+            .filter(is_before_wake);
+
         match (timeout_at, deadline) {
             (Some(timeout_at), deadline) if deadline.is_none_or(|at| timeout_at <= at) => {
                 Err(self.timeout_rejection(shared))

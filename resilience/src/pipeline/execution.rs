@@ -27,7 +27,7 @@ use super::call_options::CallOptions;
 use super::call_state::{AttemptSummary, CallState, NextStep, Stage, TimerAction};
 use super::classifier::Classify;
 use super::error::CallError;
-use super::hedged_attempts::HedgedAttempts;
+use super::hedged_attempts::{FinishedAttempt, HedgedAttempts};
 use super::pipeline::Shared;
 use super::policy_rejection::PolicyRejection;
 use crate::classification::Classification;
@@ -45,6 +45,15 @@ pub(super) struct Execution<K, M, Fut, E> {
     attempts: HedgedAttempts<Fut>,
     #[pin]
     timer: Option<Sleep>,
+}
+
+/// Whether a poll arranges for the call to be woken when a wait ends or a timeout expires.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WaitMode {
+    /// The poll starts timers and polls the bulkhead queue.
+    Wait,
+    /// The poll does neither, so after `Pending` only a running attempt wakes the task.
+    NoWait,
 }
 
 /// The classified result of an attempt.
@@ -106,17 +115,23 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
     #[cold]
     pub(super) fn cancel(self: Pin<&mut Self>, shared: &Shared) {
         /// A guard that releases the permits even if dropping an attempt panics.
-        struct ReleaseOnDrop<'a>(&'a mut CallState, &'a Shared);
+        struct ReleaseOnDrop<'a> {
+            state: &'a mut CallState,
+            shared: &'a Shared,
+        }
 
         impl Drop for ReleaseOnDrop<'_> {
             fn drop(&mut self) {
-                self.0.cancel(self.1);
+                self.state.cancel(self.shared);
             }
         }
 
         let this = self.project();
         // The attempts must be dropped before their permits are released.
-        let _release = ReleaseOnDrop(this.state, shared);
+        let _release = ReleaseOnDrop {
+            state: this.state,
+            shared,
+        };
         drop(this.last_error.take());
         this.attempts.cancel_all(|_| true);
     }
@@ -141,17 +156,17 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
         }
 
         let cx = &mut Context::from_waker(Waker::noop());
-        Poll::Ready(ready!(this.poll_slow(shared, cx, false, None)).result)
+        let finished = ready!(this.poll_slow(shared, cx, WaitMode::NoWait, None));
+        Poll::Ready(finished.result)
     }
 
-    /// Drives the call. If `may_wait` is `false`, starts no timer and does not poll the bulkhead
-    /// queue, so after `Pending` only a running attempt wakes `cx`.
+    /// Drives the call until it finishes or has to wait.
     #[inline]
     pub(super) fn poll<T>(
         mut self: Pin<&mut Self>,
         shared: &Shared,
         cx: &mut Context<'_>,
-        may_wait: bool,
+        mode: WaitMode,
     ) -> Poll<Result<T, CallError<E>>>
     where
         M: MakeAttempt<T, E, Future = Fut>,
@@ -174,7 +189,8 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
 
                 // Unlike `handle_rejection`, this builds the error where the caller reads it.
                 // Moving it there would take a quarter of the time of a rejection.
-                if this.state.on_rejection(shared, rejection, summary) == NextStep::Finish {
+                let next = this.state.on_rejection(shared, rejection, summary);
+                if next == NextStep::Finish {
                     let rejected = this.state.build_rejected(shared, rejection);
                     return Poll::Ready(Err(CallError::Rejected(rejected, None)));
                 }
@@ -197,7 +213,7 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
             }
         }
 
-        let finished = ready!(self.project().poll_slow(shared, cx, may_wait, polled));
+        let finished = ready!(self.project().poll_slow(shared, cx, mode, polled));
         Poll::Ready(finished.result)
     }
 }
@@ -215,14 +231,14 @@ where
         &mut self,
         shared: &Shared,
         cx: &mut Context<'_>,
-        may_wait: bool,
+        mode: WaitMode,
         mut polled: Option<Poll<AttemptResult<T, E>>>,
     ) -> Poll<SlowPathResult<T, E>> {
         loop {
             let polled = match (polled.take(), self.state.stage) {
                 (Some(polled), _) => polled,
                 (None, Stage::Running) => self.poll_and_classify(cx),
-                (None, _) => match ready!(self.poll_admission(shared, cx, may_wait)) {
+                (None, _) => match ready!(self.poll_admission(shared, cx, mode)) {
                     Ok(()) => {
                         if let Some(error) = self.last_error.take() {
                             self.attempt_factory.on_retry(error);
@@ -236,7 +252,7 @@ where
                 },
             };
 
-            if let Some(result) = ready!(self.poll_completion(shared, polled, cx, may_wait)) {
+            if let Some(result) = ready!(self.poll_completion(shared, polled, cx, mode)) {
                 return Poll::Ready(SlowPathResult::new(result));
             }
         }
@@ -247,12 +263,12 @@ where
         &mut self,
         shared: &Shared,
         cx: &mut Context<'_>,
-        may_wait: bool,
+        mode: WaitMode,
     ) -> Poll<Result<(), PolicyRejection>> {
         loop {
             match self.state.stage {
                 Stage::Admitting => self.state.resume_admission(shared)?,
-                Stage::Waiting(_) if !may_wait => return Poll::Pending,
+                Stage::Waiting(_) if mode == WaitMode::NoWait => return Poll::Pending,
                 Stage::Waiting(wake_at) => ready!(self.poll_wait(shared, wake_at, cx))?,
                 Stage::Running => return Poll::Ready(Ok(())),
                 Stage::Finished => panic!("`CallFuture` polled after completion"),
@@ -270,9 +286,9 @@ where
         let deadline = self.state.enter_deadline();
         let attempt = self.make_attempt(shared);
         self.attempts.as_mut().start(attempt);
-
         let polled = self.poll_attempts(cx);
         drop(deadline);
+
         self.classify_result(polled)
     }
 
@@ -290,7 +306,7 @@ where
         shared: &Shared,
         mut polled: Poll<AttemptResult<T, E>>,
         cx: &mut Context<'_>,
-        may_wait: bool,
+        mode: WaitMode,
     ) -> Poll<Option<Result<T, CallError<E>>>> {
         loop {
             if let Poll::Ready(mut attempt) = polled {
@@ -303,29 +319,29 @@ where
                 let starts_hedge = self
                     .state
                     .hedge_after_failure(shared, retry_after, can_hedge);
-
                 if !starts_hedge && !self.attempts.is_running() {
                     return Poll::Ready(self.handle_result(shared, attempt));
                 }
 
                 self.state
                     .on_hedged_attempt_failed(attempt.classification, attempt.reached_service);
-
                 // The result may hold a resource that the next attempt needs.
                 drop(attempt);
                 if starts_hedge {
                     self.start_hedge(shared);
                 }
             } else {
-                let Some(fires_at) = self.state.next_timer().filter(|_| may_wait) else {
+                if mode == WaitMode::NoWait {
+                    return Poll::Pending;
+                }
+
+                let Some(fires_at) = self.state.next_timer() else {
                     return Poll::Pending;
                 };
-
                 ready!(poll_timer(self.timer.as_mut(), fires_at, cx));
-                match self
-                    .state
-                    .on_timer(shared, fires_at, self.attempt_factory.can_hedge())
-                {
+
+                let can_hedge = self.attempt_factory.can_hedge();
+                match self.state.on_timer(shared, fires_at, can_hedge) {
                     TimerAction::TimeOut => {
                         let rejection = self.state.timeout_rejection(shared);
                         return Poll::Ready(self.handle_rejection(shared, &rejection).map(Err));
@@ -355,15 +371,21 @@ where
     }
 
     #[inline]
-    fn poll_attempts(&mut self, cx: &mut Context<'_>) -> Poll<(Result<T, E>, bool)> {
+    fn poll_attempts(&mut self, cx: &mut Context<'_>) -> Poll<FinishedAttempt<Result<T, E>>> {
         let attempt_factory = &mut *self.attempt_factory;
         let reclaim = |attempt: Pin<&mut Fut>| attempt_factory.reclaim(attempt);
         self.attempts.as_mut().poll(cx, reclaim)
     }
 
     #[inline]
-    fn classify_result(&self, polled: Poll<(Result<T, E>, bool)>) -> Poll<AttemptResult<T, E>> {
-        let (result, reached_service) = ready!(polled);
+    fn classify_result(
+        &self,
+        polled: Poll<FinishedAttempt<Result<T, E>>>,
+    ) -> Poll<AttemptResult<T, E>> {
+        let FinishedAttempt {
+            output: result,
+            reached_service,
+        } = ready!(polled);
         Poll::Ready(AttemptResult {
             classification: self.classifier.classify(&result),
             retry_after: self.classifier.retry_after(&result),
@@ -396,16 +418,15 @@ where
         shared: &Shared,
         attempt_result: AttemptResult<T, E>,
     ) -> Option<Result<T, CallError<E>>> {
-        let reached_service = attempt_result.reached_service | self.cancel_attempts();
+        let others_reached_service = self.cancel_attempts();
+        let reached_service = attempt_result.reached_service || others_reached_service;
         let classification = attempt_result.classification.for_attempt(reached_service);
 
-        let can_retry = self.attempt_factory.can_retry();
         let summary = AttemptSummary {
             reached_service,
             is_rolled_back: false,
-            can_retry,
+            can_retry: self.attempt_factory.can_retry(),
         };
-
         let next = self.state.on_attempt_result(
             shared,
             classification,
@@ -444,8 +465,10 @@ where
             is_rolled_back: reached_service && self.attempt_factory.is_rolled_back(),
             can_retry: self.attempt_factory.can_retry(),
         };
+
         let next = self.state.on_rejection(shared, rejection, summary);
         let rejected = self.state.build_rejected(shared, rejection);
+
         let error = match self.last_error.take() {
             Some(previous) => CallError::rejected_retry(rejected, previous),
             None => CallError::Rejected(rejected, None),
@@ -463,12 +486,13 @@ where
     /// Cancels the attempts in flight, and returns whether any of them reached the service.
     #[inline]
     fn cancel_attempts(&mut self) -> bool {
+        if !self.attempts.is_running() {
+            return false;
+        }
+
         let attempt_factory = &mut *self.attempt_factory;
-        self.attempts.is_running()
-            && self
-                .attempts
-                .as_mut()
-                .cancel_all(|attempt| attempt_factory.reclaim(attempt))
+        let reclaim = |attempt: Pin<&mut Fut>| attempt_factory.reclaim(attempt);
+        self.attempts.as_mut().cancel_all(reclaim)
     }
 }
 

@@ -24,6 +24,13 @@ pub(super) struct HedgedAttempts<Fut> {
     hedges: Option<Hedges<Fut>>,
 }
 
+/// An attempt whose future has completed.
+pub(super) struct FinishedAttempt<T> {
+    pub(super) output: T,
+    /// Whether the attempt reached the service. If not, it had no effect.
+    pub(super) reached_service: bool,
+}
+
 struct Hedges<Fut>(Vec<Pin<Box<Fut>>>);
 
 /// Marks the drop as cold, so that dropping a call without hedged attempts costs only one check.
@@ -95,7 +102,7 @@ impl<Fut: Future> HedgedAttempts<Fut> {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         reclaim: impl FnOnce(Pin<&mut Fut>) -> bool,
-    ) -> Poll<(Fut::Output, bool)> {
+    ) -> Poll<FinishedAttempt<Fut::Output>> {
         let this = self.project();
         let mut primary = this.primary;
         if let Some(mut attempt) = primary.as_mut().as_pin_mut()
@@ -103,7 +110,10 @@ impl<Fut: Future> HedgedAttempts<Fut> {
         {
             let reached_service = reclaim(attempt);
             primary.set(None);
-            return Poll::Ready((output, reached_service));
+            return Poll::Ready(FinishedAttempt {
+                output,
+                reached_service,
+            });
         }
 
         match this.hedges {
@@ -119,11 +129,14 @@ fn poll_hedges<Fut: Future>(
     hedges: &mut Vec<Pin<Box<Fut>>>,
     cx: &mut Context<'_>,
     reclaim: impl FnOnce(Pin<&mut Fut>) -> bool,
-) -> Poll<(Fut::Output, bool)> {
+) -> Poll<FinishedAttempt<Fut::Output>> {
     for index in 0..hedges.len() {
         if let Poll::Ready(output) = hedges[index].as_mut().poll(cx) {
             let reached_service = reclaim(hedges.remove(index).as_mut());
-            return Poll::Ready((output, reached_service));
+            return Poll::Ready(FinishedAttempt {
+                output,
+                reached_service,
+            });
         }
     }
     Poll::Pending

@@ -112,7 +112,9 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
             ));
         }
 
+        // Build once, so that an invalid builder fails here and its lints are logged only once.
         builder.clone().build()?;
+
         let table = Table {
             entries: LruMap::new(),
             created: 0,
@@ -158,24 +160,27 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
                 return pipeline;
             }
 
+            let seed_offset = table.created;
             table.created += 1;
-            table.created - 1
+            seed_offset
         };
 
         let key = key.to_owned();
         let pipeline = self.build_pipeline(seed_offset);
-        let mut table = lock_with_backoff(&self.table);
 
+        let mut table = lock_with_backoff(&self.table);
         // Another thread may have inserted the key while the lock was released.
         if let Some(pipeline) = table.find(key.borrow()) {
             return pipeline;
         }
 
-        let is_full = table.entries.len() >= self.capacity;
-        let evicted = is_full.then(|| table.evict()).flatten();
-        if is_full && evicted.is_none() {
-            table.rejected += 1;
-            return self.rejecting.clone();
+        let mut evicted = None;
+        if table.entries.len() >= self.capacity {
+            evicted = table.evict();
+            if evicted.is_none() {
+                table.rejected += 1;
+                return self.rejecting.clone();
+            }
         }
 
         table.entries.insert(key, pipeline.clone());
@@ -218,9 +223,11 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
     }
 
     fn build_pipeline(&self, seed_offset: u64) -> Pipeline {
-        let builder = self.builder.clone().with_seed_offset(seed_offset);
-        let built = builder.build_with_event_bus(&self.event_bus);
-        built.expect("the builder was validated in `new`")
+        self.builder
+            .clone()
+            .with_seed_offset(seed_offset)
+            .build_with_event_bus(&self.event_bus)
+            .expect("the builder was validated in `new`")
     }
 }
 
@@ -239,9 +246,12 @@ impl<K: Hash + Eq> Table<K> {
     fn evict(&mut self) -> Option<(K, Pipeline)> {
         let is_in_use = |pipeline: &Pipeline| eviction_cost(pipeline) == EvictionCost::ActiveState;
         self.entries.oldest_unused(is_in_use)?;
+
         // The candidate costs no more than the oldest entry, so it is not in use either.
         let (slot, cost) = self.entries.eviction_candidate(eviction_cost)?;
-        self.evicted += u64::from(cost != EvictionCost::Free);
+        if cost != EvictionCost::Free {
+            self.evicted += 1;
+        }
         Some(self.entries.remove(slot))
     }
 }
@@ -256,8 +266,11 @@ fn eviction_cost(pipeline: &Pipeline) -> EvictionCost {
     let mut now = CachedNow::default();
     let mut guard = PolicyGuard::default();
     let policies = &guard.load(pipeline).policies;
-    let costs = policies.iter().map(|policy| policy.eviction_cost(&mut now));
-    costs.max().unwrap_or_default()
+    policies
+        .iter()
+        .map(|policy| policy.eviction_cost(&mut now))
+        .max()
+        .unwrap_or_default()
 }
 
 /// Omits the keys, because they may contain addresses or personal data.

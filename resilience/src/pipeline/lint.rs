@@ -178,14 +178,16 @@ pub(super) fn lints(specs: &[PolicySpec]) -> Vec<Lint> {
 
     let mut warnings = Vec::new();
     for (index, spec) in specs.iter().enumerate() {
-        context.lint_policy(spec, context.is_outside_retry(index), &mut warnings);
+        context.lint_policy(index, spec, &mut warnings);
     }
 
     warnings
 }
 
 impl LintContext<'_> {
-    fn lint_policy(self, spec: &PolicySpec, outside_retry: bool, warnings: &mut Vec<Lint>) {
+    /// Adds the warnings for `spec`, which is the policy at `index`.
+    fn lint_policy(self, index: usize, spec: &PolicySpec, warnings: &mut Vec<Lint>) {
+        let outside_retry = self.is_outside_retry(index);
         match spec {
             PolicySpec::Retry(retry) => {
                 warnings.extend(self.lint_retry());
@@ -199,45 +201,43 @@ impl LintContext<'_> {
                 }
             }
             PolicySpec::RateLimit(_) | PolicySpec::LeasedRateLimit(_) => {
-                if let Some(retry) = self.retry.filter(|_| outside_retry) {
+                if outside_retry && let Some(retry) = self.retry {
                     let max_attempts = retry.attempt_limit();
                     warnings.push(Lint::RetriesBypassRateLimit { max_attempts });
                 }
             }
             PolicySpec::Breaker(breaker) => {
-                let threshold = breaker.slow_call_threshold();
-                warnings.extend(threshold.and_then(|threshold| {
-                    let (policy, timeout) = self.exceeded_timeout(threshold)?;
-                    Some(Lint::SlowThresholdAboveTimeout {
+                if let Some(threshold) = breaker.slow_call_threshold()
+                    && let Some((policy, timeout)) = self.exceeded_timeout(threshold)
+                {
+                    warnings.push(Lint::SlowThresholdAboveTimeout {
                         threshold,
                         policy,
                         timeout,
-                    })
-                }));
-
+                    });
+                }
                 warnings.extend(self.lint_min_calls(breaker));
             }
             PolicySpec::Hedge(hedge) => {
                 let delay = hedge.shortest_delay();
-                warnings.extend(self.exceeded_timeout(delay).map(|(policy, timeout)| {
-                    Lint::HedgeDelayExceedsTimeout {
+                if let Some((policy, timeout)) = self.exceeded_timeout(delay) {
+                    warnings.push(Lint::HedgeDelayExceedsTimeout {
                         delay,
                         policy,
                         timeout,
-                    }
-                }));
-
+                    });
+                }
                 warnings.extend(lint_hedge_budget(hedge));
             }
             _ => {}
         }
 
-        if let (Some(max_wait), Some(timeout)) = (spec.max_wait(), self.timeout)
+        if let Some(max_wait) = spec.max_wait()
+            && let Some(timeout) = self.timeout
             && max_wait >= timeout
         {
-            let policy = spec.name();
             warnings.push(Lint::WaitExceedsTimeout {
-                policy,
+                policy: spec.name(),
                 max_wait,
                 timeout,
             });
@@ -250,9 +250,8 @@ impl LintContext<'_> {
         let max_attempts = retry.attempt_limit();
         let total_backoff = self.total_backoff();
 
-        let longest = retry.max_delays().max().unwrap_or_default();
-        if longest >= timeout {
-            let max_backoff = longest;
+        let max_backoff = retry.max_delays().max().unwrap_or_default();
+        if max_backoff >= timeout {
             return Some(Lint::BackoffExceedsTimeout {
                 max_backoff,
                 timeout,
@@ -279,12 +278,12 @@ impl LintContext<'_> {
 
     fn lint_min_calls(self, breaker: &CircuitBreakerConfig) -> Option<Lint> {
         let (window, min_calls) = breaker.required_throughput()?;
-        let limits =
-            self.specs.iter().enumerate().filter_map(|(index, spec)| {
-                Some((self.max_hung_calls(index, window)?, spec.name()))
-            });
+        let limit_of = |(index, spec): (usize, &PolicySpec)| {
+            let max_calls = self.max_hung_calls(index, window)?;
+            Some((max_calls, spec.name()))
+        };
+        let (max_calls, policy) = self.specs.iter().enumerate().filter_map(limit_of).min()?;
 
-        let (max_calls, policy) = limits.min()?;
         let max_calls = u32::try_from(max_calls).ok()?;
         (max_calls < min_calls).then_some(Lint::MinCallsUnreachable {
             policy,
@@ -301,18 +300,19 @@ impl LintContext<'_> {
             PolicySpec::RateLimit(limit) => {
                 let retry = self.retry.filter(|_| self.is_outside_retry(index));
                 let attempts = retry.map_or(1, RetryConfig::attempt_limit);
-                Some(
-                    limit
-                        .max_permits_within(window)
-                        .saturating_mul(attempts.into()),
-                )
+                let permits = limit.max_permits_within(window);
+                Some(permits.saturating_mul(attempts.into()))
             }
             PolicySpec::Bulkhead(bulkhead) => {
                 let timeout = self.attempt_timeout.or(self.timeout)?;
                 let (running, queued) = bulkhead.limits();
+
                 // The call timeout also runs in the queue, so it can expire just after a call has
                 // left it.
-                let calls = running.saturating_add(self.timeout.map_or(0, |_| queued));
+                let calls = match self.timeout {
+                    Some(_) => running.saturating_add(queued),
+                    None => running,
+                };
                 let rounds = window.as_nanos().div_ceil(timeout.as_nanos());
                 Some(rounds.saturating_mul(calls as u128))
             }
@@ -321,8 +321,9 @@ impl LintContext<'_> {
     }
 
     fn is_outside_retry(self, index: usize) -> bool {
-        let mut inner = self.specs[index..].iter();
-        inner.any(|spec| matches!(spec, PolicySpec::Retry(_)))
+        self.specs[index..]
+            .iter()
+            .any(|spec| matches!(spec, PolicySpec::Retry(_)))
     }
 
     /// Returns the name and duration of the timeout that cancels an attempt of length `elapsed`, if
@@ -336,8 +337,10 @@ impl LintContext<'_> {
     }
 
     fn total_backoff(self) -> Duration {
-        let delays = self.retry.into_iter().flat_map(RetryConfig::max_delays);
-        delays.fold(Duration::ZERO, Duration::saturating_add)
+        self.retry
+            .into_iter()
+            .flat_map(RetryConfig::max_delays)
+            .fold(Duration::ZERO, Duration::saturating_add)
     }
 }
 
@@ -351,6 +354,7 @@ fn lint_max_elapsed(retry: &RetryConfig) -> Option<Lint> {
 }
 
 fn lint_retry_budget(retry: &RetryConfig) -> Option<Lint> {
+    // In the worst case every attempt fails at once, so hedged attempts follow without a delay.
     let hedges = || (1..retry.hedged_attempts).map(|_| Duration::ZERO);
     let retries = retry.min_delays();
     let delays = hedges().chain(retries.flat_map(|delay| iter::once(delay).chain(hedges())));

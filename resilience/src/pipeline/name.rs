@@ -22,12 +22,12 @@ enum Repr {
 
 impl PipelineName {
     pub(super) fn new(name: &Arc<str>) -> Self {
-        let mut bytes = [0xff; INLINE_CAPACITY];
-        match bytes.get_mut(..name.len()) {
-            Some(prefix) => prefix.copy_from_slice(name.as_bytes()),
-            None => return Self(Repr::Shared(Arc::clone(name))),
+        if name.len() > INLINE_CAPACITY {
+            return Self(Repr::Shared(Arc::clone(name)));
         }
 
+        let mut bytes = [0xff; INLINE_CAPACITY];
+        bytes[..name.len()].copy_from_slice(name.as_bytes());
         Self(Repr::Inline(bytes))
     }
 }

@@ -117,13 +117,9 @@ impl Permits {
         now: &mut CachedNow,
     ) -> Result<Instant, PolicyRejection> {
         let ready_at = now.deadline_after(delay);
-        let deadline = Deadline::current().map(|deadline| deadline.instant());
-        if self
-            .deadline()
-            .into_iter()
-            .chain(deadline)
-            .all(|at| ready_at < at)
-        {
+        let task_deadline = Deadline::current().map(Deadline::instant);
+        let earliest_deadline = self.deadline().into_iter().chain(task_deadline).min();
+        if earliest_deadline.is_none_or(|deadline| ready_at < deadline) {
             return Ok(ready_at);
         }
 
@@ -159,10 +155,10 @@ impl Permits {
     /// Polls for a bulkhead permit. If the call is not in the bulkhead queue, returns `Pending`
     /// without registering the waker.
     pub(super) fn poll_queue(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), PolicyRejection>> {
-        let Some(waiter) = self
-            .cold
-            .as_mut()
-            .and_then(|cold| cold.bulkhead_waiter.as_mut())
+        let Some(ColdPermits {
+            bulkhead_waiter: Some(waiter),
+            ..
+        }) = &mut self.cold
         else {
             return Poll::Pending;
         };
@@ -262,6 +258,7 @@ impl RetryState {
     ) -> Decision {
         // If a policy rejected the previous retry, its withdrawal was not used.
         self.refund(retrier);
+
         let failed_attempt = FailedAttempt {
             number: self.attempt_number,
             elapsed: self.started_at.map_or(Duration::ZERO, |started_at| {

@@ -58,13 +58,15 @@ impl Shared {
     /// budget if there is no retry policy.
     pub(super) fn try_withdraw_hedge(&self) -> bool {
         let mut now = CachedNow::default();
-        let retry = self.retrier.as_ref();
-        let retry = retry.map(|retrier| retrier.try_withdraw(&mut now));
-        let from_hedge_budget = || match self.policies.last() {
-            Some(Policy::Hedge(hedger)) => hedger.try_withdraw(&mut CachedNow::default()),
+        if let Some(retrier) = &self.retrier {
+            return retrier.try_withdraw(&mut now);
+        }
+
+        // A hedge is always the innermost policy.
+        match self.policies.last() {
+            Some(Policy::Hedge(hedger)) => hedger.try_withdraw(&mut now),
             _ => false,
-        };
-        retry.unwrap_or_else(from_hedge_budget)
+        }
     }
 }
 

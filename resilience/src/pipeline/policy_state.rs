@@ -122,10 +122,10 @@ impl Policy {
             PolicySpec::Breaker(config) => {
                 let name = spec.name();
                 let event_bus = Arc::clone(event_bus);
-                let breaker = CircuitBreaker::new(config.clone(), seed)?;
-                let breaker = breaker.on_transition(move |transition| {
-                    event_bus.emit_and_log(name, transition.into())
-                });
+                let breaker =
+                    CircuitBreaker::new(config.clone(), seed)?.on_transition(move |transition| {
+                        event_bus.emit_and_log(name, transition.into());
+                    });
                 Self::Breaker(Arc::new(breaker))
             }
         })
@@ -160,10 +160,13 @@ impl Policy {
             (Self::LoadShed(shedder), PolicySpec::LoadShed(config)) => {
                 Self::LoadShed(Arc::new(shedder.reconfigured(config, seed)?))
             }
-            (Self::Throttle(throttler), PolicySpec::Throttle(config))
-                if throttler.reconfigure(*config)? =>
-            {
-                Self::Throttle(Arc::clone(throttler))
+            (Self::Throttle(throttler), PolicySpec::Throttle(config)) => {
+                let keeps_state = throttler.reconfigure(*config)?;
+                if keeps_state {
+                    Self::Throttle(Arc::clone(throttler))
+                } else {
+                    Self::new(spec, seed, event_bus)?
+                }
             }
             (Self::Adaptive(limiter), PolicySpec::Adaptive(config)) => {
                 limiter.reconfigure(*config)?;
@@ -195,7 +198,7 @@ impl Policy {
                     .get_or_insert_with(|| now.deadline_after(*timeout));
             }
             Self::AttemptTimeout(timeout) => {
-                permits.deadlines_mut().attempt = Some(now.deadline_after(*timeout))
+                permits.deadlines_mut().attempt = Some(now.deadline_after(*timeout));
             }
             Self::Retry(_) => {
                 let started_at = shared.needs_start_time.then(|| now.instant());
@@ -241,14 +244,11 @@ impl Policy {
                 limiter.reserve_into(options.cost, now, &mut permits.rate_limit)?;
             }
             Self::LoadShed(shedder) => {
-                let queued_at = permits.cold_mut().queued_at;
-                let queue_delay =
-                    queued_at.map(|queued_at| now.instant().saturating_duration_since(queued_at));
-                shedder.try_acquire_at(
-                    options.criticality,
-                    queue_delay.unwrap_or_default(),
-                    now,
-                )?;
+                let queue_delay = match permits.cold_mut().queued_at {
+                    Some(queued_at) => now.instant().saturating_duration_since(queued_at),
+                    None => Duration::ZERO,
+                };
+                shedder.try_acquire_at(options.criticality, queue_delay, now)?;
             }
             Self::Throttle(throttler) => {
                 let permit = throttler.try_acquire_at(options.criticality, now)?;
@@ -263,8 +263,11 @@ impl Policy {
             }
             #[cfg(feature = "chaos")]
             Self::Chaos(injector) => {
-                let latency = permits.cold_mut().chaos.insert(injector.sample()).latency;
-                return Ok((!latency.is_zero()).then(|| now.deadline_after(latency)));
+                let fault = injector.sample();
+                permits.cold_mut().chaos = Some(fault);
+                if !fault.latency.is_zero() {
+                    return Ok(Some(now.deadline_after(fault.latency)));
+                }
             }
             &Self::TooManyKeys { capacity } => {
                 return Err(RejectReason::TooManyKeys { capacity }.into());
@@ -323,22 +326,22 @@ impl Policy {
                 None => drop(permits.take_bulkhead_waiter()),
             },
             Self::LoadShed(shedder) => shedder.release(),
-            Self::Throttle(throttler) => match (
-                permits.cold_mut().throttle.take(),
-                completion.classification,
-            ) {
-                (Some(permit), Some(classification)) => throttler.record(permit, classification),
-                (Some(permit), None) => throttler.cancel(permit),
-                (None, _) => {}
-            },
-            Self::Adaptive(limiter) => match (
-                permits.cold_mut().adaptive.take(),
-                completion.classification,
-            ) {
-                (Some(permit), Some(classification)) => limiter.record(permit, classification),
-                (Some(permit), None) => limiter.cancel(permit),
-                (None, _) => {}
-            },
+            Self::Throttle(throttler) => {
+                if let Some(permit) = permits.cold_mut().throttle.take() {
+                    match completion.classification {
+                        Some(classification) => throttler.record(permit, classification),
+                        None => throttler.cancel(permit),
+                    }
+                }
+            }
+            Self::Adaptive(limiter) => {
+                if let Some(permit) = permits.cold_mut().adaptive.take() {
+                    match completion.classification {
+                        Some(classification) => limiter.record(permit, classification),
+                        None => limiter.cancel(permit),
+                    }
+                }
+            }
             Self::Hedge(hedger) => {
                 if let Some(schedule) = permits.cold_mut().hedge.take() {
                     hedger.finish_call(&schedule, completion.classification);
@@ -395,12 +398,10 @@ impl Policy {
     /// Returns whether this policy may start another attempt after the current one.
     pub(super) fn may_retry(&self, permits: &Permits) -> bool {
         match self {
-            Self::Retry(retrier) => {
-                let retry_state = permits.retry.as_ref();
-                retry_state.is_some_and(|retry_state| {
-                    retrier.has_attempts_left(retry_state.attempt_number)
-                })
-            }
+            Self::Retry(retrier) => permits
+                .retry
+                .as_ref()
+                .is_some_and(|state| retrier.has_attempts_left(state.attempt_number)),
             Self::Hedge(_) => permits
                 .hedge()
                 .is_some_and(HedgeSchedule::has_attempts_left),

@@ -70,12 +70,12 @@ impl Pipeline {
         let seed = builder.seed_or_random();
         let shared =
             builder.build_shared(&event_bus, |spec| Policy::new(spec, seed, &event_bus))?;
+
         let reloadable = Reloadable {
             event_bus,
             current: ArcSwap::from_pointee(shared),
             specs: Mutex::new(builder.specs),
         };
-
         let source = PolicySource::Reloadable(Arc::new(reloadable));
         Ok(Self { source })
     }
@@ -102,6 +102,7 @@ impl Pipeline {
         let previous = reloadable.current.load_full();
         let event_bus = &reloadable.event_bus;
         let seed = builder.seed_or_random();
+
         let make_policy = |spec: &PolicySpec| {
             let same_kind = |old: &PolicySpec| old.name() == spec.name();
             match specs.iter().position(same_kind) {

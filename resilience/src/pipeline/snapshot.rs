@@ -138,10 +138,10 @@ impl PipelineSnapshot {
             Policy::Breaker(breaker) => self.breaker = Some(breaker.status()),
             Policy::Bulkhead(bulkhead) => self.bulkhead = Some(bulkhead.occupancy()),
             Policy::LeasedRateLimit(limiter) => {
-                self.rate_limit_permits_available = Some(limiter.available())
+                self.rate_limit_permits_available = Some(limiter.available());
             }
             Policy::RateLimit(limiter) => {
-                self.rate_limit_permits_available = Some(limiter.available_at(now))
+                self.rate_limit_permits_available = Some(limiter.available_at(now));
             }
             Policy::Retry(retrier) => self.retry_budget_available = retrier.budget_available(now),
             Policy::Adaptive(limiter) => {

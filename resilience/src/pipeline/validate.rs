@@ -22,9 +22,8 @@ pub(super) fn validate_composition(
         PolicySpec::AttemptTimeout(limit) => Some(*limit),
         _ => None,
     });
-
-    if let (Some(&PolicySpec::Timeout(timeout)), Some(attempt_timeout)) =
-        (specs.first(), attempt_timeout)
+    if let Some(&PolicySpec::Timeout(timeout)) = specs.first()
+        && let Some(attempt_timeout) = attempt_timeout
         && attempt_timeout >= timeout
     {
         errors.push(ConfigError::new(
@@ -47,6 +46,7 @@ fn validate_position(
     let policy = spec.name();
     let before = &specs[..index];
     let after = &specs[index + 1..];
+
     let refuse = |reason: &str| Some(ConfigError::new(policy, reason));
     let is_retry = |other: &PolicySpec| matches!(other, PolicySpec::Retry(_));
 
@@ -134,10 +134,12 @@ fn validate_hedge(
     let has_retry = before
         .iter()
         .any(|other| matches!(other, PolicySpec::Retry(_)));
-    (hedge.has_explicit_budget() && has_retry).then(|| {
-        ConfigError::new(
+    if hedge.has_explicit_budget() && has_retry {
+        return Some(ConfigError::new(
             "hedge.budget",
             "a hedge shares the retry budget; set the budget on `retry`",
-        )
-    })
+        ));
+    }
+
+    None
 }

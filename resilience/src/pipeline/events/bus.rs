@@ -97,13 +97,11 @@ impl EventBus {
         }
 
         if let Some(sender) = self.sender.get() {
-            let pipeline = Arc::clone(&self.pipeline_name);
             let event = PipelineEvent {
-                pipeline,
+                pipeline: Arc::clone(&self.pipeline_name),
                 policy,
                 kind,
             };
-
             // Sending fails only if there are no subscribers.
             let _ = sender.send(event);
         }
@@ -115,7 +113,6 @@ impl EventBus {
             .get_or_init(|| broadcast::Sender::new(EVENT_BUFFER_CAPACITY));
         let receiver = sender.subscribe();
         self.add_listener();
-
         PipelineEvents::new(receiver, Arc::downgrade(self))
     }
 

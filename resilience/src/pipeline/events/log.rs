@@ -43,20 +43,25 @@ impl EventLogger {
             return;
         }
 
-        let (limiter, is_recovery) = match kind {
-            EventKind::BreakerHalfOpened | EventKind::BreakerClosed => (&self.breaker, true),
-            EventKind::BreakerOpened { .. } | EventKind::BreakerForced { .. } => {
-                (&self.breaker, false)
-            }
-            _ => (&self.budget, false),
+        let limiter = match kind {
+            EventKind::BreakerOpened { .. }
+            | EventKind::BreakerHalfOpened
+            | EventKind::BreakerClosed
+            | EventKind::BreakerForced { .. } => &self.breaker,
+            _ => &self.budget,
+        };
+        let Some(suppressed) = limiter.try_acquire() else {
+            return;
         };
 
-        match limiter.try_acquire() {
-            Some(suppressed) if is_recovery => {
-                tracing::info!(pipeline, suppressed, "{policy} {kind}");
-            }
-            Some(suppressed) => tracing::warn!(pipeline, suppressed, "{policy} {kind}"),
-            None => {}
+        let is_recovery = matches!(
+            kind,
+            EventKind::BreakerHalfOpened | EventKind::BreakerClosed
+        );
+        if is_recovery {
+            tracing::info!(pipeline, suppressed, "{policy} {kind}");
+        } else {
+            tracing::warn!(pipeline, suppressed, "{policy} {kind}");
         }
     }
 }

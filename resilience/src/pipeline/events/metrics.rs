@@ -20,6 +20,11 @@ use crate::registry::Registry;
 /// The values of the `result` label, in the order of [`Counters::calls`].
 const RESULT_LABELS: [&str; 3] = ["succeeded", "failed", "rejected"];
 
+// Indices into `RESULT_LABELS` and `Counters::calls`.
+const SUCCEEDED: usize = 0;
+const FAILED: usize = 1;
+const REJECTED: usize = 2;
+
 /// The name and help text of each counter.
 const COUNTERS: [(&str, &str); 2] = [
     ("greenroom_pipeline_calls_total", "Calls, by result."),
@@ -103,11 +108,11 @@ type GaugeKey = (&'static str, Option<BreakerState>);
 impl Counters {
     pub(super) fn record_call(&self, completion: &Completion, attempts: u32) {
         let index = match completion.classification {
-            _ if attempts == 0 => 2,
+            _ if attempts == 0 => REJECTED,
             // An earlier attempt failed, and a policy rejected the retry.
-            _ if !completion.attempted => 1,
-            Some(classification) if classification.is_transient() => 1,
-            _ => 0,
+            _ if !completion.attempted => FAILED,
+            Some(classification) if classification.is_transient() => FAILED,
+            _ => SUCCEEDED,
         };
         self.calls[index].fetch_add(1, Ordering::Relaxed);
     }
@@ -147,9 +152,11 @@ impl Pipeline {
     /// ```
     pub fn report_metrics(&self) {
         describe();
+
         let event_bus = self.event_bus();
         let counters = event_bus.counters();
         let snapshot = self.snapshot();
+
         for (result, count) in RESULT_LABELS.iter().zip(&counters.calls) {
             counter!(
                 "greenroom_pipeline_calls_total",
@@ -182,11 +189,11 @@ impl Pipeline {
 
         for ((name, state), value) in gauges.iter().copied().chain(stale) {
             let pipeline = Arc::clone(&snapshot.pipeline);
-            match state {
+            let gauge = match state {
                 Some(state) => gauge!(name, "pipeline" => pipeline, "state" => state.to_string()),
                 None => gauge!(name, "pipeline" => pipeline),
-            }
-            .set(value);
+            };
+            gauge.set(value);
         }
     }
 }
@@ -223,79 +230,52 @@ impl<K> KeyedPipeline<K> {
 impl PipelineSnapshot {
     /// Returns the gauge values of the policies that the pipeline has.
     fn gauges(&self) -> Vec<(GaugeKey, f64)> {
-        let breaker = self.breaker.as_ref().map(|breaker| {
-            [
-                (
-                    "greenroom_breaker_buffered_calls",
-                    breaker.window.calls.into(),
-                ),
-                (
-                    "greenroom_breaker_failure_rate",
-                    breaker.window.failure_rate(),
-                ),
-                (
-                    "greenroom_breaker_slow_call_rate",
-                    breaker.window.slow_call_rate(),
-                ),
-            ]
-        });
+        let mut gauges = Vec::new();
+        let mut push = |name, value: f64| gauges.push(((name, None), value));
 
-        let bulkhead = self.bulkhead.as_ref().map(|bulkhead| {
-            [
-                (
-                    "greenroom_bulkhead_max_concurrent_calls",
-                    bulkhead.max_concurrent as f64,
-                ),
-                ("greenroom_bulkhead_in_use", bulkhead.in_use as f64),
-                ("greenroom_bulkhead_queued", bulkhead.queued as f64),
-            ]
-        });
+        if let Some(breaker) = &self.breaker {
+            let window = breaker.window;
+            push("greenroom_breaker_buffered_calls", window.calls.into());
+            push("greenroom_breaker_failure_rate", window.failure_rate());
+            push("greenroom_breaker_slow_call_rate", window.slow_call_rate());
+        }
 
-        let adaptive = self.adaptive_limit.zip(self.adaptive_in_flight);
-        let adaptive = adaptive.map(|(limit, in_flight)| {
-            [
-                ("greenroom_adaptive_limit", limit as f64),
-                ("greenroom_adaptive_in_flight", in_flight as f64),
-            ]
-        });
+        if let Some(bulkhead) = &self.bulkhead {
+            let max_concurrent = bulkhead.max_concurrent as f64;
+            push("greenroom_bulkhead_max_concurrent_calls", max_concurrent);
+            push("greenroom_bulkhead_in_use", bulkhead.in_use as f64);
+            push("greenroom_bulkhead_queued", bulkhead.queued as f64);
+        }
 
-        let scalars = [
-            (
-                "greenroom_rate_limit_permits_available",
-                self.rate_limit_permits_available.map(f64::from),
-            ),
-            (
-                "greenroom_retry_budget_available",
-                self.retry_budget_available
-                    .map(|available| available as f64),
-            ),
-            ("greenroom_load_shed_utilization", self.utilization),
-            (
-                "greenroom_throttle_rejection_ratio",
-                self.throttle_rejection_ratio,
-            ),
-            (
-                "greenroom_hedge_delay_seconds",
-                self.hedge_delay.map(|delay| delay.as_secs_f64()),
-            ),
-        ];
+        if let Some((limit, in_flight)) = self.adaptive_limit.zip(self.adaptive_in_flight) {
+            push("greenroom_adaptive_limit", limit as f64);
+            push("greenroom_adaptive_in_flight", in_flight as f64);
+        }
+
+        if let Some(available) = self.rate_limit_permits_available {
+            push("greenroom_rate_limit_permits_available", available.into());
+        }
+        if let Some(available) = self.retry_budget_available {
+            push("greenroom_retry_budget_available", available as f64);
+        }
+        if let Some(utilization) = self.utilization {
+            push("greenroom_load_shed_utilization", utilization);
+        }
+        if let Some(ratio) = self.throttle_rejection_ratio {
+            push("greenroom_throttle_rejection_ratio", ratio);
+        }
+        if let Some(delay) = self.hedge_delay {
+            push("greenroom_hedge_delay_seconds", delay.as_secs_f64());
+        }
 
         // Report every state each time, so that the previous state is reset to 0.
-        let states = self.breaker.iter().flat_map(|breaker| {
-            let state_value = |state| f64::from(u8::from(state == breaker.state));
-            BreakerState::ALL
-                .map(|state| (("greenroom_breaker_state", Some(state)), state_value(state)))
-        });
+        if let Some(breaker) = &self.breaker {
+            for state in BreakerState::ALL {
+                let value = if state == breaker.state { 1.0 } else { 0.0 };
+                gauges.push((("greenroom_breaker_state", Some(state)), value));
+            }
+        }
 
-        let scalars = scalars
-            .into_iter()
-            .filter_map(|(name, value)| Some((name, value?)));
-        (breaker.into_iter().flatten())
-            .chain(bulkhead.into_iter().flatten())
-            .chain(adaptive.into_iter().flatten())
-            .chain(scalars)
-            .map(|(name, value)| ((name, None), value))
-            .chain(states)
-            .collect()
+        gauges
     }
 }
