@@ -29,13 +29,15 @@ impl Pushback {
     /// may have been that of a single attempt.
     #[must_use]
     pub fn from_headers(trailers: &HeaderMap) -> Option<Self> {
-        let delay = |name| trailers.get(name)?.to_str().ok()?.parse().ok();
-        trailers.contains_key(RETRY_PUSHBACK).then(|| {
-            let millis = delay(RETRY_PUSHBACK).or_else(|| delay(RETRY_AFTER_MS));
-            millis.map_or(Self::Stop, |millis| {
-                Self::After(Duration::from_millis(millis))
-            })
-        })
+        if !trailers.contains_key(RETRY_PUSHBACK) {
+            return None;
+        }
+
+        let parse_millis = |name| trailers.get(name)?.to_str().ok()?.parse().ok();
+        match parse_millis(RETRY_PUSHBACK).or_else(|| parse_millis(RETRY_AFTER_MS)) {
+            Some(millis) => Some(Self::After(Duration::from_millis(millis))),
+            None => Some(Self::Stop),
+        }
     }
 
     /// Returns the delay before a retry, or `None` if the client must not retry.

@@ -55,15 +55,16 @@ impl<T> Classify<T, Status> for CodeClassifier {
     fn classify(&self, result: &Result<T, Status>) -> Classification {
         match result {
             Ok(_) => Classification::Success,
-            Err(status) => classify_code(
-                status.code(),
-                Pushback::from_headers(status.metadata().as_ref()),
-            ),
+            Err(status) => {
+                let pushback = Pushback::from_headers(status.metadata().as_ref());
+                classify_code(status.code(), pushback)
+            }
         }
     }
 
     fn retry_after(&self, result: &Result<T, Status>) -> Option<Duration> {
-        Pushback::from_headers(result.as_ref().err()?.metadata().as_ref())?.delay()
+        let status = result.as_ref().err()?;
+        Pushback::from_headers(status.metadata().as_ref())?.delay()
     }
 }
 

@@ -50,6 +50,7 @@ pub fn encode_timeout(timeout: Duration) -> HeaderValue {
         .map(|(unit, length)| (timeout.as_nanos() / length.as_nanos(), *unit))
         .find(|(value, _)| *value <= MAX_VALUE)
         .unwrap_or((MAX_VALUE, b'H'));
+
     let text = format!("{}{}", value.max(1), char::from(unit));
     HeaderValue::try_from(text).expect("digits and a letter form a valid header value")
 }
@@ -61,24 +62,25 @@ pub fn encode_timeout(timeout: Duration) -> HeaderValue {
 /// Returns [`InvalidTimeout`] if the value is malformed. Zero is accepted, because clients send it
 /// when their deadline has expired.
 pub fn parse_timeout(headers: &HeaderMap) -> Result<Option<Duration>, InvalidTimeout> {
-    let parse = |value: &HeaderValue| {
-        let (unit, digits) = value.as_bytes().split_last()?;
-        let (_, length) = UNITS.iter().find(|(known, _)| known == unit)?;
-
-        if !(1..=MAX_DIGITS).contains(&digits.len()) {
-            return None;
-        }
-
-        let count = digits.iter().try_fold(0, |count, digit| {
-            Some(count * 10 + char::from(*digit).to_digit(10)?)
-        })?;
-        Some(*length * count)
-    };
-
-    let value = headers.get(GRPC_TIMEOUT);
-    value
-        .map(|value| parse(value).ok_or(InvalidTimeout))
+    headers
+        .get(GRPC_TIMEOUT)
+        .map(|value| parse_value(value).ok_or(InvalidTimeout))
         .transpose()
+}
+
+/// Parses the value of a `grpc-timeout` header. Returns `None` if it is malformed.
+fn parse_value(value: &HeaderValue) -> Option<Duration> {
+    let (unit, digits) = value.as_bytes().split_last()?;
+    let (_, length) = UNITS.iter().find(|(known, _)| known == unit)?;
+    if !(1..=MAX_DIGITS).contains(&digits.len()) {
+        return None;
+    }
+
+    let mut count = 0;
+    for &digit in digits {
+        count = count * 10 + char::from(digit).to_digit(10)?;
+    }
+    Some(*length * count)
 }
 
 #[cfg(test)]

@@ -41,9 +41,10 @@ pub fn rejection_response<B: Default>(rejected: Rejected) -> Response<B> {
         response.status(),
         StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
     ) {
-        let retry_after = ceil_seconds(rejected.retry_after.unwrap_or_default()).max(1);
-        let retry_after = HeaderValue::from(retry_after);
-        response.headers_mut().insert(RETRY_AFTER, retry_after);
+        let seconds = ceil_seconds(rejected.retry_after.unwrap_or_default()).max(1);
+        response
+            .headers_mut()
+            .insert(RETRY_AFTER, HeaderValue::from(seconds));
     }
 
     response
@@ -52,6 +53,9 @@ pub fn rejection_response<B: Default>(rejected: Rejected) -> Response<B> {
 /// Rounds `duration` up to whole seconds for the `Retry-After` header, so that the client does not
 /// retry too early.
 fn ceil_seconds(duration: Duration) -> u64 {
-    let round_up = u64::from(duration.subsec_nanos() > 0);
-    duration.as_secs().saturating_add(round_up)
+    if duration.subsec_nanos() > 0 {
+        duration.as_secs().saturating_add(1)
+    } else {
+        duration.as_secs()
+    }
 }

@@ -29,9 +29,10 @@ const IDEMPOTENCY_KEY: &str = "idempotency-key";
 ///
 /// With a tower layer, use `pipeline.layer().options(http::call_options)`.
 pub fn call_options<B>(request: &Request<B>) -> CallOptions {
-    match is_idempotent(request.method(), request.headers()) {
-        true => CallOptions::new().idempotent(),
-        false => CallOptions::new().non_idempotent(),
+    if is_idempotent(request.method(), request.headers()) {
+        CallOptions::new().idempotent()
+    } else {
+        CallOptions::new().non_idempotent()
     }
 }
 

@@ -27,8 +27,10 @@ impl<'a> MakeAttempt<Response, Error> for AttemptFactory<'a, '_> {
     type Future = Pin<Box<dyn Future<Output = Result<Response, Error>> + Send + 'a>>;
 
     fn make_attempt(&mut self, _: u32, may_retry: impl FnOnce() -> bool) -> Self::Future {
-        let request = self.request.take();
-        let request = request.expect("a request is stored whenever `can_retry` is true");
+        let request = self
+            .request
+            .take()
+            .expect("a request is stored whenever `can_retry` is true");
 
         // Also copied before the last attempt, so that the retry policy reports why it gives up.
         self.request = request.try_clone();

@@ -32,9 +32,9 @@ pub(super) fn with_deadline(response: Response, deadline: Deadline, pipeline: &s
             pipeline: pipeline.into(),
         })
     });
-
-    let extensions = response.extensions_mut();
-    extensions.extend(url_extension.unwrap_or_default());
+    response
+        .extensions_mut()
+        .extend(url_extension.unwrap_or_default());
     response.into()
 }
 
@@ -65,7 +65,6 @@ impl http_body::Body for DeadlineBody {
             "call through pipeline {:?} timed out while reading the response body",
             this.pipeline
         );
-
         // `reqwest::Error::is_timeout` recognizes this error kind.
         let error = io::Error::new(io::ErrorKind::TimedOut, message);
         Poll::Ready(Some(Err(error.into())))

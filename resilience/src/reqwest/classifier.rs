@@ -36,18 +36,24 @@ pub(super) struct ResponseClassifier<'a> {
 
 impl Classify<Response, Error> for ResponseClassifier<'_> {
     fn classify(&self, result: &Result<Response>) -> Classification {
-        let response = result.as_ref().ok();
-        *self.last_failure.lock() = response.and_then(|ok| ok.error_for_status_ref().err());
+        *self.last_failure.lock() = match result {
+            Ok(response) => response.error_for_status_ref().err(),
+            Err(_) => None,
+        };
 
-        let custom = self.custom.and_then(|custom| custom(result));
-        custom.unwrap_or_else(|| match result {
+        if let Some(classification) = self.custom.and_then(|custom| custom(result)) {
+            return classification;
+        }
+
+        match result {
             Ok(response) => match classify_status(response.status(), response.headers()) {
+                // The response may follow a redirect, after the original request was processed.
                 Classification::Refused => Classification::Unknown,
                 classification => classification,
             },
             Err(error) if is_unrelated_to_health(error) => Classification::Ignored,
             Err(_) => Classification::Unknown,
-        })
+        }
     }
 
     fn retry_after(&self, result: &Result<Response>) -> Option<Duration> {
@@ -65,6 +71,7 @@ fn is_unrelated_to_health(error: &Error) -> bool {
             .any(::reqwest::Error::is_body)
     };
     let rejected = error.rejected();
+
     error.is_builder()
         || error.is_redirect()
         || (error.is_request() && has_failed_request_body())

@@ -133,12 +133,14 @@ impl Middleware for PipelineMiddleware {
             Pipelines::Single(pipeline) => pipeline,
             Pipelines::PerHost(hosts) => &hosts.get(&request.url().origin().ascii_serialization()),
         };
-        let options = extensions.get::<CallOptions>().copied().unwrap_or_default();
-        let options = options
+        let options = extensions
+            .get::<CallOptions>()
+            .copied()
+            .unwrap_or_default()
             .or_idempotent(is_idempotent(request.method(), request.headers()))
             .enforce_deadline(pipeline);
-        let extensions = Mutex::new(extensions);
 
+        let extensions = Mutex::new(extensions);
         let last_failure = Mutex::new(None);
         let classifier = ResponseClassifier {
             custom: self.custom_classifier.as_deref(),

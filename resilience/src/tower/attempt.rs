@@ -48,6 +48,7 @@ impl<S: Service<Req>, Req> Future for AttemptFuture<S, Req> {
             match self.as_mut().project() {
                 AttemptFutureProjection::NotReady { service, request } => {
                     ready!(service.poll_ready(cx))?;
+
                     let request = request.take().expect("the request is sent only once");
                     let running = service.call(request);
                     self.set(Self::Running(running));
@@ -82,11 +83,14 @@ where
     type Future = AttemptFuture<S, Req>;
 
     fn make_attempt(&mut self, _: u32, may_retry: impl FnOnce() -> bool) -> AttemptFuture<S, Req> {
-        let next = self.next.take();
-        let (service, request) = next.expect("a request is stored whenever `can_retry` is true");
-        if may_retry() {
-            let cloned = self.request_policy.clone_request(&request);
-            self.next = cloned.map(|cloned| (service.clone(), cloned));
+        let (service, request) = self
+            .next
+            .take()
+            .expect("a request is stored whenever `can_retry` is true");
+        if may_retry()
+            && let Some(cloned) = self.request_policy.clone_request(&request)
+        {
+            self.next = Some((service.clone(), cloned));
         }
 
         AttemptFuture::NotReady {

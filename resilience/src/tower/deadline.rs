@@ -73,6 +73,9 @@ impl<S: Service<Req>, Req, F: Fn(&Req) -> Deadline> Service<Req> for DeadlineSer
 
     fn call(&mut self, request: Req) -> Self::Future {
         let deadline = (self.deadline_fn)(&request);
-        deadline.scope(deadline.sync_scope(|| self.inner.call(request)))
+
+        // The inner service may read the deadline in `call`, before its future is polled.
+        let future = deadline.sync_scope(|| self.inner.call(request));
+        deadline.scope(future)
     }
 }

@@ -1,5 +1,7 @@
 //! [`PipelineLayer`]: a pipeline as a tower layer.
 
+use std::convert::identity;
+
 use tower_layer::Layer;
 
 use super::rejection_handler::{AsBoxedErrors, AsErrors};
@@ -58,11 +60,7 @@ impl<Q, R> PipelineLayer<Unclassified, Q, R> {
     /// If the request was never sent, because the inner service was not ready in time or
     /// `poll_ready` failed, a classification of `Unknown` is changed to `Refused`.
     pub fn classify<K>(self, classifier: K) -> PipelineLayer<K, Q, R> {
-        self.map_parts(
-            |_| classifier,
-            |request_policy| request_policy,
-            |rejection_handler| rejection_handler,
-        )
+        self.map_parts(|_| classifier, identity, identity)
     }
 }
 
@@ -73,11 +71,7 @@ impl<K, R> PipelineLayer<K, Cloned, R> {
     /// applies only to requests that were never sent, because a policy rejected them or the inner
     /// service was not ready.
     pub fn once(self) -> PipelineLayer<K, Once, R> {
-        self.map_parts(
-            |classifier| classifier,
-            |_| Once,
-            |rejection_handler| rejection_handler,
-        )
+        self.map_parts(identity, |_| Once, identity)
     }
 
     /// Sets the function that clones a request for a retry. `clone_fn` returns `None` for a request
@@ -90,11 +84,7 @@ impl<K, R> PipelineLayer<K, Cloned, R> {
     where
         F: Fn(&Req) -> Option<Req>,
     {
-        self.map_parts(
-            |classifier| classifier,
-            |_| CloneWith(clone_fn),
-            |rejection_handler| rejection_handler,
-        )
+        self.map_parts(identity, |_| CloneWith(clone_fn), identity)
     }
 }
 
@@ -105,11 +95,7 @@ impl<K, Q> PipelineLayer<K, Q, AsErrors> {
     /// Use this between layers that box their errors, such as tower's `Timeout` and `Buffer`: a
     /// [`CallError`](crate::pipeline::CallError) of a boxed error does not implement `Error`.
     pub fn boxed_errors(self) -> PipelineLayer<K, Q, AsBoxedErrors> {
-        self.map_parts(
-            |classifier| classifier,
-            |request_policy| request_policy,
-            |_| AsBoxedErrors,
-        )
+        self.map_parts(identity, identity, |_| AsBoxedErrors)
     }
 
     /// Converts policy rejections to responses with `to_response`, so that the service keeps the
@@ -120,11 +106,7 @@ impl<K, Q> PipelineLayer<K, Q, AsErrors> {
     where
         F: Fn(Rejected) -> T,
     {
-        self.map_parts(
-            |classifier| classifier,
-            |request_policy| request_policy,
-            |_| to_response,
-        )
+        self.map_parts(identity, identity, |_| to_response)
     }
 }
 
@@ -137,8 +119,8 @@ impl<K, Q, R> PipelineLayer<K, Q, R> {
                 classifier,
                 extract,
             },
-            |request_policy| request_policy,
-            |rejection_handler| rejection_handler,
+            identity,
+            identity,
         )
     }
 
@@ -149,12 +131,12 @@ impl<K, Q, R> PipelineLayer<K, Q, R> {
         F: Fn(&Req) -> CallOptions,
     {
         self.map_parts(
-            |classifier| classifier,
+            identity,
             |request_policy| OptionsFor {
                 inner: request_policy,
                 options,
             },
-            |rejection_handler| rejection_handler,
+            identity,
         )
     }
 

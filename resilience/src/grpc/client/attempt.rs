@@ -103,7 +103,9 @@ where
             call: Arc::clone(&self.call),
             reader: self.call.replay.reader(number),
             deadline,
-            margin: deadline.map_or(Duration::ZERO, |at| at.remaining() / MARGIN_DIVISOR),
+            margin: deadline.map_or(Duration::ZERO, |deadline| {
+                deadline.remaining() / MARGIN_DIVISOR
+            }),
         };
 
         Box::pin(async move {
@@ -127,6 +129,7 @@ where
         // The pipeline delays a retry by the pushback, but starts hedged attempts on a schedule.
         let is_early_hedge = self.call.replay.readers() > 0
             && progress.pushback_until.is_some_and(|end| !end.is_expired());
+
         !progress.stopped && !is_early_hedge && self.call.replay.can_replay()
     }
 
@@ -165,8 +168,8 @@ impl Attempt {
             0 => head.headers.remove(PREVIOUS_ATTEMPTS),
             sent => head.headers.insert(PREVIOUS_ATTEMPTS, sent.into()),
         };
-
         progress.sent += 1;
+
         Request::from_parts(head, self.reader.body())
     }
 
@@ -182,9 +185,11 @@ impl Attempt {
             }
         });
 
-        poll_fn(|cx| match self.reader.is_superseded() {
-            true => Poll::Ready(Err(superseded())),
-            false => exchange.as_mut().poll(cx),
+        poll_fn(|cx| {
+            if self.reader.is_superseded() {
+                return Poll::Ready(Err(superseded()));
+            }
+            exchange.as_mut().poll(cx)
         })
         .await
     }
@@ -194,8 +199,9 @@ impl Attempt {
         send: impl Future<Output = Result<Response<Body>, BoxError>>,
     ) -> AttemptResult {
         let classify = &self.call.classify;
-        let sent = send.await;
-        let mut response = sent.map_err(|error| Failure::from_channel_error(error, &**classify))?;
+        let mut response = send
+            .await
+            .map_err(|error| Failure::from_channel_error(error, &**classify))?;
         if status_code(response.headers()).is_some() {
             Failure::check(response.headers_mut(), &**classify)?;
             return Ok(Some(response));
@@ -207,14 +213,15 @@ impl Attempt {
         }
 
         self.end_superseded_attempts().await;
-        let (finish, finished) = oneshot::channel();
 
-        // The channel has room, because a call is committed only once.
-        drop(self.call.respond.try_send(Committed {
+        let (finish, finished) = oneshot::channel();
+        let committed = Committed {
             response,
             classify: Arc::clone(classify),
             finish,
-        }));
+        };
+        // The channel has room, because a call is committed only once.
+        drop(self.call.respond.try_send(committed));
 
         let result = finished.await.unwrap_or_else(|_| Err(superseded()));
         result.map(|()| None)
@@ -247,7 +254,9 @@ impl Attempt {
             Code::DeadlineExceeded => self.margin,
             _ => Duration::ZERO,
         };
-        if self.deadline.is_some_and(|at| at.remaining() <= margin) {
+        if let Some(deadline) = self.deadline
+            && deadline.remaining() <= margin
+        {
             // The pipeline is about to cancel this attempt and report its timeout.
             return pending().await;
         }

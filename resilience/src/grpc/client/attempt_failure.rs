@@ -88,12 +88,13 @@ impl Failure {
         );
 
         let result = Ok::<_, ()>(response);
+        let classification = match http_status.as_u16() {
+            400.. => StatusClassifier.classify(&result),
+            _ => Classification::Unknown,
+        };
         Err(Self {
             status: Status::new(code, message),
-            classification: match http_status.as_u16() {
-                400.. => StatusClassifier.classify(&result),
-                _ => Classification::Unknown,
-            },
+            classification,
             pushback: StatusClassifier.retry_after(&result).map(Pushback::After),
         })
     }
@@ -126,6 +127,7 @@ impl Failure {
     pub(super) fn from_body_error(status: Status) -> Self {
         let is_reset =
             |cause: &(dyn Error + 'static)| cause.downcast_ref().is_some_and(h2::Error::is_reset);
+
         let status = if causes(&status).any(|cause| cause.is::<TimeoutExpired>()) {
             with_code(status, Code::DeadlineExceeded)
         } else if matches!(status.code(), Code::Unknown | Code::Cancelled)
@@ -143,12 +145,13 @@ impl Failure {
 
 /// Converts the pipeline's error to the gRPC `Status` that the caller receives.
 pub(super) fn into_status(error: CallError<Failure>) -> Status {
-    Status::from(match error {
+    let error = match error {
         CallError::Inner(failure, outcome) => CallError::Inner(failure.status, outcome),
         CallError::Rejected(rejected, last) => {
             CallError::Rejected(rejected, last.map(|failure| failure.status))
         }
-    })
+    };
+    Status::from(error)
 }
 
 /// Removes status details that are not base64, which tonic cannot decode.
@@ -159,6 +162,7 @@ fn remove_invalid_details(trailers: &mut HeaderMap) {
         tracing::warn!("ignoring {STATUS_DETAILS} in a gRPC response: the value is not base64");
         metadata.remove_bin(STATUS_DETAILS);
     }
+
     *trailers = metadata.into_headers();
 }
 
@@ -169,11 +173,15 @@ fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
 /// Returns whether `cause` proves that the server did not process the request (RFC 9113, section
 /// 8.7). h2 reports a peer's GOAWAY only to the streams that it excludes.
 fn is_unprocessed(cause: &(dyn Error + 'static)) -> bool {
-    cause.is::<ConnectError>()
-        || cause.downcast_ref::<h2::Error>().is_some_and(|error| {
-            error.is_remote()
-                && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM))
-        })
+    if cause.is::<ConnectError>() {
+        return true;
+    }
+
+    let Some(error) = cause.downcast_ref::<h2::Error>() else {
+        return false;
+    };
+    let is_refusal = error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM);
+    error.is_remote() && is_refusal
 }
 
 /// Returns a status with `code` and the message of `status`. If the code differs, the result has

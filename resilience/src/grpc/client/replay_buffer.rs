@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 
 use bytes::Bytes;
 use http_body::Frame;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -31,6 +31,12 @@ pub(super) struct Replay {
 /// request stream, and wakes every reader, because the reader that polled the stream last may be
 /// gone when data arrives.
 struct SharedBuffer(Mutex<Buffer>);
+
+impl SharedBuffer {
+    fn lock(&self) -> MutexGuard<'_, Buffer> {
+        self.0.lock()
+    }
+}
 
 #[derive(Default)]
 struct Buffer {
@@ -82,7 +88,7 @@ impl Replay {
 
     /// Returns a reader that starts at the first byte. `attempt` must be unique within the call.
     pub(super) fn reader(&self, attempt: u32) -> Reader {
-        self.buffer.0.lock().cursors.push(Cursor {
+        self.buffer.lock().cursors.push(Cursor {
             attempt,
             next: 0,
             waker: None,
@@ -96,18 +102,18 @@ impl Replay {
 
     /// Returns the number of attempts in flight.
     pub(super) fn readers(&self) -> usize {
-        self.buffer.0.lock().cursors.len()
+        self.buffer.lock().cursors.len()
     }
 
     /// Returns whether a new attempt could send the whole request.
     pub(super) fn can_replay(&self) -> bool {
-        let buffer = self.buffer.0.lock();
+        let buffer = self.buffer.lock();
         buffer.committed.is_none() && !matches!(buffer.end, Some(Err(_)))
     }
 
     /// Returns the error of the caller's stream, such as an oversized message or a cancellation.
     pub(super) fn source_error(&self) -> Option<Status> {
-        self.buffer.0.lock().end.clone()?.err()
+        self.buffer.lock().end.clone()?.err()
     }
 }
 
@@ -122,7 +128,7 @@ impl Reader {
     /// Chooses this attempt to finish the call, which rules out all other attempts. Returns `false`
     /// if another one was already chosen.
     pub(super) fn commit(&self) -> bool {
-        let mut buffer = self.replay.buffer.0.lock();
+        let mut buffer = self.replay.buffer.lock();
         let committed = *buffer.committed.get_or_insert(self.attempt);
         buffer.discard_read_chunks();
         committed == self.attempt
@@ -130,20 +136,23 @@ impl Reader {
 
     /// Returns whether this attempt was chosen to finish the call and others are still in flight.
     pub(super) fn supersedes_others(&self) -> bool {
-        let buffer = self.replay.buffer.0.lock();
-        let mut cursors = buffer.cursors.iter();
-        buffer.committed == Some(self.attempt) && cursors.any(|at| at.attempt != self.attempt)
+        let buffer = self.replay.buffer.lock();
+        buffer.committed == Some(self.attempt)
+            && buffer
+                .cursors
+                .iter()
+                .any(|cursor| cursor.attempt != self.attempt)
     }
 
     /// Returns whether another attempt was chosen to finish the call.
     pub(super) fn is_superseded(&self) -> bool {
-        self.replay.buffer.0.lock().is_superseded(self.attempt)
+        self.replay.buffer.lock().is_superseded(self.attempt)
     }
 
     /// Makes further reads of this attempt's request body fail. Otherwise, the transport could keep
     /// reading for an ended attempt until the buffer limit is exceeded, which prevents retries.
     pub(super) fn close(&self) {
-        let mut buffer = self.replay.buffer.0.lock();
+        let mut buffer = self.replay.buffer.lock();
         let is_own = |cursor: &mut Cursor| cursor.attempt == self.attempt;
         let cursor = buffer.cursors.extract_if(.., is_own).next();
         drop(buffer);
@@ -170,7 +179,10 @@ impl Buffer {
     /// call. Reading the newest chunk while the buffer limit is exceeded chooses `attempt`.
     fn poll_read(&mut self, attempt: u32, waker: &Waker) -> Poll<Option<Result<Bytes, Status>>> {
         let is_superseded = self.is_superseded(attempt);
-        let cursor = self.cursors.iter_mut().find(|at| at.attempt == attempt);
+        let cursor = self
+            .cursors
+            .iter_mut()
+            .find(|cursor| cursor.attempt == attempt);
         let Some(cursor) = cursor.filter(|_| !is_superseded) else {
             // Ending the body normally would make a truncated request look complete. hyper takes
             // the code of its RST_STREAM frame from the source.
@@ -182,7 +194,8 @@ impl Buffer {
         let Some(chunk) = self.chunks.get(cursor.next).cloned() else {
             cursor.waker = Some(waker.clone());
             return match &self.end {
-                Some(end) => Poll::Ready(end.clone().err().map(Err)),
+                Some(Ok(())) => Poll::Ready(None),
+                Some(Err(status)) => Poll::Ready(Some(Err(status.clone()))),
                 None => Poll::Pending,
             };
         };
@@ -198,8 +211,8 @@ impl Buffer {
 
     /// If an attempt was chosen to finish the call, drops the chunks that it has read.
     fn discard_read_chunks(&mut self) {
-        let mut cursors = self.cursors.iter_mut();
-        if let Some(cursor) = cursors.find(|cursor| Some(cursor.attempt) == self.committed) {
+        let is_committed = |cursor: &&mut Cursor| Some(cursor.attempt) == self.committed;
+        if let Some(cursor) = self.cursors.iter_mut().find(is_committed) {
             self.chunks.drain(..cursor.next);
             cursor.next = 0;
         }
@@ -220,11 +233,17 @@ impl Buffer {
 
 impl Wake for SharedBuffer {
     fn wake(self: Arc<Self>) {
-        let mut buffer = self.0.lock();
-        let cursors = buffer.cursors.iter_mut();
-        let wakers: Vec<_> = cursors.filter_map(|cursor| cursor.waker.take()).collect();
+        let mut buffer = self.lock();
+        let wakers: Vec<_> = buffer
+            .cursors
+            .iter_mut()
+            .filter_map(|cursor| cursor.waker.take())
+            .collect();
         drop(buffer);
-        wakers.into_iter().for_each(Waker::wake);
+
+        for waker in wakers {
+            waker.wake();
+        }
     }
 }
 
@@ -239,15 +258,15 @@ impl http_body::Body for ReplayBody {
         let Replay { source, buffer } = &self.replay;
         let mut source = source.lock();
         loop {
-            let read = buffer.0.lock().poll_read(self.attempt, cx.waker());
+            let read = buffer.lock().poll_read(self.attempt, cx.waker());
             if let Poll::Ready(chunk) = read {
                 return Poll::Ready(chunk.map(|chunk| chunk.map(Frame::data)));
             }
 
             let wake_all = Waker::from(Arc::clone(buffer));
-            let frame = Pin::new(&mut *source).poll_frame(&mut Context::from_waker(&wake_all));
-            let frame = ready!(frame);
-            buffer.0.lock().push(frame);
+            let mut source_cx = Context::from_waker(&wake_all);
+            let frame = ready!(Pin::new(&mut *source).poll_frame(&mut source_cx));
+            buffer.lock().push(frame);
         }
     }
 }

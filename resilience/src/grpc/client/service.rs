@@ -57,11 +57,18 @@ where
         Box::pin(async move {
             let timeout = parse_timeout(request.headers())
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;
-            let deadline = timeout.map(Deadline::after);
-            let deadline = deadline.into_iter().chain(Deadline::current()).min();
-            let options = request.extensions().get::<CallOptions>().copied();
-            let options = options.unwrap_or_else(|| (layer.options)(request.uri().path()));
-            let options = options.retry_after_replaces_backoff();
+            let deadline = timeout
+                .map(Deadline::after)
+                .into_iter()
+                .chain(Deadline::current())
+                .min();
+
+            let options = request
+                .extensions()
+                .get::<CallOptions>()
+                .copied()
+                .unwrap_or_else(|| (layer.options)(request.uri().path()))
+                .retry_after_replaces_backoff();
 
             let (respond, committed) = mpsc::channel(1);
             let attempts = AttemptFactory::new(channel, request, &layer, respond);

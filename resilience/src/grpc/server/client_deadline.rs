@@ -51,9 +51,10 @@ impl ClientDeadline {
             }
 
             // After a long poll the clock can be ahead of this timer, and tonic's is polled next.
-            match timer.as_mut().poll(cx).is_ready() || self.deadline.is_expired() {
-                true => Poll::Ready(None),
-                false => Poll::Pending,
+            if timer.as_mut().poll(cx).is_ready() || self.deadline.is_expired() {
+                Poll::Ready(None)
+            } else {
+                Poll::Pending
             }
         })
         .await

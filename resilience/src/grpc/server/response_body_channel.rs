@@ -54,7 +54,8 @@ impl Ending {
     fn into_last_frame(self) -> Option<Result<Frame<Bytes>, Status>> {
         match self {
             Self::TrailersOnly(response) => {
-                let mut trailers = response.into_parts().0.headers;
+                let (head, _) = response.into_parts();
+                let mut trailers = head.headers;
                 trailers.remove(::http::header::CONTENT_TYPE);
                 Some(Ok(Frame::trailers(trailers)))
             }
@@ -124,12 +125,15 @@ where
     let mut call = Box::pin(start(ResponseSender { head, data }));
 
     // Only the call sends the headers, so they need no waker of their own.
-    let progress = poll_fn(
-        |cx| match (call.as_mut().poll(cx), sent_head.try_recv().ok()) {
-            (Poll::Pending, None) => Poll::Pending,
-            progress => Poll::Ready(progress),
-        },
-    );
+    let progress = poll_fn(|cx| {
+        let polled = call.as_mut().poll(cx);
+        let head = sent_head.try_recv().ok();
+        if polled.is_pending() && head.is_none() {
+            Poll::Pending
+        } else {
+            Poll::Ready((polled, head))
+        }
+    });
 
     let (call, head) = match progress.await {
         (Poll::Ready(ending), head) => match (ending?, head) {
@@ -180,19 +184,18 @@ impl http_body::Body for RelayedBody {
         }
 
         if let CallProgress::Running(task) = &mut self.call {
-            let ending = ready!(Pin::new(task).poll(cx)).ok().flatten();
-            // The body panicked, or the runtime is shutting down.
-            let ending =
-                ending.unwrap_or_else(|| Status::internal("response stream failed").into());
+            let ending = match ready!(Pin::new(task).poll(cx)) {
+                Ok(Some(ending)) => ending,
+                // The body panicked, or the runtime is shutting down.
+                Ok(None) | Err(_) => Status::internal("response stream failed").into(),
+            };
             self.call = CallProgress::Finished(Box::new(ending));
         }
 
-        Poll::Ready(
-            match mem::replace(&mut self.call, CallProgress::Delivered) {
-                CallProgress::Finished(ending) => ending.into_last_frame(),
-                _ => None,
-            },
-        )
+        match mem::replace(&mut self.call, CallProgress::Delivered) {
+            CallProgress::Finished(ending) => Poll::Ready(ending.into_last_frame()),
+            _ => Poll::Ready(None),
+        }
     }
 }
 

@@ -66,6 +66,8 @@ fn remove_false_refusal(ending: &mut Ending) {
 /// Returns whether the handler returned a status that it received from another server. tonic keeps
 /// all headers of such a response as metadata, including the mandatory content type.
 fn is_forwarded(response: &Response<Body>) -> bool {
-    let status = response.extensions().get::<Status>();
-    status.is_some_and(|status| status.metadata().as_ref().contains_key(CONTENT_TYPE))
+    response
+        .extensions()
+        .get::<Status>()
+        .is_some_and(|status| status.metadata().as_ref().contains_key(CONTENT_TYPE))
 }

@@ -74,7 +74,8 @@ where
         let deadline = match parse_timeout(request.headers()) {
             Ok(timeout) => timeout.map(ClientDeadline::after),
             Err(error) => {
-                return Box::pin(ready(Ok(Status::internal(error.to_string()).into_http())));
+                let status = Status::internal(error.to_string());
+                return Box::pin(ready(Ok(status.into_http())));
             }
         };
 
@@ -121,8 +122,11 @@ where
 
     let options = (layer.options)(&head);
     let request_failed = Arc::new(AtomicBool::new(false));
-    let failed = Arc::clone(&request_failed);
-    let request = Request::from_parts(head, Body::new(RequestBody { inner, failed }));
+    let body = RequestBody {
+        inner,
+        failed: Arc::clone(&request_failed),
+    };
+    let request = Request::from_parts(head, Body::new(body));
 
     let classify_code = Arc::clone(&layer.classify);
     let classify = move |result: &Result<Ending, H::Error>| {
@@ -139,7 +143,10 @@ where
         }
     };
 
-    let mut service = (layer.pipeline.layer().once())
+    let mut service = layer
+        .pipeline
+        .layer()
+        .once()
         .classify(classify)
         .options(move |_: &Exchange| options)
         .on_rejection(move |rejected| {
