@@ -87,12 +87,14 @@ where
                 Ok(()) => {
                     progress.set(Phase::Committing);
                     let committed = transaction.commit().await;
-                    progress.set(match &committed {
+                    let phase = match &committed {
                         Ok(()) => Phase::Ended(Classification::Success),
+                        // Without a SQLSTATE from the server, the commit may have succeeded.
                         Err(error) => {
                             phase_after(error).unwrap_or(Phase::Unusable(Classification::Unknown))
                         }
-                    });
+                    };
+                    progress.set(phase);
 
                     return committed.map(|()| value).map_err(E::from);
                 }
@@ -101,12 +103,14 @@ where
 
         // The rollback shows whether the connection is lost, whatever the body did with the error.
         let is_connected = transaction.rollback().await.is_ok();
-        progress.set(match phase {
+        let phase = match phase {
             _ if !is_connected => Phase::Unusable(Classification::Refused),
+            // `COMMIT` was never sent, so the outcome is known.
             Some(Phase::Unusable(_)) => Phase::Unusable(Classification::Refused),
             Some(phase) => phase,
             None => Phase::Ended(Classification::Ignored),
-        });
+        };
+        progress.set(phase);
 
         Err(error)
     })
@@ -120,18 +124,28 @@ fn phase_after(error: &(dyn Error + 'static)) -> Option<Phase> {
 
     // After a failover, only a new connection reaches the new primary.
     let is_unusable = code == sqlstate::READ_ONLY || classification == Classification::Unknown;
-    Some(match is_unusable {
-        true => Phase::Unusable(classification),
-        false => Phase::Ended(classification),
-    })
+    if is_unusable {
+        Some(Phase::Unusable(classification))
+    } else {
+        Some(Phase::Ended(classification))
+    }
+}
+
+/// Where the attempts of a transaction get their connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ConnectionSource {
+    /// Each attempt takes a connection from a pool.
+    Pool,
+    /// All attempts use the same client.
+    #[cfg(feature = "tokio-postgres")]
+    Client,
 }
 
 /// The factory for the attempts of a transaction, which never run concurrently.
 pub(super) struct Attempts<'a, F> {
     pub(super) make_attempt: F,
     pub(super) progress: &'a Progress,
-    /// Whether each attempt takes a connection from a pool.
-    pub(super) is_pooled: bool,
+    pub(super) source: ConnectionSource,
     pub(super) is_running: bool,
 }
 
@@ -158,7 +172,8 @@ where
 
     fn can_retry(&self) -> bool {
         let is_unusable = matches!(self.progress.phase(), Phase::Unusable(_));
-        !self.is_running && (self.is_pooled || !is_unusable)
+        let can_reconnect = self.source == ConnectionSource::Pool;
+        !self.is_running && (can_reconnect || !is_unusable)
     }
 
     fn can_hedge(&self) -> bool {

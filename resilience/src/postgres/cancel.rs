@@ -60,17 +60,17 @@ impl Canceler {
                 return;
             }
 
-            let cancel = async {
+            let cancel_and_wait = async {
                 cancel.await?;
                 probe.next().await;
                 Ok::<_, Error>(())
             };
-
-            let error: Box<dyn std::error::Error> = match timeout(CANCEL_TIMEOUT, cancel).await {
-                Ok(Ok(())) => return,
-                Ok(Err(error)) => error.into(),
-                Err(elapsed) => elapsed.into(),
-            };
+            let error: Box<dyn std::error::Error> =
+                match timeout(CANCEL_TIMEOUT, cancel_and_wait).await {
+                    Ok(Ok(())) => return,
+                    Ok(Err(error)) => error.into(),
+                    Err(elapsed) => elapsed.into(),
+                };
 
             tracing::warn!(
                 ?error,

@@ -112,7 +112,6 @@ fn classify_sqlx(error: &(dyn Error + 'static)) -> Option<Classification> {
 
     let message = error.to_string();
     let driver_error = error.downcast_ref::<sqlx::Error>();
-
     if message.starts_with("error communicating with database: ") {
         return Some(match io_source(error)?.kind() {
             // `NotFound` is the error for a Unix socket that does not exist.

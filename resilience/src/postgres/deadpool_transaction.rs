@@ -4,7 +4,9 @@ use deadpool_postgres::{Object, Pool, PoolError, Transaction};
 use tokio::runtime::Handle;
 use tokio_postgres::Error;
 
-use super::attempt::{BoxFuture, CHECK_BEFORE_COMMIT, OpenTransaction, Phase, Progress, finish};
+use super::attempt::{
+    BoxFuture, CHECK_BEFORE_COMMIT, ConnectionSource, OpenTransaction, Phase, Progress, finish,
+};
 use super::cancel::Canceler;
 use super::error_chain::AsError;
 use super::transaction::TransactionBuilder;
@@ -69,7 +71,7 @@ impl TransactionBuilder<'_> {
             let progress = &Progress::default();
             let level = self.isolation_level.into();
             let canceler = &self.canceler;
-            let call = self.run(progress, true, move || {
+            let call = self.run(progress, ConnectionSource::Pool, move || {
                 let body = body.clone();
                 Box::pin(async move {
                     let mut guard = ObjectGuard {
@@ -78,7 +80,6 @@ impl TransactionBuilder<'_> {
                         progress,
                         canceler,
                     };
-
                     let client = guard.object.insert(pool.get().await?);
                     let begin = client.build_transaction().isolation_level(level);
                     let mut transaction = begin.start().await?;
@@ -109,11 +110,17 @@ struct ObjectGuard<'a> {
 impl Drop for ObjectGuard<'_> {
     fn drop(&mut self) {
         let phase = self.progress.phase();
-        let Some(object) = self.object.take_if(|_| !matches!(phase, Phase::Ended(_))) else {
+        if matches!(phase, Phase::Ended(_)) {
+            return;
+        }
+
+        let Some(object) = self.object.take() else {
             return;
         };
 
+        // Once it is detached from the pool, the connection closes when `client` is dropped.
         let client = Object::take(object);
+
         // Canceling a `COMMIT` that waits for a synchronous standby would commit it unreplicated.
         if self.has_begun
             && phase == Phase::BeforeCommit

@@ -3,7 +3,9 @@
 use sqlx::pool::PoolConnection;
 use sqlx::{Connection, Error, Executor, PgConnection, PgPool, Postgres, Transaction};
 
-use super::attempt::{BoxFuture, CHECK_BEFORE_COMMIT, OpenTransaction, Phase, Progress, finish};
+use super::attempt::{
+    BoxFuture, CHECK_BEFORE_COMMIT, ConnectionSource, OpenTransaction, Phase, Progress, finish,
+};
 use super::error_chain::AsError;
 use super::transaction::{IsolationLevel, TransactionBuilder};
 use super::transaction_body::{self, TransactionBody};
@@ -68,21 +70,23 @@ impl TransactionBuilder<'_> {
 
         async move {
             let progress = &Progress::default();
-            let call = self.run(progress, true, move || {
+            let call = self.run(progress, ConnectionSource::Pool, move || {
                 let body = body.clone();
                 Box::pin(async move {
                     let mut guard = ConnectionGuard {
                         connection: pool.acquire().await?,
                         progress,
                     };
-
                     let mut transaction = guard.connection.begin_with(begin).await?;
+
                     let result = transaction_body::call(body, &mut *transaction).await;
                     let result = finish(transaction, result, progress).await;
+
                     if guard.connection.is_in_transaction() {
                         // sqlx has ended the nested transaction instead of this one.
                         progress.set(Phase::Unusable(Classification::Ignored));
-                        return result.and(Err(Error::InvalidArgument(LEAKED.to_owned()).into()));
+                        let leaked = Error::InvalidArgument(LEAKED.to_owned());
+                        return result.and(Err(leaked.into()));
                     }
 
                     result

@@ -3,7 +3,9 @@
 use tokio::sync::Mutex;
 use tokio_postgres::{Client, Error, Transaction};
 
-use super::attempt::{BoxFuture, CHECK_BEFORE_COMMIT, OpenTransaction, Phase, Progress, finish};
+use super::attempt::{
+    BoxFuture, CHECK_BEFORE_COMMIT, ConnectionSource, OpenTransaction, Phase, Progress, finish,
+};
 use super::error_chain::AsError;
 use super::transaction::{IsolationLevel, TransactionBuilder};
 use super::transaction_body::{self, TransactionBody};
@@ -65,18 +67,23 @@ impl TransactionBuilder<'_> {
             let client = &Mutex::new(client);
             let progress = &Progress::default();
             let level = self.isolation_level.into();
-            let call = self.run(progress, false, move || {
+            let call = self.run(progress, ConnectionSource::Client, move || {
                 let body = body.clone();
                 Box::pin(async move {
                     // An abandoned statement is not canceled, because the request could arrive
                     // late and stop the next statement on this client.
                     let mut client = client.lock().await;
                     let begin = client.build_transaction().isolation_level(level);
-                    let mut transaction = begin.start().await.inspect_err(|error| {
-                        if error.is_closed() {
-                            progress.set(Phase::Unusable(Classification::Refused));
+                    let mut transaction = match begin.start().await {
+                        Ok(transaction) => transaction,
+                        Err(error) => {
+                            if error.is_closed() {
+                                progress.set(Phase::Unusable(Classification::Refused));
+                            }
+                            return Err(error.into());
                         }
-                    })?;
+                    };
+
                     let result = transaction_body::call(body, &mut transaction).await;
                     finish(transaction, result, progress).await
                 })

@@ -1,6 +1,6 @@
 //! [`TransactionBuilder`]: the settings of a retried transaction.
 
-use super::attempt::{Attempts, BoxFuture, Progress};
+use super::attempt::{Attempts, BoxFuture, ConnectionSource, Progress};
 #[cfg(feature = "deadpool-postgres")]
 use super::cancel::Canceler;
 use crate::pipeline::{CallError, CallFuture, CallOptions, Pipeline};
@@ -63,22 +63,18 @@ impl TransactionBuilder<'_> {
     pub(super) fn run<'a, T: Send + 'a, E: Send + 'a>(
         &'a self,
         progress: &'a Progress,
-        is_pooled: bool,
+        source: ConnectionSource,
         make_attempt: impl FnMut() -> BoxFuture<'a, Result<T, E>> + Send + 'a,
     ) -> BoxFuture<'a, Result<T, CallError<E>>> {
         let attempts = Attempts {
             make_attempt,
             progress,
-            is_pooled,
+            source,
             is_running: false,
         };
 
         let classifier = |_: &Result<T, E>| progress.classification();
-        Box::pin(CallFuture::new(
-            self.pipeline,
-            self.options,
-            classifier,
-            attempts,
-        ))
+        let call = CallFuture::new(self.pipeline, self.options, classifier, attempts);
+        Box::pin(call)
     }
 }
