@@ -32,8 +32,11 @@ const TYPE_NAMES: [(&str, &str); 6] = [
 /// Returns the error `message` of a deserializer, with the documentation's names for types.
 #[must_use]
 pub fn rename_types(message: &str) -> String {
-    let rename = |message: String, (name, plain)| message.replace::<&str>(name, plain);
-    TYPE_NAMES.into_iter().fold(message.to_owned(), rename)
+    let mut message = message.to_owned();
+    for (name, plain_name) in TYPE_NAMES {
+        message = message.replace(name, plain_name);
+    }
+    message
 }
 
 /// Parses a duration with units, such as `1h 30m`. Returns `None` if it is malformed or too long.

@@ -128,9 +128,9 @@ impl Registry {
         let pipeline = entry.pipeline.clone();
         let result = pipeline.reconfigure(&builder);
         drop(entries);
+
         result.map_err(|error| RegistryError::Pipeline(name, error))?;
         pipeline.log_lints();
-
         Ok(())
     }
 

@@ -49,14 +49,9 @@ impl fmt::Display for ConfigChange {
                 old,
                 new,
             } => {
-                let or_unset =
-                    |value: &Option<String>| value.as_deref().unwrap_or("unset").to_owned();
-                write!(
-                    f,
-                    "{pipeline}: {path}: {} -> {}",
-                    or_unset(old),
-                    or_unset(new)
-                )
+                let old = old.as_deref().unwrap_or("unset");
+                let new = new.as_deref().unwrap_or("unset");
+                write!(f, "{pipeline}: {path}: {old} -> {new}")
             }
         }
     }
@@ -86,10 +81,13 @@ impl ConfigChanges {
     pub(super) fn record_diff(&mut self, pipeline: &Arc<str>, old: &Table, new: &Table) {
         let old = flatten(old);
         let new = flatten(new);
-        for path in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+        let paths: BTreeSet<_> = old.keys().chain(new.keys()).collect();
+
+        for path in paths {
             let old = old.get(path).copied();
             let new = new.get(path).copied();
-            if !old.zip(new).is_some_and(|(old, new)| is_same(old, new)) {
+            let is_unchanged = old.zip(new).is_some_and(|(old, new)| is_same(old, new));
+            if !is_unchanged {
                 self.list.push(ConfigChange::Modified {
                     pipeline: Arc::clone(pipeline),
                     path: path.clone(),

@@ -62,17 +62,22 @@ pub(super) fn parse(file: &Arc<str>, text: &str) -> Result<Instances, ConfigFile
 
     let document = Document::<Table>::deserialize(root)
         .map_err(|error| Diagnostic::new(file, "", error.message()))?;
-    let mut sets = document.defaults.iter();
-    if let Some((name, _)) = sets.find(|(_, set)| set.contains_key("extends")) {
+
+    if let Some((name, _)) = document
+        .defaults
+        .iter()
+        .find(|(_, set)| set.contains_key("extends"))
+    {
         let message = "only an instance can extend a set; remove this key";
         return Err(Diagnostic::new(file, &format!("defaults.{name}.extends"), message).into());
     }
 
-    let instances = document.instances.iter().map(|(name, own)| {
+    let mut instances = Instances::new();
+    for (name, own) in &document.instances {
         let instance = resolve(file, name, own, &document.defaults)?;
-        Ok((name.clone(), instance))
-    });
-    instances.collect()
+        instances.insert(name.clone(), instance);
+    }
+    Ok(instances)
 }
 
 /// Merges the `own` settings of the instance `name` with the `sets` that it inherits, and validates
@@ -90,39 +95,47 @@ fn resolve(
 
     let section = format!("instances.{name}");
     let extends = own.get("extends").and_then(Value::as_str);
-    if let Some(set) = extends.filter(|set| !sets.contains_key(*set)) {
+    if let Some(set) = extends
+        && !sets.contains_key(set)
+    {
+        let path = format!("{section}.extends");
         let message = format!("unknown set {set:?}, expected one of {:?}", sets.keys());
-        return Err(Diagnostic::new(
-            file,
-            &format!("{section}.extends"),
-            &message,
-        ));
+        return Err(Diagnostic::new(file, &path, &message));
     }
 
-    let inherited = [DEFAULT_SET].into_iter().chain(extends);
-    let inherited = inherited.filter_map(|set| Some((format!("defaults.{set}"), sets.get(set)?)));
-    let layers: Vec<_> = inherited.chain([(section.clone(), own)]).collect();
+    // Each layer has the path of its table, and overrides the layers before it.
+    let mut layers = Vec::new();
+    for set in [DEFAULT_SET].into_iter().chain(extends) {
+        if let Some(table) = sets.get(set) {
+            layers.push((format!("defaults.{set}"), table));
+        }
+    }
+    layers.push((section.clone(), own));
+
     let mut settings = Table::new();
     for (_, layer) in &layers {
         merge(&mut settings, layer);
     }
-
     settings.remove("extends");
 
     let typed = Settings::deserialize(settings.clone())
         .map_err(|error| Diagnostic::new(file, &section, error.message()))?;
-    let builder = typed
-        .builder(name)
-        .map_err(|InvalidSetting(key, message)| {
-            let mut layers = layers.iter().rev();
-            match layers.find(|(_, layer)| flatten(layer).contains_key(&key)) {
-                Some((set, _)) if *set != section => {
-                    let message = format!("{message} (inherited by {section})");
-                    Diagnostic::new(file, &format!("{set}.{key}"), &message)
-                }
-                _ => Diagnostic::new(file, &format!("{section}.{key}"), &message),
+    let builder = typed.builder(name).map_err(|invalid| {
+        let InvalidSetting { path, message } = invalid;
+
+        // Report the error in the last layer that has the setting, because its value applies.
+        let origin = layers
+            .iter()
+            .rev()
+            .find(|(_, layer)| flatten(layer).contains_key(&path));
+        match origin {
+            Some((set, _)) if *set != section => {
+                let message = format!("{message} (inherited by {section})");
+                Diagnostic::new(file, &format!("{set}.{path}"), &message)
             }
-        })?;
+            _ => Diagnostic::new(file, &format!("{section}.{path}"), &message),
+        }
+    })?;
 
     Ok(Instance { settings, builder })
 }
@@ -143,10 +156,12 @@ fn merge(base: &mut Table, overrides: &Table) {
 pub(super) fn flatten(table: &Table) -> BTreeMap<String, &Value> {
     let mut values = BTreeMap::new();
     for (key, value) in table {
-        let children = value.as_table().into_iter().flat_map(flatten);
-        values.extend(children.map(|(path, child)| (format!("{key}.{path}"), child)));
+        if let Value::Table(nested) = value {
+            for (path, child) in flatten(nested) {
+                values.insert(format!("{key}.{path}"), child);
+            }
+        }
         values.insert(key.clone(), value);
     }
-
     values
 }

@@ -18,7 +18,8 @@ pub(super) enum Format {
 impl Format {
     /// Returns the format given by the extension of `file`.
     pub(super) fn of(file: &str) -> Option<Self> {
-        match file.rsplit_once('.')?.1 {
+        let (_, extension) = file.rsplit_once('.')?;
+        match extension {
             "toml" => Some(Self::Toml),
             "json" => Some(Self::Json),
             _ => None,
@@ -37,7 +38,7 @@ impl Format {
             Self::Json => from_json(text, &mut track),
         };
 
-        result.map_err(|(message, location)| {
+        result.map_err(|ParseError { message, location }| {
             let path = track.path().to_string();
             // The root is displayed as `.`, and a key that could not be parsed as `?`.
             let path = path.trim_end_matches(['.', '?']);
@@ -49,39 +50,49 @@ impl Format {
     }
 }
 
-/// A message, with its line and column if they are known.
-type ParseError = (String, Option<(usize, usize)>);
+/// An error from the TOML or the JSON deserializer.
+struct ParseError {
+    message: String,
+    /// The line and column, if they are known.
+    location: Option<(usize, usize)>,
+}
 
 fn from_toml<T: DeserializeOwned>(text: &str, track: &mut Track) -> Result<T, ParseError> {
     if let Some(offset) = excessive_nesting(text) {
-        let message = format!("values are nested more than {MAX_NESTING} levels deep");
-        return Err((message, locate(text, offset)));
+        return Err(ParseError {
+            message: format!("values are nested more than {MAX_NESTING} levels deep"),
+            location: locate(text, offset),
+        });
     }
 
-    let parsed = toml::Deserializer::parse(text);
-    let result = parsed.and_then(|toml| T::deserialize(Deserializer::new(toml, track)));
-    result.map_err(|error| {
-        let location = error.span().and_then(|span| locate(text, span.start));
-        (error.message().to_owned(), location)
-    })
+    toml::Deserializer::parse(text)
+        .and_then(|toml| T::deserialize(Deserializer::new(toml, track)))
+        .map_err(|error| ParseError {
+            message: error.message().to_owned(),
+            location: error.span().and_then(|span| locate(text, span.start)),
+        })
 }
 
 fn from_json<T: DeserializeOwned>(text: &str, track: &mut Track) -> Result<T, ParseError> {
     let mut json = serde_json::Deserializer::from_str(text);
-    let result = T::deserialize(Deserializer::new(&mut json, track));
-    let result = result.and_then(|value| json.end().map(|()| value));
+    let result = T::deserialize(Deserializer::new(&mut json, track))
+        .and_then(|value| json.end().map(|()| value));
+
     result.map_err(|error| {
         let line = error.line();
         let column = error.column();
+
+        // The diagnostic shows the location itself. serde_json reports line 0 if it has none.
         let suffix = format!(" at line {line} column {column}");
-        let message = error.to_string().replace(&suffix, "");
-        (message, (line > 0).then_some((line, column.max(1))))
+        ParseError {
+            message: error.to_string().replace(&suffix, ""),
+            location: (line > 0).then_some((line, column.max(1))),
+        }
     })
 }
 
 /// Returns the line and column of the byte at `offset`.
 fn locate(text: &str, offset: usize) -> Option<(usize, usize)> {
-    let lines = text.get(..offset)?.split('\n');
-    let (index, line) = lines.enumerate().last()?;
+    let (index, line) = text.get(..offset)?.split('\n').enumerate().last()?;
     Some((index + 1, line.chars().count() + 1))
 }

@@ -87,6 +87,7 @@ impl Registry {
         let names: Vec<_> = instances.keys().cloned().collect();
         let changes = self.apply(&file, instances)?;
 
+        // Logging runs user code, so it waits until `apply` has released the registry's lock.
         for pipeline in names.iter().filter_map(|name| self.get(name)) {
             pipeline.log_lints();
         }
@@ -108,8 +109,10 @@ impl Registry {
     ) -> Result<ConfigChanges, ConfigFileError> {
         let mut entries = self.shared.entries.lock();
         let is_from_this_file = |entry: &Entry| {
-            let owner = entry.file_config.as_ref();
-            owner.is_some_and(|owner| read_file::is_same_path(&owner.file, file))
+            entry
+                .file_config
+                .as_ref()
+                .is_some_and(|owner| read_file::is_same_path(&owner.file, file))
         };
 
         for name in instances.keys() {
@@ -123,9 +126,9 @@ impl Registry {
         let mut changes = ConfigChanges::default();
         let is_removed =
             |name: &str, entry: &Entry| is_from_this_file(entry) && !instances.contains_key(name);
-        let removed = entries.extract_if(.., |name, entry| is_removed(name, entry));
-        let removed = removed.map(|(pipeline, _)| ConfigChange::Removed { pipeline });
-        changes.list.extend(removed);
+        for (pipeline, _) in entries.extract_if(.., |name, entry| is_removed(name, entry)) {
+            changes.list.push(ConfigChange::Removed { pipeline });
+        }
 
         for (name, instance) in instances {
             let name: Arc<str> = name.into();
@@ -141,16 +144,11 @@ impl Registry {
             let already_validated = "the policies were validated during parsing";
             match entries.get_mut(&name) {
                 None => {
-                    let pipeline = Pipeline::new_reloadable(builder).expect(already_validated);
-                    let file_config = Some(file_config);
-                    entries.insert(
-                        Arc::clone(&name),
-                        Entry {
-                            pipeline,
-                            file_config,
-                        },
-                    );
-
+                    let entry = Entry {
+                        pipeline: Pipeline::new_reloadable(builder).expect(already_validated),
+                        file_config: Some(file_config),
+                    };
+                    entries.insert(Arc::clone(&name), entry);
                     changes.list.push(ConfigChange::Added { pipeline: name });
                 }
                 Some(entry) => {
@@ -158,11 +156,9 @@ impl Registry {
                         .pipeline
                         .reconfigure(&builder)
                         .expect(already_validated);
-
                     if let Some(old) = &entry.file_config {
                         changes.record_diff(&name, &old.settings, &file_config.settings);
                     }
-
                     entry.file_config = Some(file_config);
                 }
             }

@@ -36,19 +36,20 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigFileError> {
         return Err(ConfigFileError::NotAFile { file });
     }
 
+    // Read one byte more than the limit, to detect a file that exceeds it.
     let mut bytes = Vec::new();
-    let opened = File::open(path).map_err(read_error)?;
-    let read_result = opened.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes);
-    read_result.map_err(read_error)?;
-
+    File::open(path)
+        .map_err(read_error)?
+        .take(MAX_FILE_SIZE + 1)
+        .read_to_end(&mut bytes)
+        .map_err(read_error)?;
     if bytes.len() as u64 > MAX_FILE_SIZE {
         return Err(ConfigFileError::TooLarge { file });
     }
 
-    let text = String::from_utf8(bytes).map_err(|error| {
-        let valid_up_to = error.utf8_error().valid_up_to();
-        let file = Arc::clone(&file);
-        ConfigFileError::InvalidUtf8 { file, valid_up_to }
+    let text = String::from_utf8(bytes).map_err(|error| ConfigFileError::InvalidUtf8 {
+        file: Arc::clone(&file),
+        valid_up_to: error.utf8_error().valid_up_to(),
     })?;
     if text.trim().is_empty() {
         return Err(ConfigFileError::Empty { file });

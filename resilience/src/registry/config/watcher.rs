@@ -104,6 +104,7 @@ impl ConfigWatcher {
         loop {
             let next_poll = *self.next_poll.get_or_insert_with(Instant::now);
             sleep_until(next_poll).await;
+
             let path = self.path.clone();
             let read = spawn_blocking(move || read_file::read(&path)).await;
             self.next_poll = Some(Instant::now() + self.poll_interval);
@@ -127,7 +128,9 @@ impl ConfigWatcher {
         };
 
         let previous = self.last_read.replace(current);
-        if self.last_read != previous || self.last_read == self.last_processed {
+        let is_stable = self.last_read == previous;
+        let is_processed = self.last_read == self.last_processed;
+        if !is_stable || is_processed {
             return None;
         }
 

@@ -77,10 +77,12 @@ impl BreakerSettings {
             breaker = breaker.slow_calls(duration.into(), rate);
         }
 
-        let min = Duration::from_secs(5);
-        let max = Duration::from_secs(60);
+        let default_min = Duration::from_secs(5);
+        let default_max = Duration::from_secs(60);
         Ok(match self.open_duration.unwrap_or_default() {
-            Or::First(backoff) => breaker.open_backoff(backoff.config(min, max, Jitter::Equal)),
+            Or::First(backoff) => {
+                breaker.open_backoff(backoff.config(default_min, default_max, Jitter::Equal))
+            }
             Or::Second(duration) => breaker.open_duration(duration.into()),
         })
     }

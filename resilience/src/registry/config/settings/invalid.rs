@@ -2,23 +2,29 @@
 
 use crate::config_error::ConfigError;
 
-/// The path of an invalid setting relative to its pipeline, and a message. If several settings are
-/// involved, the path is the one most likely to need changing.
-pub(in crate::registry::config) struct InvalidSetting(
-    pub(in crate::registry::config) String,
-    pub(in crate::registry::config) String,
-);
+/// A validation error in the settings of one pipeline.
+pub(in crate::registry::config) struct InvalidSetting {
+    /// The path of the setting relative to its pipeline. If several settings are involved, it is
+    /// the one most likely to need changing.
+    pub(in crate::registry::config) path: String,
+    pub(in crate::registry::config) message: String,
+}
 
 impl InvalidSetting {
     pub(super) fn one_of(table: &str, first: &str, second: &str) -> Self {
-        let message = format!("set exactly one of `{first}` and `{second}`");
-        Self(table.to_owned(), message)
+        Self {
+            path: table.to_owned(),
+            message: format!("set exactly one of `{first}` and `{second}`"),
+        }
     }
 }
 
 /// Returns the `value` of `key` in `table`, or an error if it is missing.
 pub(super) fn required<T>(value: Option<T>, table: &str, key: &str) -> Result<T, InvalidSetting> {
-    value.ok_or_else(|| InvalidSetting(table.to_owned(), format!("missing required key `{key}`")))
+    value.ok_or_else(|| InvalidSetting {
+        path: table.to_owned(),
+        message: format!("missing required key `{key}`"),
+    })
 }
 
 impl From<ConfigError> for InvalidSetting {
@@ -31,6 +37,10 @@ impl From<ConfigError> for InvalidSetting {
             }
             _ => error.reason(),
         };
-        Self(error.key().to_owned(), message.to_owned())
+
+        Self {
+            path: error.key().to_owned(),
+            message: message.to_owned(),
+        }
     }
 }

@@ -43,6 +43,7 @@ impl RateLimitSettings {
         let limit = RateLimiterConfig::per(permits, period)
             .set(enabled(self.burst), RateLimiterConfig::burst)
             .set(self.max_wait, RateLimiterConfig::max_wait);
+
         Ok(match self.kind {
             None | Some(RateLimitKind::TokenBucket) => limit,
             Some(RateLimitKind::SlidingWindow) => limit.sliding_window(),
@@ -83,11 +84,11 @@ impl BulkheadSettings {
             "bulkhead",
             "max_concurrent_calls",
         )?;
-
         let max_queued = self.max_queued.map(|calls| calls as usize);
         let bulkhead = BulkheadConfig::max_concurrent_calls(limit as usize)
             .set(max_queued, BulkheadConfig::max_queued)
             .set(enabled(self.max_wait), BulkheadConfig::max_wait);
+
         Ok(match self.order {
             None | Some(QueueOrder::Fifo) => bulkhead,
             Some(QueueOrder::Lifo) => bulkhead.lifo(),

@@ -32,6 +32,7 @@ impl ThrottleSettings {
             .set(self.factor, ThrottleConfig::factor)
             .set(self.window, ThrottleConfig::window)
             .set(self.min_calls, ThrottleConfig::min_calls);
+
         match self.per_criticality {
             None | Some(true) => throttle,
             Some(false) => throttle.ignore_criticality(),
@@ -61,10 +62,10 @@ impl LoadShedSettings {
                 let config = LoadShedderConfig::queue_delay(target.into());
                 Ok(config.set(interval, LoadShedderConfig::interval))
             }
-            (None, Some(_)) if interval.is_some() => Err(InvalidSetting(
-                "load_shed.interval".to_owned(),
-                "applies only to `target_delay`; remove it or set it to false".to_owned(),
-            )),
+            (None, Some(_)) if interval.is_some() => Err(InvalidSetting {
+                path: "load_shed.interval".to_owned(),
+                message: "applies only to `target_delay`; remove it or set it to false".to_owned(),
+            }),
             (None, Some(limit)) => Ok(LoadShedderConfig::in_flight(limit as usize)),
             _ => Err(InvalidSetting::one_of(
                 "load_shed",

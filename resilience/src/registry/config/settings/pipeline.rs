@@ -51,33 +51,35 @@ impl Settings {
         self,
         name: &str,
     ) -> Result<PipelineBuilder, InvalidSetting> {
+        let timeout = enabled(self.timeout);
+        let retry = enabled(self.retry).map(RetrySettings::config);
         let breaker = enabled(self.circuit_breaker).map(BreakerSettings::config);
         let throttle = enabled(self.throttle).map(ThrottleSettings::config);
         let rate_limit = enabled(self.rate_limit).map(RateLimitSettings::config);
         let bulkhead = enabled(self.bulkhead).map(BulkheadSettings::config);
         let load_shed = enabled(self.load_shed).map(LoadShedSettings::config);
-
         let adaptive = enabled(self.adaptive_concurrency).map(AdaptiveSettings::config);
+        let attempt_timeout = enabled(self.attempt_timeout);
         let hedge = enabled(self.hedge).map(HedgeSettings::config);
-        let retry = enabled(self.retry).map(RetrySettings::config);
-        let builder = match self.idempotent {
+
+        let empty = match self.idempotent {
             None => Pipeline::builder(name),
             Some(true) => Pipeline::builder(name).idempotent(),
             Some(false) => Pipeline::builder(name).non_idempotent(),
-        }
-        .set(enabled(self.timeout), PipelineBuilder::timeout)
-        .set(retry, PipelineBuilder::retry)
-        .set(breaker.transpose()?, PipelineBuilder::circuit_breaker)
-        .set(throttle, PipelineBuilder::throttle)
-        .set(rate_limit.transpose()?, PipelineBuilder::rate_limit)
-        .set(bulkhead.transpose()?, PipelineBuilder::bulkhead)
-        .set(load_shed.transpose()?, PipelineBuilder::load_shed)
-        .set(adaptive.transpose()?, PipelineBuilder::adaptive_concurrency)
-        .set(
-            enabled(self.attempt_timeout),
-            PipelineBuilder::attempt_timeout,
-        )
-        .set(hedge.transpose()?, PipelineBuilder::hedge);
+        };
+
+        // The order of these calls is the order of the policies, from outermost to innermost.
+        let builder = empty
+            .set(timeout, PipelineBuilder::timeout)
+            .set(retry, PipelineBuilder::retry)
+            .set(breaker.transpose()?, PipelineBuilder::circuit_breaker)
+            .set(throttle, PipelineBuilder::throttle)
+            .set(rate_limit.transpose()?, PipelineBuilder::rate_limit)
+            .set(bulkhead.transpose()?, PipelineBuilder::bulkhead)
+            .set(load_shed.transpose()?, PipelineBuilder::load_shed)
+            .set(adaptive.transpose()?, PipelineBuilder::adaptive_concurrency)
+            .set(attempt_timeout, PipelineBuilder::attempt_timeout)
+            .set(hedge.transpose()?, PipelineBuilder::hedge);
 
         builder.validate()?;
         Ok(builder)

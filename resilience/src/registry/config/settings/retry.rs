@@ -33,12 +33,13 @@ pub(super) struct RetrySettings {
 
 impl RetrySettings {
     pub(super) fn config(self) -> RetryConfig {
-        let min = Duration::from_millis(50);
-        let max = Duration::from_secs(1);
+        let default_min = Duration::from_millis(50);
+        let default_max = Duration::from_secs(1);
         let backoff = match self.backoff.unwrap_or_default() {
-            Or::First(backoff) => backoff.config(min, max, Jitter::Full),
+            Or::First(backoff) => backoff.config(default_min, default_max, Jitter::Full),
             Or::Second(delay) => Backoff::constant(delay.into()),
         };
+
         let retry = RetryConfig::backoff(backoff)
             .set(self.max_attempts, RetryConfig::max_attempts)
             .set(enabled(self.max_elapsed), RetryConfig::max_elapsed)
@@ -77,9 +78,10 @@ impl HedgeSettings {
             (Some(delay), None) => HedgeConfig::delay(delay.into()),
             (None, Some(quantile)) => HedgeConfig::quantile(quantile),
             _ => return Err(InvalidSetting::one_of("hedge", "delay", "quantile")),
-        }
-        .set(self.min_delay, HedgeConfig::min_delay)
-        .set(self.max_attempts, HedgeConfig::max_attempts);
+        };
+        let hedge = hedge
+            .set(self.min_delay, HedgeConfig::min_delay)
+            .set(self.max_attempts, HedgeConfig::max_attempts);
 
         Ok(match self.budget {
             None => hedge,
@@ -119,12 +121,14 @@ impl BackoffSettings {
     /// Returns the backoff. `min`, `max` and `jitter` are the defaults for missing keys.
     pub(super) fn config(self, min: Duration, max: Duration, jitter: Jitter) -> Backoff {
         let range = self.min.map_or(min, Into::into)..=self.max.map_or(max, Into::into);
-        match self.schedule {
+        let backoff = match self.schedule {
             None | Some(Schedule::Exponential) => Backoff::exponential(range),
             Some(Schedule::Fibonacci) => Backoff::fibonacci(range),
-        }
-        .set(enabled(self.factor), Backoff::factor)
-        .jitter(self.jitter.unwrap_or(jitter))
+        };
+
+        backoff
+            .set(enabled(self.factor), Backoff::factor)
+            .jitter(self.jitter.unwrap_or(jitter))
     }
 }
 

@@ -54,10 +54,10 @@ pub(super) struct Off;
 
 impl<'de> Deserialize<'de> for Off {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match bool::deserialize(deserializer)? {
-            false => Ok(Self),
-            true => Err(Error::invalid_value(Unexpected::Bool(true), &"false")),
+        if bool::deserialize(deserializer)? {
+            return Err(Error::invalid_value(Unexpected::Bool(true), &"false"));
         }
+        Ok(Self)
     }
 }
 
@@ -159,7 +159,8 @@ pub(super) fn enabled<T>(setting: Option<Or<T, Off>>) -> Option<T> {
 pub(super) fn variant<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
-    T::deserialize(String::deserialize(deserializer)?.into_deserializer()).map(Some)
+    let name = String::deserialize(deserializer)?;
+    T::deserialize(name.into_deserializer()).map(Some)
 }
 
 /// Applies optional settings to a builder.

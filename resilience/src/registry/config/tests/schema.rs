@@ -15,7 +15,9 @@ use crate::registry::config::settings::Settings;
 fn clean_up(schema: &mut Schema) {
     for key in ["anyOf", "enum", "type"] {
         if let Some(Value::Array(options)) = schema.get_mut(key) {
-            options.retain(|it| !it.is_null() && *it != "null" && it["type"] != "null");
+            options.retain(|option| {
+                !option.is_null() && *option != "null" && option["type"] != "null"
+            });
             for form in options.iter_mut().filter_map(Value::as_object_mut) {
                 form.remove("description");
             }
