@@ -46,9 +46,9 @@ impl<C: Copy + Default> BucketedWindow<C> {
         // A caller with an older timestamp may arrive late. It counts toward the current bucket.
         let elapsed_buckets = target.saturating_sub(self.current);
         for step in 1..=elapsed_buckets.min(BUCKETS as u64) {
-            on_expired(std::mem::take(
-                &mut self.buckets[slot(self.current.wrapping_add(step))],
-            ));
+            let index = self.current.wrapping_add(step);
+            let expired = std::mem::take(&mut self.buckets[slot(index)]);
+            on_expired(expired);
         }
 
         self.current += elapsed_buckets;
@@ -96,7 +96,6 @@ impl<C: Copy + Default> BucketedWindow<C> {
             let target_index = u64::try_from(target)
                 .unwrap_or(u64::MAX)
                 .min(resized.current);
-
             if let Some(bucket) = resized.get_mut(target_index) {
                 add(bucket, self.buckets[slot(index)]);
             }
@@ -108,10 +107,11 @@ impl<C: Copy + Default> BucketedWindow<C> {
     /// Returns the total of all buckets, combined with `add`.
     #[cold]
     pub(crate) fn sum(&self, add: impl Fn(&mut C, C)) -> C {
-        self.buckets.iter().fold(C::default(), |mut sum, bucket| {
-            add(&mut sum, *bucket);
-            sum
-        })
+        let mut sum = C::default();
+        for &bucket in &self.buckets {
+            add(&mut sum, bucket);
+        }
+        sum
     }
 
     /// Resets all buckets.

@@ -91,11 +91,9 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
         for slot in self.oldest_first().take(MAX_EVICTION_SCAN) {
             let cost = cost(self.value(slot));
             let is_zero_cost = cost == L::default();
-
             if best.as_ref().is_none_or(|(_, lowest)| cost < *lowest) {
                 best = Some((slot, cost));
             }
-
             if is_zero_cost {
                 break;
             }
@@ -140,7 +138,6 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
 
         let slot = u32::try_from(self.slots.len()).expect("capacity is less than u32::MAX");
         let hash = self.hasher.hash_one(&key);
-
         self.slots.push(Slot {
             key,
             value,
@@ -160,6 +157,8 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
         self.unlink(slot);
         self.table_entry(slot).remove();
 
+        // `swap_remove` moves the last slot to this index, so redirect its table entry and the
+        // links of its neighbors first.
         let last = u32::try_from(self.slots.len() - 1).expect("capacity is less than u32::MAX");
         if slot != last {
             *self.table_entry(last).get_mut() = slot;
@@ -174,8 +173,9 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
 
     fn table_entry(&mut self, slot: u32) -> hashbrown::hash_table::OccupiedEntry<'_, u32> {
         let hash = self.hasher.hash_one(&self.slots[slot as usize].key);
-        let entry = self.table.find_entry(hash, |&other| other == slot);
-        entry.expect("each slot is in the table")
+        self.table
+            .find_entry(hash, |&other| other == slot)
+            .expect("each slot is in the table")
     }
 
     /// Returns the link from `slot` to the next older slot, or the head of the list for `NIL`.

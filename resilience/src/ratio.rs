@@ -15,13 +15,21 @@ pub(crate) fn reaches(count: u32, total: u32, ratio: f64) -> bool {
 /// Returns the largest integer that is at most `ratio` of the integer `total`.
 pub(crate) fn floor_of(ratio: f64, total: f64) -> f64 {
     let nearest = (ratio * total).round();
-    nearest - f64::from(nearest / total > ratio)
+    if nearest / total > ratio {
+        nearest - 1.0
+    } else {
+        nearest
+    }
 }
 
 /// Returns the smallest integer that is at least `ratio` of the integer `total`.
 pub(crate) fn ceil_of(ratio: f64, total: f64) -> f64 {
     let nearest = (ratio * total).round();
-    nearest + f64::from(nearest / total < ratio)
+    if nearest / total < ratio {
+        nearest + 1.0
+    } else {
+        nearest
+    }
 }
 
 #[cfg(test)]

@@ -57,6 +57,7 @@ impl LimitEstimator {
         if config.algorithm != self.config.algorithm {
             self.base_latency = None;
         }
+
         self.config = config;
     }
 
@@ -94,6 +95,7 @@ impl LimitEstimator {
         let step = limit.log10().max(1.0);
         let alpha = 3.0 * step;
         let beta = 6.0 * step;
+
         if queued <= step {
             limit + beta
         } else if queued < alpha {
@@ -115,8 +117,8 @@ impl LimitEstimator {
             Some(base_latency) if sample.saturated && latency > base_latency => base_latency,
             Some(base_latency) => base_latency + LONG_RTT_WEIGHT * (latency - base_latency),
         };
-
         self.base_latency = Some(base_latency);
+
         let gradient = (RTT_TOLERANCE * latency_ratio(base_latency, latency)).clamp(0.5, 1.0);
         let target = limit * gradient + QUEUE_SIZE;
         limit + SMOOTHING * (target - limit)

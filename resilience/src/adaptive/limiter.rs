@@ -41,6 +41,7 @@ impl AdaptiveLimiter {
     /// Returns an error if `config` fails [`AdaptiveLimiterConfig::validate`].
     pub fn new(config: AdaptiveLimiterConfig) -> Result<Self, ConfigError> {
         config.validate()?;
+
         Ok(Self {
             clock: Clock::new(),
             core: Mutex::new(AdaptiveLimiterCore::new(config)),

@@ -100,8 +100,12 @@ impl AdaptiveLimiterCore {
 
         self.estimator.reconfigure(config);
         self.config = config;
-        self.limit = (self.limit_before_probe.take().unwrap_or(self.limit))
-            .clamp(config.min_limit as f64, config.max_limit as f64);
+
+        self.end_probe();
+        let min = config.min_limit as f64;
+        let max = config.max_limit as f64;
+        self.limit = self.limit.clamp(min, max);
+
         self.window = None;
         self.generation += 1;
     }
@@ -144,6 +148,7 @@ impl AdaptiveLimiterCore {
         if permit.generation == self.generation && classification.is_counted() {
             self.record_sample(now - permit.started_at, classification.is_failure(), now);
         }
+
         self.cancel(permit);
     }
 
@@ -154,7 +159,12 @@ impl AdaptiveLimiterCore {
         reason = "consuming the permit prevents releasing it twice"
     )]
     pub(super) fn cancel(&mut self, permit: AdaptivePermit) {
-        debug_assert!(permit.generation <= self.generation && self.in_flight > 0);
+        debug_assert!(
+            permit.generation <= self.generation,
+            "the permit is from a later generation"
+        );
+        debug_assert!(self.in_flight > 0, "a call must be in flight");
+
         self.in_flight = self.in_flight.saturating_sub(1);
     }
 
@@ -199,7 +209,9 @@ impl AdaptiveLimiterCore {
             total_latency: Duration::ZERO,
         });
         window.calls = window.calls.saturating_add(1);
-        window.failed += u32::from(failed);
+        if failed {
+            window.failed += 1;
+        }
         window.total_latency = window.total_latency.saturating_add(latency);
 
         let window = *window;
@@ -215,7 +227,8 @@ impl AdaptiveLimiterCore {
         self.end_probe();
 
         let calls = f64::from(window.calls);
-        let next = if f64::from(window.failed) / calls > self.config.failure_rate {
+        let failure_rate = f64::from(window.failed) / calls;
+        let next = if failure_rate > self.config.failure_rate {
             self.limit * BACKOFF_RATIO
         } else {
             let sample = WindowSample {
@@ -234,6 +247,7 @@ impl AdaptiveLimiterCore {
             next.min(self.limit)
         };
         self.set_limit(next);
+
         self.maybe_start_probe();
     }
 
@@ -261,6 +275,8 @@ impl AdaptiveLimiterCore {
         let max = self.config.max_limit as f64;
         self.limit = limit.clamp(min, max);
 
+        // Calls in flight were admitted under the higher limit. Measuring them would lower the
+        // limit again for the same congestion.
         if self.limit < previous {
             self.generation += 1;
         }

@@ -178,12 +178,14 @@ impl Backoff {
 
     fn ceiling(&self, attempt: u32) -> Duration {
         let factor = self.factor.unwrap_or(DEFAULT_FACTOR);
+
         // NaN fails the comparison and takes the `else` branch.
         let factor = if factor >= 1.0 {
             factor.min(f64::MAX)
         } else {
             1.0
         };
+
         self.schedule
             .ceiling(self.min_delay(), self.max, factor, attempt)
     }

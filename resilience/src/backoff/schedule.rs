@@ -65,7 +65,6 @@ fn exponential(min: Duration, max: Duration, factor: f64, steps: u32) -> Duratio
         if next == ceiling {
             break; // The factor is 1 or the minimum is zero.
         }
-
         ceiling = next;
     }
 
@@ -84,7 +83,10 @@ fn fibonacci(min: Duration, max: Duration, steps: u32) -> Duration {
         if ceiling >= max || next.is_zero() {
             break;
         }
-        (ceiling, next) = (next, ceiling.saturating_add(next));
+
+        let sum = ceiling.saturating_add(next);
+        ceiling = next;
+        next = sum;
     }
 
     ceiling.min(max)

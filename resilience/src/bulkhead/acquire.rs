@@ -50,6 +50,7 @@ impl Future for Acquire {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
+
         if let Stage::Initial = this.stage {
             *this.stage = Stage::Done;
             match this.bulkhead.acquire_or_enqueue(*this.priority) {

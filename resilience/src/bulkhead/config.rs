@@ -136,6 +136,7 @@ impl BulkheadConfig {
             max_wait,
             order,
         } = *self;
+
         validate_max_concurrent(max_concurrent)?;
 
         if max_queued > MAX_QUEUE_LEN {
@@ -186,7 +187,6 @@ pub(super) fn validate_max_concurrent(max_concurrent: usize) -> Result<(), Confi
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     const WAIT: Duration = Duration::from_millis(50);

@@ -102,6 +102,7 @@ impl Bulkhead {
     /// Returns an error if [`BulkheadConfig::validate`] rejects `config`.
     pub fn new(config: &BulkheadConfig) -> Result<Self, ConfigError> {
         config.validate()?;
+
         let state = State {
             core: BulkheadCore::new(config),
             wakers: Vec::new(),
@@ -234,17 +235,13 @@ impl Bulkhead {
             } => {
                 let waker = displaced.and_then(|slot| state.take_waker(slot));
                 drop(state);
-
                 if let Some(waker) = waker {
                     waker.wake();
                 }
 
                 let max_wait = deadline.saturating_sub(now);
-                Ok(Admission::Queued(Waiter::new(
-                    self.clone(),
-                    ticket,
-                    max_wait,
-                )))
+                let waiter = Waiter::new(self.clone(), ticket, max_wait);
+                Ok(Admission::Queued(waiter))
             }
             AcquireOutcome::Rejected => Err(full_error(&state.core)),
         }
@@ -268,11 +265,11 @@ impl Bulkhead {
             WaiterStatus::Queued(_) | WaiterStatus::Granted => state.take_waker(slot),
             WaiterStatus::Displaced => None,
         };
-        let next = next.and_then(|slot| state.take_waker(slot));
+        let next_waker = next.and_then(|slot| state.take_waker(slot));
         drop(state);
-        drop(own_waker);
 
-        if let Some(waker) = next {
+        drop(own_waker);
+        if let Some(waker) = next_waker {
             waker.wake();
         }
     }
@@ -291,7 +288,6 @@ impl Bulkhead {
         let granted = update(&mut state.core);
         let waker = granted.and_then(|slot| state.take_waker(slot));
         drop(state);
-
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -306,7 +302,10 @@ impl Bulkhead {
             .filter_map(|slot| state.take_waker(slot))
             .collect();
         drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+
+        for waker in wakers {
+            waker.wake();
+        }
     }
 }
 

@@ -137,11 +137,17 @@ impl BulkheadCore {
             return AcquireOutcome::Rejected;
         }
 
-        let full = self.waiters.queued() >= self.max_queued;
-        let displaced = if full { self.waiters.displace() } else { None };
+        let is_full = self.waiters.queued() >= self.max_queued;
+        let displaced = if is_full {
+            self.waiters.displace()
+        } else {
+            None
+        };
+
         let queued_before = self.waiters.queued();
         let deadline = now.saturating_add(self.max_wait);
         let ticket = self.waiters.push(priority, deadline);
+
         assert!(
             queued_before < self.max_queued || displaced.is_some(),
             "cannot add a waiter to a full queue of {queued_before} without displacing one"

@@ -152,14 +152,13 @@ impl WaitQueue {
     /// Grants a permit to the oldest (FIFO) or newest (LIFO) waiter of the highest non-empty
     /// priority level. The waiter keeps its slot until it takes the permit or is canceled.
     pub(super) fn grant(&mut self, order: QueueOrder) -> Option<Slot> {
-        let mut candidates = self.lists.iter().rev().map(|list| match order {
+        let index = self.lists.iter().rev().find_map(|list| match order {
             QueueOrder::Fifo => list.oldest,
             QueueOrder::Lifo => list.newest,
-        });
-        let index = candidates.find_map(|end| end)?;
+        })?;
+
         self.unlink(index);
         self.slots[index].state = State::Granted;
-
         Some(Slot(index))
     }
 
@@ -178,9 +177,12 @@ impl WaitQueue {
         Some(Slot(index))
     }
 
+    /// Returns the priority level and the slot index of the newest waiter of the lowest level.
     fn displacement_candidate(&self) -> Option<(usize, usize)> {
-        let mut lists = self.lists.iter().enumerate();
-        lists.find_map(|(level, list)| list.newest.map(|index| (level, index)))
+        self.lists
+            .iter()
+            .enumerate()
+            .find_map(|(level, list)| list.newest.map(|index| (level, index)))
     }
 
     /// Returns the status of the waiter that holds `ticket`.

@@ -59,6 +59,7 @@ impl Waiter {
     fn poll_at(&mut self, now: Duration, waker: Waker) -> Poll<Result<RawPermit, AcquireError>> {
         let ticket = self.ticket.take().expect("the wait has not completed yet");
         let slot = ticket.slot();
+
         let mut state = self.bulkhead.lock();
         let (poll, old_waker) = match state.core.poll(ticket, now) {
             PollOutcome::Pending(ticket) => {
@@ -67,14 +68,16 @@ impl Waiter {
             }
             PollOutcome::Granted(permit) => (Poll::Ready(Ok(permit)), state.take_waker(slot)),
             PollOutcome::TimedOut => {
-                let waited = self.max_wait;
-                let error = AcquireError::TimedOut { waited };
+                let error = AcquireError::TimedOut {
+                    waited: self.max_wait,
+                };
                 (Poll::Ready(Err(error)), state.take_waker(slot))
             }
             // The slot may have been reused, so its waker may belong to another waiter.
             PollOutcome::Displaced => (Poll::Ready(Err(AcquireError::Displaced)), None),
         };
 
+        // Dropping a waker runs executor code, which must not run under the lock.
         drop(state);
         drop(old_waker);
         poll
@@ -85,9 +88,8 @@ impl Drop for Waiter {
     // Marked cold because the drop glue of calls that never wait skips this function.
     #[cold]
     fn drop(&mut self) {
-        let Some(ticket) = self.ticket.take() else {
-            return;
-        };
-        self.bulkhead.cancel_wait(ticket);
+        if let Some(ticket) = self.ticket.take() {
+            self.bulkhead.cancel_wait(ticket);
+        }
     }
 }

@@ -102,6 +102,7 @@ where
     /// Returns an error if `config` fails [`CacheConfig::validate`].
     pub fn new(config: &CacheConfig) -> Result<Self, ConfigError> {
         config.validate()?;
+
         let capacity = u64::try_from(config.capacity).unwrap_or(u64::MAX);
         Ok(Self {
             ttl: config.ttl.unwrap_or_default(),
@@ -241,12 +242,12 @@ where
         }
 
         let is_loading = Arc::<AtomicBool>::default();
+        let task_is_loading = Arc::clone(&is_loading);
         let cache = Arc::clone(self);
         let key = key.to_owned();
-        let flag = Arc::clone(&is_loading);
         let load = async move {
             let make_call = move |can_be_cached| {
-                flag.store(can_be_cached, Ordering::Relaxed);
+                task_is_loading.store(can_be_cached, Ordering::Relaxed);
                 call
             };
             cache.load::<K, _, _>(&key, make_call).await
@@ -278,7 +279,6 @@ where
             None => &self.misses,
         };
         counter.fetch_add(1, Ordering::Relaxed);
-
         result
     }
 
@@ -371,8 +371,9 @@ where
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        let entry = self.entries.get(key);
-        entry.filter(|entry| entry.token.is_current(entry.load))
+        self.entries
+            .get(key)
+            .filter(|entry| entry.token.is_current(entry.load))
     }
 
     /// Returns `result`, and caches it if `token` shows that `load` is current. An uncacheable
@@ -389,8 +390,9 @@ where
         Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
     {
         let is_cacheable = |error| {
-            let errors = self.error_caching.as_ref();
-            errors.is_some_and(|errors| (errors.is_cacheable)(error))
+            self.error_caching
+                .as_ref()
+                .is_some_and(|caching| (caching.is_cacheable)(error))
         };
         if result.as_ref().is_err_and(|error| !is_cacheable(error)) {
             return self.get_stale(key).map_or(result, Ok);

@@ -24,23 +24,26 @@ impl ChaosConfig {
     /// Always consumes three numbers from `rng`, so that changing a failure rate does not affect
     /// which calls are delayed, and vice versa.
     pub(crate) fn sample(&self, rng: &mut (impl Rng + ?Sized)) -> InjectedFault {
-        let [failure_roll, latency_roll, fraction] = std::array::from_fn(|_| random_fraction(rng));
-        let min = *self.latency.start();
-        let max = *self.latency.end();
-        let spread = max.saturating_sub(min);
-        InjectedFault {
-            latency: if latency_roll < self.latency_rate {
-                min.saturating_add(spread.mul_f64(fraction))
-            } else {
-                Duration::ZERO
-            },
-            failure: if failure_roll < self.refused_rate {
-                Some(Outcome::Refused)
-            } else if failure_roll < self.refused_rate + self.unknown_rate {
-                Some(Outcome::Unknown)
-            } else {
-                None
-            },
-        }
+        let failure_roll = random_fraction(rng);
+        let latency_roll = random_fraction(rng);
+        let fraction = random_fraction(rng);
+
+        let latency = if latency_roll < self.latency_rate {
+            let min = *self.latency.start();
+            let spread = self.latency.end().saturating_sub(min);
+            min.saturating_add(spread.mul_f64(fraction))
+        } else {
+            Duration::ZERO
+        };
+
+        let failure = if failure_roll < self.refused_rate {
+            Some(Outcome::Refused)
+        } else if failure_roll < self.refused_rate + self.unknown_rate {
+            Some(Outcome::Unknown)
+        } else {
+            None
+        };
+
+        InjectedFault { latency, failure }
     }
 }

@@ -53,20 +53,21 @@ impl SingleFlightConfig {
     ///
     /// Returns a [`ConfigError`] if the capacity or `max_join_age` is zero.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        match self {
-            Self { capacity: 0, .. } => Err(ConfigError::new(
+        if self.capacity == 0 {
+            return Err(ConfigError::new(
                 "single_flight.capacity",
                 "must be at least 1",
-            )),
-            Self {
-                max_join_age: Some(Duration::ZERO),
-                ..
-            } => Err(ConfigError::new(
+            ));
+        }
+
+        if self.max_join_age == Some(Duration::ZERO) {
+            return Err(ConfigError::new(
                 "single_flight.max_join_age",
                 "must be greater than zero",
-            )),
-            Self { .. } => Ok(()),
+            ));
         }
+
+        Ok(())
     }
 }
 

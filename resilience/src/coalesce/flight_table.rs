@@ -127,22 +127,25 @@ where
         key: &'a Q,
     ) -> Option<Self> {
         let now = config.max_join_age.map(|_| Instant::now());
-        let owned = key.to_owned();
+        let owned_key = key.to_owned();
 
         let mut flights = lock_with_backoff(table);
         if let Some(entry) = flights.get_mut(key) {
-            let replaced = (!entry.is_joinable(config, now)).then(|| {
+            let replaced = if entry.is_joinable(config, now) {
+                None
+            } else {
                 entry.started_at = now;
                 let flight = Flight::new(entry.flight.token.clone());
-                std::mem::replace(&mut entry.flight, flight)
-            });
-            entry.waiters += 1;
+                Some(std::mem::replace(&mut entry.flight, flight))
+            };
 
+            entry.waiters += 1;
             let waiter = Self {
                 table,
                 key,
                 flight: Arc::clone(&entry.flight),
             };
+
             drop(flights);
             drop(replaced);
             return Some(waiter);
@@ -158,7 +161,7 @@ where
             waiters: 1,
             started_at: now,
         };
-        flights.insert(owned, entry);
+        flights.insert(owned_key, entry);
 
         Some(Self { table, key, flight })
     }
@@ -197,6 +200,8 @@ where
             0 => flights.remove_entry(self.key),
             _ => None,
         };
+
+        // The destructors of the key and the result are user code, so they run without the lock.
         drop(flights);
         drop(removed);
     }

@@ -154,6 +154,7 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
             let call = make_call(Some(waiter.flight.token.clone()));
             async {
                 let value = call.await;
+                // An `Err` leaves the cell empty, so that the next waiter makes its own call.
                 if (self.should_share)(&value) {
                     Ok(value)
                 } else {

@@ -79,8 +79,10 @@ impl HedgeConfig {
     /// recorded with its total latency. Slow attempts are hedged once there are at least 20
     /// samples, and enough of them for one to lie above the quantile: 100 for 0.99.
     pub const fn quantile(quantile: f64) -> Self {
-        let min = DEFAULT_MIN_DELAY;
-        Self::new(HedgeDelay::Quantile { quantile, min })
+        Self::new(HedgeDelay::Quantile {
+            quantile,
+            min: DEFAULT_MIN_DELAY,
+        })
     }
 
     const fn new(delay: HedgeDelay) -> Self {
@@ -165,8 +167,8 @@ impl HedgeConfig {
     /// # Errors
     ///
     /// Returns a [`ConfigError`] if a delay is zero, the quantile is not in `(0, 0.99]`,
-    /// `max_attempts` is not 2 to 5, or the budget allows no attempts or has a ratio outside `[0,
-    /// 1]`.
+    /// `max_attempts` is not 2 to 5, or the budget allows no attempts or has a ratio outside
+    /// `[0, 1]`.
     pub fn validate(&self) -> Result<(), ConfigError> {
         match self.delay {
             HedgeDelay::Fixed(Duration::ZERO) => {

@@ -47,7 +47,11 @@ impl LatencyWindow {
 
         let index = self.sorted.partition_point(|other| *other < latency);
         self.sorted.insert(index, latency);
-        debug_assert_eq!(self.recent.len(), self.sorted.len());
+        debug_assert_eq!(
+            self.recent.len(),
+            self.sorted.len(),
+            "both buffers must hold the same samples"
+        );
     }
 
     /// Returns the latency at `quantile`, which must be strictly between 0 and 1. Returns `None` if

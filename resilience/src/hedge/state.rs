@@ -54,6 +54,7 @@ pub(crate) struct HedgeSchedule {
 impl Hedger {
     pub(crate) fn new(config: HedgeConfig) -> Result<Self, ConfigError> {
         config.validate()?;
+
         let adaptive_delay = match config.delay {
             HedgeDelay::Fixed(_) => None,
             HedgeDelay::Quantile { quantile, min } => Some(AdaptiveDelay {
@@ -109,9 +110,10 @@ impl Hedger {
             next_at: delay.and_then(|delay| started_at.checked_add(delay)),
             pushback_until: None,
             attempts_started: 1,
-            max_attempts: match idempotent {
-                true => self.config.max_attempts,
-                false => 1,
+            max_attempts: if idempotent {
+                self.config.max_attempts
+            } else {
+                1
             },
         }
     }
@@ -119,10 +121,10 @@ impl Hedger {
     /// Tries to withdraw one attempt from the hedge's own budget. Always succeeds if there is no
     /// budget.
     pub(crate) fn try_withdraw(&self, now: &mut CachedNow) -> bool {
-        let withdraw = |budget: &Mutex<RetryBudget>| {
-            lock_with_backoff(budget).try_withdraw(now.since_origin(&self.clock))
-        };
-        self.budget.as_ref().is_none_or(withdraw)
+        match &self.budget {
+            Some(budget) => lock_with_backoff(budget).try_withdraw(now.since_origin(&self.clock)),
+            None => true,
+        }
     }
 
     /// Records the latency of a finished call for a quantile-based hedge delay, if the call
@@ -139,10 +141,11 @@ impl Hedger {
         };
 
         let elapsed = schedule.started_at.elapsed();
+
         // For a failed or dropped call, the elapsed time is only a lower bound on the latency. It
         // is informative only if it exceeds the hedge delay.
-        let overdue = schedule.delay.is_some_and(|delay| elapsed >= delay);
-        if classification == Some(Classification::Success) || overdue {
+        let is_overdue = schedule.delay.is_some_and(|delay| elapsed >= delay);
+        if classification == Some(Classification::Success) || is_overdue {
             let mut latencies = lock_with_backoff(&adaptive_delay.latencies);
             latencies.record(elapsed);
             adaptive_delay.update(&latencies);
@@ -155,8 +158,8 @@ impl Hedger {
         let has_hedged = |budget: &Mutex<RetryBudget>| {
             lock_with_backoff(budget).has_retries(now.since_origin(&self.clock))
         };
-        self.adaptive_delay.is_some() && self.delay().is_some()
-            || self.budget.as_ref().is_some_and(has_hedged)
+        let has_learned_delay = self.adaptive_delay.is_some() && self.delay().is_some();
+        has_learned_delay || self.budget.as_ref().is_some_and(has_hedged)
     }
 
     /// Returns the current hedge delay, or `None` if there are too few samples.
@@ -178,9 +181,9 @@ impl AdaptiveDelay {
     /// Recomputes the delay from `latencies`, if there are enough samples.
     fn update(&self, latencies: &LatencyWindow) {
         if let Some(latency) = latencies.quantile(self.quantile) {
-            let delay = u64::try_from(latency.max(self.min_delay).as_nanos());
-            self.delay
-                .store(delay.unwrap_or(UNKNOWN_DELAY), Ordering::Relaxed);
+            let delay = latency.max(self.min_delay);
+            let nanos = u64::try_from(delay.as_nanos()).unwrap_or(UNKNOWN_DELAY);
+            self.delay.store(nanos, Ordering::Relaxed);
         }
     }
 }

@@ -53,8 +53,9 @@ impl Rate {
     /// Returns whether both rates can use the same bucket state, that is, they differ at most in
     /// `max_wait`.
     pub(super) fn has_same_bucket(&self, other: &Self) -> bool {
-        (self.permits, self.period, self.capacity_ticks)
-            == (other.permits, other.period, other.capacity_ticks)
+        self.permits == other.permits
+            && self.period == other.period
+            && self.capacity_ticks == other.capacity_ticks
     }
 
     #[inline]
@@ -82,14 +83,15 @@ impl Rate {
     #[inline]
     fn precheck(&self, cost: u32) -> Option<Result<Reservation, RateLimited>> {
         if cost == 0 {
-            return Some(Ok(Reservation::ZERO_COST));
+            Some(Ok(Reservation::ZERO_COST))
+        } else if cost > self.capacity {
+            Some(Err(RateLimited::InsufficientCapacity {
+                cost,
+                limit: self.capacity,
+            }))
+        } else {
+            None
         }
-
-        let capacity = self.capacity;
-        (cost > capacity).then_some(Err(RateLimited::InsufficientCapacity {
-            cost,
-            limit: capacity,
-        }))
     }
 }
 

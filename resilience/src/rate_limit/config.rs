@@ -240,7 +240,6 @@ fn validate_log_size(calls: u64, limit: u64) -> Result<(), ConfigError> {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     const HOUR: Duration = Duration::from_secs(3_600);

@@ -94,12 +94,12 @@ enum KeyMap<K> {
     Window(LruMap<K, KeyState<SlidingWindow>>),
 }
 
-/// Evaluates `$code` with `$each` bound to the map of either `KeyMap` variant.
+/// Evaluates `$code` with `$map` bound to the map of either `KeyMap` variant.
 macro_rules! with_key_map {
-    ($keys:expr, $each:ident => $code:expr) => {
+    ($keys:expr, $map:ident => $code:expr) => {
         match $keys {
-            KeyMap::Bucket($each) => $code,
-            KeyMap::Window($each) => $code,
+            KeyMap::Bucket($map) => $code,
+            KeyMap::Window($map) => $code,
         }
     };
 }
@@ -182,22 +182,28 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         let rate = &self.rate;
         let now = self.last_now;
         let capacity = self.capacity;
+
         with_key_map!(&mut self.keys, keys => {
             if let Some(slot) = keys.find(key) {
                 keys.touch(slot);
                 return keys.value_mut(slot).try_reserve(rate, cost, now);
             }
+
             let (reservation, meter) = reserve_for_new_key(rate, cost, now)?;
             if reservation.cost == 0 {
                 return Ok(reservation);
             }
+
             if keys.len() >= capacity {
                 let Some(was_in_use) = remove_one(keys, self.may_evict, rate, now) else {
                     self.rejected += 1;
                     return Err(RateLimited::TooManyKeys { capacity });
                 };
-                self.evicted += u64::from(was_in_use);
+                if was_in_use {
+                    self.evicted += 1;
+                }
             }
+
             let generation = self.evicted as u32;
             keys.insert(key.to_owned(), KeyState { meter, generation });
             Ok(Reservation { generation, ..reservation })
@@ -244,6 +250,7 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         self.last_now = self.last_now.max(now);
         let rate = &self.rate;
         let now = self.last_now;
+
         with_key_map!(&mut self.keys, keys => {
             let before = keys.len();
             // Iterate in reverse, so that an entry that `remove` moves into the freed slot has
@@ -265,9 +272,10 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         Q: Hash + Eq + ?Sized,
     {
         let now = self.last_now.max(now);
-        with_key_map!(&self.keys, keys => keys.find(key).map_or(self.rate.capacity, |slot| {
-            keys.value(slot).meter.available(&self.rate, now)
-        }))
+        with_key_map!(&self.keys, keys => match keys.find(key) {
+            Some(slot) => keys.value(slot).meter.available(&self.rate, now),
+            None => self.rate.capacity,
+        })
     }
 
     /// Returns the number of tracked keys, which never exceeds the capacity.
@@ -317,12 +325,13 @@ fn remove_one<K: Hash + Eq, M: Meter>(
     now: Duration,
 ) -> Option<bool> {
     let is_in_use = |state: &KeyState<M>| !state.meter.is_idle(rate, now);
-    let (slot, was_in_use) = match may_evict {
-        true => keys.eviction_candidate(is_in_use)?,
-        false => (keys.oldest_unused(is_in_use)?, false),
+    let (slot, was_in_use) = if may_evict {
+        keys.eviction_candidate(is_in_use)?
+    } else {
+        (keys.oldest_unused(is_in_use)?, false)
     };
-    keys.remove(slot);
 
+    keys.remove(slot);
     Some(was_in_use)
 }
 

@@ -79,7 +79,6 @@ impl LeasedRateLimiter {
     ) -> Result<(), RateLimited> {
         let limit = self.0.max_cost;
         let retry_after = self.0.retry_after;
-
         if cost > limit {
             return Err(RateLimited::InsufficientCapacity { cost, limit });
         }

@@ -201,7 +201,8 @@ impl RateLimiter {
     /// ```
     #[expect(clippy::disallowed_methods, reason = "the caller has no async timer")]
     pub fn blocking_acquire(&self, cost: u32) -> Result<(), RateLimited> {
-        std::thread::sleep(self.try_acquire(cost)?.delay());
+        let reservation = self.try_acquire(cost)?;
+        std::thread::sleep(reservation.delay());
         Ok(())
     }
 

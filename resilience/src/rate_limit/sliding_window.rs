@@ -45,9 +45,9 @@ impl SlidingWindow {
     pub(super) fn from_usage(usage: Usage, rate: &Rate, now: Duration) -> Self {
         let cost = ratio::ceil_of(usage.fraction, rate.capacity.into()) as u32;
         let start_at = now.as_nanos() + usage.backlog.as_nanos();
-        let log = (cost > 0).then_some(Entry { start_at, cost });
+        let entry = (cost > 0).then_some(Entry { start_at, cost });
         Self {
-            log: log.into_iter().collect(),
+            log: entry.into_iter().collect(),
             used: u64::from(cost),
         }
     }
@@ -103,8 +103,8 @@ impl Meter for SlidingWindow {
             Some(last) if last.start_at == start_at => last.cost += cost,
             _ => self.log.push_back(Entry { start_at, cost }),
         }
-
         self.used += u64::from(cost);
+
         Ok(Reservation {
             cost,
             delay: saturating_duration(wait),
@@ -114,9 +114,10 @@ impl Meter for SlidingWindow {
     }
 
     fn refund(&mut self, _rate: &Rate, reservation: &Reservation) {
+        let start_at = reservation.position;
         let Ok(index) = self
             .log
-            .binary_search_by_key(&reservation.position, |entry| entry.start_at)
+            .binary_search_by_key(&start_at, |entry| entry.start_at)
         else {
             return; // The entry has already expired.
         };
@@ -125,7 +126,6 @@ impl Meter for SlidingWindow {
         let cost = reservation.cost.min(entry.cost);
         entry.cost -= cost;
         self.used -= u64::from(cost);
-
         if entry.cost == 0 {
             self.log.remove(index);
         }
@@ -144,13 +144,12 @@ impl Meter for SlidingWindow {
             return 0; // Waiting calls have precedence.
         }
 
-        let in_window = self
-            .log
+        self.log
             .iter()
             .rev()
-            .take_while(|entry| entry.start_at + rate.period > now);
-        in_window.fold(rate.capacity, |remaining, entry| {
-            remaining.saturating_sub(entry.cost)
-        })
+            .take_while(|entry| entry.start_at + rate.period > now)
+            .fold(rate.capacity, |remaining, entry| {
+                remaining.saturating_sub(entry.cost)
+            })
     }
 }

@@ -61,18 +61,20 @@ impl RateLimiterCore {
         now: Duration,
     ) -> Result<(), ConfigError> {
         config.validate()?;
+
         self.last_now = self.last_now.max(now);
+        let now = self.last_now;
         let old = self.rate;
         let new = Rate::new(config);
-        let now = self.last_now;
         self.rate = new;
 
-        match (&self.state, config.algorithm) {
-            (State::Window(_), Algorithm::SlidingWindow) => return Ok(()),
-            (State::Bucket(_), Algorithm::TokenBucket) if old.has_same_bucket(&new) => {
-                return Ok(());
-            }
-            _ => {}
+        let keeps_state = match (&self.state, config.algorithm) {
+            (State::Window(_), Algorithm::SlidingWindow) => true,
+            (State::Bucket(_), Algorithm::TokenBucket) => old.has_same_bucket(&new),
+            _ => false,
+        };
+        if keeps_state {
+            return Ok(());
         }
 
         let usage = match &self.state {
@@ -84,7 +86,6 @@ impl RateLimiterCore {
             Algorithm::SlidingWindow => State::Window(SlidingWindow::from_usage(usage, &new, now)),
         };
         self.generation = self.generation.wrapping_add(1);
-
         Ok(())
     }
 
@@ -99,12 +100,12 @@ impl RateLimiterCore {
     ) -> Result<Reservation, RateLimited> {
         self.last_now = self.last_now.max(now);
         let reservation = match &mut self.state {
-            State::Bucket(bucket) => bucket.try_reserve(&self.rate, cost, self.last_now),
-            State::Window(window) => window.try_reserve(&self.rate, cost, self.last_now),
-        }?;
-        let generation = self.generation;
+            State::Bucket(bucket) => bucket.try_reserve(&self.rate, cost, self.last_now)?,
+            State::Window(window) => window.try_reserve(&self.rate, cost, self.last_now)?,
+        };
+
         Ok(Reservation {
-            generation,
+            generation: self.generation,
             ..reservation
         })
     }

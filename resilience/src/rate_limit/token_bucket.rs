@@ -78,10 +78,9 @@ impl Meter for TokenBucket {
 /// Returns the range of ticks during which the permits of `reservation` are replenished. Making the
 /// reservation moved the bucket's `full_at` from the start of this range to its end.
 fn reserved_range(rate: &Rate, reservation: &Reservation) -> Range<u128> {
-    reservation.position
-        - rate
-            .cost_to_ticks(reservation.cost)
-            .min(reservation.position)..reservation.position
+    let end = reservation.position;
+    let start = end.saturating_sub(rate.cost_to_ticks(reservation.cost));
+    start..end
 }
 
 /// A token bucket that supports refunds in any order.
@@ -138,6 +137,7 @@ impl Meter for RefundableBucket {
         let reserved = reserved_range(rate, reservation);
         let full_at = &mut self.bucket.full_at;
         let pending_refund = &mut self.pending_refund;
+
         if reserved.end == *full_at {
             *full_at = reserved.start;
         } else if reserved.end > *full_at {

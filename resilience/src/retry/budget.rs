@@ -100,8 +100,8 @@ impl RetryBudgetConfig {
 
     /// Returns the budget's ratio of retries to calls if it is invalid: NaN or outside `[0, 1]`.
     pub(crate) fn invalid_ratio(self) -> Option<f64> {
-        let valid = (0.0..=1.0).contains(&self.ratio);
-        (!valid).then_some(self.ratio)
+        let is_valid = (0.0..=1.0).contains(&self.ratio);
+        (!is_valid).then_some(self.ratio)
     }
 
     /// Returns whether the budget would never allow a retry.
@@ -227,7 +227,7 @@ impl RetryBudget {
                 break;
             }
             now = now.saturating_add(delay);
-            attempts = attempts + 1;
+            attempts += 1;
         }
 
         attempts
@@ -311,7 +311,10 @@ impl RetryBudget {
             Some(_) => 0,
         };
         let in_window = by_ratio.max(reserve).saturating_sub(self.retries);
-        let in_second = (self.config.minimum()).saturating_sub(self.retries_in_last_second());
+        let in_second = self
+            .config
+            .minimum()
+            .saturating_sub(self.retries_in_last_second());
 
         // Every retry counts against all allowances, so they are not additive.
         in_window.max(in_second)
@@ -326,6 +329,7 @@ impl RetryBudget {
     /// Advances the window to `now` and clears the expired buckets.
     fn advance(&mut self, now: Duration) {
         let current_index = bucket_index(now).max(self.current_index);
+
         // After a jump longer than the window, clear each bucket exactly once.
         let first = current_index
             .saturating_sub(BUCKETS as u64 - 1)
@@ -355,8 +359,16 @@ impl RetryBudget {
                 .map(|bucket| u64::from(count(bucket)))
                 .sum()
         };
-        debug_assert_eq!(self.calls, sum(|bucket| bucket.calls));
-        debug_assert_eq!(self.retries, sum(|bucket| bucket.retries));
+        debug_assert_eq!(
+            self.calls,
+            sum(|bucket| bucket.calls),
+            "the total of calls must match the buckets"
+        );
+        debug_assert_eq!(
+            self.retries,
+            sum(|bucket| bucket.retries),
+            "the total of retries must match the buckets"
+        );
     }
 }
 

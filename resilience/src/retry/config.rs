@@ -232,7 +232,6 @@ impl RetryConfig {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
     use crate::retry::RetryBudgetConfig;
     use crate::retry::decision::RetryConfigExt;

@@ -140,14 +140,12 @@ impl RetryConfig {
             return Some(requested.min(self.max_retry_after));
         }
 
+        // A caller without a deadline has not opted in to waiting for the pipeline.
+        let remaining = failed.remaining?;
+
         // Do not cap the delay, because the pipeline would reject an earlier retry.
-        failed
-            .retry_after
-            .filter(|requested| {
-                *requested <= self.max_retry_after && failed.fits_deadline(*requested)
-            })
-            // A caller without a deadline has not opted in to waiting for the pipeline.
-            .filter(|_| failed.remaining.is_some())
+        let requested = failed.retry_after?;
+        (requested <= self.max_retry_after && requested < remaining).then_some(requested)
     }
 }
 
@@ -213,8 +211,10 @@ impl RetryConfigExt for RetryConfig {
             min_delay
         } else {
             let retries = failed.number.saturating_sub(1);
-            let backoff = &self.backoff;
-            min_delay.saturating_add(backoff.delay_with_rng(retries, failed.previous_delay, rng))
+            let backoff = self
+                .backoff
+                .delay_with_rng(retries, failed.previous_delay, rng);
+            min_delay.saturating_add(backoff)
         };
 
         let start = failed.elapsed.saturating_add(delay);
@@ -226,7 +226,8 @@ impl RetryConfigExt for RetryConfig {
             return Decision::GiveUp(GiveUpReason::DeadlineTooNear);
         }
 
-        if budget.is_some_and(|budget| !budget.try_withdraw(failed.now)) {
+        let is_within_budget = budget.is_none_or(|budget| budget.try_withdraw(failed.now));
+        if !is_within_budget {
             return Decision::GiveUp(GiveUpReason::BudgetExhausted);
         }
 

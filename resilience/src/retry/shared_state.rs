@@ -70,6 +70,7 @@ impl Retrier {
     /// retries.
     pub(crate) fn reconfigure(&self, config: &RetryConfig) -> Result<(), ConfigError> {
         config.validate()?;
+
         let mut shared = self.lock();
         shared.budget = match (shared.budget.take(), config.budget) {
             (Some(mut budget), Some(budget_config)) => {
@@ -78,7 +79,6 @@ impl Retrier {
             }
             _ => config.new_budget(),
         };
-
         shared.config = config.clone();
         Ok(())
     }
@@ -86,7 +86,8 @@ impl Retrier {
     /// Deposits a new call into the retry budget.
     #[inline]
     pub(crate) fn record_call(&self, now: &mut CachedNow) {
-        if self.batch_remaining.fetch_sub(1, Ordering::Relaxed) <= 0 {
+        let remaining = self.batch_remaining.fetch_sub(1, Ordering::Relaxed);
+        if remaining <= 0 {
             self.record_call_slow(now);
         }
     }
@@ -110,11 +111,15 @@ impl Retrier {
     /// includes every call so far. This ends the current batch.
     fn lock(&self) -> MutexGuard<'_, Shared> {
         let mut shared = lock_with_backoff(&self.shared);
-        if std::mem::take(&mut shared.is_batch_open) {
+        if shared.is_batch_open {
+            shared.is_batch_open = false;
+
+            // The count is negative if more calls have arrived than the batch holds. Those calls
+            // record themselves in `record_call_slow`.
             let remaining = self.batch_remaining.swap(0, Ordering::Relaxed);
+            let calls = BATCH_SIZE - u32::try_from(remaining).unwrap_or(0);
             if let Some(budget) = &mut shared.budget {
-                budget
-                    .deposit_in_current_bucket(BATCH_SIZE - u32::try_from(remaining).unwrap_or(0));
+                budget.deposit_in_current_bucket(calls);
             }
         }
 
@@ -134,6 +139,7 @@ impl Retrier {
         now: &mut CachedNow,
     ) -> (Decision, Duration) {
         failed.now = now.since_origin(&self.clock);
+
         let mut shared = self.lock();
         let Shared {
             config,
@@ -155,17 +161,19 @@ impl Retrier {
 
     /// Returns whether the budget's window contains any retries.
     pub(crate) fn has_retries(&self, now: &mut CachedNow) -> bool {
-        let mut shared = self.lock();
-        let budget = shared.budget.as_mut();
-        budget.is_some_and(|budget| budget.has_retries(now.since_origin(&self.clock)))
+        match &mut self.lock().budget {
+            Some(budget) => budget.has_retries(now.since_origin(&self.clock)),
+            None => false,
+        }
     }
 
     /// Charges one hedged attempt to the retry budget, if there is one. Returns `false` if the
     /// budget is exhausted.
     pub(crate) fn try_withdraw(&self, now: &mut CachedNow) -> bool {
-        let mut shared = self.lock();
-        let budget = shared.budget.as_mut();
-        budget.is_none_or(|budget| budget.try_withdraw(now.since_origin(&self.clock)))
+        match &mut self.lock().budget {
+            Some(budget) => budget.try_withdraw(now.since_origin(&self.clock)),
+            None => true,
+        }
     }
 
     /// Refunds the withdrawal of a call that was dropped before its retry started.

@@ -88,9 +88,8 @@ impl CodelConfig {
     #[must_use]
     pub fn max_delay(&self, criticality: Criticality) -> Duration {
         const HALF_TARGET_MULTIPLES: [u32; 4] = [2, 3, 4, 8];
-        self.target
-            .saturating_mul(HALF_TARGET_MULTIPLES[criticality.index()])
-            / 2
+        let halves = HALF_TARGET_MULTIPLES[criticality.index()];
+        self.target.saturating_mul(halves) / 2
     }
 }
 
@@ -178,17 +177,15 @@ impl Codel {
 
     /// Records `waited`, the delay of the oldest call in the queue. Call this on every dequeue.
     pub fn observe(&mut self, waited: Duration, now: Duration) {
-        let last_dequeue_at = self.last_dequeue_at.replace(
-            self.last_dequeue_at
-                .map_or(now, |last_dequeue_at| last_dequeue_at.max(now)),
-        );
-        let now = self.last_dequeue_at.unwrap_or(now);
         let CodelConfig { target, interval } = self.config;
+        let previous_dequeue = self.last_dequeue_at;
+        let now = previous_dequeue.map_or(now, |previous| previous.max(now));
+        self.last_dequeue_at = Some(now);
 
         // If this call arrived after the previous dequeue, the queue was empty in between, however
         // long the server was busy.
-        let was_empty = last_dequeue_at
-            .is_none_or(|last_dequeue_at| now.saturating_sub(waited) > last_dequeue_at);
+        let was_empty =
+            previous_dequeue.is_none_or(|previous| now.saturating_sub(waited) > previous);
         if was_empty || waited <= target {
             self.above_target_since = None;
         }
@@ -201,7 +198,9 @@ impl Codel {
 
         if waited > target {
             let since = *self.above_target_since.get_or_insert(now);
-            self.overloaded |= now - since >= interval;
+            if now - since >= interval {
+                self.overloaded = true;
+            }
         }
     }
 

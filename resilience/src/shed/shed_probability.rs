@@ -52,7 +52,6 @@ impl Watermarks {
             let Some(previous) = index.checked_sub(1) else {
                 continue;
             };
-
             let (previous_low, previous_high) = self.ranges[previous];
             if low < previous_low || high < previous_high {
                 let less_critical = Criticality::ALL[previous];

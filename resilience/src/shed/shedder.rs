@@ -99,9 +99,10 @@ impl LoadShedder {
             rng: Mutex::new(ChaCha8Rng::seed_from_u64(seed)),
         };
 
-        Ok(Self(match &config.signal {
+        let strategy = match &config.signal {
             OverloadSignal::QueueDelay { target } => {
-                Strategy::QueueDelay(Clock::new(), Mutex::new(Codel::new(config.codel(*target))))
+                let codel = Codel::new(config.codel(*target));
+                Strategy::QueueDelay(Clock::new(), Mutex::new(codel))
             }
             OverloadSignal::InFlight { limit } => Strategy::InFlight {
                 limit: *limit,
@@ -109,7 +110,8 @@ impl LoadShedder {
                 sampler: sampler(),
             },
             OverloadSignal::Custom(signal) => Strategy::Signal(signal.clone(), sampler()),
-        }))
+        };
+        Ok(Self(strategy))
     }
 
     /// Returns a new shedder for `config` that copies this one's queue overload state or shares its
@@ -119,29 +121,30 @@ impl LoadShedder {
         config: &LoadShedderConfig,
         seed: u64,
     ) -> Result<Self, ConfigError> {
-        let mut other = Self::new(config, seed)?;
-        match (&self.0, &mut other.0, &config.signal) {
+        let mut shedder = Self::new(config, seed)?;
+        match (&self.0, &mut shedder.0, &config.signal) {
             (
                 Strategy::QueueDelay(clock, codel),
-                Strategy::QueueDelay(other_clock, other),
+                Strategy::QueueDelay(new_clock, new_codel),
                 OverloadSignal::QueueDelay { target },
             ) => {
-                *other_clock = *clock;
-                *other.get_mut() = lock_with_backoff(codel).reconfigured(config.codel(*target));
+                *new_clock = *clock;
+                *new_codel.get_mut() = lock_with_backoff(codel).reconfigured(config.codel(*target));
             }
             (
                 Strategy::InFlight { in_flight, .. },
                 Strategy::InFlight {
-                    in_flight: other, ..
+                    in_flight: new_in_flight,
+                    ..
                 },
                 _,
             ) => {
-                *other = Arc::clone(in_flight);
+                *new_in_flight = Arc::clone(in_flight);
             }
             _ => {}
         }
 
-        Ok(other)
+        Ok(shedder)
     }
 
     /// Decides whether to admit a call with the given `criticality` and a queue delay of `waited`.
@@ -191,11 +194,10 @@ impl LoadShedder {
 
                 // Enforce the hard limit, regardless of the watermarks and of concurrent callers.
                 let increment = |count| (count < *limit).then_some(count + 1);
-                let acquired =
-                    in_flight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment);
-                acquired
-                    .map(drop)
-                    .map_err(|_| utilization_reason(criticality, 1.0))
+                match in_flight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment) {
+                    Ok(_) => Ok(()),
+                    Err(_) => Err(utilization_reason(criticality, 1.0)),
+                }
             }
             Strategy::Signal(signal, sampler) => sampler.admit(criticality, signal.read()),
         }
@@ -216,7 +218,8 @@ impl LoadShedder {
     pub fn utilization(&self) -> f64 {
         match &self.0 {
             Strategy::QueueDelay(_, codel) => {
-                f64::from(u8::from(lock_with_backoff(codel).is_overloaded()))
+                let is_overloaded = lock_with_backoff(codel).is_overloaded();
+                if is_overloaded { 1.0 } else { 0.0 }
             }
             Strategy::InFlight {
                 limit, in_flight, ..
@@ -240,17 +243,17 @@ impl WatermarkSampler {
     fn admit(&self, criticality: Criticality, utilization: f64) -> Result<(), ShedReason> {
         // Lock the generator only between the watermarks, so that most calls take no lock.
         let probability = self.watermarks.shed_probability(criticality, utilization);
-        let admitted = probability == 0.0
-            || probability < 1.0
-                && self.watermarks.admit(
-                    criticality,
-                    utilization,
-                    &mut *lock_with_backoff(&self.rng),
-                );
+        let is_admitted = if probability > 0.0 && probability < 1.0 {
+            let mut rng = lock_with_backoff(&self.rng);
+            self.watermarks.admit(criticality, utilization, &mut *rng)
+        } else {
+            probability == 0.0
+        };
 
-        match admitted {
-            true => Ok(()),
-            false => Err(utilization_reason(criticality, utilization)),
+        if is_admitted {
+            Ok(())
+        } else {
+            Err(utilization_reason(criticality, utilization))
         }
     }
 }

@@ -91,13 +91,8 @@ impl ThrottleCore {
     pub(super) fn reconfigure(&mut self, config: ThrottleConfig) -> bool {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
 
-        let ThrottleConfig {
-            window,
-            per_criticality,
-            ..
-        } = self.config;
-
-        let is_compatible = (config.window, config.per_criticality) == (window, per_criticality);
+        let is_compatible = config.window == self.config.window
+            && config.per_criticality == self.config.per_criticality;
         if is_compatible {
             self.config = config;
         }
@@ -152,10 +147,13 @@ impl ThrottleCore {
         now: Duration,
     ) {
         if !classification.is_counted() {
-            return self.cancel(permit, now);
+            self.cancel(permit, now);
+        } else if classification.is_failure() {
+            // The call was already counted as a request when it started.
+            self.complete(&permit, now, |_| {});
+        } else {
+            self.complete(&permit, now, |counts| counts.accepts += 1);
         }
-        let accepted = !classification.is_failure();
-        self.complete(&permit, now, |counts| counts.accepts += u64::from(accepted));
     }
 
     /// Removes a call that was dropped before it completed from the counts.
@@ -185,9 +183,10 @@ impl ThrottleCore {
     }
 
     fn window_index(&self, criticality: Criticality) -> usize {
-        match self.config.per_criticality {
-            true => criticality.index(),
-            false => 0,
+        if self.config.per_criticality {
+            criticality.index()
+        } else {
+            0
         }
     }
 

@@ -68,7 +68,8 @@ impl Throttle {
     /// Returns an error, and changes nothing, if `config` fails [`ThrottleConfig::validate`].
     pub fn reconfigure(&self, config: ThrottleConfig) -> Result<bool, ConfigError> {
         config.validate()?;
-        Ok(lock_with_backoff(&self.inner).0.reconfigure(config))
+        let (core, _) = &mut *lock_with_backoff(&self.inner);
+        Ok(core.reconfigure(config))
     }
 
     /// Tries to acquire a permit for one call with the given `criticality`.
@@ -100,30 +101,30 @@ impl Throttle {
     #[inline(never)]
     pub fn record(&self, permit: ThrottlePermit, classification: Classification) {
         let now = self.clock.now();
-        lock_with_backoff(&self.inner)
-            .0
-            .record(permit, classification, now);
+        let (core, _) = &mut *lock_with_backoff(&self.inner);
+        core.record(permit, classification, now);
     }
 
     /// Removes a call that was dropped before it completed from the counts.
     #[inline(never)]
     pub fn cancel(&self, permit: ThrottlePermit) {
         let now = self.clock.now();
-        lock_with_backoff(&self.inner).0.cancel(permit, now);
+        let (core, _) = &mut *lock_with_backoff(&self.inner);
+        core.cancel(permit, now);
     }
 
     /// Returns whether any call in the window was not accepted or is still in flight.
     pub(crate) fn has_failures(&self, now: &mut CachedNow) -> bool {
         let now = now.since_origin(&self.clock);
-        lock_with_backoff(&self.inner).0.has_failures(now)
+        let (core, _) = &mut *lock_with_backoff(&self.inner);
+        core.has_failures(now)
     }
 
     /// Returns the current rejection probability for `criticality`, from 0 to 1.
     #[must_use]
     pub fn rejection_probability(&self, criticality: Criticality) -> f64 {
         let now = self.clock.now();
-        lock_with_backoff(&self.inner)
-            .0
-            .rejection_probability(criticality, now)
+        let (core, _) = &mut *lock_with_backoff(&self.inner);
+        core.rejection_probability(criticality, now)
     }
 }

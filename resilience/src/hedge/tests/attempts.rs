@@ -502,7 +502,7 @@ fn simulate(attempts: &[(u64, TestResult)], delay: u64) -> (TestResult, usize, u
             let (_, (_, result)) = running.remove(at);
             if result == Err("busy") && started < attempts.len() {
                 running.push((now, attempts[started]));
-                started = started + 1;
+                started += 1;
                 next_at = now + delay;
             } else if result != Err("busy") || running.is_empty() {
                 return (result, started, now);
@@ -511,7 +511,7 @@ fn simulate(attempts: &[(u64, TestResult)], delay: u64) -> (TestResult, usize, u
 
         if started < attempts.len() && now == next_at {
             running.push((now, attempts[started]));
-            started = started + 1;
+            started += 1;
             next_at = now + delay;
         }
     }
