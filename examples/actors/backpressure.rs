@@ -26,6 +26,8 @@
 //!   DropNewest      20        0       12  8 (1 to 8)
 //!   DropOldest      20        0       12  8 (13 to 20)
 //! ```
+//!
+//! A copy needs `greenroom`, and `tokio` with `macros` and `rt-multi-thread`.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -33,7 +35,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom_support::script::ScenarioRunner;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep};
 
@@ -41,14 +42,6 @@ const MAILBOX_CAPACITY: usize = 8;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        scenario().await?;
-    }
-    Ok(())
-}
-
-async fn scenario() -> Result<(), Box<dyn Error>> {
     producer_is_throttled().await?;
     overflow_policies().await
 }

@@ -15,9 +15,10 @@
 //! sending after shutdown fails and returns the message: the actor has stopped
 //! with the macro: the count is 6
 //! ```
+//!
+//! A copy needs `greenroom`, and `tokio` with `macros` and `rt-multi-thread`.
 
 use greenroom::prelude::*;
-use greenroom_support::script::ScenarioRunner;
 
 #[derive(Default)]
 struct Counter {
@@ -44,14 +45,6 @@ impl Actor for Counter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        scenario().await?;
-    }
-    Ok(())
-}
-
-async fn scenario() -> Result<(), Box<dyn std::error::Error>> {
     let system = System::new("counter");
     // `spawn` takes a factory so that the supervisor can create a new instance after a failure.
     let counter = system.spawn("counter", Counter::default).await?;

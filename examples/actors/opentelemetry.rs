@@ -4,8 +4,8 @@
 //! cargo run -p greenroom-examples --example opentelemetry
 //! ```
 //!
-//! The spans are sent to `OTEL_EXPORTER_OTLP_ENDPOINT`, or by default to a collector such as Jaeger
-//! at `localhost:4318`. With `--headless`, the example runs its own collector and prints the spans
+//! To send the spans to a collector such as Jaeger, set `OTEL_EXPORTER_OTLP_ENDPOINT`, for example
+//! to `http://localhost:4318`. Otherwise the example runs its own collector and prints the spans
 //! that it receives:
 //!
 //! ```text
@@ -18,14 +18,18 @@
 //! another node, which needs nothing but the `opentelemetry` feature of Greenroom. Metrics need no
 //! extra code: a collector can scrape the service's Prometheus endpoint, such as `/metrics` in the
 //! `cluster` example.
+//!
+//! A copy needs `greenroom` with the features `opentelemetry` and `remote`, `tokio` with `macros`
+//! and `rt-multi-thread`, `axum`, `opentelemetry`, `opentelemetry-otlp` with `http-json`,
+//! `opentelemetry_sdk`, `serde_json`, `tracing`, `tracing-opentelemetry` and `tracing-subscriber`.
 
 use std::collections::BTreeMap;
+use std::env;
 
 use axum::routing::post;
 use axum::{Json, Router};
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_support::script::ScenarioRunner;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::trace::SdkTracerProvider;
@@ -79,16 +83,17 @@ impl Shop {
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let mut script = ScenarioRunner::from_args();
-    let exporter = SpanExporter::builder().with_http();
-    let exporter = exporter.with_protocol(Protocol::HttpJson);
-    let (exporter, mut received) = match script.is_interactive() {
-        false => {
-            let (address, received) = collector().await?;
-            (exporter.with_endpoint(address), Some(received))
-        }
-        true => (exporter, None),
-    };
+    let mut exporter = SpanExporter::builder()
+        .with_http()
+        .with_protocol(Protocol::HttpJson);
+
+    // The exporter reads this variable itself.
+    let mut received = None;
+    if env::var_os("OTEL_EXPORTER_OTLP_ENDPOINT").is_none() {
+        let (url, batches) = start_collector().await?;
+        exporter = exporter.with_endpoint(url);
+        received = Some(batches);
+    }
 
     let provider = SdkTracerProvider::builder()
         .with_batch_exporter(exporter.build()?)
@@ -96,17 +101,15 @@ async fn main() -> Result<(), BoxError> {
     let spans = tracing_opentelemetry::layer().with_tracer(provider.tracer("shop"));
     tracing_subscriber::registry().with(spans).init();
 
-    while script.next_round() {
-        purchase().await?;
+    purchase().await?;
 
-        // Blocks until the collector has received the spans.
-        let provider = provider.clone();
-        spawn_blocking(move || provider.force_flush()).await??;
+    // This blocks until the collector has received the spans.
+    let flushing = provider.clone();
+    spawn_blocking(move || flushing.force_flush()).await??;
 
-        match &mut received {
-            Some(received) => check(received)?,
-            None => println!("exported the spans of one purchase to the collector"),
-        }
+    match &mut received {
+        Some(received) => check(received)?,
+        None => println!("exported the spans of one purchase to the collector"),
     }
 
     Ok(spawn_blocking(move || provider.shutdown()).await??)
@@ -141,7 +144,7 @@ async fn purchase() -> Result<(), BoxError> {
 }
 
 /// Starts a minimal OTLP/HTTP collector. Returns its URL and a channel of the batches it receives.
-async fn collector() -> Result<(String, mpsc::UnboundedReceiver<Value>), BoxError> {
+async fn start_collector() -> Result<(String, mpsc::UnboundedReceiver<Value>), BoxError> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = format!("http://{}/v1/traces", listener.local_addr()?);
 

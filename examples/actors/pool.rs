@@ -27,6 +27,8 @@
 //!   27 jobs done, 3 failed; the pool has 3 workers
 //!   the caller's error: the handler failed: simulated job failure
 //! ```
+//!
+//! A copy needs `greenroom`, `tokio` with `macros` and `rt-multi-thread`, and `futures`.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -34,7 +36,6 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use greenroom::prelude::*;
-use greenroom_support::script::ScenarioRunner;
 use tokio::time::{Instant, sleep};
 
 struct Worker;
@@ -88,14 +89,6 @@ async fn run_jobs(pool: &Pool<Job>, jobs: u64) -> Result<(Vec<String>, Duration)
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        scenario().await?;
-    }
-    Ok(())
-}
-
-async fn scenario() -> Result<(), Box<dyn Error>> {
     let system = System::new("pool");
     routing(&system).await?;
     resizing(&system).await?;

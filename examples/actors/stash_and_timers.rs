@@ -24,6 +24,8 @@
 //! after a disconnect, the next request waits for a new connection:
 //!   request 7 through connection 3
 //! ```
+//!
+//! A copy needs `greenroom`, `tokio` with `macros` and `rt-multi-thread`, and `futures`.
 
 use std::error::Error;
 use std::fmt;
@@ -32,7 +34,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::StashFull;
 use greenroom::prelude::*;
-use greenroom_support::script::ScenarioRunner;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
@@ -184,14 +185,6 @@ impl Actor for Gateway {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        scenario().await?;
-    }
-    Ok(())
-}
-
-async fn scenario() -> Result<(), Box<dyn Error>> {
     let system = System::new("gateway");
     let gateway = system.spawn("gateway", Gateway::new).await?;
 

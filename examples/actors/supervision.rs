@@ -49,13 +49,14 @@
 //!   system terminated: failed: decoder crashed
 //!   shutdown returns an error: the system stopped after a fatal error: decoder crashed
 //! ```
+//!
+//! A copy needs `greenroom`, and `tokio` with `macros` and `rt-multi-thread`.
 
 use std::error::Error;
 use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::supervision::{Backoff, Jitter, Strategy};
-use greenroom_support::script::ScenarioRunner;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
@@ -165,14 +166,6 @@ async fn expect_starts(
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        scenario().await?;
-    }
-    Ok(())
-}
-
-async fn scenario() -> Result<(), Box<dyn Error>> {
     flaky_worker().await?;
     rest_for_one().await?;
     escalation().await

@@ -24,23 +24,21 @@
 //! seed 3: worker-2 worker-2 worker-3 worker-0 worker-4 worker-4 worker-4 worker-1
 //! seed 4: worker-1 worker-4 worker-1 worker-3 worker-2 worker-2 worker-1 worker-0
 //! ```
+//!
+//! A copy needs `greenroom` with the feature `testkit`, and `tokio`.
 
 use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::testkit::{self, DeadLetterProbe, Faults, Probe};
-use greenroom_support::script::ScenarioRunner;
 use tokio::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn main() {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        idle_session_reminds_then_expires();
-        injected_fault_restarts_actor();
-        same_seed_gives_same_run();
-    }
+    idle_session_reminds_then_expires();
+    injected_fault_restarts_actor();
+    same_seed_gives_same_run();
 }
 
 /// A message from a session to its user.

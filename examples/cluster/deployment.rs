@@ -10,7 +10,7 @@ use greenroom::remote::TestCa;
 use greenroom::remote::{Node, ReconnectingRef};
 use greenroom::saga::IdempotencyTable;
 use greenroom::{ActorRef, System};
-use greenroom_support::processes::{Net, ProcessCluster};
+use greenroom_launcher::{Net, ProcessCluster};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

@@ -5,7 +5,7 @@
 //! cargo run --profile demo -p greenroom-cluster-example --example cluster
 //! ```
 //!
-//! The program replays orders from a CSV file and serves a dashboard that shows throughput,
+//! The program replays a generated list of orders and serves a dashboard that shows throughput,
 //! latency and the `Cluster::dashboard` of each node. The link that it prints has a token, with
 //! which the dashboard can inject faults, such as killing, pausing or isolating a node.
 //!
@@ -77,7 +77,7 @@ use clap::builder::NonEmptyStringValueParser;
 use dashboard::{Access, Dashboard};
 use deployment::Deployment;
 use experiment::Experiment;
-use greenroom_support::processes::{Net, NodeSpec, wait_for_shutdown_signal};
+use greenroom_launcher::{Net, NodeSpec, wait_for_shutdown_signal};
 use load::LoadGenerator;
 use order::Order;
 use tokio::time::Instant;
@@ -117,7 +117,7 @@ struct Args {
     /// slow, flood. Faults without a node: power-loss, slow-bank, bank-down.
     #[arg(long, value_name = "FILE")]
     script: Option<PathBuf>,
-    /// Replay the orders in this file instead of the bundled ones. Columns:
+    /// Replay the orders in this file instead of the generated ones. Columns:
     /// id,customer,article,quantity,cents. Customers range from 1 to 1000 and articles from 1 to
     /// 200. Invalid rows are reported and skipped.
     #[arg(long, value_name = "CSV")]
@@ -143,7 +143,7 @@ struct Args {
     /// Print a report without serving the dashboard.
     #[arg(long)]
     headless: bool,
-    /// Print the bundled orders as CSV and exit.
+    /// Print the generated orders as CSV and exit.
     #[arg(long)]
     generate: bool,
 }
@@ -247,12 +247,15 @@ async fn finish(
     result
 }
 
-/// Reads the orders from `file`, or the bundled orders if it is `None`. Prints invalid rows to
-/// stderr.
+/// Reads the orders from `file`, or generates them if it is `None`. Prints invalid rows to stderr.
 fn load_orders(file: Option<PathBuf>) -> Result<Vec<Order>, Box<dyn Error>> {
     let (orders, errors) = match file {
         Some(file) => order::read(BufReader::new(fs::File::open(file)?))?,
-        None => order::read(&include_bytes!("orders.csv")[..])?,
+        None => {
+            let mut csv = Vec::new();
+            order::generate(&mut csv)?;
+            order::read(csv.as_slice())?
+        }
     };
     errors.iter().for_each(|error| eprintln!("{error}"));
 

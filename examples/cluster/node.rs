@@ -8,7 +8,7 @@ use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::prelude::*;
 use greenroom::remote::ReconnectingRef;
 use greenroom::two_phase::TransactionalTable;
-use greenroom_support::processes::NodeSpec;
+use greenroom_launcher::NodeSpec;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 

@@ -1,6 +1,6 @@
 //! Orders and their CSV format.
 //!
-//! `orders.csv` is the output of `--generate`: 12,000 orders for 1,000 customers and 200 articles.
+//! Without `--orders`, the program generates 12,000 orders for 1,000 customers and 200 articles.
 //! Customers and articles follow a Zipf distribution, as in real shops: the one with rank `n`
 //! appears `1/n` times as often as the first.
 
@@ -80,7 +80,7 @@ fn parse(line: &str) -> Result<Order, Box<dyn Error>> {
     })
 }
 
-/// Writes the contents of `orders.csv`. The output is deterministic.
+/// Writes the default orders in CSV format. The output is deterministic.
 pub fn generate(mut file: impl Write) -> io::Result<()> {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let customers = zipf_cdf(CUSTOMERS);

@@ -4,13 +4,16 @@
 //! ```sh
 //! cargo run --release -p greenroom-examples --example choreography
 //! ```
+//!
+//! A copy needs `greenroom` with the feature `cluster`, `tokio` with `macros` and
+//! `rt-multi-thread`, `futures` and `tempfile`.
 
 use std::error::Error;
+use std::io;
+use std::net::TcpListener;
 
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaOutcome, StepContext, StepError, StepGraphError};
-use greenroom_support::ports;
-use greenroom_support::script::ScenarioRunner;
 
 /// Each node, and the step that it runs.
 const SERVICES: [(&str, &str); 3] = [
@@ -41,9 +44,24 @@ fn order(node: &'static str) -> Result<SagaDefinition<u64>, StepGraphError> {
         .build()
 }
 
-async fn scenario() -> Result<(), Box<dyn Error>> {
+/// Returns a free loopback address for each node. A real cluster has fixed addresses.
+fn free_addresses(names: [&str; 3]) -> io::Result<Vec<(&str, String)>> {
+    // The listeners stay open until the end, so that no port is chosen twice.
+    let mut listeners = Vec::new();
+    let mut addresses = Vec::new();
+    for name in names {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        addresses.push((name, listener.local_addr()?.to_string()));
+        listeners.push(listener);
+    }
+
+    Ok(addresses)
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
-    let voters = SERVICES.map(|(name, _)| (name, ports::reserve().to_string()));
+    let voters = free_addresses(SERVICES.map(|(name, _)| name))?;
     let systems = SERVICES.map(|(name, _)| System::new(name));
 
     // At once, because a service waits for a majority of the voters.
@@ -74,14 +92,5 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     }
 
     futures::future::try_join_all(systems.iter().map(System::shutdown)).await?;
-    Ok(())
-}
-
-#[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        scenario().await?;
-    }
     Ok(())
 }

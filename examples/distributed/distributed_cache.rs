@@ -18,8 +18,7 @@ use futures::future::try_join_all;
 use greenroom::Failure;
 use greenroom::cache::{CacheError, DistributedCacheConfig};
 use greenroom::cluster::Statistics;
-use greenroom_support::processes::{NodeSpec, ProcessCluster, serve_requests};
-use greenroom_support::script::ScenarioRunner;
+use greenroom_launcher::{NodeSpec, ProcessCluster, serve_requests};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -63,7 +62,7 @@ async fn select_price(product: String) -> std::result::Result<u32, Failure> {
 }
 
 async fn run_node(spec: &NodeSpec) -> Result<()> {
-    let cluster = greenroom_examples::start_node(spec).await?;
+    let cluster = greenroom_launcher::start_node(spec).await?;
     // No price expires during the example, so every new price is the result of an invalidation.
     let config = DistributedCacheConfig::default()
         .ttl(Duration::from_secs(3_600))
@@ -104,12 +103,7 @@ async fn main() -> Result<()> {
         return run_node(&spec).await;
     }
 
-    let mut runner = ScenarioRunner::from_args();
-    while runner.next_round() {
-        check(&mut Nodes::start(NODES).await?).await?;
-    }
-
-    Ok(())
+    check(&mut Nodes::start(NODES).await?).await
 }
 
 async fn check(nodes: &mut Nodes) -> Result<()> {

@@ -14,9 +14,7 @@ use std::time::Duration;
 
 use greenroom::rate_limit::GlobalRateLimitConfig;
 use greenroom::resilience::Pipeline;
-use greenroom_examples::start_node;
-use greenroom_support::processes::{NodeSpec, ProcessCluster, serve_requests};
-use greenroom_support::script::ScenarioRunner;
+use greenroom_launcher::{NodeSpec, ProcessCluster, serve_requests, start_node};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -40,24 +38,21 @@ async fn main() -> Result<()> {
         return run_node(&spec).await;
     }
 
-    let mut runner = ScenarioRunner::from_args();
-    while runner.next_round() {
-        let mut cluster = ProcessCluster::start(NODES).await?;
-        println!("the limit is {LIMIT} calls per second, or {SHARE} per node");
-        let load = [50, 0, 50, 100, 800];
-        measure(&mut cluster, "skewed load", load, Duration::from_secs(3)).await?;
+    let mut cluster = ProcessCluster::start(NODES).await?;
+    println!("the limit is {LIMIT} calls per second, or {SHARE} per node");
+    let load = [50, 0, 50, 100, 800];
+    measure(&mut cluster, "skewed load", load, Duration::from_secs(3)).await?;
 
-        // The isolated node keeps its share, and the other four choose a new coordinator.
-        cluster.set_isolated(0, true)?;
-        sleep(SETTLING_TIME).await; // With the next wait, this outlasts the failover.
-        let title = "the coordinator node-1 is isolated";
-        let load = [200, 0, 0, 0, 800];
-        measure(&mut cluster, title, load, Duration::from_millis(1_500)).await?;
-        println!("the busy node used the shares of the others, and the limit held");
+    // The isolated node keeps its share, and the other four choose a new coordinator.
+    cluster.set_isolated(0, true)?;
+    sleep(SETTLING_TIME).await; // With the next wait, this outlasts the failover.
+    let title = "the coordinator node-1 is isolated";
+    let load = [200, 0, 0, 0, 800];
+    measure(&mut cluster, title, load, Duration::from_millis(1_500)).await?;
+    println!("the busy node used the shares of the others, and the limit held");
 
-        for node in 0..NODES {
-            cluster.kill(node).await?;
-        }
+    for node in 0..NODES {
+        cluster.kill(node).await?;
     }
 
     Ok(())

@@ -22,9 +22,7 @@ use std::fs;
 use std::ops::Range;
 use std::time::Duration;
 
-use greenroom_examples::start_node;
-use greenroom_support::processes::{NodeSpec, ProcessCluster, serve_requests};
-use greenroom_support::script::ScenarioRunner;
+use greenroom_launcher::{NodeSpec, ProcessCluster, serve_requests, start_node};
 
 const NODES: usize = 3;
 
@@ -40,14 +38,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return run_node(&spec).await;
     }
 
-    let mut scenario = ScenarioRunner::from_args();
-    while scenario.next_round() {
-        let mut nodes = Nodes::start(NODES).await?;
-        let region = compete(&mut nodes).await?;
-        kill_a_proposer(&mut nodes).await?;
-        lose_a_disk(&mut nodes, &region).await?;
-        println!("one value was chosen in each register");
-    }
+    let mut nodes = Nodes::start(NODES).await?;
+    let region = compete(&mut nodes).await?;
+    kill_a_proposer(&mut nodes).await?;
+    lose_a_disk(&mut nodes, &region).await?;
+    println!("one value was chosen in each register");
 
     Ok(())
 }

@@ -17,6 +17,9 @@
 //! bob: hello
 //! * bob has left
 //! ```
+//!
+//! A copy needs `greenroom` with the feature `remote`, `tokio` with `macros` and `rt-multi-thread`,
+//! and `clap` with `derive`.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -27,11 +30,9 @@ use std::time::Duration;
 use clap::Parser;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, NodeError};
-use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
 use tokio::sync::mpsc;
 
 #[derive(Parser)]
-#[command(mut_arg("seconds", |seconds| seconds.requires("headless")))]
 struct Args {
     /// Your name in the room: lower-case letters, digits and hyphens.
     #[arg(default_value = "ada")]
@@ -39,8 +40,9 @@ struct Args {
     /// Address of the room to join or open.
     #[arg(long, default_value = "127.0.0.1:7411")]
     room: String,
-    #[command(flatten)]
-    scenario: ScenarioArgs,
+    /// Instead of reading stdin, open a room on a free port and let a second process visit it.
+    #[arg(long)]
+    headless: bool,
 }
 
 /// An actor that prints chat lines to stdout.
@@ -106,17 +108,11 @@ impl Room {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = Args::parse();
-    if !args.scenario.headless {
-        return chat(&args).await;
+    if args.headless {
+        args.room = "127.0.0.1:0".to_owned();
     }
 
-    args.room = "127.0.0.1:0".to_owned();
-    let mut script = ScenarioRunner::new(args.scenario);
-    while script.next_round() {
-        chat(&args).await?;
-    }
-
-    Ok(())
+    chat(&args).await
 }
 
 /// Joins the room and sends the lines of stdin. With `--headless`, runs a guest in a child process
@@ -127,7 +123,7 @@ async fn chat(args: &Args) -> Result<(), Box<dyn Error>> {
     let screen = system.spawn("screen", || Screen).await?;
     room.join(args.name.clone(), screen).await??;
 
-    if args.scenario.headless {
+    if args.headless {
         run_guest_process(&address)?;
         while room.guest_count().await? > 1 {
             tokio::time::sleep(Duration::from_millis(1)).await;

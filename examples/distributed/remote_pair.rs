@@ -14,6 +14,9 @@
 //! bank-1 deposits into the remote account: 200
 //! bank-2 was killed, and the account terminated: its node was lost
 //! ```
+//!
+//! A copy needs `greenroom` with the feature `remote`, and `tokio` with `macros` and
+//! `rt-multi-thread`.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -21,7 +24,6 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_support::script::ScenarioRunner;
 
 type BoxError = Box<dyn std::error::Error>;
 
@@ -54,12 +56,7 @@ async fn main() -> Result<(), BoxError> {
         return run_child().await;
     }
 
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        run_parent().await?;
-    }
-
-    Ok(())
+    run_parent().await
 }
 
 async fn run_child() -> Result<(), BoxError> {

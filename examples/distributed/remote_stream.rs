@@ -17,8 +17,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use greenroom::prelude::*;
 use greenroom::remote::{Node, RemoteStream, StreamError};
-use greenroom_support::processes::{NodeSpec, ProcessCluster};
-use greenroom_support::script::ScenarioRunner;
+use greenroom_launcher::{NodeSpec, ProcessCluster};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -83,12 +82,7 @@ async fn main() -> Result<(), BoxError> {
         return run_child(&spec).await;
     }
 
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        run_parent().await?;
-    }
-
-    Ok(())
+    run_parent().await
 }
 
 async fn run_child(spec: &NodeSpec) -> Result<(), BoxError> {

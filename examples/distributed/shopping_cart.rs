@@ -17,8 +17,7 @@ use std::time::Duration;
 use greenroom::crdt::{
     CrdtConsistency, MapOp, MvRegister, OrMap, Replicator, ReplicatorConfig, ReplicatorError,
 };
-use greenroom_support::processes::{NodeSpec, ProcessCluster, serve_requests};
-use greenroom_support::script::ScenarioRunner;
+use greenroom_launcher::{NodeSpec, ProcessCluster, serve_requests};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -47,16 +46,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return run_node(&spec).await;
     }
 
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        run_scenario().await?;
-    }
-
-    Ok(())
+    run_parent().await
 }
 
 async fn run_node(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let cluster = greenroom_examples::start_node(spec).await?;
+    let cluster = greenroom_launcher::start_node(spec).await?;
     let config = ReplicatorConfig::durable().request_timeout(Duration::from_secs(1));
     let carts: Replicator<String, Cart> = cluster.replicator("carts", config).await?;
     serve_requests(async |request| Ok(handle(&carts, request).await?)).await
@@ -97,7 +91,7 @@ async fn handle(
     Ok(Some(products.collect()))
 }
 
-async fn run_scenario() -> Result<(), Box<dyn Error>> {
+async fn run_parent() -> Result<(), Box<dyn Error>> {
     let mut nodes = ProcessCluster::start(3).await?;
     set(&mut nodes, LAPTOP, &[("bread", 1), ("milk", 1)]).await?;
     let initial = r#"{"bread": [1], "milk": [1]}"#;

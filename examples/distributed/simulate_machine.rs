@@ -22,6 +22,8 @@
 //! scenario failed with seed 0; schedule shrunk to 1 of 4 faults:
 //!   at 7.897s for 314ms: node 0 is down
 //! ```
+//!
+//! A copy needs only `greenroom`, with the features `protocols`, `testkit` and `unstable`.
 
 use std::panic::catch_unwind;
 use std::time::Duration;
@@ -31,7 +33,6 @@ use greenroom::unstable::sim::{
     Boot, Coverage, Effect, Fault, FaultMix, Link, Node, NodeId, Received, Schedule, World,
     for_schedules,
 };
-use greenroom_support::script::ScenarioRunner;
 
 /// How long a grant of the lock is valid.
 const LEASE_DURATION: Duration = Duration::from_secs(1);
@@ -202,29 +203,26 @@ fn run(seed: u64, faults: &Schedule, new_server: fn(&Boot<()>) -> LockNode) -> C
 }
 
 fn main() {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        let mix = || {
-            FaultMix::new(4, Duration::from_secs(10))
-                .with(3, |sampler| Fault::Crash(sampler.node()))
-                .with(3, |sampler| Fault::Pause(sampler.node()))
-                .with(3, |sampler| Fault::Partition(sampler.partition_side()))
-        };
+    let mix = || {
+        FaultMix::new(4, Duration::from_secs(10))
+            .with(3, |sampler| Fault::Crash(sampler.node()))
+            .with(3, |sampler| Fault::Pause(sampler.node()))
+            .with(3, |sampler| Fault::Partition(sampler.partition_side()))
+    };
 
-        let buggy_server = |_: &Boot<()>| LockNode::server(Duration::ZERO);
-        let result = catch_unwind(|| {
-            for_schedules(0..1_000, &mix(), |seed, faults| {
-                run(seed, faults, buggy_server)
-            })
-        });
-        assert!(result.is_err(), "expected the simulator to find the bug");
+    let buggy_server = |_: &Boot<()>| LockNode::server(Duration::ZERO);
+    let result = catch_unwind(|| {
+        for_schedules(0..1_000, &mix(), |seed, faults| {
+            run(seed, faults, buggy_server)
+        })
+    });
+    assert!(result.is_err(), "expected the simulator to find the bug");
 
-        // Any lease granted before a crash expires within `LEASE_DURATION` of the restart.
-        let fixed_server = |boot: &Boot<()>| LockNode::server(boot.now + LEASE_DURATION);
-        let coverage = for_schedules(0..1_000, &mix(), |seed, faults| {
-            run(seed, faults, fixed_server)
-        });
-        coverage.require([("crash", 1_000), ("pause", 1_000), ("lock granted", 10_000)]);
-        println!("the fixed server passes 1000 seeds:\n{coverage}");
-    }
+    // Any lease granted before a crash expires within `LEASE_DURATION` of the restart.
+    let fixed_server = |boot: &Boot<()>| LockNode::server(boot.now + LEASE_DURATION);
+    let coverage = for_schedules(0..1_000, &mix(), |seed, faults| {
+        run(seed, faults, fixed_server)
+    });
+    coverage.require([("crash", 1_000), ("pause", 1_000), ("lock granted", 10_000)]);
+    println!("the fixed server passes 1000 seeds:\n{coverage}");
 }

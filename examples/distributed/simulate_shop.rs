@@ -8,6 +8,8 @@
 //! ```sh
 //! cargo run -p greenroom-examples --example simulate_shop
 //! ```
+//!
+//! A copy needs `greenroom` with the features `cluster` and `testkit`, and `tokio` with `macros`.
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
@@ -16,7 +18,6 @@ use std::time::Duration;
 use greenroom::cluster::{Cluster, ClusterError};
 use greenroom::saga::{SagaDefinition, Sagas, StepError};
 use greenroom::testkit::{ExternalService, Simulation};
-use greenroom_support::script::ScenarioRunner;
 use tokio::time::sleep;
 
 const SEEDS: u64 = 10;
@@ -75,11 +76,8 @@ fn each_order_is_charged_once(release: Release) {
 }
 
 fn main() {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        let result = catch_unwind(|| each_order_is_charged_once(Release::Buggy));
-        assert!(result.is_err(), "expected the simulator to find the bug");
-        each_order_is_charged_once(Release::Fixed);
-        println!("the fixed shop passes {SEEDS} seeds");
-    }
+    let result = catch_unwind(|| each_order_is_charged_once(Release::Buggy));
+    assert!(result.is_err(), "expected the simulator to find the bug");
+    each_order_is_charged_once(Release::Fixed);
+    println!("the fixed shop passes {SEEDS} seeds");
 }

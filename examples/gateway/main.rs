@@ -43,8 +43,10 @@
 //! overload: 503 Retry-After: 1 | ResourceExhausted | 503 Retry-After: 1
 //! clients with a pipeline retry, and succeed once the overload ends
 //! actor stopped: 503 | Unavailable | 200 UNAVAILABLE
-//! gateway: all checks passed; rounds: 1
+//! gateway: all checks passed
 //! ```
+//!
+//! A copy needs `build.rs`, `proto/` and the dependencies in the `Cargo.toml` next to this file.
 
 #![allow(
     unreachable_pub,
@@ -60,7 +62,6 @@ mod rest;
 mod server;
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use anyhow::Context;
 use clap::Parser;
@@ -81,16 +82,13 @@ struct Args {
     /// Run clients against a private server, check the responses and exit.
     #[arg(long, conflicts_with_all = ["listen", "max_concurrent"])]
     headless: bool,
-    /// Repeat the checks for N seconds. Default: run them once.
-    #[arg(long, value_name = "N", requires = "headless")]
-    seconds: Option<u64>,
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     if args.headless {
-        return check::run(Duration::from_secs(args.seconds.unwrap_or(0))).await;
+        return check::run().await;
     }
 
     tracing_subscriber::fmt()

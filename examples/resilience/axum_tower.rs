@@ -21,6 +21,10 @@
 //! the failing warehouse received 3 calls
 //! a client that retries: 200; the breaker is closed again: 200 200
 //! ```
+//!
+//! A copy needs `greenroom` with the features `http` and `tower`, `tokio` with `macros` and
+//! `rt-multi-thread`, `axum`, `http-body-util`, `hyper-util` with `client-legacy`, `http1` and
+//! `tokio`, and `tower` with `util`.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -35,7 +39,6 @@ use axum::http::{Request, Response, StatusCode, header};
 use axum::routing::get;
 use greenroom::resilience::http::{StatusClassifier, rejection_response};
 use greenroom::resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline, RetryConfig};
-use greenroom_support::script::ScenarioRunner;
 use http_body_util::Full;
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -47,15 +50,6 @@ use tower::{ServiceBuilder, ServiceExt};
 
 type Body = Full<Bytes>;
 type Client = legacy::Client<HttpConnector, Body>;
-
-#[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        scenario().await?;
-    }
-    Ok(())
-}
 
 /// The backend behind the server's route.
 struct Warehouse {
@@ -133,7 +127,8 @@ async fn get_stock(server: SocketAddr) -> Result<String, legacy::Error> {
     Ok(describe(&response))
 }
 
-async fn scenario() -> Result<(), Box<dyn Error>> {
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
     let warehouse = Arc::new(Warehouse {
         is_failing: AtomicBool::new(false),
         calls: AtomicU32::new(0),

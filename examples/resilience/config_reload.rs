@@ -30,6 +30,9 @@
 //! 30s after the breaker opened, calls succeed again: 7 in stock
 //! a slow call hits the new timeout: call timed out after 300ms
 //! ```
+//!
+//! A copy needs `greenroom` with the feature `config`, `tokio` with `macros` and `test-util`, and
+//! `tempfile`.
 
 use std::error::Error;
 use std::path::Path;
@@ -39,7 +42,6 @@ use std::{fs, io};
 use greenroom::resilience::Registry;
 use greenroom::resilience::pipeline::{CallError, Pipeline, Rejected};
 use greenroom::resilience::registry::config::{ConfigChanges, ConfigFileError};
-use greenroom_support::script::ScenarioRunner;
 use tokio::time::{sleep, timeout};
 
 const INITIAL_CONFIG: &str = r#"[instances.inventory]
@@ -59,18 +61,8 @@ circuit_breaker = { consecutive_failures = 3, open_duration = "10s" }
 bulkhead = { max_concurrent_calls = 2, max_queue = 8 }
 "#;
 
-fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_all().start_paused(true).build()?;
-        runtime.block_on(scenario())?;
-    }
-
-    Ok(())
-}
-
-async fn scenario() -> Result<(), Box<dyn Error>> {
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn main() -> Result<(), Box<dyn Error>> {
     let dir = tempfile::tempdir()?;
     let path = dir.path().join("pipelines.toml");
     write_atomically(&path, INITIAL_CONFIG)?;

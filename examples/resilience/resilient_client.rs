@@ -31,9 +31,14 @@
 //! In flight      ██████████░░░░░░ 5 of 8
 //! Latency        ▁▁▁▁▁▁▁▁▁▁████▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁ 0 ms
 //! ```
+//!
+//! A copy needs `greenroom` with the feature `http`, `tokio` with `macros` and `rt-multi-thread`,
+//! `axum`, `http-body-util`, `hyper-util` with `client-legacy`, `http1` and `tokio`, and
+//! `indicatif`.
 
 use std::collections::VecDeque;
 use std::error::Error;
+use std::io::{IsTerminal, stderr};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -48,12 +53,11 @@ use greenroom::resilience::breaker::{HalfOpen, Window};
 use greenroom::resilience::http::StatusClassifier;
 use greenroom::resilience::pipeline::{CallError, EventKind, PipelineEvents, PipelineSnapshot};
 use greenroom::resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline, RetryConfig};
-use greenroom_support::script::ScenarioRunner;
 use http_body_util::Full;
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -66,15 +70,6 @@ const CALLERS: usize = 8;
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
-}
-
-#[tokio::main]
-async fn main() -> Result<(), BoxError> {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        scenario(script.is_interactive()).await?;
-    }
-    Ok(())
 }
 
 fn pipeline() -> Result<Pipeline, BoxError> {
@@ -174,7 +169,8 @@ impl StockClient {
     }
 }
 
-async fn scenario(interactive: bool) -> Result<(), BoxError> {
+#[tokio::main]
+async fn main() -> Result<(), BoxError> {
     let server = Arc::new(Server {
         mode: watch::Sender::new(ServerMode::Healthy),
         calls: AtomicU64::new(0),
@@ -188,7 +184,7 @@ async fn scenario(interactive: bool) -> Result<(), BoxError> {
         latency_ms: AtomicU64::new(0),
     });
 
-    let view = Arc::new(StatusView::new(interactive)?);
+    let view = Arc::new(StatusView::new()?);
     // Dropping the `JoinSet` aborts its tasks. `run_phases` is the last of the `CALLERS` callers,
     // so the bulkhead has a permit for each.
     let mut tasks = JoinSet::new();
@@ -262,18 +258,12 @@ struct StatusView {
     breaker: ProgressBar,
     in_flight: ProgressBar,
     latency: ProgressBar,
-    interactive: bool,
 }
 
 impl StatusView {
-    fn new(interactive: bool) -> Result<Self, BoxError> {
-        let target = match interactive {
-            // indicatif draws nothing if stderr is not a terminal.
-            true => ProgressDrawTarget::stderr(),
-            false => ProgressDrawTarget::hidden(),
-        };
-
-        let screen = MultiProgress::with_draw_target(target);
+    fn new() -> Result<Self, BoxError> {
+        // indicatif draws nothing if stderr is not a terminal.
+        let screen = MultiProgress::new();
         let line = |template| {
             let style = ProgressStyle::with_template(template)?.progress_chars("█░");
             let line = ProgressBar::new(CALLERS as u64).with_style(style);
@@ -285,7 +275,6 @@ impl StatusView {
             in_flight: line("In flight      {bar:16} {pos} of {len}")?,
             latency: line("Latency        {msg}")?,
             screen,
-            interactive,
         })
     }
 
@@ -293,9 +282,9 @@ impl StatusView {
         self.screen.suspend(|| println!("{text}"));
     }
 
-    /// Waits 2 s in interactive mode, so that the user can read the screen.
+    /// Waits 2 s if the output goes to a terminal, so that the user can read the screen.
     async fn pause(&self) {
-        if self.interactive {
+        if stderr().is_terminal() {
             sleep(ms(2_000)).await;
         }
     }

@@ -75,15 +75,16 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "greenroom-sim",
         ],
     ),
-    ("greenroom-support", &["greenroom"]),
+    ("greenroom-launcher", &["greenroom"]),
+    ("greenroom-support", &["greenroom-launcher"]),
     (
         "greenroom-actor-tests",
         &["greenroom", "greenroom-resilience", "greenroom-sim"],
     ),
     ("greenroom-benches", FACADE_AND_CORE),
-    ("greenroom-cluster-example", FACADE),
+    ("greenroom-cluster-example", FACADE_AND_LAUNCHER),
     ("greenroom-compile-fail", &["greenroom", "greenroom-macros"]),
-    ("greenroom-examples", FACADE),
+    ("greenroom-examples", FACADE_AND_LAUNCHER),
     ("greenroom-gateway", FACADE),
     ("greenroom-guides", &["greenroom"]),
     ("greenroom-integration-tests", FACADE_AND_CORE),
@@ -105,6 +106,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 
 /// Programs and tests use the facade, as users do.
 const FACADE: &[&str] = &["greenroom", "greenroom-support"];
+
+/// For the packages whose examples start processes. Only their tests use `greenroom-support`.
+const FACADE_AND_LAUNCHER: &[&str] = &["greenroom", "greenroom-launcher", "greenroom-support"];
 
 /// For tests and benchmarks of the state machines, which the facade does not export.
 const FACADE_AND_CORE: &[&str] = &["greenroom", "greenroom-protocols-core", "greenroom-support"];

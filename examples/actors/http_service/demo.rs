@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures::future::{join_all, try_join_all};
-use greenroom_support::http::{BoxError, Client};
 use tokio::time::{Instant, sleep};
 
+use crate::client::{BoxError, Client};
 use crate::{Args, RunningService, start};
 
 const ACCOUNTS: usize = 10;

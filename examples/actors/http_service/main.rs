@@ -43,9 +43,15 @@
 //! flooded account: balance 33, deposited 33
 //! total after restart: balance 46133, deposited 46133
 //! ```
+//!
+//! A copy needs `greenroom`, `tokio` with `macros` and `rt-multi-thread`, `clap` and `serde` with
+//! `derive`, `async-trait`, `axum`, `redb`, `serde_json` and `tracing-subscriber`. The demo
+//! (`demo.rs`, `client.rs`) also needs `futures`, `http-body-util`, and `hyper-util` with
+//! `client-legacy`, `http1` and `tokio`.
 
 mod account;
 mod bank;
+mod client;
 mod demo;
 mod file;
 mod routes;
@@ -59,11 +65,11 @@ use std::time::Duration;
 
 use clap::Parser;
 use greenroom::{ShutdownPhase, System};
-use greenroom_support::http::BoxError;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
 use bank::{Accounts, AccountsConfig};
+use client::BoxError;
 use file::FileStore;
 use store::{MemoryStore, Store};
 

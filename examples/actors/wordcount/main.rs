@@ -68,7 +68,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use greenroom_support::processes::NodeSpec;
+use greenroom_launcher::NodeSpec;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
@@ -90,7 +90,8 @@ struct Args {
     /// the job fails.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     max_attempts: u32,
-    /// Compare the result with a sequential count on one thread.
+    /// Compare the result with a sequential count on one thread. The default input is always
+    /// checked.
     #[arg(long)]
     check: bool,
     /// Number of most frequent words to print.
@@ -112,12 +113,6 @@ struct Args {
     /// Chunk size in KiB.
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(16..=65_536))]
     chunk_kib: u32,
-    /// Hide the progress bar. Implies `--check`.
-    #[arg(long)]
-    headless: bool,
-    /// Repeat the job for N seconds and report the last run.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    seconds: u64,
 }
 
 #[tokio::main]
@@ -139,6 +134,7 @@ async fn main() -> ExitCode {
 }
 
 async fn run(args: Args) -> Result<(), BoxError> {
+    let should_check = args.check || args.dirs.is_empty();
     let roots = if args.dirs.is_empty() {
         vec![PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))]
     } else {
@@ -167,33 +163,24 @@ async fn run(args: Args) -> Result<(), BoxError> {
         silence_injected_panics();
     }
 
-    let deadline = Instant::now() + Duration::from_secs(args.seconds);
-    let result = loop {
-        let bar = if args.headless || nodes.is_some() {
-            ProgressBar::hidden()
-        } else {
-            progress_bar(&config)?
-        };
-        let start = Instant::now();
-
-        let result = match nodes {
-            Some(nodes) => {
-                let result = nodes::run(&config, nodes, args.kill_worker).await;
-                result.map_err(|error| error.to_string().into())
-            }
-            None => job::run(&config, &bar).await,
-        };
-
-        bar.finish_and_clear();
-        let result = result?;
-        let elapsed = start.elapsed();
-        if Instant::now() >= deadline {
-            report(&config, &result, elapsed, args.top);
-            break result;
-        }
+    let bar = match nodes {
+        Some(_) => ProgressBar::hidden(),
+        None => progress_bar(&config)?,
     };
 
-    if args.check || args.headless {
+    let start = Instant::now();
+    let outcome = match nodes {
+        Some(nodes) => nodes::run(&config, nodes, args.kill_worker)
+            .await
+            .map_err(|error| error.to_string().into()),
+        None => job::run(&config, &bar).await,
+    };
+    bar.finish_and_clear();
+
+    let result = outcome?;
+    report(&config, &result, start.elapsed(), args.top);
+
+    if should_check {
         check(&config, &result)?;
     }
 

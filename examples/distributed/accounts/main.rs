@@ -4,16 +4,19 @@
 //! ```sh
 //! cargo run --release -p greenroom-examples --example accounts
 //! ```
+//!
+//! A copy needs `greenroom` with the feature `cluster`, `tokio` with `macros` and
+//! `rt-multi-thread`, `futures`, `serde` with `derive`, and `tempfile`.
 
 mod account;
 
 use std::error::Error;
+use std::io;
+use std::net::TcpListener;
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use greenroom::prelude::*;
-use greenroom_support::ports;
-use greenroom_support::script::ScenarioRunner;
 use tokio::time::{sleep, timeout};
 
 use crate::account::{Account, AccountCalls as _};
@@ -51,9 +54,24 @@ async fn wait_for_transfers(accounts: &Accounts) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn scenario() -> Result<(), Box<dyn Error>> {
+/// Returns a free loopback address for each node. A real cluster has fixed addresses.
+fn free_addresses(names: [&str; 3]) -> io::Result<Vec<(&str, String)>> {
+    // The listeners stay open until the end, so that no port is chosen twice.
+    let mut listeners = Vec::new();
+    let mut addresses = Vec::new();
+    for name in names {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        addresses.push((name, listener.local_addr()?.to_string()));
+        listeners.push(listener);
+    }
+
+    Ok(addresses)
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
-    let voters = NODES.map(|name| (name, ports::reserve().to_string()));
+    let voters = free_addresses(NODES)?;
     let mut nodes = Vec::new();
     for name in NODES {
         let node = Cluster::builder().node_name(name).voters(voters.clone());
@@ -82,14 +100,5 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     println!("all transfers delivered: each account has {INITIAL_CENTS} cents again");
 
     try_join_all(nodes[..2].iter().map(|it| it.system().shutdown())).await?;
-    Ok(())
-}
-
-#[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        scenario().await?;
-    }
     Ok(())
 }

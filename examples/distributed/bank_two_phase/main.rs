@@ -5,18 +5,21 @@
 //! cargo run --release -p greenroom-examples --example bank_two_phase
 //! ```
 //!
-//! The example starts a PostgreSQL server with two databases. It uses local files instead if
-//! PostgreSQL is not installed or `--files` is given. A worker process transfers 7 cents from
-//! `north` to `south` and receives SIGKILL. The next worker process recovers the transaction:
+//! A worker process transfers 7 cents from `north` to `south` and receives SIGKILL. The next worker
+//! process recovers the transaction:
 //!
 //! ```text
-//! using two PostgreSQL databases
+//! using local files
 //! initial balances            north  1000   south  1000
 //! killed before the decision  north  1000   south  1000
 //! killed after the decision   north   993   south  1007
 //! not killed                  north   986   south  1014
 //! the total balance never changed
 //! ```
+//!
+//! With `--postgres 'host=localhost user=postgres dbname=postgres'`, the example creates the
+//! databases `north` and `south` on that server. They must not exist yet, and the server's
+//! `max_prepared_transactions` must be at least 2.
 
 mod accounts;
 mod worker;
@@ -24,20 +27,17 @@ mod worker;
 use std::error::Error;
 
 use clap::Parser;
-use greenroom_support::postgres::Server;
-use greenroom_support::processes::current_job;
-use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
+use greenroom_launcher::current_job;
 use worker::CrashPoint::{AfterDecision, BeforeDecision};
 use worker::{Cents, Job};
 
 /// Kills a two-phase commit coordinator at each crash point and checks the recovery.
 #[derive(Parser)]
 struct Args {
-    /// Use local files even if PostgreSQL is installed.
-    #[arg(long)]
-    files: bool,
-    #[command(flatten)]
-    scenario: ScenarioArgs,
+    /// Use this PostgreSQL server instead of local files. The connection string must contain
+    /// `dbname=postgres`.
+    #[arg(long, value_name = "CONNECTION")]
+    postgres: Option<String>,
 }
 
 #[tokio::main]
@@ -47,28 +47,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let args = Args::parse();
-    let mut script = ScenarioRunner::new(args.scenario);
-    while script.next_round() {
-        scenario(&args).await?;
-    }
-
-    Ok(())
-}
-
-async fn scenario(args: &Args) -> Result<(), Box<dyn Error>> {
     let dir = tempfile::tempdir()?;
-    let server = if args.files { None } else { Server::start() };
-    println!(
-        "{}",
-        match server {
-            Some(_) => "using two PostgreSQL databases",
-            None => "using local files",
-        }
-    );
+    match args.postgres {
+        Some(_) => println!("using two PostgreSQL databases"),
+        None => println!("using local files"),
+    }
 
     let job = |change, crash_point| Job {
         dir: dir.path().to_owned(),
-        postgres: server.as_ref().map(Server::connection_string),
+        postgres: args.postgres.clone(),
         change,
         crash_point,
     };

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use greenroom::prelude::*;
 use greenroom::two_phase::{ParticipantKey, Presumption, TwoPhaseConfig};
-use greenroom_support::processes::{kill_self, run_job};
+use greenroom_launcher::{kill_self, run_job};
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::{Accounts, AdjustBalance};

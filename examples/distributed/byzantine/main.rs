@@ -15,8 +15,7 @@ use std::error::Error;
 use std::fs;
 use std::time::Duration;
 
-use greenroom_support::processes::{Net, NodeSpec, ProcessCluster};
-use greenroom_support::script::ScenarioRunner;
+use greenroom_launcher::{Net, NodeSpec, ProcessCluster};
 use node::{Request, corruption_marker};
 use tokio::time::{Instant, sleep};
 
@@ -34,12 +33,7 @@ async fn main() -> Result {
         return node::run(&spec).await;
     }
 
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        check().await?;
-    }
-
-    Ok(())
+    check().await
 }
 
 /// The processes, and the balances that they should have.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use greenroom::cluster::Statistics;
 use greenroom::pbft::{PbftConfig, SigningKey};
 use greenroom::replicated_log::StateMachine;
-use greenroom_support::processes::{NodeSpec, serve_requests};
+use greenroom_launcher::{NodeSpec, serve_requests};
 use serde::{Deserialize, Serialize};
 
 /// The file whose presence makes the node of that name run the corrupt ledger.
@@ -57,7 +57,7 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
 }
 
 async fn serve<const IS_CORRUPT: bool>(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let cluster = greenroom_examples::start_node(spec).await?;
+    let cluster = greenroom_launcher::start_node(spec).await?;
     let mut config = PbftConfig::new(demo_key(&spec.name()))
         .checkpoint_interval(8)
         .retransmit_interval(Duration::from_millis(100))

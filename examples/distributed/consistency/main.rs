@@ -17,8 +17,7 @@ use Log::{Posts, Replies};
 use Step::{Read, ReadPartitioned, Write};
 use greenroom::consistency::Consistency::{self, Causal, Eventual, Linearizable, Sequential};
 use greenroom::consistency::SessionToken;
-use greenroom_support::processes::{NodeSpec, ProcessCluster};
-use greenroom_support::script::ScenarioRunner;
+use greenroom_launcher::{NodeSpec, ProcessCluster};
 use node::{Log, Request, Response};
 use tokio::time::{Instant, sleep};
 
@@ -104,28 +103,25 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return node::run(&spec).await;
     }
 
-    let mut runner = ScenarioRunner::from_args();
-    while runner.next_round() {
-        let mut nodes = Nodes::start(3).await?;
-        catch_up(&mut nodes, PARTITIONED).await?;
-        nodes.set_isolated(PARTITIONED, true)?;
+    let mut nodes = Nodes::start(3).await?;
+    catch_up(&mut nodes, PARTITIONED).await?;
+    nodes.set_isolated(PARTITIONED, true)?;
 
-        // The links close asynchronously.
-        let probe = read(Posts, "", Linearizable, SHORT_TIMEOUT);
-        let deadline = Instant::now() + LONG_TIMEOUT;
-        while nodes.call(PARTITIONED, &probe).await?.is_ok() && Instant::now() < deadline {}
+    // The links close asynchronously.
+    let probe = read(Posts, "", Linearizable, SHORT_TIMEOUT);
+    let deadline = Instant::now() + LONG_TIMEOUT;
+    while nodes.call(PARTITIONED, &probe).await?.is_ok() && Instant::now() < deadline {}
 
-        for scenario in &SCENARIOS {
-            check_scenario(&mut nodes, scenario).await?;
-        }
-
-        nodes.set_isolated(PARTITIONED, false)?;
-        let last_key = key(&SCENARIOS[SCENARIOS.len() - 1], Causal);
-        let request = read(Posts, &last_key, Eventual, LONG_TIMEOUT);
-        call_until(&mut nodes, PARTITIONED, &request, |exists| exists).await?;
-        println!("\nafter the partition, eventual reads converged");
-        println!("each anomaly occurred at the weaker level, and not at the stronger one");
+    for scenario in &SCENARIOS {
+        check_scenario(&mut nodes, scenario).await?;
     }
+
+    nodes.set_isolated(PARTITIONED, false)?;
+    let last_key = key(&SCENARIOS[SCENARIOS.len() - 1], Causal);
+    let request = read(Posts, &last_key, Eventual, LONG_TIMEOUT);
+    call_until(&mut nodes, PARTITIONED, &request, |exists| exists).await?;
+    println!("\nafter the partition, eventual reads converged");
+    println!("each anomaly occurred at the weaker level, and not at the stronger one");
 
     Ok(())
 }

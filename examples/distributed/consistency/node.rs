@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use greenroom::consistency::{Consistency, ConsistentLog, SessionToken};
 use greenroom::replicated_log::{KeyValue, KvCommand};
-use greenroom_support::processes::{NodeSpec, serve_requests};
+use greenroom_launcher::{NodeSpec, serve_requests};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub struct Request {
 pub type Response = Result<(SessionToken, bool), String>;
 
 pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let cluster = greenroom_examples::start_node(spec).await?;
+    let cluster = greenroom_launcher::start_node(spec).await?;
     let posts = cluster.consistent_log("posts").await?;
     let replies = cluster.consistent_log("replies").await?;
     serve_requests(async |request: Request| {

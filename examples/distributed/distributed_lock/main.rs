@@ -31,8 +31,7 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_support::processes::{NodeSpec, ProcessCluster};
-use greenroom_support::script::ScenarioRunner;
+use greenroom_launcher::{NodeSpec, ProcessCluster};
 use store::{Store, StoreCalls as _, StoreMsg};
 use writer::WriteRequest;
 
@@ -45,12 +44,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return writer::run(&node_args).await;
     }
 
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        compare_with_and_without_fencing().await?;
-    }
-
-    Ok(())
+    compare_with_and_without_fencing().await
 }
 
 async fn compare_with_and_without_fencing() -> Result<(), Box<dyn Error>> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use greenroom::lock::LockLease;
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_support::processes::{NodeSpec, pause_self};
+use greenroom_launcher::{NodeSpec, pause_self};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
@@ -26,7 +26,7 @@ pub struct WriteRequest {
 }
 
 pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let cluster = greenroom_examples::start_node(node_args).await?;
+    let cluster = greenroom_launcher::start_node(node_args).await?;
     let lock = cluster.lock("prices").await?;
     report("has started");
 

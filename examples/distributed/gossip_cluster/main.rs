@@ -24,8 +24,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use clap::Parser;
-use greenroom_support::processes::{NodeSpec, ProcessCluster};
-use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
+use greenroom_launcher::{NodeSpec, ProcessCluster};
 use node::Members;
 use tokio::time::Instant;
 use views::{all_received, generation, views_agree};
@@ -35,8 +34,6 @@ struct Args {
     /// Number of nodes.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(5..=9))]
     nodes: u8,
-    #[command(flatten)]
-    scenario: ScenarioArgs,
 }
 
 #[tokio::main]
@@ -46,12 +43,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let args = Args::parse();
-    let mut script = ScenarioRunner::new(args.scenario);
-    while script.next_round() {
-        check(&mut ProcessCluster::start(args.nodes.into()).await?).await?;
-    }
-
-    Ok(())
+    check(&mut ProcessCluster::start(args.nodes.into()).await?).await
 }
 
 /// The time limit for each step, generous enough for a loaded machine.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use greenroom::System;
 use greenroom::membership::{GossipConfig, Membership, Metadata};
-use greenroom_support::processes::NodeSpec;
+use greenroom_launcher::NodeSpec;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 use tokio::time::{MissedTickBehavior, interval};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use greenroom_support::processes::ProcessCluster;
+use greenroom_launcher::ProcessCluster;
 
 use crate::node::{MemberView, Members};
 

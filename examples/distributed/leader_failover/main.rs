@@ -25,8 +25,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use greenroom::FenceGuard;
-use greenroom_support::processes::{NodeSpec, ProcessCluster};
-use greenroom_support::script::ScenarioRunner;
+use greenroom_launcher::{NodeSpec, ProcessCluster};
 use node::NodeStatus;
 use tokio::time::{Instant, timeout};
 
@@ -41,12 +40,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return node::run(&node_args).await;
     }
 
-    let mut script = ScenarioRunner::from_args();
-    while script.next_round() {
-        check(&mut ProcessCluster::start(NODES).await?).await?;
-    }
-
-    Ok(())
+    check(&mut ProcessCluster::start(NODES).await?).await
 }
 
 /// Returns the epoch and index of the current leader. A paused node may still claim leadership, so

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use greenroom::Fenced;
 use greenroom::replicated_log::{GroupId, ReplicatedLog, StateMachine};
-use greenroom_support::processes::{NodeSpec, pause_self};
+use greenroom_launcher::{NodeSpec, pause_self};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -41,7 +41,7 @@ pub struct NodeStatus {
 }
 
 pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let cluster = greenroom_examples::start_node(node_args).await?;
+    let cluster = greenroom_launcher::start_node(node_args).await?;
     let log = cluster.log::<Counter>("counter").await?;
     let count = Cell::new(0);
 

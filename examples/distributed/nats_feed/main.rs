@@ -12,6 +12,10 @@
 //! It needs nats-server 2.9.10 or later. For a replicated stream, use 2.15.1 or later: 2.10.27
 //! remembers the ID of a message that it has refused, so the retry waits for the duplicate window
 //! to end.
+//!
+//! A copy needs `greenroom` with the feature `cluster`, `tokio` with `macros` and
+//! `rt-multi-thread`, `clap` with `derive`, `async-nats`, `percent-encoding`, `serde_json`,
+//! `tempfile` and `tracing-subscriber`.
 
 mod publisher;
 
@@ -22,7 +26,6 @@ use async_nats::jetstream::{self, Context};
 use clap::Parser;
 use greenroom::durable::ProjectionAction;
 use greenroom::prelude::*;
-use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
 use serde_json::{Value, json};
 use tracing_subscriber::filter::LevelFilter;
 
@@ -38,8 +41,6 @@ struct Args {
     /// The address of a NATS server that has JetStream enabled.
     #[arg(long, value_name = "URL", default_value = "nats://127.0.0.1:4222")]
     nats: String,
-    #[command(flatten)]
-    scenario: ScenarioArgs,
 }
 
 struct Account;
@@ -63,7 +64,7 @@ impl Account {
 
 #[tokio::main]
 async fn main() -> ActorResult {
-    let Args { nats, scenario } = Args::parse();
+    let Args { nats } = Args::parse();
     // The projection logs why it retries.
     let logs = tracing_subscriber::fmt().with_max_level(LevelFilter::ERROR);
     logs.with_writer(std::io::stderr).init();
@@ -72,13 +73,7 @@ async fn main() -> ActorResult {
         format!("cannot connect to NATS: {error}; start `nats-server --jetstream`, or set --nats")
     })?;
     let jetstream = jetstream::new(client);
-    let mut script = ScenarioRunner::new(scenario);
-
-    while script.next_round() {
-        run_node(&jetstream).await?;
-    }
-
-    Ok(())
+    run_node(&jetstream).await
 }
 
 async fn run_node(jetstream: &Context) -> ActorResult {

@@ -24,8 +24,7 @@ use std::io::Write;
 use clap::Parser;
 use client::Client;
 use greenroom::replicated_log::{KvActor, KvCommand};
-use greenroom_support::processes::{NodeSpec, ProcessCluster};
-use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
+use greenroom_launcher::{NodeSpec, ProcessCluster};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 const HELP: &str = "\
@@ -33,10 +32,10 @@ put KEY VALUE     get KEY     delete KEY     list [PREFIX]
 kill NODE         start NODE  (1 to 3)       quit";
 
 #[derive(Parser)]
-#[command(mut_arg("seconds", |seconds| seconds.requires("headless")))]
 struct Args {
-    #[command(flatten)]
-    scenario: ScenarioArgs,
+    /// Instead of the shell, run a script that kills each node in turn and checks the responses.
+    #[arg(long)]
+    headless: bool,
 }
 
 /// Starts three nodes and connects a client to them.
@@ -53,16 +52,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let args = Args::parse();
-    if args.scenario.headless {
-        let mut script = ScenarioRunner::new(args.scenario);
-        while script.next_round() {
-            let (mut cluster, mut client) = start().await?;
-            check(&mut cluster, &mut client).await?;
-        }
-        return Ok(());
+    let (mut cluster, mut client) = start().await?;
+    if args.headless {
+        return check(&mut cluster, &mut client).await;
     }
 
-    let (mut cluster, mut client) = start().await?;
     println!("{HELP}");
 
     let mut lines = BufReader::new(stdin()).lines();
@@ -82,7 +76,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 /// Runs one replica of the store.
 async fn run_node(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let cluster = greenroom_examples::start_node(node_args).await?;
+    let cluster = greenroom_launcher::start_node(node_args).await?;
     let system = cluster.system();
     let log = cluster.log("store").await?;
     let store = system.spawn("store", move || KvActor::new(log.clone()));

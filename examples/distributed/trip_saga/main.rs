@@ -28,8 +28,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 
 use clap::Parser;
-use greenroom_support::processes::{current_job, run_job};
-use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
+use greenroom_launcher::{current_job, run_job};
 use orchestrator::Job;
 use service::{Fault, ServiceNode};
 
@@ -40,8 +39,6 @@ struct Args {
     /// reply.
     #[arg(long = "fault", value_name = "SERVICE=FAULT", value_parser = service::parse_fault)]
     faults: Vec<(String, Fault)>,
-    #[command(flatten)]
-    scenario: ScenarioArgs,
 }
 
 const SERVICES: [&str; 4] = ["hotel", "flight", "car", "payment"];
@@ -93,15 +90,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let args = Args::parse();
-    let mut script = ScenarioRunner::new(args.scenario);
-    while script.next_round() {
-        scenario(&args).await?;
-    }
-
-    Ok(())
-}
-
-async fn scenario(args: &Args) -> Result<(), Box<dyn Error>> {
     if !args.faults.is_empty() {
         let faults = args.faults.iter().cloned().collect();
         return book("trip", &faults, None).await;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use greenroom::prelude::*;
 use greenroom::saga::{ReceiverError, SagaDefinition, StepContext, StepError};
-use greenroom_support::processes::kill_self;
+use greenroom_launcher::kill_self;
 use serde::{Deserialize, Serialize};
 
 use crate::service::{ServiceCalls as _, ServiceMsg};

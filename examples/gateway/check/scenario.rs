@@ -18,20 +18,8 @@ use crate::grpc::proto::Stock;
 use crate::inventory::{Inventory, Scanner};
 use crate::server::{self, MAX_BODY_BYTES, MAX_TIMEOUT, TIMEOUT_HEADER};
 
-/// Runs all checks against a new server, and repeats them until `duration` has passed.
-pub async fn run(duration: Duration) -> Result<()> {
-    let start = Instant::now();
-    let mut rounds = 0;
-    while rounds == 0 || start.elapsed() < duration {
-        run_round().await?;
-        rounds += 1;
-    }
-
-    println!("gateway: all checks passed; rounds: {rounds}");
-    Ok(())
-}
-
-async fn run_round() -> Result<()> {
+/// Runs all checks against a new server.
+pub async fn run() -> Result<()> {
     // Two systems, so that the last check can stop the actors while the server runs.
     let frontend = System::new("frontend");
     let backend = System::new("backend");
@@ -63,7 +51,9 @@ async fn run_round() -> Result<()> {
         .fails("actor stopped", call, MAX_TIMEOUT, codes)
         .await?;
 
-    Ok(frontend.shutdown().await?)
+    frontend.shutdown().await?;
+    println!("gateway: all checks passed");
+    Ok(())
 }
 
 struct Checks {

@@ -10,6 +10,6 @@ fn all_protocols_pass_the_checks() {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stdout}{stderr}");
 
-    let summary = "gateway: all checks passed; rounds: 1\n";
+    let summary = "gateway: all checks passed\n";
     assert!(stdout.ends_with(summary), "{stdout}");
 }

@@ -18,6 +18,9 @@
 //! cargo run --release -p greenroom-examples --example cascade
 //! cargo run --release -p greenroom-examples --example cascade -- --svg cascade.svg
 //! ```
+//!
+//! A copy needs `greenroom`, `tokio` with `macros` and `test-util`, `clap` with `derive`, and
+//! `futures`.
 
 mod chart;
 mod services;
@@ -38,12 +41,6 @@ use services::{Downstream, REQUEST_TIMEOUT, ShopMsg};
 
 #[derive(Parser)]
 struct Args {
-    /// Check the results without printing charts.
-    #[arg(long)]
-    headless: bool,
-    /// Repeat the scenario for N seconds. Default: run it once.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    seconds: u64,
     /// Also write the charts to FILE as SVG.
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
@@ -85,23 +82,11 @@ impl Goodput {
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<(), Box<dyn Error>> {
     let args = Args::parse();
-    let mut rounds = 0;
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the runtime's clock is virtual, but `--seconds` measures real time"
-    )]
-    let start = std::time::Instant::now();
-    while rounds == 0 || start.elapsed() < Duration::from_secs(args.seconds) {
-        rounds += 1;
-        let unprotected = run(false).await?;
-        let protected = run(true).await?;
-        if rounds == 1 {
-            render_charts(&args, &unprotected, &protected)?;
-        }
-        check(&unprotected, &protected)?;
-    }
+    let unprotected = run(false).await?;
+    let protected = run(true).await?;
 
-    Ok(())
+    render_charts(&args, &unprotected, &protected)?;
+    check(&unprotected, &protected)
 }
 
 /// Starts the three services, applies one minute of load and returns the goodput.
@@ -181,7 +166,7 @@ fn render_charts(
         values,
     });
 
-    for line in series.iter().filter(|_| !args.headless) {
+    for line in &series {
         println!("{}", bar_chart(line, CHART_Y_MAX));
     }
 

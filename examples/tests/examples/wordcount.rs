@@ -13,7 +13,7 @@ const CHUNK_SIZE: usize = 16 * 1024;
 
 fn run_wordcount(dir: &Path, extra_args: &[&str]) -> Output {
     programs::example("wordcount")
-        .args(["--headless", "--chunk-kib", "16", "--top", "3"])
+        .args(["--check", "--chunk-kib", "16", "--top", "3"])
         .args(extra_args)
         .arg(dir)
         .output()

@@ -265,7 +265,7 @@ async fn existing_stream_is_used_only_with_limits_retention() -> ActorResult {
 async fn example_passes_with_a_server_and_asks_for_one_without() -> ActorResult {
     let mut server = Server::start().await;
     let mut example = Command::from(programs::example("nats_feed"));
-    example.args(["--headless", "--nats", &server.url()]);
+    example.args(["--nats", &server.url()]);
     example.kill_on_drop(true);
 
     let output = timeout(WAIT_TIMEOUT, example.output()).await??;

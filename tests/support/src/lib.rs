@@ -1,4 +1,4 @@
-//! Code shared by Greenroom's tests, examples and benchmarks.
+//! Code shared by Greenroom's tests and benchmarks.
 
 #![allow(
     missing_debug_implementations,
@@ -13,15 +13,15 @@
 #[cfg(unix)]
 pub mod etcd;
 pub mod golden;
-#[cfg(feature = "examples")]
+#[cfg(feature = "http")]
+#[path = "../../../examples/actors/http_service/client.rs"]
 pub mod http;
 #[cfg(all(unix, feature = "kubernetes"))]
 pub mod kubernetes;
 pub mod ports;
 #[cfg(unix)]
 pub mod postgres;
-#[cfg(feature = "processes")]
-pub mod processes;
 pub mod programs;
-#[cfg(feature = "examples")]
-pub mod script;
+
+#[cfg(feature = "processes")]
+pub use greenroom_launcher as processes;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use greenroom::System;
 use greenroom::remote::Node;
-use greenroom_support::processes::ProcessCluster;
+use greenroom_launcher::ProcessCluster;
 
 use crate::job::{JobConfig, JobResult};
 use scheduler::{Scheduler, WorkerRef};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt, stream};
 use greenroom::prelude::*;
 use greenroom::remote::{Node, RemoteStream, StreamError};
-use greenroom_support::processes::NodeSpec;
+use greenroom_launcher::NodeSpec;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 

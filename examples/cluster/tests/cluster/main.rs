@@ -46,14 +46,16 @@ fn run(faults: &str, extra_args: &[&str]) -> String {
 }
 
 #[test]
-fn bundled_orders_match_generated_orders() {
-    let mut cluster = programs::example("cluster");
-    let output = cluster.arg("--generate").output();
-    let generated = output.expect("run the example").stdout;
-    assert!(
-        generated == include_bytes!("../../orders.csv"),
-        "orders.csv is out of date; regenerate it with --generate"
-    );
+fn generated_orders_do_not_change() {
+    let output = programs::example("cluster").arg("--generate").output();
+    let stdout = output.expect("run the example").stdout;
+    let csv = String::from_utf8(stdout).expect("the orders are text");
+
+    let rows: Vec<_> = csv.lines().collect();
+    assert_eq!(rows.len(), 12_001);
+    assert_eq!(rows[0], "id,customer,article,quantity,cents");
+    assert_eq!(rows[1], "1,34,6,4,1288");
+    assert_eq!(rows[12_000], "12000,28,160,3,3360");
 }
 
 #[test]

@@ -4,7 +4,8 @@ use std::error::Error;
 
 use greenroom::System;
 use greenroom::cluster::Cluster;
-use greenroom_support::processes::NodeSpec;
+
+use super::NodeSpec;
 
 /// Starts the node that `spec` describes, in a cluster whose nodes are all voters (except the last
 /// of an even number), and prints its address for the parent process.

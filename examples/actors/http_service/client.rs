@@ -1,4 +1,4 @@
-//! A JSON client for the HTTP APIs of the examples.
+//! A client for the service's HTTP API.
 
 use std::net::SocketAddr;
 use std::time::Duration;
