@@ -63,6 +63,8 @@ impl Actor for SlowConsumer {
 
 async fn producer_is_throttled() -> Result<(), Box<dyn Error>> {
     const MESSAGES: u64 = 200;
+    // A full mailbox, plus a batch that has been dequeued but not yet handled.
+    const MAX_LEAD: u64 = 2 * MAILBOX_CAPACITY as u64 + 1;
 
     let system = System::new("backpressure");
     let handled = Arc::new(AtomicU64::new(0));
@@ -80,12 +82,11 @@ async fn producer_is_throttled() -> Result<(), Box<dyn Error>> {
         slow.tell(number).await?;
         max_lead = max_lead.max(number - handled.load(Ordering::Relaxed));
     }
-
     let elapsed = start.elapsed();
+
     // `stop` lets the actor handle its queued messages first.
     slow.stop();
     slow.terminated().await;
-
     let handled = handled.load(Ordering::Relaxed);
 
     println!(
@@ -93,11 +94,11 @@ async fn producer_is_throttled() -> Result<(), Box<dyn Error>> {
     );
     println!("  {handled} of {MESSAGES} messages handled; sending took {elapsed:.0?}");
     println!("  the producer was at most {max_lead} messages ahead");
-    assert_eq!(handled, MESSAGES);
-    assert!(elapsed >= Duration::from_millis(MESSAGES - 2 * MAILBOX_CAPACITY as u64 - 1));
 
-    // The bound is a full mailbox plus a batch that has been dequeued but not yet handled.
-    assert!(max_lead <= 2 * MAILBOX_CAPACITY as u64 + 1);
+    assert_eq!(handled, MESSAGES);
+    assert!(elapsed >= Duration::from_millis(MESSAGES - MAX_LEAD));
+    assert!(max_lead <= MAX_LEAD);
+
     system.shutdown().await?;
     Ok(())
 }
@@ -129,72 +130,93 @@ impl Actor for GatedConsumer {
     }
 }
 
-async fn overflow_policies() -> Result<(), Box<dyn Error>> {
-    const MESSAGES: u64 = 20;
+/// What happened to the messages that were sent to a busy consumer.
+struct Delivery {
+    /// The number of sends that succeeded.
+    queued: usize,
+    /// The number of sends that failed because the mailbox was full.
+    refused: usize,
+    /// The number of messages that became dead letters.
+    dropped: u64,
+    handled: Vec<u64>,
+}
 
-    println!("{MESSAGES} messages for a busy consumer with mailbox capacity {MAILBOX_CAPACITY}");
+const BURST: u64 = 20;
+
+async fn overflow_policies() -> Result<(), Box<dyn Error>> {
+    println!("{BURST} messages for a busy consumer with mailbox capacity {MAILBOX_CAPACITY}");
     println!("  policy      queued  refused  dropped  handled");
 
-    let policies = [
-        (Overflow::Wait, 20, 0, 0, 1..=20),
-        (Overflow::Reject, 8, 12, 0, 1..=8),
-        (Overflow::DropNewest, 20, 0, 12, 1..=8),
-        (Overflow::DropOldest, 20, 0, 12, 13..=20),
-    ];
+    let wait = send_burst(Overflow::Wait).await?;
+    assert_eq!(wait.handled, Vec::from_iter(1..=20));
+    assert_eq!((wait.queued, wait.refused, wait.dropped), (20, 0, 0));
 
-    for (policy, queued, refused, dropped, expected) in policies {
-        let system = System::new("policies");
-        let gate = Arc::new(Semaphore::new(0));
+    let reject = send_burst(Overflow::Reject).await?;
+    assert_eq!(reject.handled, Vec::from_iter(1..=8));
+    assert_eq!((reject.queued, reject.refused, reject.dropped), (8, 12, 0));
 
-        let numbers = Arc::new(Mutex::new(Vec::new()));
-        let actor_gate = Arc::clone(&gate);
-        let actor_numbers = Arc::clone(&numbers);
-        let gated = system
-            .spawn("gated", move || GatedConsumer {
-                gate: Arc::clone(&actor_gate),
-                numbers: Arc::clone(&actor_numbers),
-            })
-            .mailbox(move |mailbox| mailbox.capacity(MAILBOX_CAPACITY).overflow(policy))
-            .await?;
+    let newest = send_burst(Overflow::DropNewest).await?;
+    assert_eq!(newest.handled, Vec::from_iter(1..=8));
+    assert_eq!((newest.queued, newest.refused, newest.dropped), (20, 0, 12));
 
-        gated.ask(GatedConsumerMsg::WaitAtGate).await?;
-
-        // `join!` polls the sender first, so the gate opens only after the sender has sent every
-        // message or is waiting for a free slot.
-        let sender = async {
-            let mut results = Vec::new();
-            for number in 1..=MESSAGES {
-                results.push(gated.tell(GatedConsumerMsg::Number(number)).await);
-            }
-            results
-        };
-
-        let (results, ()) = tokio::join!(sender, async { gate.add_permits(1) });
-        let ok = results.iter().filter(|result| result.is_ok()).count();
-        let full = results
-            .iter()
-            .filter(|result| matches!(result, Err(SendError::Full(_))))
-            .count();
-        gated.stop();
-        gated.terminated().await;
-
-        let handled = numbers.lock().await;
-        let counts = system.dead_letter_counts();
-        let lost = counts.overflow + counts.displaced;
-
-        let first = handled.first().unwrap_or(&0);
-        let last = handled.last().unwrap_or(&0);
-        let name = format!("{policy:?}");
-        println!(
-            "  {name:<10}  {ok:>6}  {full:>7}  {lost:>7}  {} ({first} to {last})",
-            handled.len()
-        );
-        assert_eq!((ok, full, lost), (queued, refused, dropped));
-        assert_eq!(*handled, expected.collect::<Vec<_>>());
-        assert_eq!(handled.len() as u64 + lost + full as u64, MESSAGES);
-
-        system.shutdown().await?;
-    }
+    let oldest = send_burst(Overflow::DropOldest).await?;
+    assert_eq!(oldest.handled, Vec::from_iter(13..=20));
+    assert_eq!((oldest.queued, oldest.refused, oldest.dropped), (20, 0, 12));
 
     Ok(())
+}
+
+/// Sends [`BURST`] messages to a busy consumer whose mailbox has `policy`, and prints a row of the
+/// table.
+async fn send_burst(policy: Overflow) -> Result<Delivery, Box<dyn Error>> {
+    let system = System::new("policies");
+    let gate = Arc::new(Semaphore::new(0));
+    let numbers = Arc::new(Mutex::new(Vec::new()));
+
+    let actor_gate = Arc::clone(&gate);
+    let actor_numbers = Arc::clone(&numbers);
+    let gated = system
+        .spawn("gated", move || GatedConsumer {
+            gate: Arc::clone(&actor_gate),
+            numbers: Arc::clone(&actor_numbers),
+        })
+        .mailbox(move |mailbox| mailbox.capacity(MAILBOX_CAPACITY).overflow(policy))
+        .await?;
+    gated.ask(GatedConsumerMsg::WaitAtGate).await?;
+
+    let mut queued = 0;
+    let mut refused = 0;
+    let send_all = async {
+        for number in 1..=BURST {
+            match gated.tell(GatedConsumerMsg::Number(number)).await {
+                Ok(()) => queued += 1,
+                Err(SendError::Full(_)) => refused += 1,
+                Err(error) => panic!("the consumer is running, but: {error}"),
+            }
+        }
+    };
+
+    // `join!` polls the sender first, so the gate opens only after the sender has sent every
+    // message or is waiting for a free slot.
+    tokio::join!(send_all, async { gate.add_permits(1) });
+    gated.stop();
+    gated.terminated().await;
+
+    let handled = numbers.lock().await.clone();
+    let dead_letters = system.dead_letter_counts();
+    let dropped = dead_letters.overflow + dead_letters.displaced;
+    system.shutdown().await?;
+
+    let name = format!("{policy:?}");
+    let count = handled.len();
+    let first = handled.first().unwrap_or(&0);
+    let last = handled.last().unwrap_or(&0);
+    println!("  {name:<10}  {queued:>6}  {refused:>7}  {dropped:>7}  {count} ({first} to {last})");
+
+    Ok(Delivery {
+        queued,
+        refused,
+        dropped,
+        handled,
+    })
 }

@@ -36,7 +36,7 @@ impl Actor for Counter {
 
     async fn handle(&mut self, msg: CounterMsg, _ctx: &mut Context<Self>) -> ActorResult {
         match msg {
-            CounterMsg::Add(n) => self.count += n,
+            CounterMsg::Add(amount) => self.count += amount,
             CounterMsg::Get(reply) => reply.send(self.count),
         }
         Ok(())
@@ -49,8 +49,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // `spawn` takes a factory so that the supervisor can create a new instance after a failure.
     let counter = system.spawn("counter", Counter::default).await?;
 
-    for n in [1, 2, 3] {
-        counter.tell(CounterMsg::Add(n)).await?;
+    for amount in [1, 2, 3] {
+        counter.tell(CounterMsg::Add(amount)).await?;
     }
 
     // Messages from one sender are delivered in order, so all three additions precede this ask.
@@ -59,18 +59,17 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     assert_eq!(count, 6);
 
     // Actor references are cheap to clone and can be used from any task.
-    let tasks: Vec<_> = (0..10)
-        .map(|_| {
-            let counter = counter.clone();
-            tokio::spawn(async move {
-                for _ in 0..1_000 {
-                    // Waits whenever the mailbox (1,024 messages) is full.
-                    counter.tell(CounterMsg::Add(1)).await?;
-                }
-                Ok::<(), SendError<CounterMsg>>(())
-            })
-        })
-        .collect();
+    let mut tasks = Vec::new();
+    for _ in 0..10 {
+        let counter = counter.clone();
+        tasks.push(tokio::spawn(async move {
+            for _ in 0..1_000 {
+                // Waits whenever the mailbox (1,024 messages) is full.
+                counter.tell(CounterMsg::Add(1)).await?;
+            }
+            Ok::<(), SendError<CounterMsg>>(())
+        }));
+    }
 
     for task in tasks {
         task.await??;
@@ -86,8 +85,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // Stops every actor after it has handled its queued messages.
     system.shutdown().await?;
-    let error = counter.tell(CounterMsg::Add(1)).await;
-    let error = error.expect_err("the actor has stopped");
+
+    let result = counter.tell(CounterMsg::Add(1)).await;
+    let error = result.expect_err("the actor has stopped");
     println!("sending after shutdown fails and returns the message: {error}");
     assert!(matches!(error, SendError::Stopped(CounterMsg::Add(1))));
 
@@ -103,10 +103,10 @@ struct MacroCounter {
 
 #[actor]
 impl MacroCounter {
-    /// Adds `n`. The method has no return value, so calling it is a tell.
+    /// Adds `amount`. The method has no return value, so calling it is a tell.
     #[message]
-    async fn add(&mut self, n: u64) {
-        self.count += n;
+    async fn add(&mut self, amount: u64) {
+        self.count += amount;
     }
 
     /// Returns the count. The method has a return value, so calling it is an ask.
@@ -119,8 +119,8 @@ impl MacroCounter {
 async fn macro_counter() -> Result<(), Box<dyn std::error::Error>> {
     let system = System::new("macro-counter");
     let counter = system.spawn("counter", MacroCounter::default).await?;
-    for n in [1, 2, 3] {
-        counter.add(n).await?;
+    for amount in [1, 2, 3] {
+        counter.add(amount).await?;
     }
 
     let count = counter.get().await?;

@@ -43,25 +43,32 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 type BoxError = Box<dyn std::error::Error>;
 
-struct Stock(u32);
+struct Stock {
+    available: u32,
+}
 
 #[actor]
 impl Stock {
     #[message]
     fn reserve(&mut self, quantity: u32) -> Result<(), String> {
-        self.0 = self.0.checked_sub(quantity).ok_or("insufficient stock")?;
+        self.available = self
+            .available
+            .checked_sub(quantity)
+            .ok_or("insufficient stock")?;
         Ok(())
     }
 }
 
 #[derive(Default)]
-struct Payments(u32);
+struct Payments {
+    total_cents: u32,
+}
 
 #[actor(remote = "shop/payments@1")]
 impl Payments {
     #[message]
     fn pay(&mut self, cents: u32) {
-        self.0 += cents;
+        self.total_cents += cents;
     }
 }
 
@@ -76,6 +83,7 @@ impl Shop {
     async fn buy(&mut self, quantity: u32) -> Result<(), String> {
         let reserved = self.stock.reserve(quantity).await;
         reserved.map_err(|error| error.to_string())??;
+
         let paid = self.payments.pay(quantity * 250).await;
         paid.map_err(|error| error.to_string())
     }
@@ -118,7 +126,8 @@ async fn main() -> Result<(), BoxError> {
 /// Starts the shop and the bank, makes one purchase and stops them.
 async fn purchase() -> Result<(), BoxError> {
     let system = System::builder("shop").trace_messages().build();
-    let stock = system.spawn("stock", || Stock(10)).await?;
+    let stock = system.spawn("stock", || Stock { available: 10 }).await?;
+
     let bank = System::builder("bank").trace_messages().build();
     let payments = bank.spawn("payments", Payments::default).await?;
     let bank_node = Node::builder("bank", "127.0.0.1:0").start(&bank).await?;
@@ -130,13 +139,14 @@ async fn purchase() -> Result<(), BoxError> {
         .await?
         .lookup("payments")
         .await?;
-    let shop = move || Shop {
+    let factory = move || Shop {
         stock: stock.clone(),
         payments: payments.clone(),
     };
+    let shop = system.spawn("shop", factory).await?;
 
-    let shop = system.spawn("shop", shop).await?;
     shop.buy(3).instrument(info_span!("buyer")).await??;
+
     system.shutdown().await?;
     bank.shutdown().await?;
 
@@ -189,10 +199,11 @@ fn check(received: &mut mpsc::UnboundedReceiver<Value>) -> Result<(), BoxError> 
                 spans.get(&span["links"][0]["spanId"].to_string()),
             ),
         };
-
         let cause = cause.ok_or("a message span is not connected to its sender")?;
-        let [name, cause] = [span, cause].map(|it| it["name"].as_str().unwrap_or_default());
-        lines.push(format!("{actor:14}  {name:7}  {relation} {cause}"));
+
+        let name = span["name"].as_str().unwrap_or_default();
+        let cause_name = cause["name"].as_str().unwrap_or_default();
+        lines.push(format!("{actor:14}  {name:7}  {relation} {cause_name}"));
     }
 
     lines.sort();

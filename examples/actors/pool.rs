@@ -43,9 +43,15 @@ struct Worker;
 struct Job {
     customer: u64,
     duration: Duration,
-    fails: bool,
+    behavior: Behavior,
     /// Receives the name of the worker that ran the job.
     reply: Reply<String>,
+}
+
+#[derive(PartialEq)]
+enum Behavior {
+    Succeed,
+    Fail,
 }
 
 impl Actor for Worker {
@@ -53,7 +59,7 @@ impl Actor for Worker {
 
     async fn handle(&mut self, job: Job, ctx: &mut Context<Self>) -> ActorResult {
         sleep(job.duration).await;
-        if job.fails {
+        if job.behavior == Behavior::Fail {
             return Err(Failure::message("simulated job failure"));
         }
 
@@ -64,13 +70,13 @@ impl Actor for Worker {
 
 /// Submits a job for one of seven customers and returns the name of the worker that ran it. Every
 /// fourth job is slow.
-async fn submit_job(pool: &Pool<Job>, number: u64, fails: bool) -> Result<String, AskError> {
+async fn submit_job(pool: &Pool<Job>, number: u64, behavior: Behavior) -> Result<String, AskError> {
     let duration = Duration::from_millis(if number.is_multiple_of(4) { 20 } else { 1 });
     let customer = number % 7;
     pool.ask(move |reply| Job {
         customer,
         duration,
-        fails,
+        behavior,
         reply,
     })
     .await
@@ -81,7 +87,7 @@ async fn run_jobs(pool: &Pool<Job>, jobs: u64) -> Result<(Vec<String>, Duration)
     let start = Instant::now();
     let requests = (0..jobs).map(|number| async move {
         sleep(Duration::from_millis(number)).await;
-        submit_job(pool, number, false).await
+        submit_job(pool, number, Behavior::Succeed).await
     });
     let workers = try_join_all(requests).await?;
     Ok((workers, start.elapsed()))
@@ -100,6 +106,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 async fn routing(system: &System) -> Result<(), Box<dyn Error>> {
     println!("1. routing: 40 jobs for 4 workers, one per millisecond");
+
     let mut times = Vec::new();
     for (name, routing) in [
         ("round-robin", Routing::round_robin()),
@@ -108,12 +115,13 @@ async fn routing(system: &System) -> Result<(), Box<dyn Error>> {
     ] {
         let pool = system.pool(name, 4, || Worker).routing(routing).await?;
         let (workers, elapsed) = run_jobs(&pool, 40).await?;
+
         let mut jobs = BTreeMap::new();
         for worker in &workers {
             *jobs.entry(worker).or_insert(0) += 1;
         }
-
         println!("  {name}: {elapsed:.0?}; {jobs:?}");
+
         if name == "by-key" {
             let is_sticky = (0..40).all(|job| workers[job] == workers[job % 7]);
             println!("  each customer's jobs went to one worker: {is_sticky}");
@@ -126,39 +134,33 @@ async fn routing(system: &System) -> Result<(), Box<dyn Error>> {
     }
 
     // Round robin runs all ten 20 ms jobs sequentially on one worker.
-    assert!(times[0] >= Duration::from_millis(200));
-    assert!(times[1] < times[0]);
+    let round_robin = times[0];
+    let least_loaded = times[1];
+    assert!(round_robin >= Duration::from_millis(200));
+    assert!(least_loaded < round_robin);
 
     Ok(())
 }
 
 async fn resizing(system: &System) -> Result<(), Box<dyn Error>> {
     println!("2. resizing under load");
+
     let pool = system
         .pool("resizable", 2, || Worker)
         .routing(Routing::least_loaded())
         .await?;
-    let (first, grown) = tokio::join!(run_jobs(&pool, 40), pool.resize(6));
-    grown?;
 
-    let (workers, elapsed) = first?;
-    println!(
-        "  from 2 workers to {}: {} jobs in {elapsed:.0?}",
-        pool.size(),
-        workers.len()
-    );
-    assert_eq!((workers.len(), pool.size()), (40, 6));
+    for new_size in [6, 1] {
+        let old_size = pool.size();
+        let (jobs, resized) = tokio::join!(run_jobs(&pool, 40), pool.resize(new_size));
+        resized?;
 
-    let (second, shrunk) = tokio::join!(run_jobs(&pool, 40), pool.resize(1));
-    shrunk?;
-
-    let (workers, elapsed) = second?;
-    println!(
-        "  from 6 workers to {}: {} jobs in {elapsed:.0?}",
-        pool.size(),
-        workers.len()
-    );
-    assert_eq!((workers.len(), pool.size()), (40, 1));
+        let (workers, elapsed) = jobs?;
+        let done = workers.len();
+        println!("  from {old_size} workers to {new_size}: {done} jobs in {elapsed:.0?}");
+        assert_eq!(done, 40);
+        assert_eq!(pool.size(), new_size);
+    }
 
     Ok(())
 }
@@ -166,11 +168,17 @@ async fn resizing(system: &System) -> Result<(), Box<dyn Error>> {
 async fn failing(system: &System) -> Result<(), Box<dyn Error>> {
     println!("3. worker failures");
     let pool = system.pool("flaky", 3, || Worker).await?;
-    let results = join_all((0..30).map(|number| submit_job(&pool, number, number % 10 == 9))).await;
+
+    let jobs = (0..30).map(|number| match number % 10 {
+        9 => submit_job(&pool, number, Behavior::Fail),
+        _ => submit_job(&pool, number, Behavior::Succeed),
+    });
+    let results = join_all(jobs).await;
+
     let failed = results
         .iter()
-        .filter(|result| matches!(result, Err(AskError::Failed(_))));
-    let failed = failed.count();
+        .filter(|result| matches!(result, Err(AskError::Failed(_))))
+        .count();
     let done = results.iter().filter(|result| result.is_ok()).count();
     println!(
         "  {done} jobs done, {failed} failed; the pool has {} workers",

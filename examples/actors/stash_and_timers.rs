@@ -107,11 +107,28 @@ impl Gateway {
     fn connect(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         self.connection = None;
         self.attempts += 1;
+
         let open = Connection::open(self.attempts);
         self.attempt = Some(ctx.pipe_to_self(open, GatewayMsg::Connected)?);
         ctx.set_timer("connect", CONNECT_TIMEOUT, GatewayMsg::ConnectTimedOut)?;
 
         Ok(())
+    }
+
+    fn on_request(&self, number: u32, reply: Reply<Result<String, Busy>>, ctx: &mut Context<Self>) {
+        if let Some(connection) = &self.connection {
+            let text = format!("request {number} through connection {}", connection.id);
+            reply.send(Ok(text));
+            return;
+        }
+
+        // A full stash returns the message, so its `Reply` can still be used.
+        let stashed = ctx.stash(GatewayMsg::Request(number, reply));
+        if let Err(StashFull { message, .. }) = stashed
+            && let GatewayMsg::Request(_, reply) = message
+        {
+            reply.send(Err(Busy));
+        }
     }
 
     fn on_connected(&mut self, connection: Connection, ctx: &mut Context<Self>) -> ActorResult {
@@ -140,24 +157,7 @@ impl Actor for Gateway {
 
     async fn handle(&mut self, msg: GatewayMsg, ctx: &mut Context<Self>) -> ActorResult {
         match msg {
-            GatewayMsg::Request(number, reply) => match &self.connection {
-                Some(Connection { id: connection_id }) => {
-                    reply.send(Ok(format!(
-                        "request {number} through connection {connection_id}"
-                    )));
-                }
-                None => {
-                    let stashed = ctx.stash(GatewayMsg::Request(number, reply));
-                    // A full stash returns the message, so its `Reply` can still be used.
-                    if let Err(StashFull {
-                        message: GatewayMsg::Request(_, reply),
-                        ..
-                    }) = stashed
-                    {
-                        reply.send(Err(Busy));
-                    }
-                }
-            },
+            GatewayMsg::Request(number, reply) => self.on_request(number, reply, ctx),
             GatewayMsg::Status(reply) => reply.send(Status {
                 attempts: self.attempts,
                 stashed: ctx.stash_len(),
@@ -190,19 +190,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // The gateway is not connected yet, and its first attempt will hang.
     let requests =
-        join_all((1..=6).map(|n| gateway.ask(move |reply| GatewayMsg::Request(n, reply))));
-    let (responses, status) = tokio::join!(requests, gateway.ask(GatewayMsg::Status));
+        (1..=6).map(|number| gateway.ask(move |reply| GatewayMsg::Request(number, reply)));
+    let (responses, status) = tokio::join!(join_all(requests), gateway.ask(GatewayMsg::Status));
+
     let status = status?;
     println!("while connecting: {status:?}");
-    assert_eq!(
-        (status.stashed, status.is_connected),
-        (STASH_CAPACITY, false)
-    );
+    assert_eq!(status.stashed, STASH_CAPACITY);
+    assert!(!status.is_connected);
 
-    for (n, response) in (1..).zip(responses) {
+    for (number, response) in (1..).zip(responses) {
         match response? {
             Ok(text) => println!("  {text}"),
-            Err(busy) => println!("  request {n}: {busy}"),
+            Err(busy) => println!("  request {number}: {busy}"),
         }
     }
 
@@ -211,7 +210,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         "connected on attempt {}; sending heartbeats",
         status.attempts
     );
-    assert_eq!((status.attempts, status.stashed), (2, 0));
+    assert_eq!(status.attempts, 2);
+    assert_eq!(status.stashed, 0);
 
     gateway.tell(GatewayMsg::Disconnect).await?;
     let response = gateway.ask(|reply| GatewayMsg::Request(7, reply)).await?;

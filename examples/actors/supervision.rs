@@ -173,14 +173,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 async fn flaky_worker() -> Result<(), Box<dyn Error>> {
     println!("1. a flaky worker, restarted with backoff");
+
+    let delays = Duration::from_millis(20)..=Duration::from_secs(1);
     let strategy = Strategy::one_for_one()
         .intensity(5, Duration::from_secs(10))
-        .backoff(
-            Backoff::exponential(Duration::from_millis(20)..=Duration::from_secs(1))
-                .jitter(Jitter::None),
-        );
-
+        .backoff(Backoff::exponential(delays).jitter(Jitter::None));
     let system = System::builder("flaky").supervision(strategy).build();
+
     let (starts, mut started) = mpsc::unbounded_channel();
     let fetcher = system.spawn("fetcher", Worker::factory(&starts)).await?;
     assert_eq!(fetcher.ask(WorkerMsg::Work).await?, 1);
@@ -193,16 +192,15 @@ async fn flaky_worker() -> Result<(), Box<dyn Error>> {
     // This request is queued behind the failures and stays in the mailbox across the restarts.
     let handled = fetcher.ask(WorkerMsg::Work).await?;
     let elapsed = start.elapsed();
+
     expect_starts(&mut started, &["/user/fetcher"; 4]).await?;
     println!("  messages handled by the fourth instance, which has fresh state: {handled}");
     assert_eq!(handled, 1);
 
     // The backoff delays are 20, 40 and 80 ms.
-    println!(
-        "  the reply took at least 140 ms of backoff: {}",
-        elapsed.as_millis() >= 140
-    );
-    assert!(elapsed >= Duration::from_millis(140));
+    let has_backed_off = elapsed >= Duration::from_millis(140);
+    println!("  the reply took at least 140 ms of backoff: {has_backed_off}");
+    assert!(has_backed_off);
 
     system.shutdown().await?;
     Ok(())
@@ -221,15 +219,16 @@ async fn rest_for_one() -> Result<(), Box<dyn Error>> {
         "/user/pipeline/decoder",
         "/user/pipeline/writer",
     ];
-
     expect_starts(&mut started, &paths).await?;
+
     let children = pipeline.ask(SupervisorMsg::Children).await?;
     for child in &children {
         assert_eq!(child.ask(WorkerMsg::Work).await?, 1);
     }
 
     println!("  failing the decoder");
-    children[1].tell(WorkerMsg::Fail).await?;
+    let decoder = &children[1];
+    decoder.tell(WorkerMsg::Fail).await?;
     expect_starts(&mut started, &paths[2..]).await?;
 
     let mut handled = Vec::new();
@@ -267,18 +266,20 @@ async fn escalation() -> Result<(), Box<dyn Error>> {
     for round in 1..=2 {
         expect_starts(&mut started, &paths).await?;
         let children = tenant.ask(SupervisorMsg::Children).await?;
-        println!("  round {round}: failing the decoder three times");
+        let connection = &children[0];
+        let decoder = &children[1];
 
+        println!("  round {round}: failing the decoder three times");
         for _ in 0..3 {
-            children[1].tell(WorkerMsg::Fail).await?;
+            decoder.tell(WorkerMsg::Fail).await?;
         }
 
         expect_starts(&mut started, &["/user/tenant/decoder"; 2]).await?;
-        let reason = children[1].terminated().await;
+        let reason = decoder.terminated().await;
         println!("  decoder terminated: {reason}");
 
         // The decoder's siblings stop too, because they belong to the failed tenant instance.
-        children[0].terminated().await;
+        connection.terminated().await;
     }
 
     let reason = system.terminated().await;

@@ -137,6 +137,7 @@ fn injected_fault_restarts_actor() {
         let user = Probe::start(&system, "user").await;
         let session = spawn_session(&system, &user).await;
         let mut dead_letters = DeadLetterProbe::new(&system);
+
         let (faulty, faults) = Faults::wrap(&session);
         faults.fail(3);
 
@@ -174,8 +175,12 @@ impl Actor for Worker {
 fn same_seed_gives_same_run() {
     let run = |seed| {
         testkit::run(seed, async |system| {
-            let pool = system.pool("pool", 5, || Worker).routing(Routing::random());
-            let pool = pool.await.expect("start the pool");
+            let pool = system
+                .pool("pool", 5, || Worker)
+                .routing(Routing::random())
+                .await
+                .expect("start the pool");
+
             let mut chosen = Vec::new();
             for _ in 0..8 {
                 chosen.push(pool.ask(|reply| reply).await.expect("a reply"));
@@ -188,6 +193,7 @@ fn same_seed_gives_same_run() {
     println!("seed 3: {}", run(3));
     println!("seed 3: {}", run(3));
     println!("seed 4: {}", run(4));
+
     assert_eq!(run(3), run(3));
     assert_ne!(run(3), run(4));
 }

@@ -61,6 +61,7 @@ struct Warehouse {
 
 async fn stock(State(warehouse): State<Arc<Warehouse>>) -> Result<&'static str, StatusCode> {
     warehouse.calls.fetch_add(1, Ordering::Relaxed);
+
     let is_ready = warehouse
         .ready
         .subscribe()
@@ -91,12 +92,16 @@ async fn serve(warehouse: Arc<Warehouse>) -> Result<SocketAddr, Box<dyn Error>> 
         .once()
         .classify(StatusClassifier)
         .on_rejection(rejection_response);
-    let router = Router::new().route("/stock", get(stock)).layer(layer);
+
+    let router = Router::new()
+        .route("/stock", get(stock))
+        .layer(layer)
+        .with_state(warehouse);
+
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
+    tokio::spawn(async { axum::serve(listener, router).await });
 
-    let server = axum::serve(listener, router.with_state(warehouse));
-    tokio::spawn(async { server.await });
     Ok(address)
 }
 
@@ -106,8 +111,9 @@ fn client() -> Client {
 }
 
 fn request(server: SocketAddr) -> Request<Body> {
-    let request = Request::get(format!("http://{server}/stock"));
-    request.body(Body::default()).expect("the request is valid")
+    Request::get(format!("http://{server}/stock"))
+        .body(Body::default())
+        .expect("the request is valid")
 }
 
 /// Formats the status code and, if present, the `Retry-After` header.
@@ -135,9 +141,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         ready: watch::Sender::new(false),
     });
     let server = serve(Arc::clone(&warehouse)).await?;
+
     bulkhead_rejects_excess(server, &warehouse).await?;
     breaker_opens(server, &warehouse).await?;
-
     client_retries(server, &warehouse).await
 }
 
@@ -146,9 +152,12 @@ async fn bulkhead_rejects_excess(
     warehouse: &Warehouse,
 ) -> Result<(), Box<dyn Error>> {
     let mut clients: JoinSet<_> = (0..8).map(|_| get_stock(server)).collect();
+
+    // The three admitted requests are blocked, so the first five responses are the rejections.
     let mut rejected = Vec::new();
     while clients.len() > 3 {
-        rejected.push(clients.join_next().await.ok_or("expected 8 clients")???);
+        let status = clients.join_next().await.ok_or("expected 8 clients")?;
+        rejected.push(status??);
     }
 
     warehouse.ready.send_replace(true);
@@ -198,6 +207,7 @@ async fn breaker_opens(server: SocketAddr, warehouse: &Warehouse) -> Result<(), 
 
 async fn client_retries(server: SocketAddr, warehouse: &Warehouse) -> Result<(), Box<dyn Error>> {
     warehouse.is_failing.store(false, Ordering::Relaxed);
+
     let backoff = Duration::from_millis(50)..=Duration::from_secs(1);
     let pipeline = Pipeline::builder("warehouse")
         .timeout(Duration::from_secs(10))
@@ -209,13 +219,12 @@ async fn client_retries(server: SocketAddr, warehouse: &Warehouse) -> Result<(),
         .layer()
         .classify(StatusClassifier.refused_if(legacy::Error::is_connect));
     let client = ServiceBuilder::new().layer(layer).service(client());
+
     let status = describe(&client.oneshot(request(server)).await?);
     let later_statuses = [get_stock(server).await?, get_stock(server).await?].join(" ");
     println!("a client that retries: {status}; the breaker is closed again: {later_statuses}");
-    assert_eq!(
-        (status.as_str(), later_statuses.as_str()),
-        ("200", "200 200")
-    );
+    assert_eq!(status, "200");
+    assert_eq!(later_statuses, "200 200");
 
     Ok(())
 }

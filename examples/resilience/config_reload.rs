@@ -75,13 +75,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let inventory = registry.get("inventory").ok_or("no `inventory` pipeline")?;
 
     for _ in 0..3 {
-        let down = call_service(
-            &inventory,
-            Err(io::ErrorKind::ConnectionReset),
-            Duration::ZERO,
-        )
-        .await;
-        assert!(matches!(down, Err(CallError::Inner(..))));
+        let reset = Err(io::ErrorKind::ConnectionReset);
+        let result = call_service(&inventory, reset, Duration::ZERO).await;
+        assert!(matches!(result, Err(CallError::Inner(..))));
     }
 
     let rejected = expect_rejection(&inventory).await;
@@ -121,14 +117,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // Restoring the last valid configuration changes no setting, so no change is reported.
     write_atomically(&path, EDITED_CONFIG)?;
-    assert!(
-        timeout(Duration::from_secs(5), watcher.changed())
-            .await
-            .is_err()
-    );
+    let change = timeout(Duration::from_secs(5), watcher.changed()).await;
+    assert!(change.is_err(), "expected no change");
 
     let retry_after = expect_rejection(&inventory).await.retry_after;
     sleep(retry_after.ok_or("expected the rejection to include `retry_after`")?).await;
+
     let stock = call_service(&inventory, Ok(7), Duration::ZERO).await?;
     println!("30s after the breaker opened, calls succeed again: {stock} in stock");
 

@@ -135,17 +135,18 @@ struct StockClient {
 impl StockClient {
     /// Sends one request through the pipeline, which accepts any closure that returns a future.
     async fn get_stock(&self) -> Result<StatusCode, CallError<legacy::Error>> {
-        let request = || {
-            let request = Request::get(format!("http://{}/stock", self.server));
-            self.client
-                .request(request.body(Full::default()).expect("the request is valid"))
+        let attempt = || {
+            let request = Request::get(format!("http://{}/stock", self.server))
+                .body(Full::default())
+                .expect("the request is valid");
+            self.client.request(request)
         };
 
         let response = self
             .pipeline
             .call_builder()
             .classify(StatusClassifier)
-            .call(request)
+            .call(attempt)
             .await?;
         Ok(response.status())
     }
@@ -153,10 +154,13 @@ impl StockClient {
     async fn run_caller(&self) {
         loop {
             let start = Instant::now();
+            // Failures are expected. The status view shows them through the breaker.
             let _ = self.get_stock().await;
-            self.latency_ms
-                .store(start.elapsed().as_millis() as u64, Ordering::Relaxed);
+
+            let latency_ms = start.elapsed().as_millis() as u64;
+            self.latency_ms.store(latency_ms, Ordering::Relaxed);
             self.calls.fetch_add(1, Ordering::Relaxed);
+
             sleep(ms(5)).await;
         }
     }
@@ -196,6 +200,7 @@ async fn main() -> Result<(), BoxError> {
     let task_view = Arc::clone(&view);
     let task_client = Arc::clone(&client);
     tasks.spawn(async move { task_view.run_refresh_loop(&task_client).await });
+
     timeout(ms(60_000), run_phases(&server, &client, &view)).await?
 }
 
@@ -205,46 +210,43 @@ async fn run_phases(
     view: &StatusView,
 ) -> Result<(), BoxError> {
     let mut events = client.pipeline.subscribe();
+
+    let has_opened = |kind| matches!(kind, EventKind::BreakerOpened { .. });
+    let has_closed = |kind| matches!(kind, EventKind::BreakerClosed);
+
     client.assert_healthy().await?;
     view.print("the server is healthy: all calls succeed");
     view.pause().await;
 
     view.print("the server slows down");
     server.mode.send_replace(ServerMode::Slow);
-    view.wait_for_event(&mut events, |kind| {
-        matches!(kind, EventKind::BreakerOpened { .. })
-    })
-    .await?;
+    view.wait_for_event(&mut events, has_opened).await?;
 
     let Err(CallError::Rejected(rejected, _)) = client.get_stock().await else {
         return Err("expected the open breaker to reject the call".into());
     };
-
     view.print(format!("  calls fail fast: {}", rejected.reason));
 
     view.print("the server returns errors");
     server.mode.send_replace(ServerMode::Failing);
-    let before = [&client.calls, &server.calls].map(|calls| calls.load(Ordering::Relaxed));
-    view.wait_for_event(&mut events, |kind| {
-        matches!(kind, EventKind::BreakerOpened { .. })
-    })
-    .await?;
+    let attempted_before = client.calls.load(Ordering::Relaxed);
+    let received_before = server.calls.load(Ordering::Relaxed);
+    view.wait_for_event(&mut events, has_opened).await?;
 
-    let after = [&client.calls, &server.calls].map(|calls| calls.load(Ordering::Relaxed));
-    let attempted = after[0] - before[0];
-    let received = after[1] - before[1];
+    let attempted = client.calls.load(Ordering::Relaxed) - attempted_before;
+    let received = server.calls.load(Ordering::Relaxed) - received_before;
     view.print(format!(
         "  {received} of {attempted} calls reached the server"
     ));
 
     // The breaker allows three trial calls, and each caller may have had one call in flight.
-    assert!(received <= 3 + CALLERS as u64 && received < attempted);
-
+    assert!(received <= 3 + CALLERS as u64);
+    assert!(received < attempted);
     view.pause().await;
+
     view.print("the server recovers");
     server.mode.send_replace(ServerMode::Healthy);
-    view.wait_for_event(&mut events, |kind| matches!(kind, EventKind::BreakerClosed))
-        .await?;
+    view.wait_for_event(&mut events, has_closed).await?;
     client.assert_healthy().await?;
     view.print("  all calls succeed");
     view.pause().await;
@@ -316,15 +318,17 @@ impl StatusView {
         loop {
             ticks.tick().await;
             self.draw(&client.pipeline.snapshot());
-            latencies.pop_front();
-            latencies.push_back(client.latency_ms.load(Ordering::Relaxed));
 
-            let heights = latencies
+            let latest = client.latency_ms.load(Ordering::Relaxed);
+            latencies.pop_front();
+            latencies.push_back(latest);
+
+            // Each step is 35 ms, so the highest bar is about the timeout of an attempt.
+            let sparkline: String = latencies
                 .iter()
-                .map(|millis| SPARKLINE_BARS[(*millis as usize / 35).min(7)]);
-            let sparkline = heights.collect::<String>();
-            let last = latencies[31];
-            self.latency.set_message(format!("{sparkline} {last} ms"));
+                .map(|millis| SPARKLINE_BARS[(*millis as usize / 35).min(7)])
+                .collect();
+            self.latency.set_message(format!("{sparkline} {latest} ms"));
         }
     }
 

@@ -44,27 +44,18 @@ impl AccountActor {
         }
     }
 
-    /// Persists a change and returns whether it was applied. After a store error the outcome is
-    /// unknown, so the actor fails and its next instance reloads the persisted state.
-    async fn commit(
-        &mut self,
-        account: Account,
-        outgoing: Option<Transfer>,
-        incoming: Option<String>,
-    ) -> Result<bool, Failure> {
-        let change = AccountChange {
-            name: self.name.clone(),
-            account,
-            outgoing,
-            incoming,
-        };
-
+    /// Persists `change`. After a store error the outcome is unknown, so the actor fails and its
+    /// next instance reloads the persisted state.
+    async fn commit(&mut self, change: AccountChange) -> ActorResult {
+        let account = change.account;
         let is_applied = self.store.commit(change).await.map_err(store_failure)?;
+
+        // The store ignores the second delivery of a transfer.
         if is_applied {
             self.account = Some(account);
         }
 
-        Ok(is_applied)
+        Ok(())
     }
 
     async fn deposit(&mut self, amount: Cents) -> Result<Result<Cents, AccountError>, Failure> {
@@ -74,7 +65,14 @@ impl AccountActor {
         }
 
         account.balance += amount;
-        self.commit(account, None, None).await?;
+        self.commit(AccountChange {
+            name: self.name.clone(),
+            account,
+            outgoing: None,
+            incoming: None,
+        })
+        .await?;
+
         Ok(Ok(account.balance))
     }
 
@@ -92,9 +90,16 @@ impl AccountActor {
 
         let id = format!("{}:{}", self.name, account.transfers_sent);
         let transfer = Transfer { id, to, amount };
+
         account.balance = remaining;
         account.transfers_sent += 1;
-        self.commit(account, Some(transfer.clone()), None).await?;
+        self.commit(AccountChange {
+            name: self.name.clone(),
+            account,
+            outgoing: Some(transfer.clone()),
+            incoming: None,
+        })
+        .await?;
 
         Ok(Ok(transfer))
     }
@@ -103,8 +108,14 @@ impl AccountActor {
         let mut account = self.account.unwrap_or_default();
         // The sender has already been debited, so `MAX_BALANCE` is not enforced here.
         account.balance += transfer.amount;
-        self.commit(account, None, Some(transfer.id)).await?;
-        Ok(())
+
+        self.commit(AccountChange {
+            name: self.name.clone(),
+            account,
+            outgoing: None,
+            incoming: Some(transfer.id),
+        })
+        .await
     }
 }
 

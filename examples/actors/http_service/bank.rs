@@ -27,8 +27,8 @@ impl Accounts {
     pub async fn start(system: &System, config: AccountsConfig) -> Result<Self, SpawnError> {
         let AccountsConfig {
             store,
-            mailbox_capacity: mailbox,
-            ..
+            passivate_after,
+            mailbox_capacity,
         } = config;
 
         let actor_store = Arc::clone(&store);
@@ -36,10 +36,15 @@ impl Accounts {
             .keyed_actors("accounts", move |name: &AccountName| {
                 AccountActor::new(name.clone(), Arc::clone(&actor_store))
             })
-            .passivate_after(config.passivate_after)
-            .mailbox(move |m| m.capacity(mailbox).overflow(Overflow::Reject));
+            .passivate_after(passivate_after)
+            .mailbox(move |mailbox| {
+                mailbox
+                    .capacity(mailbox_capacity)
+                    .overflow(Overflow::Reject)
+            })
+            .await?;
+        let accounts = Self(actors);
 
-        let accounts = Self(actors.await?);
         let relay_accounts = accounts.clone();
         let factory = move || TransferRelay {
             accounts: relay_accounts.clone(),
@@ -85,8 +90,9 @@ impl Actor for TransferRelay {
     }
 
     async fn handle(&mut self, _tick: Tick, _ctx: &mut Context<Self>) -> ActorResult {
-        let pending = self.store.pending(1_000).await;
-        for transfer in pending.unwrap_or_default() {
+        // After a store error, the next tick tries again.
+        let pending = self.store.pending(1_000).await.unwrap_or_default();
+        for transfer in pending {
             // A transfer that fails stays pending and is retried on the next tick.
             let _ = self.accounts.deliver(&transfer).await;
         }

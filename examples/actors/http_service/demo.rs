@@ -64,6 +64,7 @@ async fn run_scenario(args: &Args) -> Result<(), BoxError> {
     // Shut down gracefully, then restart on the same file.
     stop(service).await?;
     let service = restart(args).await?;
+
     let client = Client::new(service.address);
     let flood = ["flood".to_owned()];
     let sum = client.total_balance(accounts.iter().chain(&flood)).await?;
@@ -108,7 +109,8 @@ async fn run_client(
     let mut step = client_index;
     while Instant::now() < deadline {
         let account = |offset: usize| &accounts[(step * 7 + offset) % accounts.len()];
-        let response = if step.is_multiple_of(3) {
+        let is_deposit = step.is_multiple_of(3);
+        let response = if is_deposit {
             client.deposit(account(0), 100).await?
         } else {
             client
@@ -117,7 +119,7 @@ async fn run_client(
         };
 
         let counter = match response.status {
-            StatusCode::OK | StatusCode::ACCEPTED if step.is_multiple_of(3) => {
+            StatusCode::OK | StatusCode::ACCEPTED if is_deposit => {
                 stats.deposited.fetch_add(100, Ordering::Relaxed);
                 &stats.deposits
             }
@@ -162,6 +164,7 @@ async fn check_invalid_requests(client: &Client) -> Result<(), BoxError> {
 async fn flood(client: &Client, mailbox: usize) -> Result<u64, BoxError> {
     let requests = 8 * mailbox;
     let responses = join_all((0..requests).map(|_| client.deposit("flood", 1))).await;
+
     let mut accepted = 0;
     let mut rejected = 0;
     for response in responses {

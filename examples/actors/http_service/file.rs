@@ -14,7 +14,9 @@ use tokio::task::spawn_blocking;
 
 use crate::store::{Account, AccountChange, AccountName, Store, StoreError, Transfer};
 
+/// The balance and the number of sent transfers, by account name.
 const ACCOUNTS: TableDefinition<'_, &str, (u64, u64)> = TableDefinition::new("accounts");
+/// The recipient and the amount, by the ID of the pending transfer.
 const TRANSFERS: TableDefinition<'_, &str, (&str, u64)> = TableDefinition::new("transfers");
 
 /// The maximum number of changes per transaction.
@@ -31,6 +33,8 @@ impl FileStore {
     /// Opens the database at `path`, creating it if necessary.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         let database = Arc::new(Database::create(path)?);
+
+        // Opening a table for writing creates it, so that readers always find both.
         let transaction = database.begin_write()?;
         transaction.open_table(ACCOUNTS)?;
         transaction.open_table(TRANSFERS)?;
@@ -69,13 +73,14 @@ fn run_writer(database: &Database, mut requests: mpsc::Receiver<CommitRequest>) 
     }
 }
 
+/// Commits `batch` in one transaction, and returns for each change whether it was applied.
 fn write_batch(database: &Database, batch: &[CommitRequest]) -> Result<Vec<bool>, StoreError> {
     // The default durability is `Immediate`, so `commit` returns only after the fsync.
     let transaction = database.begin_write()?;
-    let changes = batch
+    let applied = batch
         .iter()
-        .map(|(change, _)| apply_change(&transaction, change));
-    let applied = changes.collect::<Result<_, _>>()?;
+        .map(|(change, _)| apply_change(&transaction, change))
+        .collect::<Result<_, _>>()?;
     transaction.commit()?;
 
     Ok(applied)
@@ -86,22 +91,20 @@ fn apply_change(
     change: &AccountChange,
 ) -> Result<bool, StoreError> {
     let mut transfers = transaction.open_table(TRANSFERS)?;
-    if let Some(id) = &change.incoming
-        && transfers.remove(id.as_str())?.is_none()
-    {
-        return Ok(false);
+    if let Some(id) = &change.incoming {
+        let was_pending = transfers.remove(id.as_str())?.is_some();
+        if !was_pending {
+            return Ok(false);
+        }
     }
 
     if let Some(Transfer { id, to, amount }) = &change.outgoing {
         transfers.insert(id.as_str(), (to.as_str(), *amount))?;
     }
 
-    let Account {
-        balance,
-        transfers_sent: sent,
-    } = change.account;
+    let row = (change.account.balance, change.account.transfers_sent);
     let mut accounts = transaction.open_table(ACCOUNTS)?;
-    accounts.insert(change.name.as_str(), (balance, sent))?;
+    accounts.insert(change.name.as_str(), row)?;
 
     Ok(true)
 }
@@ -139,15 +142,19 @@ impl Store for FileStore {
         let database = Arc::clone(&self.database);
         spawn_blocking(move || {
             let transfers = database.begin_read()?.open_table(TRANSFERS)?;
-            let rows = transfers.iter()?.take(limit);
-            rows.map(|row| {
+
+            let mut pending = Vec::new();
+            for row in transfers.iter()?.take(limit) {
                 let (id, transfer) = row?;
-                let id = id.value().to_owned();
                 let (to, amount) = transfer.value();
-                let to = to.parse()?;
-                Ok(Transfer { id, to, amount })
-            })
-            .collect()
+                pending.push(Transfer {
+                    id: id.value().to_owned(),
+                    to: to.parse()?,
+                    amount,
+                });
+            }
+
+            Ok(pending)
         })
         .await?
     }

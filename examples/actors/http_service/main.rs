@@ -133,6 +133,7 @@ async fn serve(args: &Args) -> Result<(), BoxError> {
 
     let service = start(args).await?;
     println!("listening on {}", service.address);
+
     service.system.shutdown_on_signal().await?;
     println!("shutdown complete: requests drained, all accounts stored");
 
@@ -150,14 +151,15 @@ async fn start(args: &Args) -> Result<RunningService, BoxError> {
         Some(path) => Arc::new(FileStore::open(path)?),
         None => Arc::new(MemoryStore::default()),
     };
-    let system = System::new("accounts");
 
+    let system = System::new("accounts");
     let config = AccountsConfig {
         store: Arc::clone(&store),
         passivate_after: Duration::from_millis(args.idle_ms),
         mailbox_capacity: args.mailbox,
     };
     let accounts = Accounts::start(&system, config).await?;
+
     let listener = TcpListener::bind(args.listen).await?;
     let address = listener.local_addr()?;
 
@@ -166,6 +168,7 @@ async fn start(args: &Args) -> Result<RunningService, BoxError> {
     let server = axum::serve(listener, routes::routes(accounts, store))
         .with_graceful_shutdown(async move { shutdown_signal.notified().await });
     let server = tokio::spawn(server.into_future());
+
     system.on_shutdown(
         ShutdownPhase::Drain,
         "http",

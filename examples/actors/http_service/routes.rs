@@ -118,6 +118,7 @@ async fn balance(State(app): State<AppState>, Path(account): Path<String>) -> Ap
     let name = parse_name(&account)?;
     let balance = app.accounts.ask(&name, AccountMsg::Balance).await?;
     let balance = balance.ok_or(AccountError::NotFound)?;
+
     Ok((
         StatusCode::OK,
         Json(json!({ "name": name, "balance": balance })),
@@ -136,8 +137,9 @@ async fn deposit(
     body: Result<Json<DepositRequest>, JsonRejection>,
 ) -> ApiResult {
     let name = parse_name(&account)?;
-    let Json(DepositRequest { amount: cents }) = body?;
-    let cents = validate_amount(cents)?;
+    let Json(request) = body?;
+    let cents = validate_amount(request.amount)?;
+
     let deposit = |reply| AccountMsg::Deposit(cents, reply);
     let balance = app.accounts.ask(&name, deposit).await??;
     Ok((StatusCode::OK, Json(json!({ "balance": balance }))))
@@ -158,10 +160,9 @@ async fn transfer(
     body: Result<Json<TransferRequest>, JsonRejection>,
 ) -> ApiResult {
     let from = parse_name(&account)?;
-    let Json(TransferRequest { to, amount: cents }) = body?;
-    let to = parse_name(&to)?;
-    let cents = validate_amount(cents)?;
-
+    let Json(request) = body?;
+    let to = parse_name(&request.to)?;
+    let cents = validate_amount(request.amount)?;
     if from == to {
         return Err(ApiError::BadRequest(
             "sender and recipient must differ".to_owned(),
@@ -170,8 +171,8 @@ async fn transfer(
 
     let send = |reply| AccountMsg::Send(to.clone(), cents, reply);
     let transfer = app.accounts.ask(&from, send).await??;
-    let delivered = app.accounts.deliver(&transfer).await;
-    let (status, text) = match delivered {
+
+    let (status, text) = match app.accounts.deliver(&transfer).await {
         Ok(()) => (StatusCode::OK, "completed"),
         Err(_) => (StatusCode::ACCEPTED, "pending"),
     };
@@ -180,7 +181,10 @@ async fn transfer(
 
 /// Responds with the number of pending transfers, counting at most 1,000.
 async fn pending(State(app): State<AppState>) -> ApiResult {
-    let pending = app.store.pending(1_000).await;
-    let pending = pending.map_err(|error| ApiError::Internal(error.to_string()))?;
+    let pending = app
+        .store
+        .pending(1_000)
+        .await
+        .map_err(|error| ApiError::Internal(error.to_string()))?;
     Ok((StatusCode::OK, Json(json!({ "pending": pending.len() }))))
 }

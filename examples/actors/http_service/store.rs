@@ -107,10 +107,11 @@ impl Store for MemoryStore {
 
     async fn commit(&self, change: AccountChange) -> Result<bool, StoreError> {
         let mut tables = self.tables();
-        if let Some(id) = &change.incoming
-            && tables.transfers.remove(id).is_none()
-        {
-            return Ok(false);
+        if let Some(id) = &change.incoming {
+            let was_pending = tables.transfers.remove(id).is_some();
+            if !was_pending {
+                return Ok(false);
+            }
         }
 
         if let Some(transfer) = change.outgoing {

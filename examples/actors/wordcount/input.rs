@@ -64,6 +64,12 @@ pub struct FileWalker {
     pending: VecDeque<PathBuf>,
 }
 
+/// A file or directory that the walker could not inspect.
+pub struct Unreadable {
+    path: PathBuf,
+    error: io::Error,
+}
+
 const IGNORED_NAMES: [&str; 2] = [".git", "target"];
 
 impl FileWalker {
@@ -71,39 +77,37 @@ impl FileWalker {
         let pending = roots.iter().cloned().collect();
         Self { pending }
     }
+
+    /// Puts the entries of `dir` at the front of the queue, in name order.
+    fn descend(&mut self, dir: &Path) -> io::Result<()> {
+        let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
+        entries.retain(|entry| !IGNORED_NAMES.iter().any(|name| entry.file_name() == *name));
+        entries.sort_by_key(fs::DirEntry::file_name);
+
+        for entry in entries.iter().rev() {
+            self.pending.push_front(entry.path());
+        }
+
+        Ok(())
+    }
 }
 
 impl Iterator for FileWalker {
-    type Item = Result<PathBuf, (PathBuf, io::Error)>;
+    type Item = Result<PathBuf, Unreadable>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let path = self.pending.pop_front()?;
-            let listed = fs::symlink_metadata(&path).and_then(|metadata| {
-                if metadata.is_dir() {
-                    fs::read_dir(&path)?.collect::<io::Result<Vec<_>>>()
-                } else if metadata.is_file() {
-                    Err(io::ErrorKind::NotADirectory.into())
-                } else {
-                    Ok(Vec::new())
-                }
-            });
+            let visited = match fs::symlink_metadata(&path) {
+                Ok(metadata) if metadata.is_file() => return Some(Ok(path)),
+                Ok(metadata) if metadata.is_dir() => self.descend(&path),
+                // A symlink or a special file.
+                Ok(_) => Ok(()),
+                Err(error) => Err(error),
+            };
 
-            match listed {
-                Ok(mut entries) => {
-                    entries.retain(|entry| {
-                        !IGNORED_NAMES.iter().any(|name| entry.file_name() == *name)
-                    });
-                    entries.sort_by_key(|entry| std::cmp::Reverse(entry.file_name()));
-
-                    for entry in entries {
-                        self.pending.push_front(entry.path());
-                    }
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
-                    return Some(Ok(path));
-                }
-                Err(error) => return Some(Err((path, error))),
+            if let Err(error) = visited {
+                return Some(Err(Unreadable { path, error }));
             }
         }
     }
@@ -148,13 +152,16 @@ pub struct Reader {
 }
 
 /// The error returned when the job was aborted and the chunk receiver has been dropped.
-pub struct Cancelled;
+pub struct Canceled;
 
 impl Reader {
     pub fn new(chunk_size: usize, chunks: mpsc::Sender<Chunk>) -> Self {
+        // A file's head must fit into one chunk, and a full chunk without a separator must end
+        // where the tokenizer would split the token.
         let chunk_size = chunk_size
             .max(2 * SNIFF_LEN)
             .next_multiple_of(MAX_TOKEN_LEN);
+
         Self {
             chunk_size,
             chunks,
@@ -167,12 +174,12 @@ impl Reader {
     /// Reads all `files`. This blocks, so it must run on a dedicated thread.
     pub fn read(
         mut self,
-        files: impl Iterator<Item = <FileWalker as Iterator>::Item>,
-    ) -> Result<InputStats, Cancelled> {
+        files: impl Iterator<Item = Result<PathBuf, Unreadable>>,
+    ) -> Result<InputStats, Canceled> {
         for file in files {
             match file {
                 Ok(path) => self.read_file(&path)?,
-                Err((path, error)) => self.stats.record_unreadable(&path, &error),
+                Err(Unreadable { path, error }) => self.stats.record_unreadable(&path, &error),
             }
         }
 
@@ -180,7 +187,7 @@ impl Reader {
         Ok(self.stats)
     }
 
-    fn read_file(&mut self, path: &Path) -> Result<(), Cancelled> {
+    fn read_file(&mut self, path: &Path) -> Result<(), Canceled> {
         let (head, mut rest) = match open(path) {
             Ok(OpenedFile::Text { head, rest }) => (head, rest),
             Ok(OpenedFile::Binary) => {
@@ -204,13 +211,12 @@ impl Reader {
 
         loop {
             let remaining = self.chunk_size - self.buffer.len();
-            match (&mut rest)
-                .take(remaining as u64)
-                .read_to_end(&mut self.buffer)
-            {
+            let mut limited = (&mut rest).take(remaining as u64);
+            match limited.read_to_end(&mut self.buffer) {
                 Ok(read) => {
                     self.stats.bytes += read as u64;
-                    if read < remaining {
+                    let is_at_end = read < remaining;
+                    if is_at_end {
                         break;
                     }
                 }
@@ -225,6 +231,7 @@ impl Reader {
             self.send_chunk(self.split_point())?;
         }
 
+        // The newline separates the last word from the first word of the next file.
         self.buffer.push(b'\n');
         if self.buffer.len() >= self.chunk_size {
             self.send_chunk(self.buffer.len())?;
@@ -240,7 +247,8 @@ impl Reader {
         last.map_or(self.buffer.len(), |separator| separator + 1)
     }
 
-    fn send_chunk(&mut self, length: usize) -> Result<(), Cancelled> {
+    /// Sends the first `length` bytes of the buffer, and keeps the rest for the next chunk.
+    fn send_chunk(&mut self, length: usize) -> Result<(), Canceled> {
         if length == 0 {
             return Ok(());
         }
@@ -254,6 +262,6 @@ impl Reader {
         self.next_id += 1;
 
         let sent = self.chunks.blocking_send(Chunk { id, text });
-        sent.map_err(|_| Cancelled)
+        sent.map_err(|_| Canceled)
     }
 }

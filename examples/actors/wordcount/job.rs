@@ -67,6 +67,7 @@ impl JobResult {
 
 pub async fn run(config: &JobConfig, bar: &ProgressBar) -> Result<JobResult, BoxError> {
     let system = System::new("wordcount");
+
     // A reducer holds the only copy of its counts, so it cannot be restarted: the job fails
     // instead.
     let reducers = system
@@ -80,9 +81,9 @@ pub async fn run(config: &JobConfig, bar: &ProgressBar) -> Result<JobResult, Box
         fail_every: config.fail_every,
         ..FaultInjector::default()
     });
+
     let mapper_reducers = reducers.clone();
     let mapper_injector = Arc::clone(&injector);
-
     // Mappers are stateless, so they restart immediately and without limit.
     let mappers = system
         .pool("mappers", config.mappers.get(), move || {
@@ -100,9 +101,9 @@ pub async fn run(config: &JobConfig, bar: &ProgressBar) -> Result<JobResult, Box
     let reader = Reader::new(config.chunk_size, sender);
     let files = FileWalker::new(&config.roots);
     let reader = tokio::task::spawn_blocking(move || reader.read(files));
+
     let mut result = coordinate(config, &mappers, chunks, bar).await?;
-    let input = reader.await?;
-    result.input = input.map_err(|_| "the reader was canceled")?;
+    result.input = reader.await?.map_err(|_| "the reader was canceled")?;
 
     for ReduceOutput { counts, duplicates } in collect_results(&reducers).await? {
         result.counts.push(counts);
@@ -110,6 +111,7 @@ pub async fn run(config: &JobConfig, bar: &ProgressBar) -> Result<JobResult, Box
     }
 
     result.attempts = injector.attempts.load(Ordering::Relaxed);
+
     system.shutdown().await?;
     result.check_total()?;
     Ok(result)
@@ -125,6 +127,7 @@ async fn coordinate(
     let mut result = JobResult::default();
     let mut pending = BTreeSet::new();
     let mut in_flight = FuturesUnordered::new();
+
     loop {
         tokio::select! {
             biased;

@@ -149,6 +149,7 @@ async fn run(args: Args) -> Result<(), BoxError> {
     let nodes = args.nodes.map(usize::from);
     let per_node = |count: usize| NonZeroUsize::new(nodes? * count);
     let mappers = per_node(4).or(args.mappers).unwrap_or(cores);
+
     let config = JobConfig {
         roots,
         mappers,
@@ -258,6 +259,7 @@ fn report(config: &JobConfig, result: &JobResult, elapsed: Duration, top: usize)
 
 /// Returns the `top` most frequent words. Ties are broken alphabetically.
 fn top_words(result: &JobResult, top: usize) -> Vec<(&str, u64)> {
+    // The top of the heap is the least frequent word, which is evicted first.
     let mut heap = BinaryHeap::new();
     for (word, count) in result.counts.iter().flat_map(words::WordCounts::iter) {
         heap.push((Reverse(count), word));
@@ -266,8 +268,10 @@ fn top_words(result: &JobResult, top: usize) -> Vec<(&str, u64)> {
         }
     }
 
-    let sorted = heap.into_sorted_vec().into_iter();
-    sorted.map(|(Reverse(count), word)| (word, count)).collect()
+    heap.into_sorted_vec()
+        .into_iter()
+        .map(|(Reverse(count), word)| (word, count))
+        .collect()
 }
 
 /// Compares `result` with a sequential count of the same files.
@@ -279,8 +283,8 @@ fn check(config: &JobConfig, result: &JobResult) -> Result<(), BoxError> {
             words::count_sequentially(head.chain(rest), &mut expected)?;
         }
     }
-
     let elapsed = start.elapsed();
+
     let counted = result.counts.iter().flat_map(words::WordCounts::iter);
     for (word, count) in counted {
         let expected = expected.remove(word).unwrap_or(0);

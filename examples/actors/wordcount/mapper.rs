@@ -39,6 +39,7 @@ impl FaultInjector {
     /// The message prefix that distinguishes injected panics from real ones.
     pub const PANIC_PREFIX: &str = "injected failure";
 
+    /// Counts an attempt, and returns whether it should fail.
     fn should_fail(&self) -> bool {
         let attempt = self.attempts.fetch_add(1, Ordering::Relaxed) + 1;
         self.fail_every
@@ -49,16 +50,16 @@ impl FaultInjector {
 pub struct Mapper {
     reducers: Pool<ReducerMsg>,
     injector: Arc<FaultInjector>,
+    /// A buffer for the lower-case copy of a chunk, reused between chunks.
     text: Vec<u8>,
 }
 
 impl Mapper {
     pub fn new(reducers: Pool<ReducerMsg>, injector: Arc<FaultInjector>) -> Self {
-        let text = Vec::new();
         Self {
             reducers,
             injector,
-            text,
+            text: Vec::new(),
         }
     }
 
@@ -97,6 +98,7 @@ impl Actor for Mapper {
         let MapperMsg::Map(MapTask { chunk, watermark }, reply) = message;
         let should_fail = self.injector.should_fail();
         let (partitions, stats) = self.count(&chunk);
+
         for (partition, counts) in partitions.into_iter().enumerate() {
             if should_fail && partition == PARTITIONS / 2 {
                 panic!("{} in chunk {}", FaultInjector::PANIC_PREFIX, chunk.id);

@@ -58,13 +58,14 @@ impl Reducer {
             self.seen = self.seen.split_off(&(partial.watermark, 0));
         }
 
-        let is_new = partial.chunk_id >= self.watermark
-            && self.seen.insert((partial.chunk_id, partial.partition));
-        if is_new {
-            self.output.counts.merge(&partial.counts);
-        } else {
+        let key = (partial.chunk_id, partial.partition);
+        if partial.chunk_id < self.watermark || self.seen.contains(&key) {
             self.output.duplicates += 1;
+            return;
         }
+
+        self.seen.insert(key);
+        self.output.counts.merge(&partial.counts);
     }
 }
 

@@ -16,9 +16,11 @@ pub const MAX_TOKEN_LEN: usize = 4_096;
 /// Returns whether `byte` separates tokens, which is true of all ASCII except letters, digits and
 /// `_`. Non-ASCII bytes are never separators, so a separator cannot split a character.
 pub fn is_separator(byte: u8) -> bool {
-    BYTE_CLASSES[usize::from(byte)] == 0
+    BYTE_CLASSES[usize::from(byte)] == SEPARATOR
 }
 
+// The classes of bytes. They are bit flags, so that those of a token can be combined.
+const SEPARATOR: u8 = 0;
 const ASCII: u8 = 1;
 const NON_ASCII: u8 = 2;
 
@@ -27,7 +29,7 @@ const BYTE_CLASSES: [u8; 256] = {
     let mut byte = 0;
     while byte < 128 {
         let is_word = (byte as u8).is_ascii_alphanumeric() || byte as u8 == b'_';
-        classes[byte] = if is_word { ASCII } else { 0 };
+        classes[byte] = if is_word { ASCII } else { SEPARATOR };
         byte += 1;
     }
 
@@ -43,9 +45,9 @@ pub fn for_each_word(text: &[u8], mut visit: impl FnMut(&[u8])) -> u64 {
     let mut splits = 0;
     while let Some(gap) = text[pos..].iter().position(|byte| !is_separator(*byte)) {
         let start = pos + gap;
-        let mut seen_classes = 0;
         pos = start;
 
+        let mut seen_classes = 0;
         while pos < text.len() && !is_separator(text[pos]) {
             seen_classes |= BYTE_CLASSES[usize::from(text[pos])];
             pos += 1;
@@ -68,7 +70,7 @@ pub fn for_each_word(text: &[u8], mut visit: impl FnMut(&[u8])) -> u64 {
 
 fn for_each_unicode_word(token: &[u8], visit: impl FnMut(String)) {
     String::from_utf8_lossy(token)
-        .split(|c: char| !c.is_alphanumeric() && c != '_')
+        .split(|character: char| !character.is_alphanumeric() && character != '_')
         .filter(|word| !word.is_empty())
         .map(str::to_lowercase)
         .for_each(visit);

@@ -17,11 +17,15 @@ pub fn bar_chart(series: &Series, y_max: u32) -> String {
     let mut text = format!("{}\n", series.name);
     for row in (0..ROWS).rev() {
         let label = y_max * (row + 1) / ROWS;
-        let bars = series.values.iter().map(|value| {
-            let eighths = (value * ROWS * 8).div_ceil(y_max).saturating_sub(row * 8);
-            EIGHTHS[eighths.min(8) as usize]
-        });
-        let bars: String = bars.collect();
+        let bars: String = series
+            .values
+            .iter()
+            .map(|value| {
+                // The height of the bar above the bottom of this row, in eighths of a row.
+                let eighths = (value * ROWS * 8).div_ceil(y_max).saturating_sub(row * 8);
+                EIGHTHS[eighths.min(8) as usize]
+            })
+            .collect();
         let _ = writeln!(text, "{label:>5} ┤{}", bars.trim_end());
     }
 
@@ -55,15 +59,14 @@ pub fn svg(series: &[Series], y_max: u32) -> String {
             format!("{x:.1},{y:.1}")
         });
         let points = points.collect::<Vec<_>>().join(" ");
-        let color = line.color;
-        let name = line.name;
 
-        let y = HEIGHT + 40.0 + 16.0 * index as f64;
+        let Series { name, color, .. } = line;
         let _ = writeln!(
             text,
             r#"<polyline fill="none" stroke="{color}" stroke-width="2" points="{points}"/>"#
         );
 
+        let y = HEIGHT + 40.0 + 16.0 * index as f64;
         let _ = writeln!(text, r#"<text x="50" y="{y}" fill="{color}">{name}</text>"#);
     }
 

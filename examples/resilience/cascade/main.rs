@@ -37,7 +37,7 @@ use greenroom::resilience::Criticality;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use chart::{Series, bar_chart, svg};
-use services::{Downstream, REQUEST_TIMEOUT, ShopMsg};
+use services::{Downstream, Policies, REQUEST_TIMEOUT, ShopMsg};
 
 #[derive(Parser)]
 struct Args {
@@ -72,8 +72,9 @@ impl Goodput {
     }
 
     fn total(&self) -> Vec<u32> {
-        let pairs = self.checkouts.iter().zip(&self.browses);
-        pairs
+        self.checkouts
+            .iter()
+            .zip(&self.browses)
             .map(|(checkouts, browses)| checkouts + browses)
             .collect()
     }
@@ -82,18 +83,18 @@ impl Goodput {
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<(), Box<dyn Error>> {
     let args = Args::parse();
-    let unprotected = run(false).await?;
-    let protected = run(true).await?;
+    let unprotected = run(Policies::Off).await?;
+    let protected = run(Policies::On).await?;
 
     render_charts(&args, &unprotected, &protected)?;
     check(&unprotected, &protected)
 }
 
 /// Starts the three services, applies one minute of load and returns the goodput.
-async fn run(with_policies: bool) -> Result<Goodput, Box<dyn Error>> {
+async fn run(policies: Policies) -> Result<Goodput, Box<dyn Error>> {
     let system = System::builder("cascade").seed([7; 32]).build();
-    let shop = services::spawn(&system, with_policies).await?;
-    let shop = Arc::new(Downstream::new(&shop, with_policies)?);
+    let shop = services::spawn(&system, policies).await?;
+    let shop = Arc::new(Downstream::new(&shop, policies)?);
     let goodput = Arc::new(Mutex::new(Goodput {
         checkouts: vec![0; SECONDS],
         browses: vec![0; SECONDS],
@@ -104,6 +105,8 @@ async fn run(with_policies: bool) -> Result<Goodput, Box<dyn Error>> {
     let clients =
         criticalities.map(|criticality| generate_load(&shop, &goodput, criticality, start));
     futures::future::join_all(clients).await;
+
+    // Let the last requests finish or time out.
     sleep(4 * REQUEST_TIMEOUT).await;
     system.shutdown().await?;
 
@@ -127,6 +130,7 @@ async fn generate_load(
         let second_start = start + Duration::from_secs(second as u64);
         for number in 0..rate {
             sleep_until(second_start + Duration::from_secs(1) * number / rate).await;
+
             let shop = Arc::clone(shop);
             let goodput = Arc::clone(goodput);
             tokio::spawn(async move {
@@ -150,21 +154,27 @@ fn render_charts(
 ) -> Result<(), Box<dyn Error>> {
     let offered = (0..SECONDS).map(|second| CHECKOUT_RATE + browse_rate(second));
     let series = [
-        ("offered load", "#888888", offered.collect()),
-        ("goodput without policies", "#cc3311", unprotected.total()),
-        ("goodput with policies", "#0077bb", protected.total()),
-        (
-            "checkout goodput with policies",
-            "#009988",
-            protected.checkouts.clone(),
-        ),
+        Series {
+            name: "offered load",
+            color: "#888888",
+            values: offered.collect(),
+        },
+        Series {
+            name: "goodput without policies",
+            color: "#cc3311",
+            values: unprotected.total(),
+        },
+        Series {
+            name: "goodput with policies",
+            color: "#0077bb",
+            values: protected.total(),
+        },
+        Series {
+            name: "checkout goodput with policies",
+            color: "#009988",
+            values: protected.checkouts.clone(),
+        },
     ];
-
-    let series = series.map(|(name, color, values)| Series {
-        name,
-        color,
-        values,
-    });
 
     for line in &series {
         println!("{}", bar_chart(line, CHART_Y_MAX));
@@ -188,6 +198,7 @@ fn check(unprotected: &Goodput, protected: &Goodput) -> Result<(), Box<dyn Error
     let total_rate = |second| CHECKOUT_RATE + browse_rate(second);
     let before = 0..OVERLOAD.start;
     let after = OVERLOAD.end..OVERLOAD.end + 4;
+
     for (name, goodput) in [("without", unprotected), ("with", protected)] {
         let total = goodput.total();
         println!(

@@ -12,6 +12,13 @@ use tokio::time::sleep;
 /// The timeout of a client request, and of each call from one service to the next.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Whether the services protect themselves with resilience policies.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Policies {
+    Off,
+    On,
+}
+
 /// The error for a request that could not be served.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestFailed;
@@ -34,8 +41,8 @@ pub enum Downstream<M> {
 }
 
 impl<M: Send + 'static> Downstream<M> {
-    pub fn new(pool: &Pool<M>, with_policies: bool) -> Result<Self, Box<dyn std::error::Error>> {
-        if !with_policies {
+    pub fn new(pool: &Pool<M>, policies: Policies) -> Result<Self, Box<dyn std::error::Error>> {
+        if policies == Policies::Off {
             return Ok(Self::Unguarded(pool.clone()));
         }
 
@@ -71,11 +78,12 @@ impl<M: Send + 'static> Downstream<M> {
 
                 Err(RequestFailed)
             }
-            Self::Guarded(guarded) => {
-                let request = guarded.ask(|reply| make_message(criticality, reply));
-                let request = request.criticality(criticality).classify(classify);
-                request.await.map_err(|_| RequestFailed)?
-            }
+            Self::Guarded(guarded) => guarded
+                .ask(|reply| make_message(criticality, reply))
+                .criticality(criticality)
+                .classify(classify)
+                .await
+                .map_err(|_| RequestFailed)?,
         }
     }
 }
@@ -93,58 +101,68 @@ impl Stock {
 }
 
 /// The order service, which reserves stock for each order.
-pub struct Orders(Arc<Downstream<StockMsg>>);
+pub struct Orders {
+    stock: Arc<Downstream<StockMsg>>,
+}
 
 #[actor(pub)]
 impl Orders {
     #[message]
     async fn order(&mut self, criticality: Criticality) -> Result<(), RequestFailed> {
         sleep(Duration::from_millis(5)).await;
-        self.0.call(criticality, StockMsg::Reserve).await
+        self.stock.call(criticality, StockMsg::Reserve).await
     }
 }
 
 /// The front end that clients call.
-pub struct Shop(Arc<Downstream<OrdersMsg>>);
+pub struct Shop {
+    orders: Arc<Downstream<OrdersMsg>>,
+}
 
 #[actor(pub)]
 impl Shop {
     #[message]
     async fn request(&mut self, criticality: Criticality) -> Result<(), RequestFailed> {
-        self.0.call(criticality, OrdersMsg::Order).await
+        self.orders.call(criticality, OrdersMsg::Order).await
     }
 }
 
 /// Spawns the three services in dependency order and returns the shop.
 pub async fn spawn(
     system: &System,
-    with_policies: bool,
+    policies: Policies,
 ) -> Result<Pool<ShopMsg>, Box<dyn std::error::Error>> {
-    let stock = spawn_pool(system, "stock", 2, with_policies, || Stock).await?;
-    let downstream = Arc::new(Downstream::new(&stock, with_policies)?);
-    let orders = move || Orders(Arc::clone(&downstream));
-    let orders = spawn_pool(system, "orders", 16, with_policies, orders).await?;
-    let downstream = Arc::new(Downstream::new(&orders, with_policies)?);
-    let shop = move || Shop(Arc::clone(&downstream));
-    Ok(spawn_pool(system, "shop", 32, with_policies, shop).await?)
+    let stock = spawn_pool(system, "stock", 2, policies, || Stock).await?;
+
+    let stock_client = Arc::new(Downstream::new(&stock, policies)?);
+    let new_orders = move || Orders {
+        stock: Arc::clone(&stock_client),
+    };
+    let orders = spawn_pool(system, "orders", 16, policies, new_orders).await?;
+
+    let orders_client = Arc::new(Downstream::new(&orders, policies)?);
+    let new_shop = move || Shop {
+        orders: Arc::clone(&orders_client),
+    };
+    Ok(spawn_pool(system, "shop", 32, policies, new_shop).await?)
 }
 
-/// Spawns a worker pool. If `shed_load` is set, its mailboxes use CoDel to shed messages while the
-/// queueing delay stays above 40 ms.
+/// Spawns a worker pool. With policies, its mailboxes use CoDel to shed messages while the queueing
+/// delay stays above 40 ms.
 async fn spawn_pool<A: Actor>(
     system: &System,
     name: &str,
     workers: usize,
-    shed_load: bool,
+    policies: Policies,
     factory: impl Fn() -> A + Send + Sync + 'static,
 ) -> Result<Pool<A::Msg>, PoolError> {
     let codel = CodelConfig::target(Duration::from_millis(40));
     system
         .pool(name, workers, factory)
         .routing(Routing::least_loaded())
-        .mailbox(move |mailbox| match shed_load {
-            true => mailbox.shed(codel),
-            false => mailbox,
+        .mailbox(move |mailbox| match policies {
+            Policies::On => mailbox.shed(codel),
+            Policies::Off => mailbox,
         })
         .await
 }

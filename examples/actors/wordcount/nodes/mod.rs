@@ -37,12 +37,15 @@ pub async fn run(
 ) -> Result<JobResult, Box<dyn Error>> {
     let mut processes = ProcessCluster::<()>::start(nodes).await?;
     let system = System::new("scheduler");
+    let node = Node::builder("scheduler", "127.0.0.1:0")
+        .down_after(DOWN_AFTER)
+        .start(&system)
+        .await?;
 
-    let node = Node::builder("scheduler", "127.0.0.1:0").down_after(DOWN_AFTER);
-    let node = node.start(&system).await?;
     let mut workers = Vec::new();
     for index in 0..nodes {
-        workers.push(WorkerRef::lookup(&node.connect(processes.address(index)).await?).await?);
+        let peer = node.connect(processes.address(index)).await?;
+        workers.push(WorkerRef::lookup(&peer).await?);
     }
 
     let mut scheduler = Scheduler::new(config, workers.clone())?;

@@ -46,6 +46,7 @@ impl WorkerRef {
     ) -> Result<WordCounts, Box<dyn Error>> {
         let request = self.executor.reduce(partition, locations);
         let blocks = request.timeout(TASK_TIMEOUT).await??;
+
         let mut counts = WordCounts::default();
         merge_blocks(blocks, &mut counts).await?;
         Ok(counts)
@@ -97,9 +98,10 @@ impl<'a> Scheduler<'a> {
 
     /// Computes all missing map outputs or, if there are none, runs one reduce task per worker.
     pub async fn run_wave(&mut self) -> Result<(), Box<dyn Error>> {
-        let outcome = match self.locations.len() < self.config.mappers.get() {
-            true => self.run_maps().await,
-            false => self.run_reduces().await,
+        let outcome = if self.locations.len() < self.config.mappers.get() {
+            self.run_maps().await
+        } else {
+            self.run_reduces().await
         };
         let Err(error) = outcome else {
             return Ok(());
@@ -125,6 +127,7 @@ impl<'a> Scheduler<'a> {
         let config = self.config;
         let missing = (0..config.mappers.get()).filter(|map| !self.locations.contains_key(map));
         let assignments: Vec<_> = missing.zip(self.workers.iter().cycle()).collect();
+
         let tasks = assignments.iter().map(|(index, worker)| {
             worker.map(MapTask {
                 roots: self.roots.clone(),
@@ -134,8 +137,9 @@ impl<'a> Scheduler<'a> {
                 chunk_size: config.chunk_size,
             })
         });
-
         let results = join_all(tasks).await;
+
+        // Every success is kept, and the first failure is returned.
         let mut outcome = Ok(());
         for ((index, worker), result) in assignments.into_iter().zip(results) {
             match result {
@@ -165,8 +169,8 @@ impl<'a> Scheduler<'a> {
             .iter()
             .map(|(partition, worker)| worker.reduce(*partition, self.locations.clone()));
         let results = join_all(tasks).await;
-        let mut outcome = Ok(());
 
+        let mut outcome = Ok(());
         for ((partition, worker), result) in assignments.into_iter().zip(results) {
             match result {
                 Ok(counts) => self.reduced.push(counts),

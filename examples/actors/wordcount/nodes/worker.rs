@@ -52,6 +52,7 @@ impl MapTask {
         let files = FileWalker::new(&self.roots)
             .skip(self.index)
             .step_by(self.map_partitions);
+
         let (sender, mut chunks) = mpsc::channel(1);
         let reader = Reader::new(self.chunk_size, sender);
         let reader = std::thread::spawn(move || reader.read(files).ok());
@@ -72,10 +73,15 @@ impl MapTask {
 
 fn to_blocks(counts: &WordCounts) -> Vec<Block> {
     let mut words = counts.iter().map(|(word, count)| (word.to_owned(), count));
-    let blocks = std::iter::repeat_with(|| words.by_ref().take(WORDS_PER_BLOCK).collect());
-    blocks
-        .take_while(|block: &Block| !block.is_empty())
-        .collect()
+
+    let mut blocks = Vec::new();
+    loop {
+        let block: Block = words.by_ref().take(WORDS_PER_BLOCK).collect();
+        if block.is_empty() {
+            return blocks;
+        }
+        blocks.push(block);
+    }
 }
 
 pub async fn merge_blocks(
@@ -90,31 +96,42 @@ pub async fn merge_blocks(
     Ok(())
 }
 
-/// The output of every map task that has run on this worker, with the task's index.
+/// The output of every map task that has run on this worker.
 #[derive(Default)]
-pub struct Store(Vec<(usize, Arc<Vec<Vec<Block>>>)>);
+pub struct Store {
+    outputs: Vec<MapOutput>,
+}
+
+struct MapOutput {
+    /// The index of the map task.
+    map: usize,
+    /// The blocks for each reduce partition.
+    partitions: Arc<Vec<Vec<Block>>>,
+}
 
 #[actor(pub, remote = "wordcount/store@1")]
 impl Store {
     #[message]
     fn put(&mut self, map: usize, output: Vec<Vec<Block>>) {
-        self.0.push((map, Arc::new(output)));
+        let partitions = Arc::new(output);
+        self.outputs.push(MapOutput { map, partitions });
     }
 
     #[message]
     fn completed_maps(&mut self) -> Vec<usize> {
-        self.0.iter().map(|(map, _)| *map).collect()
+        self.outputs.iter().map(|output| output.map).collect()
     }
 
     /// Returns the blocks that map task `map` produced for `partition`.
     #[message]
     fn fetch(&mut self, map: usize, partition: usize) -> Option<RemoteStream<Block>> {
-        let (_, output) = self.0.iter().find(|(index, _)| *index == map)?;
-        let output = Arc::clone(output);
-        let indexes = stream::iter(0..output.get(partition)?.len());
-        Some(RemoteStream::new(
-            indexes.map(move |index| output[partition][index].clone()),
-        ))
+        let output = self.outputs.iter().find(|output| output.map == map)?;
+        let partitions = Arc::clone(&output.partitions);
+        let block_count = partitions.get(partition)?.len();
+
+        let blocks =
+            stream::iter(0..block_count).map(move |index| partitions[partition][index].clone());
+        Some(RemoteStream::new(blocks))
     }
 }
 
@@ -131,6 +148,7 @@ impl Executor {
         let index = task.index;
         let computed = tokio::task::spawn_blocking(move || task.compute()).await;
         let (output, report) = computed.map_err(|error| error.to_string())??;
+
         let stored = self.store.put(index, output).await;
         stored.map_err(|error| error.to_string())?;
 
@@ -178,8 +196,12 @@ impl Executor {
 /// Runs a worker until the scheduler's process closes its stdin.
 pub async fn serve(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let system = System::new(spec.name());
-    let node = spec.node_builder().down_after(DOWN_AFTER);
-    let node = node.start(&system).await?;
+    let node = spec
+        .node_builder()
+        .down_after(DOWN_AFTER)
+        .start(&system)
+        .await?;
+
     let store = system.spawn("store", Store::default).await?;
     node.publish("store", &store);
 
@@ -189,6 +211,8 @@ pub async fn serve(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     };
     let executor = system.spawn("executor", move || executor.clone()).await?;
     node.publish("executor", &executor);
+
+    // The parent process reads the address from the first line of stdout.
     println!("{}", node.address());
     tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
 
