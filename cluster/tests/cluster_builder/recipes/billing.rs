@@ -1,99 +1,43 @@
-//! Monthly billing. A declined card is tried three times, with an email after each.
+//! Tests of the entity of the `billing` example.
+
+#[path = "../../../../examples/recipes/billing/subscription.rs"]
+mod subscription;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use greenroom::durable::{Schedule, StepError, Task, TaskError};
+use greenroom::durable::StepError;
 use greenroom::prelude::*;
 use greenroom::testkit::{ExternalService, Simulation};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+use subscription::{Plan, Subscription, SubscriptionCalls as _};
 
-struct Subscription(Provider);
+const DAY: Duration = Duration::from_hours(24);
 
-/// The state has whether each invoice is paid.
-#[entity(name = "subscriptions", state = Vec<bool>)]
-impl Subscription {
-    #[message]
-    fn open(&self, ctx: &mut EntityContext<Self>) {
-        let monthly = Schedule::after(30 * DAY).every(30 * DAY);
-        ctx.set_timer("bill", monthly).bill();
-    }
-
-    #[message]
-    fn bill(&self, ctx: &mut EntityContext<Self>) {
-        self.collect(ctx.state().len(), 1, ctx);
-        ctx.state_mut().push(false);
-    }
-
-    #[message]
-    fn collect(&self, invoice: usize, round: u32, ctx: &mut EntityContext<Self>) {
-        // With one name for all, this would cancel an earlier charge that is still retried.
-        let charge = ctx.run(invoice).charge(ctx.key().clone());
-        charge.then().charged(invoice, round);
-    }
-
-    #[task]
-    async fn charge(&self, customer: String, task: Task) -> Result<(), StepError> {
-        self.0.call("charge", customer, task.idempotency_key).await
-    }
-
-    #[message]
-    fn charged(
-        &self,
-        invoice: usize,
-        round: u32,
-        outcome: Result<(), TaskError>,
-        ctx: &mut EntityContext<Self>,
-    ) {
-        if outcome.is_ok() {
-            ctx.state_mut()[invoice] = true;
-            return;
-        }
-
-        let name = format!("reminder {round} of invoice {invoice}");
-        ctx.run(&name).email(ctx.key().clone());
-
-        let later = Schedule::after(3 * DAY);
-        match round {
-            ..3 => ctx.set_timer(&name, later).collect(invoice, round + 1),
-            _ => self.cancel(ctx),
-        }
-    }
-
-    #[task]
-    async fn email(&self, customer: String, task: Task) -> Result<(), StepError> {
-        self.0.call("email", customer, task.idempotency_key).await
-    }
-
-    /// Invoices that have been issued are still collected.
-    #[message]
-    fn cancel(&self, ctx: &mut EntityContext<Self>) {
-        ctx.cancel_timer("bill");
-    }
-
-    #[message]
-    fn plan(&self, ctx: &mut EntityContext<Self>) -> (bool, Vec<bool>) {
-        (ctx.has_timer("bill"), ctx.state().clone())
-    }
-}
-
-// The rest is the test.
-
-/// Has the requests by their idempotency keys, and declines Bob's card.
+/// A provider that records the requests by their idempotency keys, and declines Bob's card.
 #[derive(Clone)]
 struct Provider(ExternalService<BTreeMap<String, String>>);
 
 impl Provider {
+    async fn charge(&self, customer: String, key: String) -> Result<(), StepError> {
+        self.call("charge", customer, key).await
+    }
+
+    async fn email(&self, customer: String, key: String) -> Result<(), StepError> {
+        self.call("email", customer, key).await
+    }
+
     async fn call(&self, action: &str, customer: String, key: String) -> Result<(), StepError> {
         let request = format!("{action} {customer}");
         let call = self
             .0
-            .call(move |it| it.entry(key).or_insert(request) != "charge bob");
+            .call(move |requests| requests.entry(key).or_insert(request) != "charge bob");
         let is_accepted = call.await.map_err(StepError::unknown)?;
-        is_accepted
-            .then_some(())
-            .ok_or_else(|| StepError::refused("declined"))
+        if !is_accepted {
+            return Err(StepError::refused("declined"));
+        }
+
+        Ok(())
     }
 }
 
@@ -103,7 +47,14 @@ fn billing_charges_each_invoice_once_under_random_faults() {
     let client = Provider(provider.clone());
     let setup = move |cluster: Cluster| {
         let client = client.clone();
-        async move { cluster.durable(move |_| Subscription(client.clone())).await }
+        async move {
+            cluster
+                .durable(move |_| Subscription {
+                    provider: client.clone(),
+                    day: DAY,
+                })
+                .await
+        }
     };
 
     Simulation::new(3, setup)
@@ -121,17 +72,32 @@ fn billing_charges_each_invoice_once_under_random_faults() {
             }
 
             for (customer, expected) in [
-                ("ann", (true, vec![true; 2])),
-                ("bob", (false, vec![false])),
+                (
+                    "ann",
+                    Plan {
+                        is_active: true,
+                        paid: vec![true; 2],
+                    },
+                ),
+                (
+                    "bob",
+                    Plan {
+                        is_active: false,
+                        paid: vec![false],
+                    },
+                ),
             ] {
                 assert_eq!(
-                    sim.retry(async |it| it.get(customer).plan().await).await,
+                    sim.retry(async |plans| plans.get(customer).plan().await)
+                        .await,
                     expected
                 );
             }
 
-            let count =
-                |request| provider.inspect(|it| it.values().filter(|it| *it == request).count());
+            let count = |request| {
+                provider
+                    .inspect(|requests| requests.values().filter(|seen| *seen == request).count())
+            };
             assert_eq!(
                 ["charge ann", "charge bob", "email bob"].map(count),
                 [2, 3, 3]
@@ -141,7 +107,10 @@ fn billing_charges_each_invoice_once_under_random_faults() {
 
 #[test]
 fn next_invoice_does_not_cancel_a_pending_charge() {
-    let subscription = Subscription(Provider(ExternalService::new("unused")));
+    let subscription = Subscription {
+        provider: Provider(ExternalService::new("unused")),
+        day: DAY,
+    };
     let ctx = &mut EntityContext::<Subscription>::for_test("ann");
     subscription.bill(ctx);
     subscription.bill(ctx);

@@ -1,0 +1,72 @@
+//! [`Chat`]: an entity whose events are the turns of a conversation.
+
+use std::time::Duration;
+
+use greenroom::durable::{Schedule, StepError, Task, TaskError};
+use greenroom::prelude::*;
+use serde::{Deserialize, Serialize};
+
+use super::Agent;
+
+/// The time after which a tool call that nobody has approved is denied.
+const APPROVAL_TIMEOUT: Duration = Duration::from_hours(24);
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Turn {
+    Prompt(String),
+    /// The model asks for a tool. Unless the call is safe, a person must approve it.
+    ToolCall {
+        tool: String,
+        is_safe: bool,
+    },
+    /// A person allows this tool to run.
+    Approved(String),
+    ToolResult(String),
+    Answer(String),
+}
+
+pub struct Chat {
+    pub agent: Agent,
+}
+
+#[entity(pub, name = "chats", state = Vec<Turn>, event = Turn)]
+impl Chat {
+    fn apply(turns: &mut Vec<Turn>, turn: &Turn) {
+        turns.push(turn.clone());
+    }
+
+    /// Appends `turn` at the index `number`, and starts the next turn. A failed task ends the
+    /// conversation with its error as the answer.
+    #[message]
+    fn add(&self, number: usize, turn: Result<Turn, TaskError>, ctx: &mut EntityContext<Self>) {
+        // An approval and its timeout have the same number, so the later one is ignored.
+        if number != ctx.state().len() {
+            return;
+        }
+
+        let turn = turn.unwrap_or_else(|error| Turn::Answer(error.to_string()));
+        let turns = ctx.persist(turn.clone()).clone();
+
+        let next = number + 1;
+        match turn {
+            Turn::Answer(_) => {}
+            Turn::ToolCall { is_safe: false, .. } => {
+                let denial = Turn::ToolResult("denied".into());
+                ctx.set_timer("approval", Schedule::after(APPROVAL_TIMEOUT))
+                    .add(next, Ok(denial));
+            }
+            _ => ctx.run("turn").advance(turns).then().add(next),
+        }
+    }
+
+    /// Runs the tool that the last turn names, or else calls the model.
+    #[task(timeout = Duration::from_secs(300))]
+    async fn advance(&self, turns: Vec<Turn>, task: Task) -> Result<Turn, StepError> {
+        self.agent.next_turn(turns, task.idempotency_key).await
+    }
+
+    #[message]
+    fn turns(&self, ctx: &mut EntityContext<Self>) -> Vec<Turn> {
+        ctx.state().clone()
+    }
+}
