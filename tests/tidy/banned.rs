@@ -58,6 +58,28 @@ pub(crate) fn check_unstable(source: &Source) -> Vec<String> {
         .collect()
 }
 
+/// The directories of the examples that must build when they are copied into a new project.
+const COPYABLE_EXAMPLES: [&str; 3] = [
+    "examples/actors/",
+    "examples/recipes/",
+    "examples/resilience/",
+];
+
+/// Reports a crate of this workspace other than `greenroom` in the examples that can be copied. The
+/// compiler would accept it, because they share a package with those that use the launcher.
+pub(crate) fn check_copyable(source: &Source) -> Vec<String> {
+    let path = &source.path;
+    if !COPYABLE_EXAMPLES.iter().any(|dir| path.starts_with(dir)) {
+        return Vec::new();
+    }
+
+    source
+        .all_code()
+        .filter(|(_, code)| code.contains("greenroom_"))
+        .map(|(line, _)| format!("{path}:{line}: a copy of this example has only `greenroom`"))
+        .collect()
+}
+
 fn is_published(source: &Source) -> bool {
     ["actor/", "cluster/", "protocols/", "resilience/"]
         .iter()
@@ -117,6 +139,21 @@ mod tests {
             ("examples/distributed/simulate_machine.rs", import, 0),
         ] {
             let violations = check_unstable(&Source::new(path, text));
+            assert_eq!(violations.len(), count, "{path}: {text}");
+        }
+    }
+
+    #[test]
+    fn unpublished_crate_is_reported_in_copyable_examples() {
+        let launcher = "use greenroom_launcher::NodeSpec;";
+        for (path, text, count) in [
+            ("examples/actors/a.rs", launcher, 1),
+            ("examples/recipes/a/main.rs", launcher, 1),
+            ("examples/resilience/a.rs", "greenroom_support::a();", 1),
+            ("examples/actors/a.rs", "use greenroom::prelude::*;", 0),
+            ("examples/distributed/a.rs", launcher, 0),
+        ] {
+            let violations = check_copyable(&Source::new(path, text));
             assert_eq!(violations.len(), count, "{path}: {text}");
         }
     }

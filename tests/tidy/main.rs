@@ -55,6 +55,11 @@ fn examples_use_only_the_stable_api() {
 }
 
 #[test]
+fn introductory_examples_use_only_published_crates() {
+    check(banned::check_copyable);
+}
+
+#[test]
 fn modules_import_only_lower_layers() {
     check(layers::check_imports);
 }
