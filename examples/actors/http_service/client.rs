@@ -35,8 +35,8 @@ impl Client {
         Self { http, address }
     }
 
-    /// Sends a POST request if there is a `body`, and a GET request otherwise. Times out after 10
-    /// s.
+    /// Sends a POST request if there is a `body`, and a GET request otherwise. It times out after
+    /// 10 s.
     pub async fn request(
         &self,
         path: &str,
@@ -56,10 +56,14 @@ impl Client {
 
         let exchange = async {
             let response = self.http.request(request).await?;
-            let status = response.status();
 
-            let retry_after = response.headers().get(header::RETRY_AFTER);
-            let retry_after = retry_after.and_then(|value| Some(value.to_str().ok()?.to_owned()));
+            let status = response.status();
+            let retry_after = response
+                .headers()
+                .get(header::RETRY_AFTER)
+                .and_then(|value| value.to_str().ok())
+                .map(str::to_owned);
+
             let bytes = response.into_body().collect().await?.to_bytes();
             Ok(JsonResponse {
                 status,

@@ -44,7 +44,7 @@ pub struct ProcessCluster<K> {
 /// The state of one node, which may or may not be running.
 pub struct NodeHandle<K> {
     pub name: String,
-    process: Option<(Child, ChildStdin)>,
+    process: Option<Process>,
     /// Dropped when the process is told to exit.
     is_running: Option<oneshot::Receiver<()>>,
     is_paused: bool,
@@ -57,7 +57,17 @@ pub struct NodeHandle<K> {
     pub status: Option<K>,
 }
 
+struct Process {
+    child: Child,
+    /// Kept apart from `child`. Closing it tells the node to shut down.
+    stdin: ChildStdin,
+}
+
 impl<K> NodeHandle<K> {
+    fn pid(&self) -> Option<u32> {
+        self.process.as_ref()?.child.id()
+    }
+
     /// Returns a label for the node's injected fault, or an empty string if there is none to show.
     pub fn fault_label(&self) -> &'static str {
         match (&self.process, self.is_paused) {
@@ -94,17 +104,24 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
             status: None,
         });
 
-        let temp_dir = data_dir.is_none().then(TempDir::new).transpose()?;
-        data_dir.iter().try_for_each(fs::create_dir_all)?;
+        let (data_dir, temp_dir) = match data_dir {
+            Some(data_dir) => {
+                fs::create_dir_all(&data_dir)?;
+                (data_dir, None)
+            }
+            None => {
+                let temp_dir = TempDir::new()?;
+                (temp_dir.path().to_owned(), Some(temp_dir))
+            }
+        };
 
-        let data_dir = data_dir.or_else(|| Some(temp_dir.as_ref()?.path().to_owned()));
         Ok(Self {
             nodes: nodes.collect(),
             net,
             program: current_exe()?,
             status_rx,
             status_tx,
-            data_dir: data_dir.unwrap_or_default(),
+            data_dir,
             _temp_dir: temp_dir,
         })
     }
@@ -134,18 +151,18 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
             return Ok(());
         }
 
-        let peer_addresses = (0..self.nodes.len()).map(|to| self.net.address(node, to));
-        let spec = [node.to_string(), self.net.listen_address(node)];
-        let spec: Vec<_> = spec.into_iter().chain(peer_addresses).collect();
-        let mut child = self.net.command(node, &self.program);
+        let mut spec = vec![node.to_string(), self.net.listen_address(node)];
+        spec.extend((0..self.nodes.len()).map(|to| self.net.address(node, to)));
+
+        let mut command = self.net.command(node, &self.program);
 
         // A separate process group keeps Ctrl-C from reaching the nodes. The parent stops them.
         #[cfg(unix)]
-        child.process_group(0);
+        command.process_group(0);
         #[cfg(windows)]
-        child.creation_flags(0x200); // CREATE_NEW_PROCESS_GROUP
+        command.creation_flags(0x200); // CREATE_NEW_PROCESS_GROUP
 
-        let mut child = child
+        let mut child = command
             .env(NODE_SPEC_ENV, spec.join(" "))
             .current_dir(&self.data_dir)
             .stdin(Stdio::piped())
@@ -156,9 +173,10 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         let piped = || io::Error::other("stdin and stdout of the node are not piped");
         let stdin = child.stdin.take().ok_or_else(piped)?;
         let mut lines = BufReader::new(child.stdout.take().ok_or_else(piped)?).lines();
+
         let address = lines.next_line().await?.unwrap_or_default();
         self.net.set_target(node, address.parse()?);
-        self.nodes[node].process = Some((child, stdin));
+        self.nodes[node].process = Some(Process { child, stdin });
 
         let status_tx = self.status_tx.clone();
         let (mut exiting, is_running) = oneshot::channel();
@@ -189,7 +207,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         self.nodes[node].is_paused = false;
 
         match self.nodes[node].process.take() {
-            Some((mut child, _)) => child.kill().await,
+            Some(mut process) => process.child.kill().await,
             None => Ok(()),
         }
     }
@@ -205,8 +223,9 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
             self.set_slow(node, false).await;
             self.set_paused(node, false)?;
 
-            if let Some((child, stdin)) = self.nodes[node].process.take() {
-                drop((stdin, self.nodes[node].is_running.take()));
+            if let Some(Process { child, stdin }) = self.nodes[node].process.take() {
+                drop(stdin);
+                self.nodes[node].is_running = None;
                 children.push(child);
             }
         }
@@ -225,10 +244,13 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
     /// Pauses `node` with SIGSTOP or resumes it with SIGCONT.
     pub fn set_paused(&mut self, node: usize, is_paused: bool) -> io::Result<()> {
         let handle = &mut self.nodes[node];
-        let pid = handle.process.as_ref().and_then(|(child, _)| child.id());
+        let pid = handle.pid();
 
         // Always send SIGCONT, because `is_paused` is not set for a node that paused itself.
-        if let Some(pid) = pid.filter(|_| !is_paused || !handle.is_paused) {
+        let is_redundant = is_paused && handle.is_paused;
+        if let Some(pid) = pid
+            && !is_redundant
+        {
             signal::set_paused(pid, is_paused)?;
             handle.is_paused = is_paused;
         }
@@ -243,12 +265,14 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
             return;
         }
 
-        let pid = handle.process.as_ref().and_then(|(child, _)| child.id());
+        let pid = handle.pid();
         if let Some(throttle_task) = handle.throttle_task.take() {
             throttle_task.abort();
             // Wait for the task, so that it cannot send another SIGSTOP after the SIGCONT below.
             let _ = throttle_task.await;
-            let _ = pid.map(|pid| signal::set_paused(pid, false));
+            if let Some(pid) = pid {
+                let _ = signal::set_paused(pid, false);
+            }
         } else if let Some(pid) = pid {
             handle.throttle_task = Some(tokio::spawn(async move {
                 for is_paused in [true, false].into_iter().cycle() {
@@ -291,10 +315,13 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
                 && (from + 1) % count == to
         };
 
+        // The index `count` stands for external clients, which have no handle.
         for from in 0..=count {
             for to in 0..count {
-                let is_blocked = is_isolated(from) || is_isolated(to);
-                let is_blocked = is_blocked || is_partitioned(from, to) || is_partitioned(to, from);
+                let is_blocked = is_isolated(from)
+                    || is_isolated(to)
+                    || is_partitioned(from, to)
+                    || is_partitioned(to, from);
                 self.net.set_blocked(from, to, is_blocked)?;
             }
         }
@@ -319,7 +346,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
     /// Writes `line` to the stdin of `node`. Does nothing if the node is not running.
     pub async fn send_line(&mut self, node: usize, line: &str) -> io::Result<()> {
         match &mut self.nodes[node].process {
-            Some((_, stdin)) => stdin.write_all(format!("{line}\n").as_bytes()).await,
+            Some(Process { stdin, .. }) => stdin.write_all(format!("{line}\n").as_bytes()).await,
             None => Ok(()),
         }
     }
@@ -360,11 +387,8 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
     /// Returns an error if a node process has exited without being killed or shut down.
     fn check_no_unexpected_exit(&mut self) -> Result<(), Box<dyn Error>> {
         for handle in &mut self.nodes {
-            let process = handle.process.as_mut();
-            if let Some(exit_status) = process
-                .map(|(child, _)| child.try_wait())
-                .transpose()?
-                .flatten()
+            if let Some(process) = &mut handle.process
+                && let Some(exit_status) = process.child.try_wait()?
             {
                 return Err(format!("{} exited unexpectedly: {exit_status}", handle.name).into());
             }

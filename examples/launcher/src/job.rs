@@ -30,8 +30,8 @@ pub async fn run_job(job: &impl Serialize) -> Result<Option<String>, Box<dyn Err
     let output = Command::new(env::current_exe()?)
         .env(JOB_ENV, serde_json::to_string(job)?)
         .stderr(Stdio::inherit())
-        .output();
-    let output = output.await?;
+        .output()
+        .await?;
 
     // A process that was killed by a signal has no exit code.
     match output.status.code() {

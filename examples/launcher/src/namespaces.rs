@@ -24,12 +24,13 @@ impl Namespaces {
             prefix: format!("gr{}", process::id()),
             blocked_links: BTreeSet::new(),
         };
+
         let bridge = &namespaces.prefix;
         let address = namespaces.address(count);
         ip(&format!("link add {bridge} type bridge"))?;
         ip(&format!("addr add {address}/24 dev {bridge}"))?;
-
         ip(&format!("link set {bridge} up"))?;
+
         for host in 0..count {
             let name = namespaces.namespace_name(host);
             let address = namespaces.address(host);

@@ -23,8 +23,8 @@ const PORT: u16 = 7_000;
 
 impl Net {
     pub async fn with_relays(count: usize) -> io::Result<Self> {
-        let from = (0..=count).map(|_| try_join_all((0..count).map(|_| Relay::start())));
-        Ok(Self::Relays(try_join_all(from).await?))
+        let rows = (0..=count).map(|_| try_join_all((0..count).map(|_| Relay::start())));
+        Ok(Self::Relays(try_join_all(rows).await?))
     }
 
     pub fn with_namespaces(count: usize) -> io::Result<Self> {

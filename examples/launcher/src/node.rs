@@ -12,8 +12,17 @@ use super::NodeSpec;
 pub async fn start_node(spec: &NodeSpec) -> Result<Cluster, Box<dyn Error>> {
     let name = spec.name();
     let address = |name: &str| format!("{name}:7000");
-    let voters = spec.node_names().map(|name| (name.clone(), address(&name)));
-    let voters = voters.take((spec.node_names().count() - 1) | 1);
+
+    let node_count = spec.node_names().count();
+    let voter_count = if node_count.is_multiple_of(2) {
+        node_count - 1
+    } else {
+        node_count
+    };
+    let voters = spec
+        .node_names()
+        .take(voter_count)
+        .map(|name| (name.clone(), address(&name)));
 
     // To inject network faults, each node's address is mapped to a link that can be blocked.
     let links = spec.address_map();
@@ -23,9 +32,10 @@ pub async fn start_node(spec: &NodeSpec) -> Result<Cluster, Box<dyn Error>> {
         .advertise(address(&name))
         .voters(voters)
         .data_dir(&name)
-        .configure_node(|node| node.map_address(links));
+        .configure_node(|node| node.map_address(links))
+        .start(&System::new(name))
+        .await?;
 
-    let cluster = cluster.start(&System::new(name)).await?;
     println!("{}", cluster.node().address());
     Ok(cluster)
 }
