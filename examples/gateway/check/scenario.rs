@@ -9,7 +9,7 @@ use greenroom::resilience::Pipeline;
 use greenroom::resilience::pipeline::EventKind;
 use tokio::net::TcpListener;
 use tokio::sync::MutexGuard;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio::try_join;
 
 use super::client::{Call, Client, PROTOCOLS, Protocol, read_reply};
