@@ -24,7 +24,7 @@ mod lost_writes;
 #[cfg(target_os = "linux")]
 mod manifest;
 #[allow(dead_code, reason = "shared with another test target")]
-#[path = "../../../cluster/tests/cluster_builder/orders.rs"]
+#[path = "../../../cluster/tests/cluster/orders.rs"]
 mod orders;
 #[cfg(unix)]
 mod postgres;
@@ -32,7 +32,7 @@ mod postgres;
 mod projections;
 mod settings;
 #[allow(dead_code, reason = "shared with another test target")]
-#[path = "../../../cluster/tests/cluster_builder/shop.rs"]
+#[path = "../../../cluster/tests/cluster/shop.rs"]
 mod shop;
 #[cfg(unix)]
 mod takeover;
