@@ -48,7 +48,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("greenroom-cli", FACADE),
     ("greenroom-machine", &[]),
     ("greenroom-sim", &["greenroom-machine"]),
-    ("greenroom-resilience", &[]),
+    // `greenroom-support` is used only by tests.
+    ("greenroom-resilience", &["greenroom-support"]),
     ("greenroom-macros", &[]),
     (
         "greenroom",
@@ -79,7 +80,12 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("greenroom-support", &["greenroom-launcher"]),
     (
         "greenroom-actor-tests",
-        &["greenroom", "greenroom-resilience", "greenroom-sim"],
+        &[
+            "greenroom",
+            "greenroom-resilience",
+            "greenroom-sim",
+            "greenroom-support",
+        ],
     ),
     ("greenroom-benches", FACADE_AND_CORE),
     ("greenroom-cluster-example", FACADE_AND_LAUNCHER),
@@ -97,6 +103,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "greenroom-protocols-core",
             "greenroom-resilience",
             "greenroom-sim",
+            "greenroom-support",
         ],
     ),
     ("greenroom-service-example", &["greenroom"]),

@@ -79,7 +79,7 @@ impl Recorder {
 }
 
 /// Writes ` name=value` for each field.
-pub(crate) struct Fields(pub(crate) String);
+struct Fields(String);
 
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {

@@ -1,63 +1,26 @@
 //! The reports of actors that block their thread, and of handlers that run for too long.
 
 use std::future::pending;
-use std::sync::{Arc, LazyLock, mpsc};
+use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Metadata, Subscriber};
-
-use crate::spans::Fields;
+use greenroom_support::logs::{Filter, Logs};
+use greenroom_support::wait::Wait;
+use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
 const BLOCKED: Duration = Duration::from_millis(20);
 
 /// The reports of all tests. The subscriber is global, because the timer thread logs some of them.
-static REPORTS: LazyLock<Arc<Mutex<Vec<String>>>> = LazyLock::new(|| {
-    let reports = Arc::default();
-    let subscriber = Reports(Arc::clone(&reports));
-    tracing::subscriber::set_global_default(subscriber).expect("no other test sets one");
-    reports
-});
-
-struct Reports(Arc<Mutex<Vec<String>>>);
-
-impl Subscriber for Reports {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().ends_with("::watchdog")
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        let mut fields = Fields(String::new());
-        event.record(&mut fields);
-        self.0.lock().push(fields.0);
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-    fn enter(&self, _: &Id) {}
-    fn exit(&self, _: &Id) {}
-}
-
-fn count(reports: &[String], parts: &[&str]) -> usize {
-    let matches = |report: &&String| parts.iter().all(|part| report.contains(part));
-    reports.iter().filter(matches).count()
-}
+static REPORTS: LazyLock<Logs> =
+    LazyLock::new(|| Logs::capture_globally(Filter::Target("::watchdog")));
 
 async fn wait_for_report(parts: &[&str]) {
-    let found = timeout(30 * SECOND, async {
-        while count(&REPORTS.lock(), parts) == 0 {
-            sleep(BLOCKED).await;
-        }
-    });
-    assert!(found.await.is_ok(), "no report has {parts:?}");
+    let wait = Wait::up_to(30 * SECOND).every(BLOCKED);
+    let is_reported = async || REPORTS.count(parts) > 0;
+    wait.until(&format!("a report has {parts:?}"), is_reported)
+        .await;
 }
 
 struct Worker;
@@ -94,8 +57,8 @@ async fn handler_is_reported_once_if_it_runs_too_long() {
         worker.crash().await.unwrap();
         sleep(1_000 * SECOND).await;
         let parts = ["actor=/user/slow ", "still running", "handler=\"Wait\""];
-        assert_eq!(count(&reports.lock(), &parts[..1]), expected);
-        assert_eq!(count(&reports.lock(), &parts), expected);
+        assert_eq!(reports.count(&parts[..1]), expected);
+        assert_eq!(reports.count(&parts), expected);
     }
 }
 
@@ -122,7 +85,7 @@ async fn blocked_worker_is_reported_while_it_is_blocked() {
         let handler = format!("actor={} handler=\"Block\"", worker.path());
         wait_for_report(&[&handler, "still running"]).await;
 
-        let blocked = count(&reports.lock(), &[&handler, "blocked its thread"]);
+        let blocked = reports.count(&[&handler, "blocked its thread"]);
         assert_eq!(blocked, expected, "{handler}");
     }
 }

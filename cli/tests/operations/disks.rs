@@ -4,9 +4,11 @@
 
 use std::fs;
 
+use greenroom_support::wait::eventually;
+
 use crate::load::{Load, rig};
 use crate::recovery::wait_for_voters;
-use crate::rig::{Rig, assert_contains, eventually};
+use crate::rig::{Rig, assert_contains};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

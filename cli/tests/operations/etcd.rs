@@ -1,11 +1,12 @@
 //! The procedures for restoring etcd or PostgreSQL.
 
+use greenroom_support::wait::eventually;
 use greenroom_support::{etcd, postgres};
 use rustix::process::Signal;
 
 use crate::dump::Dump;
 use crate::recovery::{assert_risen, force_new_cluster, lose_disk, tokens};
-use crate::rig::{Cli, Rig, assert_contains, eventually, send};
+use crate::rig::{Cli, Rig, assert_contains, send};
 
 const NODES: [&str; 2] = ["n1", "n2"];
 

@@ -6,11 +6,12 @@ use std::mem::swap;
 use std::time::Duration;
 
 use greenroom_support::postgres::Server;
+use greenroom_support::wait::eventually;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use crate::load::{Load, rig};
-use crate::rig::{Rig, assert_contains, eventually};
+use crate::rig::{Rig, assert_contains};
 
 const CANCEL: &str =
     "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";

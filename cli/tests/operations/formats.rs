@@ -7,11 +7,12 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
+use greenroom_support::wait::eventually;
 use greenroom_support::{etcd, postgres};
 use rustix::process::Signal;
 
 use crate::recovery::lose_disk;
-use crate::rig::{Cli, Rig, assert_contains, eventually, send};
+use crate::rig::{Cli, Rig, assert_contains, send};
 
 const REFUSAL: &str = "format that this release cannot read";
 

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use greenroom::prelude::*;
+use greenroom_support::wait::eventually;
 use serde_json::json;
 
 use crate::in_process;
-use crate::rig::{assert_contains, eventually};
+use crate::rig::assert_contains;
 
 struct Log;
 

@@ -9,11 +9,12 @@ use greenroom::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
 use greenroom::unstable::journal::{FileStorage, JournalExt, JournalStore, WriteBatch};
 use greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogExt};
 use greenroom::{System, codec};
+use greenroom_support::wait::eventually;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::rig::{Cli, Rig, assert_contains, eventually};
+use crate::rig::{Cli, Rig, assert_contains};
 
 async fn dump(arguments: &str) -> Vec<Value> {
     let lines = Cli::default()

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
+use greenroom_support::wait::eventually;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::rig::{Rig, eventually, send};
+use crate::rig::{Rig, send};
 
 const CLIENTS: usize = 4;
 

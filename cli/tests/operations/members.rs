@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use greenroom::replicated_log::KeyValue;
+use greenroom_support::wait::eventually;
 use serde_json::{Value, json};
 
 use crate::in_process;
-use crate::rig::{Cli, Rig, assert_contains, eventually};
+use crate::rig::{Cli, Rig, assert_contains};
 
 const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
 

@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use greenroom_support::ports;
 use greenroom_support::postgres::Server;
 use greenroom_support::programs::example;
+use greenroom_support::wait::eventually;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -18,7 +19,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::rig::{Cli, DEADLINE, assert_contains, eventually, send};
+use crate::rig::{Cli, DEADLINE, assert_contains, send};
 
 /// Shorter than the time for which a shutdown of the service waits for requests.
 const TIMEOUT: Duration = Duration::from_secs(15);

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use greenroom_support::postgres;
+use greenroom_support::wait::eventually;
 
 use crate::load::{Load, rig};
-use crate::rig::{Rig, assert_contains, eventually, send};
+use crate::rig::{Rig, assert_contains, send};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

@@ -2,9 +2,10 @@
 
 use greenroom::durable::StepError;
 use greenroom::prelude::*;
+use greenroom_support::wait::eventually;
 
 use crate::in_process;
-use crate::rig::{DEADLINE, assert_contains, eventually};
+use crate::rig::{DEADLINE, assert_contains};
 
 struct Hook;
 

@@ -3,9 +3,10 @@
 use std::fs::{self, File};
 use std::process::Command;
 
+use greenroom_support::wait::eventually;
 use rustix::process::Signal;
 
-use crate::rig::{Cli, Rig, assert_contains, eventually, send};
+use crate::rig::{Cli, Rig, assert_contains, send};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

@@ -7,9 +7,10 @@ use std::time::Duration;
 use greenroom::Failure;
 use greenroom::two_phase::{ParticipantKey, TransactionId, TwoPhaseConfig};
 use greenroom::unstable::two_phase::{ParticipantLog, ParticipantRecord, ResourceManager, Vote};
+use greenroom_support::wait::eventually;
 
 use crate::in_process;
-use crate::rig::{Cli, assert_contains, eventually};
+use crate::rig::{Cli, assert_contains};
 
 /// A resource that keeps its records, and never completes a commit or an abort.
 #[derive(Default)]

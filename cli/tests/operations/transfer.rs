@@ -9,9 +9,10 @@ use greenroom::postgres::Postgres;
 use greenroom::prelude::*;
 use greenroom::unstable::journal::JournalExt;
 use greenroom_support::postgres::Server;
+use greenroom_support::wait::eventually;
 
 use crate::new::{Node, generate};
-use crate::rig::{Cli, DEADLINE, Rig, assert_contains, eventually, send};
+use crate::rig::{Cli, DEADLINE, Rig, assert_contains, send};
 
 /// Returns the content of each file below `path`.
 fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {

@@ -18,11 +18,12 @@ use greenroom::testkit::ClusterFault::{
 };
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
 use greenroom::unstable::cluster::ClusterExt;
+use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::shop::{
-    CounterCalls as _, Counters, add, assert_contains, counters, eventually, number, simulation,
+    CounterCalls as _, Counters, add, assert_contains, counters, number, simulation,
 };
 
 const KEYS: u64 = 16;

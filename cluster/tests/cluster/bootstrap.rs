@@ -13,9 +13,10 @@ use greenroom::testkit::{MemoryNetwork, TestCluster, for_seeds, run_cluster};
 use greenroom_cluster::{Cluster, ClusterBuilderExt, ClusterExt};
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ReplicatedLog, ReplicatedLogExt};
+use greenroom_support::wait::eventually;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::shop::{add, assert_contains, counters, eventually, start, stop, wait_until_ready};
+use crate::shop::{add, assert_contains, counters, start, stop, wait_until_ready};
 use crate::voters::{DATA_LOGS, change_voter, has_data_logs, with_admin};
 
 /// Slow timers, which make virtual time cheap.

@@ -17,12 +17,13 @@ use greenroom_protocols::cache::{CacheError, DistributedCache, DistributedCacheC
 use greenroom_protocols::inspect::Statistics;
 use greenroom_protocols::membership::MembershipExt;
 use greenroom_resilience::Deadline;
+use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, advance, sleep, timeout};
 
 use crate::shop::{
-    Deployment, VOTERS, assert_contains, eventually, network_faults, number, simulation, stop,
+    Deployment, VOTERS, assert_contains, network_faults, number, simulation, stop,
     three_slow_voters,
 };
 

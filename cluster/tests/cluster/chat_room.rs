@@ -7,9 +7,10 @@ use greenroom::cluster::ClusterBuilder;
 use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::{Crash, Stop};
 use greenroom::testkit::{ClusterFault, SimulatedCluster};
+use greenroom_support::wait::eventually;
 use tokio::time::{Instant, sleep};
 
-use crate::shop::{eventually, number, simulation};
+use crate::shop::{number, simulation};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);

@@ -15,12 +15,12 @@ use greenroom_protocols::saga::{SagaDefinition, SagaOutcome, StepError};
 use greenroom_protocols::two_phase::{
     ParticipantKey, TableOperation, TableTransaction, TransactionalTable,
 };
+use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{
-    Deployment, VOTERS, add, assert_contains, counters, eventually, get, start, stop,
-    wait_until_ready,
+    Deployment, VOTERS, add, assert_contains, counters, get, start, stop, wait_until_ready,
 };
 
 async fn kv(cluster: &Cluster) -> ReplicatedLog<KeyValue> {

@@ -7,11 +7,10 @@ use greenroom::remote::TestCa;
 use greenroom_cluster::{Cluster, ClusterBuilder, ClusterBuilderExt, ClusterExt};
 use greenroom_protocols::journal::MemoryStorage;
 use greenroom_protocols::sharding::ShardingConfig;
+use greenroom_support::wait::eventually;
 use tempfile::TempDir;
 
-use crate::shop::{
-    add, assert_contains, counters, eventually, refusal, start, stop, wait_until_ready,
-};
+use crate::shop::{add, assert_contains, counters, refusal, start, stop, wait_until_ready};
 
 fn builder() -> ClusterBuilder {
     Cluster::builder().storage(MemoryStorage::default(), MemoryStorage::default())

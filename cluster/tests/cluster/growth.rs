@@ -6,11 +6,12 @@ use greenroom::cluster::ClusterBuilder;
 use greenroom::prelude::*;
 use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::MemoryStorage;
+use greenroom_support::wait::eventually;
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{
-    CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, eventually, start_in,
-    stop, wait_until_ready,
+    CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, start_in, stop,
+    wait_until_ready,
 };
 
 const SECOND: Duration = Duration::from_secs(1);

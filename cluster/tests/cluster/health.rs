@@ -7,10 +7,11 @@ use futures::future::try_join_all;
 use greenroom::ShutdownPhase;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ProposeError, ReplicatedLogExt};
+use greenroom_support::wait::eventually;
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{
-    Deployment, VOTERS, assert_contains, counters, eventually, get, start, stop, wait_until_ready,
+    Deployment, VOTERS, assert_contains, counters, get, start, stop, wait_until_ready,
 };
 
 /// A leader promotes members only at a heartbeat, and steps down only after an election timeout.

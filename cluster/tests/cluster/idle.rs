@@ -7,9 +7,10 @@ use greenroom::replicated_log::{KeyValue, ReplicatedLog};
 use greenroom::saga::SagaDefinition;
 use greenroom::testkit::ClusterFault::{ClockAhead, Crash, OneWayPartition, Partition, Pause};
 use greenroom::testkit::SimulatedCluster;
+use greenroom_support::wait::eventually;
 use tokio::time::{Instant, sleep};
 
-use crate::shop::{CounterCalls as _, Counters, add, counters, eventually, number, simulation};
+use crate::shop::{CounterCalls as _, Counters, add, counters, number, simulation};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -10,9 +10,10 @@ use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::Crash;
 use greenroom::testkit::SimulatedCluster;
 use greenroom::unstable::cluster::ClusterExt;
+use greenroom_support::wait::eventually;
 use tokio::time::{Instant, sleep};
 
-use crate::shop::{eventually, number, simulation, three_slow_voters};
+use crate::shop::{number, simulation, three_slow_voters};
 
 const LEARNER: usize = 3;
 const KEYS: u32 = 12;

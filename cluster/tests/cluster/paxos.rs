@@ -12,11 +12,12 @@ use greenroom_cluster::backup::{self, Store};
 use greenroom_cluster::{Cluster, ClusterBuilder, ClusterBuilderExt, ClusterExt};
 use greenroom_protocols::journal::MemoryStorage;
 use greenroom_protocols::paxos::{MAX_VALUE_SIZE, PaxosError, PaxosRegister};
+use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use crate::shop::{
-    Deployment, VOTERS, assert_contains, eventually, simulation, start, stop, three_slow_voters,
+    Deployment, VOTERS, assert_contains, simulation, start, stop, three_slow_voters,
     wait_until_ready,
 };
 

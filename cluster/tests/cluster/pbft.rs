@@ -11,10 +11,11 @@ use greenroom_cluster::{Cluster, ClusterExt};
 use greenroom_protocols::journal::{JournalExt, JournalStore, MemoryStorage, WriteBatch};
 use greenroom_protocols::pbft::{Pbft, PbftConfig, PbftError, SigningKey};
 use greenroom_protocols::replicated_log::StateMachine;
+use greenroom_support::wait::eventually;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use tokio::time::Instant;
 
-use crate::shop::{Deployment, assert_contains, eventually, stop};
+use crate::shop::{Deployment, assert_contains, stop};
 
 /// Four replicas and a client.
 const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];

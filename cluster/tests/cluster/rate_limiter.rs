@@ -11,9 +11,10 @@ use greenroom_cluster::{Cluster, ClusterExt};
 use greenroom_protocols::rate_limit::{GlobalRateLimitConfig as Config, GlobalRateLimiter};
 use greenroom_resilience::pipeline::{CallError, RejectReason, Rejected};
 use greenroom_resilience::{BulkheadConfig, Pipeline, RateLimiterConfig, RetryConfig};
+use greenroom_support::wait::eventually;
 use tokio::time::{Instant, sleep};
 
-use crate::shop::{Deployment, assert_contains, eventually, network_faults, simulation, stop};
+use crate::shop::{Deployment, assert_contains, network_faults, simulation, stop};
 
 const LIMIT: u32 = 300;
 

@@ -23,11 +23,12 @@ use greenroom_protocols::crdt::{
 };
 use greenroom_protocols::inspect::Statistics;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
+use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::sleep;
 
 use crate::shop::{
-    Deployment, VOTERS, assert_contains, eventually, simulation, start, stop, three_slow_voters,
+    Deployment, VOTERS, assert_contains, simulation, start, stop, three_slow_voters,
 };
 
 const KEY: u8 = 7;

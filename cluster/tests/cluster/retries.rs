@@ -14,9 +14,10 @@ use greenroom::saga::{
 };
 use greenroom::testkit::Simulation;
 use greenroom::unstable::cluster::ClusterExt;
+use greenroom_support::wait::eventually;
 use tokio::time::{Instant, sleep};
 
-use crate::shop::{eventually, simulation};
+use crate::shop::simulation;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -13,10 +13,11 @@ use greenroom::saga::{
 use greenroom::testkit::ClusterFault::{ClockAhead, Crash, SlowDisk};
 use greenroom::testkit::{SimulatedCluster, Simulation};
 use greenroom::unstable::cluster::ClusterExt;
+use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::shop::{assert_contains, eventually, simulation, three_slow_voters};
+use crate::shop::{assert_contains, simulation, three_slow_voters};
 
 const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_hours(24);

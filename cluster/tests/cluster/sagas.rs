@@ -16,13 +16,12 @@ use greenroom_protocols::saga::{
     Aborted, HistoryEventKind, SagaDefinition, SagaError, SagaOutcome, SagaState, Sagas,
     StepContext, StepError,
 };
+use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
 use tokio::time::{Instant, advance, sleep, timeout};
 
 use crate::orders::{Services, check_shipments, expected_outcome, run_order, start_all};
-use crate::shop::{
-    Deployment, VOTERS, assert_contains, eventually, start, stop, three_slow_voters,
-};
+use crate::shop::{Deployment, VOTERS, assert_contains, start, stop, three_slow_voters};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 use futures::FutureExt;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::replicated_log::{KeyValue, KvCommand, ReplicatedLog, ReplicatedLogExt};
+use greenroom_support::wait::eventually;
 use tokio::time::sleep;
 
-use crate::shop::{Deployment, VOTERS, add, counters, eventually, stop, wait_until_ready};
+use crate::shop::{Deployment, VOTERS, add, counters, stop, wait_until_ready};
 
 async fn open_log(cluster: &Cluster) -> ReplicatedLog<KeyValue> {
     cluster.log("kv").await.expect("the log starts")

@@ -14,7 +14,8 @@ use greenroom::testkit::{ClusterFault, MemoryNetwork, Simulation};
 use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 use greenroom::unstable::sim::FaultMix;
-use tokio::time::{Instant, sleep};
+use greenroom_support::wait::Wait;
+use tokio::time::Instant;
 use tower::ServiceExt;
 
 pub(crate) const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
@@ -178,23 +179,13 @@ pub(crate) fn assert_contains(text: &str, parts: &[&str]) {
     }
 }
 
-const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
-
-pub(crate) async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !condition().await {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        sleep(Duration::from_millis(100)).await;
-    }
-}
-
 pub(crate) async fn wait_until_ready(clusters: &[Cluster]) {
     for cluster in clusters {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        while let Err(error) = cluster.readiness().await {
-            assert!(Instant::now() < deadline, "{cluster:?}: {error}");
-            sleep(Duration::from_millis(100)).await;
-        }
+        let readiness = async || {
+            let result = cluster.readiness().await;
+            result.map_err(|error| format!("{cluster:?}: {error}"))
+        };
+        Wait::DEFAULT.until_ok(readiness).await;
     }
 }
 

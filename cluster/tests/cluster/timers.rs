@@ -9,10 +9,11 @@ use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::{ClockAhead, ClockBehind};
 use greenroom::testkit::Simulation;
 use greenroom::unstable::cluster::ClusterExt;
+use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::shop::{assert_contains, eventually, simulation};
+use crate::shop::{assert_contains, simulation};
 
 const SECOND: Duration = Duration::from_secs(1);
 

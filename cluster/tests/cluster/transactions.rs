@@ -12,10 +12,11 @@ use greenroom_protocols::two_phase::{
     Coordinator, Participant, ParticipantKey, TableOperation, TableTransaction, TransactionError,
     TransactionalTable,
 };
+use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::shop::{eventually, simulation, three_slow_voters};
+use crate::shop::{simulation, three_slow_voters};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Deposit(i64);

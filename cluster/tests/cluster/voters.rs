@@ -17,6 +17,7 @@ use greenroom::unstable::inspect::list_journals;
 use greenroom::unstable::journal::RecordKey;
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 use greenroom::unstable::testkit::SimulatedClusterExt;
+use greenroom_support::wait::eventually;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -24,8 +25,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::orders::{Services, check_shipments, expected_outcome, run_order};
 use crate::shop::{
-    Counter, CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, eventually,
-    number, simulation, start, stop, three_slow_voters, wait_until_ready,
+    Counter, CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, number,
+    simulation, start, stop, three_slow_voters, wait_until_ready,
 };
 
 pub(crate) const DATA_LOGS: [&str; 1] = ["greenroom.events"];

@@ -370,10 +370,7 @@ mod tests {
     use std::task::Poll;
 
     use greenroom_protocols_core::sharding::ShardingConfig;
-    use parking_lot::Mutex;
-    use tracing::{Dispatch, Event, Level};
-    use tracing_subscriber::layer::{self, Layer};
-    use tracing_subscriber::{Registry, registry};
+    use greenroom_support::logs::{Filter, Logs};
 
     use super::*;
     use crate::journal::{JournalStore, MemoryStorage};
@@ -391,17 +388,6 @@ mod tests {
         (routing, log)
     }
 
-    #[derive(Clone, Default)]
-    struct DeadLetterLevels(Arc<Mutex<Vec<Level>>>);
-
-    impl Layer<Registry> for DeadLetterLevels {
-        fn on_event(&self, event: &Event<'_>, _: layer::Context<'_, Registry>) {
-            if event.metadata().target().contains("dead_letters") {
-                self.0.lock().push(*event.metadata().level());
-            }
-        }
-    }
-
     #[tokio::test(start_paused = true)]
     async fn message_to_a_replaced_coordinator_is_no_warning() {
         let system = System::new("test");
@@ -417,16 +403,14 @@ mod tests {
 
         let (actor, _registration) = host.spawn(&system).await.unwrap();
 
-        let levels = DeadLetterLevels::default();
-        // With only one dispatcher, `tracing` lets tests on other threads disable a call site.
-        let _second = Dispatch::new(registry());
-        let _guard = tracing::subscriber::set_default(levels.clone().with_subscriber(registry()));
+        let logs = Logs::capture(Filter::Target("dead_letters"));
         let message = CoordinatorMsg::ProposeFailed(ProposeError::Stopped.into());
         assert!(actor.0.try_tell(DriverMsg::Host(message)).is_ok());
 
         actor.0.kill();
         actor.0.terminated().await;
-        assert_eq!(*levels.0.lock(), [Level::DEBUG]);
+        logs.assert_count(&[], 1);
+        logs.assert_count(&["DEBUG"], 1);
     }
 
     #[tokio::test(start_paused = true)]

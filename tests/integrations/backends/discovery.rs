@@ -11,10 +11,10 @@ use greenroom::testkit::MemoryNetwork;
 use greenroom::unstable::cluster::{ClusterBuilderExt, ClusterExt};
 use greenroom::unstable::journal::MemoryStorage;
 use greenroom_support::kubernetes;
+use greenroom_support::wait::{Wait, eventually};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 
-use crate::shop::{eventually, start, stop, wait_until_ready};
+use crate::shop::{start, stop, wait_until_ready};
 
 /// A dnsmasq on loopback, which is killed on drop.
 struct Dnsmasq {
@@ -113,16 +113,11 @@ async fn three_nodes(port: u16, toml: &str) -> Vec<Cluster> {
 }
 
 async fn wait_for_text(observe: impl AsyncFn() -> String, parts: &[&str]) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    loop {
-        let text = observe().await;
-        if parts.iter().all(|part| text.contains(part)) {
-            return;
-        }
-
-        assert!(Instant::now() < deadline, "expected {parts:?} in {text}");
-        sleep(Duration::from_millis(100)).await;
-    }
+    let find_parts = async || match observe().await {
+        text if parts.iter().all(|part| text.contains(part)) => Ok(()),
+        text => Err(format!("expected {parts:?} in {text}")),
+    };
+    Wait::DEFAULT.until_ok(find_parts).await;
 }
 
 async fn wait_for_reason(node: &Cluster, parts: &[&str]) {

@@ -15,10 +15,11 @@ use greenroom::testkit::MemoryNetwork;
 use greenroom::unstable::cluster::ClusterExt;
 use greenroom::{Epoch, FenceGuard, Fenced};
 use greenroom_support::etcd::Server;
+use greenroom_support::wait::eventually;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::shop::{Counter, assert_contains, eventually, refusal, start, stop, wait_until_ready};
+use crate::shop::{Counter, assert_contains, refusal, start, stop, wait_until_ready};
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 

@@ -18,15 +18,14 @@ use greenroom::unstable::replicated_log::LeaderLease;
 use greenroom::unstable::replicated_log::external::{
     Election, ExternalLogExt, LogStore, Position, PostgresLogStore,
 };
+use greenroom_support::wait::eventually;
 use greenroom_support::{etcd, postgres};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
 
 use crate::etcd::{DEADLINE, LONG_TTL, fatal_error, node};
-use crate::shop::{
-    Counter, add, assert_contains, counters, eventually, start, stop, wait_until_ready,
-};
+use crate::shop::{Counter, add, assert_contains, counters, start, stop, wait_until_ready};
 
 /// Issues numbered tickets, and keeps the first attachments.
 #[derive(Default, Serialize, Deserialize)]

@@ -9,6 +9,7 @@ use greenroom::cluster::{Cluster, ClusterBuilder, Election};
 use greenroom::replicated_log::{KeyValue, Leadership};
 use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom_support::kubernetes::Server;
+use greenroom_support::wait::eventually;
 use reqwest::Method;
 use rustls::crypto::CryptoProvider;
 use serde_json::{Value, json};
@@ -16,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin::{call, with_admin_api};
-use crate::shop::{Counter, assert_contains, eventually, refusal, start, stop};
+use crate::shop::{Counter, assert_contains, refusal, start, stop};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 const SECONDS: u64 = 2;

@@ -8,12 +8,13 @@ use greenroom::cluster::Cluster;
 use greenroom::saga::Sagas;
 use greenroom::unstable::journal::{Journal, JournalError, JournalExt, RecordKey, WriteBatch};
 use greenroom_support::postgres::Server;
+use greenroom_support::wait::eventually;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
 
 use crate::orders::Services;
-use crate::shop::{CounterCalls as _, Counters, assert_contains, counters, eventually, start};
+use crate::shop::{CounterCalls as _, Counters, assert_contains, counters, start};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

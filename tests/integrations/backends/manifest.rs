@@ -8,10 +8,11 @@ use std::path::Path;
 use futures::future::join_all;
 use greenroom::cluster::Cluster;
 use greenroom_support::kubernetes::Server;
+use greenroom_support::wait::eventually;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use serde_json::{Value, json};
 
-use crate::shop::{add, counters, eventually, get, start, stop, wait_until_ready};
+use crate::shop::{add, counters, get, start, stop, wait_until_ready};
 
 const NAMESPACE: &str = "shop";
 

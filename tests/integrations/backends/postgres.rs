@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join_all;
+use greenroom_support::wait::eventually;
 
 use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::unstable::journal::{JournalExt, WriteBatch};
@@ -14,8 +15,8 @@ use tokio_postgres::{Client, NoTls};
 
 use crate::orders::Services;
 use crate::shop::{
-    Counter, CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, eventually,
-    refusal, start, stop, wait_until_ready,
+    Counter, CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, refusal, start,
+    stop, wait_until_ready,
 };
 
 /// A name that needs quoting in SQL.

@@ -9,13 +9,14 @@ use greenroom::saga::AdmissionConfig;
 use greenroom::two_phase::{ParticipantKey, PostgresResource, SqlOperation, TwoPhaseConfig};
 use greenroom::{ActorResult, System};
 use greenroom_support::postgres::Server;
+use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;
 use tokio_postgres::{Client, NoTls};
 
 use crate::orders::{Services, check_shipments, start_all};
-use crate::shop::{Deployment, VOTERS, eventually, start};
+use crate::shop::{Deployment, VOTERS, start};
 
 fn server() -> Server {
     let options = "-c fsync=off -c max_prepared_transactions=10";

@@ -9,11 +9,12 @@ use greenroom::prelude::*;
 use greenroom::resilience::{Backoff, Jitter};
 use greenroom::saga::{SagaDefinition, StepError};
 use greenroom_support::postgres::Server;
+use greenroom_support::wait::eventually;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
-use crate::shop::{eventually, start, stop};
+use crate::shop::{start, stop};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 

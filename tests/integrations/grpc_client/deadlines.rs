@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use greenroom::resilience::pipeline::{CallOptions, RejectReason, Rejected};
 use greenroom::resilience::{BulkheadConfig, Deadline, Pipeline};
+use greenroom_support::wait::wait_until;
 use tonic::transport;
 use tonic::{Code, Request, Status, Streaming};
 use tower::limit::ConcurrencyLimit;
@@ -169,7 +170,7 @@ async fn time_in_the_bulkhead_and_in_poll_ready_is_deducted() {
         Running::spawn(async move { client.unary(message("a")).await })
     });
 
-    until(|| pipeline.snapshot().bulkhead.unwrap().queued == 1).await;
+    wait_until(|| pipeline.snapshot().bulkhead.unwrap().queued == 1).await;
     for minutes in [5, 4, 3] {
         let attempt = server.next().await;
         assert_told(&attempt, minutes * MINUTE);
@@ -195,7 +196,7 @@ async fn attempt_that_timed_out_in_poll_ready_is_retried_even_if_not_idempotent(
     let call = Running::spawn(async move { client.unary(message("b")).await });
     tokio::task::yield_now().await;
     skip(MINUTE).await;
-    until(|| recorded(&pipeline) == (1, 1)).await;
+    wait_until(|| recorded(&pipeline) == (1, 1)).await;
     blocking.reply("a");
 
     let attempt = server.next().await;

@@ -41,16 +41,6 @@ pub(crate) async fn skip(duration: Duration) {
     time::resume();
 }
 
-/// Waits until `condition` holds.
-pub(crate) async fn until(condition: impl Fn() -> bool) {
-    within(async {
-        while !condition() {
-            time::sleep(Duration::from_millis(1)).await;
-        }
-    })
-    .await;
-}
-
 pub(crate) fn message(text: &str) -> Message {
     Message { text: text.into() }
 }

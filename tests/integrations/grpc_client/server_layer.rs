@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use greenroom::resilience::{BulkheadConfig, Pipeline};
+use greenroom_support::wait::wait_until;
 use tonic::{Code, Request, transport};
 use tower::Layer;
 
@@ -29,7 +30,7 @@ async fn refusal_by_the_server_layer_is_retried_even_if_not_idempotent() {
     let _first = unary(&client, message("a"));
     let running = server.next().await;
     let second = unary(&client, message("b"));
-    until(|| recorded(&pipeline).1 > 0).await;
+    wait_until(|| recorded(&pipeline).1 > 0).await;
     running.reply("a");
     server.next().await.reply("b");
     assert_eq!(second.response().await.text, "b");

@@ -54,15 +54,6 @@ pub(crate) fn permits_in_use(pipeline: &Pipeline) -> usize {
     bulkhead.expect("there is a bulkhead").in_use
 }
 
-pub(crate) async fn until(mut condition: impl FnMut() -> bool) {
-    within(async {
-        while !condition() {
-            sleep(Duration::from_millis(2)).await;
-        }
-    })
-    .await;
-}
-
 pub(crate) async fn within<F: Future>(future: F) -> F::Output {
     timeout(LONG, future).await.expect("the wait should end")
 }

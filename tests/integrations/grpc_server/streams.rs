@@ -1,6 +1,7 @@
 //! Streaming requests and responses.
 
 use futures::{StreamExt, stream};
+use greenroom_support::wait::wait_until;
 use tokio::net::TcpStream;
 use tonic::Code;
 
@@ -31,7 +32,7 @@ async fn stream_holds_its_permit_until_the_client_cancels() {
     assert_eq!(permits_in_use(&pipeline), 1);
 
     drop(stream);
-    until(|| permits_in_use(&pipeline) == 0).await;
+    wait_until(|| permits_in_use(&pipeline) == 0).await;
     assert_eq!(counts(&pipeline), (0, 0));
 }
 
@@ -48,7 +49,7 @@ async fn client_that_stops_reading_loses_its_permit_at_the_timeout() {
     let pipeline = pipeline(|p| p.timeout(SHORT).bulkhead(one_at_a_time()));
     let server = Server::start(&pipeline).await;
     let unread = server.stream("flood").await;
-    until(|| permits_in_use(&pipeline) == 0).await;
+    wait_until(|| permits_in_use(&pipeline) == 0).await;
 
     let (texts, status) = read(unread).await;
     assert_eq!(status.unwrap().code(), Code::DeadlineExceeded);
@@ -63,7 +64,7 @@ async fn panic_releases_the_permit() {
     assert_eq!(status.unwrap().code(), Code::Internal);
 
     server.unary("panic").await.unwrap_err();
-    until(|| permits_in_use(&pipeline) == 0).await;
+    wait_until(|| permits_in_use(&pipeline) == 0).await;
 }
 
 #[tokio::test]
@@ -82,14 +83,14 @@ async fn abandoned_upload_is_not_a_failure_of_the_server() {
             let uri = format!("http://server/greenroom.test.Echo/{method}");
             let request = http::Request::post(uri).body(()).unwrap();
             let (_response, mut upload) = client.send_request(request, false).unwrap();
-            until(|| permits_in_use(&pipeline) == 1).await;
+            wait_until(|| permits_in_use(&pipeline) == 1).await;
 
             match reset {
                 Some(reason) => upload.send_reset(reason),
                 None => connection.abort(),
             }
 
-            until(|| permits_in_use(&pipeline) == 0).await;
+            wait_until(|| permits_in_use(&pipeline) == 0).await;
             assert_eq!(counts(&pipeline).1, 0, "{method}, {reset:?}");
         }
     }

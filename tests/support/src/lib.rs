@@ -10,6 +10,7 @@
     reason = "this crate is not published"
 )]
 
+pub mod child;
 #[cfg(unix)]
 pub mod etcd;
 pub mod golden;
@@ -18,10 +19,12 @@ pub mod golden;
 pub mod http;
 #[cfg(all(unix, feature = "kubernetes"))]
 pub mod kubernetes;
+pub mod logs;
 pub mod ports;
 #[cfg(unix)]
 pub mod postgres;
 pub mod programs;
+pub mod wait;
 
 #[cfg(feature = "processes")]
 pub use greenroom_launcher as processes;

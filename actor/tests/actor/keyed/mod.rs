@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::{ActorInfo, ActorState, KeyedActors};
+use greenroom_support::wait::Wait;
 use parking_lot::Mutex;
 
 /// The stored balances and the lifecycle log of the accounts in one test.
@@ -127,13 +128,11 @@ fn actor_info(system: &System, path: &str) -> Option<ActorInfo> {
 
 /// Waits until the actor at `path` is passivated.
 async fn wait_until_passivated(system: &System, path: &str) {
-    for _ in 0..100_000 {
-        if actor_info(system, path).is_some_and(|actor| actor.state == ActorState::Passivated) {
-            return;
-        }
-        tokio::task::yield_now().await;
-    }
-    panic!("{path} was not passivated");
+    let state = || actor_info(system, path).map(|actor| actor.state);
+    let is_passivated = async || state() == Some(ActorState::Passivated);
+    Wait::REAL_TIME
+        .until(&format!("{path} is passivated"), is_passivated)
+        .await;
 }
 
 /// Records its key when it is dropped.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
 use greenroom::prelude::*;
+use greenroom_support::wait::wait_until;
 
 use crate::support::*;
 
@@ -66,17 +67,6 @@ pub(crate) fn setup() -> Fixture {
         harness: Harness::default(),
         flag: Arc::new(AtomicBool::new(true)),
     }
-}
-
-pub(crate) async fn wait_until(condition: impl Fn() -> bool) {
-    let bounded = async {
-        while !condition() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(secs(10), bounded)
-        .await
-        .expect("condition holds within 10 s");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

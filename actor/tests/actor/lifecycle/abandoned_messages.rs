@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use greenroom::DeadLetterReason;
 use greenroom::prelude::*;
+use greenroom_support::wait::wait_until;
 
-use crate::lifecycle::abandoned::{
-    Fixture, block_actor, blocking_command, setup, spin_while, wait_until,
-};
+use crate::lifecycle::abandoned::{Fixture, block_actor, blocking_command, setup, spin_while};
 use crate::support::*;
 
 /// Returns a command that owns `held`, so that a test can observe when the command is dropped.

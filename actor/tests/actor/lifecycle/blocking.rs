@@ -10,6 +10,7 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::supervision::Strategy;
 use greenroom_resilience::backoff::Backoff;
+use greenroom_support::wait::block_until;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::Instant;
 
@@ -58,16 +59,9 @@ fn blocking_command() -> (Command, Receiver<()>, Sender<()>) {
 }
 
 /// Blocks the test thread until `line` appears in the log.
+#[track_caller]
 fn wait_for_line(harness: &Harness, line: &str) {
-    let start = Instant::now();
-    while harness.count(line) == 0 {
-        assert!(
-            start.elapsed() < TEST_TIMEOUT,
-            "timed out waiting for `{line}`: {:?}",
-            harness.take_log()
-        );
-        thread::yield_now();
-    }
+    block_until(&format!("`{line}` is logged"), || harness.count(line) > 0);
 }
 
 /// Reports the thread on which each hook runs.

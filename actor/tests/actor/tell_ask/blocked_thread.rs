@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use greenroom::AskError;
 use greenroom::prelude::*;
+use greenroom_support::wait::block_until;
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::Instant;
 
 /// A generous bound for steps that normally complete immediately.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -91,16 +91,12 @@ fn asker_is_polled_again_while_its_thread_is_blocked() {
     });
 
     // The ask sets its timer and shows up in `waits_for` only once it is polled again.
-    let start = Instant::now();
     let is_waiting = || {
         let mut actors = system.inspect().actors.into_iter();
         actors.any(|actor| actor.waits_for == Some(blocker.path()))
     };
 
-    while !is_waiting() {
-        assert!(start.elapsed() < TEST_TIMEOUT, "{}", system.inspect());
-        std::thread::yield_now();
-    }
+    block_until("the asker waits for the blocker", is_waiting);
 
     drop(release);
 }

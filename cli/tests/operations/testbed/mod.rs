@@ -10,6 +10,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use greenroom_support::wait::eventually;
 use greenroom_support::{etcd, postgres};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -17,7 +18,7 @@ use serde_json::Value;
 use self::network::{DATABASE, Network, Upstream};
 pub(crate) use self::traffic::Request;
 use self::traffic::Traffic;
-use crate::rig::{Rig, eventually};
+use crate::rig::Rig;
 
 pub(crate) const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

@@ -17,6 +17,7 @@ use greenroom::testkit::ClusterFault::{Crash, Stop};
 use greenroom::testkit::{SimulatedCluster, Simulation};
 use greenroom::unstable::cluster::ClusterExt;
 use greenroom::unstable::durable::{EntityRuntime, ParkedMessage};
+use greenroom_support::wait::Wait;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -311,20 +312,11 @@ async fn book(sim: &Sim, key: u32) -> Book {
     sim.retry(async |node| node.peer(key).book().await).await
 }
 
-/// Calls `probe` until it returns `Ok`. The delays grow, because a long wait costs CPU time.
-async fn eventually<T>(probe: impl AsyncFn() -> Result<T, String>) -> T {
-    let start = Instant::now();
-    loop {
-        match probe().await {
-            Ok(value) => return value,
-            Err(state) => assert!(start.elapsed() < MINUTE / 2, "still waiting: {state}"),
-        }
-        sleep((start.elapsed() / 8).max(ms(5))).await;
-    }
-}
+/// The delays grow, because a long wait costs CPU time.
+const WAIT: Wait = Wait::up_to(Duration::from_secs(30)).with_backoff();
 
 async fn book_when(sim: &Sim, key: u32, is_ready: impl Fn(&Book) -> bool) -> Book {
-    eventually(async || match book(sim, key).await {
+    WAIT.until_ok(async || match book(sim, key).await {
         book if is_ready(&book) => Ok(book),
         book => Err(format!("peer {key} has {book:?}")),
     })
@@ -333,7 +325,7 @@ async fn book_when(sim: &Sim, key: u32, is_ready: impl Fn(&Book) -> bool) -> Boo
 
 /// Waits until exactly `count` messages are parked, and returns them by sender.
 async fn parked(sim: &Sim, count: usize) -> Vec<ParkedMessage> {
-    eventually(async || {
+    WAIT.until_ok(async || {
         let mut list = sim.retry(async |it| it.runtime.parked(100).await).await;
         list.sort_by(|a, b| a.from.cmp(&b.from));
 
@@ -680,7 +672,7 @@ async fn load(sim: &Sim, ids: Range<u32>, interval: Duration, copies: usize) {
 
 /// Waits until the peers have received all that they have sent, and returns their states.
 async fn delivered(sim: &Sim) -> Vec<Book> {
-    eventually(async || {
+    WAIT.until_ok(async || {
         let books = join_all((0..PEERS).map(|key| book(sim, key))).await;
         for (sender, book) in (0..PEERS).zip(&books) {
             assert!(

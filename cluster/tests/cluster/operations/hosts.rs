@@ -19,9 +19,8 @@ use greenroom::replicated_log::ReplicatedLog;
 use greenroom::testkit::{TestCluster, run_cluster};
 use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
+use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize};
-
-use crate::shop::eventually;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const NODES: [&str; 3] = ["ann", "bea", "cal"];

@@ -1,68 +1,19 @@
 //! The log lines of a cluster that forms, and that loses a node.
 
-use std::fmt::Debug;
-use std::sync::Arc;
-
 use futures::future::join_all;
 use greenroom::ServiceKey;
 use greenroom::prelude::actor;
-use parking_lot::Mutex;
+use greenroom_support::logs::{Filter, Logs};
+use greenroom_support::wait::eventually;
 use tokio::time::{sleep, timeout};
-use tracing::field::Field;
-use tracing::{Dispatch, Event, Subscriber};
-use tracing_subscriber::filter::LevelFilter;
-use tracing_subscriber::layer::{Context, SubscriberExt};
-use tracing_subscriber::{Layer, registry};
+use tracing::Level;
 
 use super::hosts::{Hosts, NODES, SECOND};
-use crate::shop::{Deployment, VOTERS, add, counters, eventually, stop};
-
-/// The captured log lines, each with its level and its fields.
-#[derive(Clone, Default)]
-struct Lines(Arc<Mutex<Vec<String>>>);
-
-impl<S: Subscriber> Layer<S> for Lines {
-    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut fields = vec![event.metadata().level().to_string()];
-        event.record(&mut |field: &Field, value: &dyn Debug| {
-            fields.push(format!("{field}={value:?}"));
-        });
-        self.0.lock().push(fields.join(" "));
-    }
-}
-
-impl Lines {
-    /// Records the lines of this thread from level INFO, until the result is dropped.
-    fn capture(&self) -> impl Sized {
-        let subscriber = |lines: Self| registry().with(lines).with(LevelFilter::INFO);
-        // With only one dispatcher, `tracing` lets tests on other threads disable a call site.
-        let second = Dispatch::new(subscriber(Self::default()));
-        (
-            second,
-            tracing::subscriber::set_default(subscriber(self.clone())),
-        )
-    }
-
-    fn clear(&self) {
-        self.0.lock().clear();
-    }
-
-    fn count(&self, parts: &[&str]) -> usize {
-        let matches = |line: &&String| parts.iter().all(|part| line.contains(part));
-        self.0.lock().iter().filter(matches).count()
-    }
-
-    #[track_caller]
-    fn assert_count(&self, parts: &[&str], count: usize) {
-        let actual = self.count(parts);
-        assert_eq!(actual, count, "{parts:?} in {:#?}", self.0.lock());
-    }
-}
+use crate::shop::{Deployment, VOTERS, add, counters, stop};
 
 #[test]
 fn bootstrap_names_the_missing_member_and_the_cause() {
-    let lines = Lines::default();
-    let _guard = lines.capture();
+    let lines = Logs::capture(Filter::AtLeast(Level::INFO));
 
     Hosts::run(1, &NODES, async |hosts| {
         let starts = ["ann", "bea"].map(|name| hosts.start(name, name));
@@ -79,8 +30,7 @@ fn bootstrap_names_the_missing_member_and_the_cause() {
 
 #[test]
 fn killed_leader_logs_the_election_the_failure_and_the_handoff_but_no_dead_letter() {
-    let lines = Lines::default();
-    let _guard = lines.capture();
+    let lines = Logs::capture(Filter::AtLeast(Level::INFO));
 
     Hosts::run(1, &NODES, async |hosts| {
         hosts.start_all().await;
@@ -131,8 +81,7 @@ impl Bell {
 
 #[test]
 fn listing_that_a_lost_node_missed_is_no_warning() {
-    let lines = Lines::default();
-    let _guard = lines.capture();
+    let lines = Logs::capture(Filter::AtLeast(Level::INFO));
 
     Hosts::run(1, &NODES, async |hosts| {
         hosts.start_all().await;
@@ -157,8 +106,7 @@ fn listing_that_a_lost_node_missed_is_no_warning() {
 
 #[test]
 fn isolated_leader_logs_that_it_stepped_down() {
-    let lines = Lines::default();
-    let _guard = lines.capture();
+    let lines = Logs::capture(Filter::AtLeast(Level::INFO));
 
     Hosts::run(1, &NODES, async |hosts| {
         hosts.start_all().await;
@@ -175,8 +123,7 @@ fn isolated_leader_logs_that_it_stepped_down() {
 
 #[test]
 fn leaving_member_is_logged_by_each_other_member() {
-    let lines = Lines::default();
-    let _guard = lines.capture();
+    let lines = Logs::capture(Filter::AtLeast(Level::INFO));
 
     Hosts::run(1, &NODES, async |hosts| {
         hosts.start_all().await;
@@ -192,8 +139,7 @@ fn leaving_member_is_logged_by_each_other_member() {
 
 #[tokio::test(start_paused = true)]
 async fn restart_does_not_warn_of_messages_that_are_resent() {
-    let lines = Lines::default();
-    let _guard = lines.capture();
+    let lines = Logs::capture(Filter::AtLeast(Level::INFO));
 
     let mut deployment = Deployment::default();
     let mut dead_letters = 0;

@@ -1,11 +1,11 @@
 //! The metrics of a cluster that loses its nodes, as Prometheus scrapes them.
 
+use greenroom_support::wait::eventually;
 use metrics::set_default_local_recorder;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use tokio::time::sleep;
 
 use super::hosts::{Hosts, NODES, SECOND};
-use crate::shop::eventually;
 
 /// Returns the value of the only series of `greenroom_{name}` on `host`, of the log `counter`, the
 /// actor type `idle` or the members that are alive.

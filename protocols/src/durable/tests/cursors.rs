@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::messages::received;
-use super::node::{KEYS, Step, TestNode, for_nodes, ms, wait_until};
+use super::node::{KEYS, Step, TestNode, WAIT, for_nodes, ms};
 use super::recorder::{Action, Entry, Letter, Recorder};
 use crate::durable::{
     Change, CommandTarget, DurableConfig, FeedItem, Outbox, Projection, ProjectionAction,
@@ -135,14 +135,15 @@ impl Auditor<'_> {
 
     async fn control(&self, action: ProjectionAction) {
         let is_done = async || self.projection.control(action).await.is_ok();
-        wait_until("the projection is paused or resumed", is_done).await;
+        WAIT.until("the projection is paused or resumed", is_done)
+            .await;
     }
 }
 
 /// Waits until `projection` has stored its cursors at the end, and returns the deleted items.
 async fn catch_up(projection: &ProjectionRef<Recorder>) -> u64 {
     let is_done = async || matches!(projection.status().await, Ok(Some(it)) if it.remaining == 0);
-    wait_until("the projection catches up", is_done).await;
+    WAIT.until("the projection catches up", is_done).await;
     let status = projection.status().await.expect("the store answers");
     status.map_or(0, |it| it.deleted)
 }

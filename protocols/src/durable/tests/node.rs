@@ -12,6 +12,7 @@ use greenroom::remote::Node;
 use greenroom::testkit::{self, MemoryNetwork};
 use greenroom_machine::SeededRng;
 use greenroom_sim::{Coverage, for_seeds};
+use greenroom_support::wait::Wait;
 use tokio::time::sleep;
 
 use super::faulty_store::{Faults, FaultyStore, SHARDS};
@@ -204,7 +205,8 @@ impl TestNode {
             self.resolve_parked().await;
             self.store.undelivered() == 0 && self.is_idle()
         };
-        wait_until("all messages and timers are delivered", is_settled).await;
+        WAIT.until("all messages and timers are delivered", is_settled)
+            .await;
     }
 
     fn is_idle(&self) -> bool {
@@ -234,13 +236,5 @@ impl TestNode {
     }
 }
 
-/// Waits for up to a minute until `condition` holds.
-pub(super) async fn wait_until(expected: &str, condition: impl AsyncFn() -> bool) {
-    for _ in 0..600 {
-        if condition().await {
-            return;
-        }
-        sleep(ms(100)).await;
-    }
-    panic!("expected that {expected} within a minute");
-}
+/// The wait for background work to finish.
+pub(super) const WAIT: Wait = Wait::up_to(Duration::from_secs(60));

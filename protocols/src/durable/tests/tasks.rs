@@ -10,7 +10,7 @@ use greenroom_sim::{Coverage, for_seeds};
 use tokio::time::sleep;
 
 use super::faulty_store::{Faults, FaultyStore};
-use super::node::{CALL_TIMEOUT, KEYS, ms, random_key, start_sharding, wait_until};
+use super::node::{CALL_TIMEOUT, KEYS, WAIT, ms, random_key, start_sharding};
 use super::worker::{BACKOFF, Command, Entry, Job, MAX_ATTEMPTS, Worker, World};
 use crate::durable::{CommandTarget, DurableConfig, DurableEntity, EntityRuntime, TaskError};
 
@@ -152,7 +152,8 @@ async fn play(system: &System, seed: u64, faults: Faults, worker: Worker) -> Vec
         let unfinished = host.unfinished_tasks(&host.state.lock(), &mut 0);
         unfinished.is_empty() && store.task_records() + store.undelivered() == 0
     };
-    wait_until("all tasks end and free their slots", is_settled).await;
+    WAIT.until("all tasks end and free their slots", is_settled)
+        .await;
     join_all((0..KEYS).map(&read)).await
 }
 

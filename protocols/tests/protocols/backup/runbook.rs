@@ -1,6 +1,6 @@
 //! The recovery of one replicated log, in ways that a `Cluster` does not offer or does not allow.
 
-use std::fmt::Debug;
+use std::time::Duration;
 
 use greenroom::System;
 use greenroom::testkit::{TestCluster, run_cluster};
@@ -8,7 +8,8 @@ use greenroom_protocols::backup::{self, Restore, force_new_cluster, token_floor}
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey, Storage, WriteOp};
 use greenroom_protocols::replicated_log::{GroupId, MemberKind, RaftConfig};
 use greenroom_protocols::{Epoch, FenceGuard, Fenced};
-use tokio::time::{Instant, sleep, timeout};
+use greenroom_support::wait::Wait;
+use tokio::time::{sleep, timeout};
 
 use super::online::{SECOND, name, open};
 use crate::replicated_log::support::{Command, NODES, Registers, TestReplicas};
@@ -20,17 +21,7 @@ const COUNT: u64 = 50;
 
 type Replicas = TestReplicas<Registers>;
 
-/// Repeats `attempt` until it succeeds.
-async fn retry<T, E: Debug>(attempt: impl AsyncFn() -> Result<T, E>) -> T {
-    let deadline = Instant::now() + 60 * SECOND;
-    loop {
-        match attempt().await {
-            Ok(value) => return value,
-            Err(error) => assert!(Instant::now() < deadline, "still failing: {error:?}"),
-        }
-        sleep(SECOND / 10).await;
-    }
-}
+const WAIT: Wait = Wait::up_to(Duration::from_secs(60));
 
 async fn increment(replicas: &Replicas, node: &str) {
     let result = replicas.log(node).propose(&Command::Add(0, 1)).await;
@@ -39,12 +30,14 @@ async fn increment(replicas: &Replicas, node: &str) {
 
 async fn count(replicas: &Replicas, node: &str) -> u64 {
     let log = replicas.log(node);
-    retry(async || log.read(|registers| registers.value(0)).await).await
+    WAIT.until_ok(async || log.read(|registers| registers.value(0)).await)
+        .await
 }
 
 async fn leader_epoch(replicas: &Replicas, nodes: &[&str]) -> Epoch<GroupId> {
     let epoch = |node: &&str| replicas.log(node).leadership()?.epoch();
-    retry(async || nodes.iter().find_map(epoch).ok_or("no leader")).await
+    WAIT.until_ok(async || nodes.iter().find_map(epoch).ok_or("no leader"))
+        .await
 }
 
 /// Starts the old cluster, and waits until each of its replicas has stored [`COUNT`].

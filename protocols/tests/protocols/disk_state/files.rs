@@ -14,7 +14,8 @@ use greenroom_protocols::backup::{self, Restore};
 use greenroom_protocols::inspect::{JournalItem, dump_journal};
 use greenroom_protocols::journal::{FileStorage, JournalExt, JournalStore, RecordKey};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogExt};
-use tokio::time::{sleep, timeout};
+use greenroom_support::wait::Wait;
+use tokio::time::sleep;
 
 use super::{OWNER, Records, key, put, try_read_all, value};
 
@@ -29,18 +30,11 @@ struct Replica {
     store: ReplicatedEntityStore,
 }
 
-async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let wait = async {
-        while !condition().await {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(Duration::from_secs(60), wait).await.expect(what);
-}
+const WAIT: Wait = Wait::up_to(Duration::from_secs(60)).every(Duration::from_millis(20));
 
 /// Opens the storage in `path`, which a previous run closes on a thread of its own.
 async fn open(path: &Path) -> FileStorage {
-    eventually("the storage opens", async || {
+    WAIT.until("the storage opens", async || {
         FileStorage::open(path).is_ok()
     })
     .await;
@@ -67,7 +61,7 @@ impl Replica {
             Err(error) => return system.shutdown().await.map(|()| Err(error.into()))?,
         };
         let has_caught_up = async || log.read(|_| ()).await.is_ok();
-        eventually("the replica catches up", has_caught_up).await;
+        WAIT.until("the replica catches up", has_caught_up).await;
 
         Ok(Self {
             system,
@@ -122,7 +116,8 @@ async fn wait_until_linked(replica: &Replica, path: &Path) {
         let chunks = journal.read(SNAPSHOTS_KEYSPACE, ..).await;
         chunks.expect("the journal is readable").is_empty() && snapshots(path).len() == 1
     };
-    eventually(&format!("{path:?} has one snapshot"), is_linked).await;
+    WAIT.until(&format!("{path:?} has one snapshot"), is_linked)
+        .await;
 }
 
 /// Returns the directory of the snapshot that the stopped replica in `path` starts from.
@@ -209,7 +204,7 @@ async fn damaged_snapshot_is_reported_and_never_read_or_backed_up() {
         false
     };
 
-    eventually("a snapshot is taken", has_snapshot).await;
+    WAIT.until("a snapshot is taken", has_snapshot).await;
     let names = |error: &dyn std::fmt::Display, path: &Path| {
         let error = format!("{error:#}");
         assert!(error.contains(path.to_str().unwrap()), "{error}");

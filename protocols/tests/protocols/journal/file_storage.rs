@@ -8,8 +8,8 @@ use greenroom::System;
 use greenroom_protocols::journal::{
     FileStorage, JournalExt, JournalStore, Storage, WriteBatch, WriteOp, run_conformance_suite,
 };
+use greenroom_support::wait::Wait;
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
 
 use super::power_loss::{key, read_all};
 use crate::disk::{FaultyDisk, SEGMENT_BYTES};
@@ -172,13 +172,13 @@ async fn idle_store_reclaims_space() {
     batch.delete_range(0, ..);
     journal.write(batch).await.unwrap();
 
-    let is_reclaimed = async {
-        while disk.size() > 5 * SEGMENT {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let reclaimed = timeout(Duration::from_secs(30), is_reclaimed).await;
-    reclaimed.expect("the space is reclaimed without further writes");
+    let wait = Wait::up_to(Duration::from_secs(30)).every(Duration::from_millis(5));
+    let is_reclaimed = async || disk.size() <= 5 * SEGMENT;
+    wait.until(
+        "the space is reclaimed without further writes",
+        is_reclaimed,
+    )
+    .await;
     assert_eq!(journal.read_all(1).await.unwrap().len(), 100);
 
     system.shutdown().await.unwrap();

@@ -11,8 +11,8 @@ use greenroom::prelude::*;
 use greenroom::remote::{Node, NodeBuilder};
 use greenroom::testkit::TestCluster;
 use greenroom_protocols::membership::{Membership, MembershipEvent};
+use greenroom_support::wait::Wait;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
 
 pub(crate) const NODES: [&str; 5] = ["ann", "bea", "cal", "dot", "eve"];
 
@@ -112,8 +112,7 @@ impl TestMembers {
 
     /// Waits until the nodes in `names` see exactly each other and agree on their generations.
     pub(crate) async fn wait_for_convergence(&self, names: &[&str], timeout: Duration) {
-        let start_time = Instant::now();
-        loop {
+        let converge = async || {
             let mut views = BTreeSet::new();
             for name in names {
                 views.insert(self.view(name).await);
@@ -121,17 +120,14 @@ impl TestMembers {
 
             let is_complete =
                 |view: &BTreeSet<(String, u64)>| view.iter().map(|(name, _)| name).eq(names);
-            if views.len() == 1 && views.iter().all(is_complete) {
-                return;
+            match views.len() == 1 && views.iter().all(is_complete) {
+                true => Ok(()),
+                false => Err(views),
             }
+        };
 
-            assert!(
-                start_time.elapsed() < timeout,
-                "membership did not converge within {timeout:?}: {views:#?}"
-            );
-
-            sleep(Duration::from_millis(200)).await;
-        }
+        let wait = Wait::up_to(timeout).every(Duration::from_millis(200));
+        wait.until_ok(converge).await;
     }
 }
 

@@ -7,15 +7,15 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use greenroom::System;
 use greenroom::remote::{IdentityError, Node, NodeError, TlsIdentity};
+use greenroom_support::logs::{Filter, Logs};
+use greenroom_support::wait::Wait;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, DistinguishedName,
     DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
 };
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::Level;
-
-use super::warnings::Warnings;
 
 const SECOND: Duration = Duration::from_secs(1);
 const FILES: [&str; 3] = ["tls.crt", "tls.key", "ca.crt"];
@@ -142,8 +142,7 @@ impl Secret {
 
 #[tokio::test]
 async fn ca_is_replaced_through_a_kubernetes_secret() {
-    let lines = Warnings::with_level(Level::INFO);
-    let _capture = lines.capture();
+    let lines = Logs::capture(Filter::Level(Level::INFO));
     let old = new_ca("old");
     let new = new_ca("new");
     let first = issue(&old, "ann", 3000);
@@ -155,12 +154,9 @@ async fn ca_is_replaced_through_a_kubernetes_secret() {
         lines.clear();
         secret.swap(pems);
 
-        let reloaded = async {
-            while lines.count(&[RELOADED]) == 0 {
-                sleep(SECOND / 50).await;
-            }
-        };
-        timeout(60 * SECOND, reloaded).await.expect("ann reloads");
+        let wait = Wait::up_to(60 * SECOND).every(SECOND / 50);
+        wait.until("ann reloads", async || lines.count(&[RELOADED]) > 0)
+            .await;
     };
 
     let both = old.pem() + &new.pem();
@@ -182,8 +178,7 @@ async fn ca_is_replaced_through_a_kubernetes_secret() {
 
 #[tokio::test(start_paused = true)]
 async fn bad_files_are_refused_with_rate_limited_warnings() {
-    let warnings = Warnings::default();
-    let _capture = warnings.capture();
+    let warnings = Logs::capture(Filter::Level(Level::WARN));
     let ca = new_ca("ca");
     let [certificate, key, root] = issue(&ca, "ann", 3001);
     let [other_certificate, other_key, other_root] = issue(&new_ca("other"), "ann", 3001);
@@ -227,8 +222,7 @@ async fn bad_files_are_refused_with_rate_limited_warnings() {
 
 #[tokio::test(start_paused = true)]
 async fn half_written_pair_is_skipped_without_a_warning() {
-    let warnings = Warnings::default();
-    let _capture = warnings.capture();
+    let warnings = Logs::capture(Filter::Level(Level::WARN));
     let ca = new_ca("ca");
     let secret = Secret::new(&issue(&ca, "ann", 3000));
     let ann = start("ann", secret.load().unwrap()).await;
@@ -305,8 +299,7 @@ async fn peer_without_the_expected_spiffe_id_is_refused_in_both_directions() {
         &["bob", id, "spiffe://example.org/shop/cat"],
         &["bob"],
     ] {
-        let warnings = Warnings::default();
-        let _capture = warnings.capture();
+        let warnings = Logs::capture(Filter::Level(Level::WARN));
 
         // Both have DNS names too, so that bob starts and accepts ann.
         let ann = sign(&ca, &leaf(&["ann", "spiffe://example.org/shop/ann"], 3000));

@@ -8,10 +8,10 @@ use greenroom::prelude::*;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::{self, run_cluster};
 use greenroom_protocols::replicated_log::MemberKind;
+use greenroom_support::logs::{Filter, Logs};
 use tokio::time::sleep;
 use tracing::Level;
 
-use super::warnings::Warnings;
 use crate::durable::custom_store::CustomStore;
 use crate::durable::{Sum, start_runtime};
 use crate::replicated_log::support::{Command, NODES, Registers, TestReplicas};
@@ -20,8 +20,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn snapshots_and_membership_changes_are_logged() {
-    let lines = Warnings::with_level(Level::INFO);
-    let _guard = lines.capture();
+    let lines = Logs::capture(Filter::Level(Level::INFO));
 
     run_cluster(1, async |cluster| {
         let replicas = TestReplicas::<Registers>::start(cluster).await;
@@ -60,8 +59,7 @@ impl Sink {
 
 #[test]
 fn lost_user_message_is_logged_with_its_target_and_type() {
-    let warnings = Warnings::default();
-    let _guard = warnings.capture();
+    let warnings = Logs::capture(Filter::Level(Level::WARN));
 
     run_cluster(1, async |cluster| {
         let start = async |system: System, node: NodeBuilder| {
@@ -91,8 +89,7 @@ fn lost_user_message_is_logged_with_its_target_and_type() {
 
 #[test]
 fn failing_entity_store_warns_every_ten_seconds() {
-    let warnings = Warnings::default();
-    let _guard = warnings.capture();
+    let warnings = Logs::capture(Filter::Level(Level::WARN));
 
     testkit::run(1, async |system| {
         let runtime = start_runtime(&system, Arc::new(CustomStore::down())).await;

@@ -5,4 +5,4 @@ mod addresses;
 mod certificates;
 mod logs;
 mod metrics;
-pub(crate) mod warnings;
+mod warnings;

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::NodeBuilder;
@@ -150,15 +149,4 @@ impl Bank {
             }
         }
     }
-}
-
-/// Polls `condition` every 10 ms until it holds. Panics after 10,000 attempts.
-pub(crate) async fn wait_until<F: Future<Output = bool>>(condition: impl Fn() -> F) {
-    for _ in 0..10_000 {
-        if condition().await {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("timed out waiting for the condition");
 }

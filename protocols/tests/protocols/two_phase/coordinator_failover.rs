@@ -20,11 +20,15 @@ use greenroom_protocols::two_phase::{
     TransactionId, TwoPhaseConfig, enable_discovery, run_coordinator_failover,
 };
 use greenroom_protocols_core::two_phase::CoordinatorRecord;
+use greenroom_support::logs::{Filter, Logs};
+use greenroom_support::wait::Wait;
 use tokio::time::{sleep, timeout};
+use tracing::Level;
 
-use super::bank::{Accounts, Adjust, NORTH, SOUTH, open_accounts, wait_until};
-use crate::operations::warnings::Warnings;
+use super::bank::{Accounts, Adjust, NORTH, SOUTH, open_accounts};
 use crate::replicated_log::support::start_sole_node;
+
+const WAIT: Wait = Wait::up_to(Duration::from_secs(100)).every(Duration::from_millis(10));
 
 const NODES: [&str; 3] = ["ann", "bea", "cal"];
 
@@ -135,7 +139,7 @@ fn failover_finishes_transactions_of_a_lost_coordinator() {
     for_seeds(0..10, |seed| {
         run_cluster(seed, async |cluster| {
             let nodes = Nodes::start(cluster).await;
-            wait_until(async || nodes.transfer("ann").await.is_ok()).await;
+            WAIT.until_ok(async || nodes.transfer("ann").await).await;
             let before = nodes.balances().await[0];
             let kill_after = Duration::from_millis(2 + seed % 10);
             let result = timeout(kill_after, nodes.transfer("ann")).await;
@@ -174,13 +178,13 @@ fn failover_finishes_transactions_of_a_lost_coordinator() {
 fn restarted_coordinator_commits_again_after_failover() {
     run_cluster(1, async |cluster| {
         let nodes = Nodes::start(cluster).await;
-        wait_until(async || nodes.transfer("ann").await.is_ok()).await;
+        WAIT.until_ok(async || nodes.transfer("ann").await).await;
 
         for _ in 0..3 {
             cluster.kill("ann");
             sleep(Duration::from_secs(30)).await;
             cluster.restart("ann").await;
-            wait_until(async || nodes.transfer("ann").await.is_ok()).await;
+            WAIT.until_ok(async || nodes.transfer("ann").await).await;
             sleep(Duration::from_secs(10)).await;
 
             // No replacement coordinator holds ann's coordinator name any longer.
@@ -225,8 +229,7 @@ fn oldest_replacements_are_retired_and_their_epochs_are_not_reused() {
         let append = DecisionLogCommand::Append("pod-00".into(), 1, record);
         log.propose(&append).await.unwrap().unwrap();
 
-        let warnings = Warnings::default();
-        let _guard = warnings.capture();
+        let warnings = Logs::capture(Filter::Level(Level::WARN));
 
         let checks = async {
             for (seconds, count) in [(3_500, 70), (200, 64)] {

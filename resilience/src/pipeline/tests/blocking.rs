@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
 
 use futures::poll;
+use greenroom_support::wait::wait_until;
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::spawn_blocking;
 
 use super::*;
 use crate::bulkhead::AcquireError;
@@ -54,20 +55,6 @@ impl Service {
         self.run(call.as_mut(), self.started() + 1).await;
         advance(ms(100)).await;
         expect_rejected(call.await)
-    }
-}
-
-#[expect(clippy::disallowed_methods, reason = "threads run in real time")]
-async fn wait_until(condition: impl Fn() -> bool) {
-    let started_at = std::time::Instant::now();
-    while !condition() {
-        assert!(
-            started_at.elapsed() < ms(30_000),
-            "the condition is not met"
-        );
-
-        std::thread::sleep(ms(1));
-        yield_now().await;
     }
 }
 

@@ -21,12 +21,13 @@ use greenroom::two_phase::{
 };
 use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom::{ActorResult, Failure, System};
+use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
 
 use crate::orders::Services;
-use crate::shop::{VOTERS, add, counters, eventually, start_in, stop, wait_until_ready};
+use crate::shop::{VOTERS, add, counters, start_in, stop, wait_until_ready};
 
 /// PBFT needs four.
 const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];

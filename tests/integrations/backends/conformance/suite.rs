@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
+use greenroom_support::wait::eventually;
 
 use super::grants::{Grants, Holder, Resource};
 use super::node::Node;
-use crate::shop::eventually;
 
 const NODES: usize = 3;
 const SHARDING: &str = "sharding.shard_count = 6\nsharding.lease_duration = '1s'";

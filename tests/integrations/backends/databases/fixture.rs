@@ -12,13 +12,12 @@ use greenroom::durable::{Change, FeedItem, Projection, ProjectionRef};
 use greenroom::saga::Sagas;
 use greenroom_protocols_core::sharding::shard_of;
 use greenroom_support::postgres::Server;
+use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
 use tokio_postgres::{Client, NoTls};
 
 use crate::orders::{Services, expected_outcome, run_order};
-use crate::shop::{
-    Counter, CounterCalls as _, Counters, Deployment, add, counters, eventually, start,
-};
+use crate::shop::{Counter, CounterCalls as _, Counters, Deployment, add, counters, start};
 
 pub(super) const SHARD_COUNT: u32 = 12;
 

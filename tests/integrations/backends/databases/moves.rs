@@ -9,10 +9,11 @@ use greenroom::postgres::Postgres;
 use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom::unstable::postgres::{Databases, MoveStep, ShardRange, move_shards};
 use greenroom::unstable::replicated_log::external::{LogStore, Position, PostgresLogStore};
+use greenroom_support::wait::eventually;
 use tokio::sync::Notify;
 
 use super::fixture::{Shards, Shop, TIMEOUT, connect, create_database, list, server};
-use crate::shop::{CounterCalls as _, Counters, VOTERS, add, assert_contains, eventually};
+use crate::shop::{CounterCalls as _, Counters, VOTERS, add, assert_contains};
 
 const STEPS: [MoveStep; 6] = [
     MoveStep::Prepared,

@@ -6,12 +6,12 @@ use greenroom::cluster::Cluster;
 use greenroom::unstable::cluster::ClusterExt;
 use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom_support::postgres::Server;
+use greenroom_support::wait::eventually;
 
 use super::fixture::{Shards, Shop, connect, list, server};
 use crate::etcd;
 use crate::shop::{
-    CounterCalls as _, VOTERS, add, assert_contains, counters, eventually, start, stop,
-    wait_until_ready,
+    CounterCalls as _, VOTERS, add, assert_contains, counters, start, stop, wait_until_ready,
 };
 
 const RANGES: [Shards; 3] = [0..=3, 4..=7, 8..=11];

@@ -13,11 +13,12 @@ use greenroom::cluster::Cluster;
 use greenroom::durable::{DurableEntities, EntityRef};
 use greenroom::unstable::cluster::ClusterExt;
 use greenroom_support::postgres::Server;
+use greenroom_support::wait::eventually;
 use tokio::time::{sleep, timeout};
 
 use super::nodes::{Nodes, TIMEOUT};
 use super::peer::{HUB, Ledger, Peer, PeerCalls as _};
-use crate::shop::{VOTERS, eventually, start, stop};
+use crate::shop::{VOTERS, start, stop};
 
 /// The keys of the entities under steady load.
 const STEADY: Range<u32> = 0..10;

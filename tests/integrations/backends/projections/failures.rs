@@ -1,10 +1,10 @@
 //! Nodes that stop or crash, and handlers that fail.
 
 use greenroom::durable::ProjectionAction;
+use greenroom_support::wait::eventually;
 
 use super::fixture::{ENTITY_SCHEMA, Shop, Store, connect, keys, server};
 use super::read_model::{Mode, POISON};
-use crate::shop::eventually;
 
 async fn restart_and_check(shop: &mut Shop) {
     shop.handler.set_mode(Mode::Normal);

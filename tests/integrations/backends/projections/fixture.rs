@@ -12,13 +12,14 @@ use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 use greenroom_protocols_core::sharding::shard_of;
 use greenroom_support::postgres::Server;
+use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio_postgres::{Client, NoTls, Row};
 
 use super::read_model::{CREATE, Handler, Mode, SELECT_LOG};
-use crate::shop::{Counter, Counters, add, counters, eventually, start, stop};
+use crate::shop::{Counter, Counters, add, counters, start, stop};
 
 pub(super) const SHARDS: u32 = 4;
 

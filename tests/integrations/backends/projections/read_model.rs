@@ -7,11 +7,12 @@ use std::time::Duration;
 use greenroom::durable::{Change, FeedItem, Projection, ProjectionTransaction};
 use greenroom::postgres::Postgres;
 use greenroom::{ActorResult, Failure};
+use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_postgres::types::ToSql;
 
-use crate::shop::{Counter, eventually};
+use crate::shop::Counter;
 
 pub(super) const SCHEMA: &str = "reports";
 

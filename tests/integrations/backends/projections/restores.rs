@@ -1,10 +1,10 @@
 //! Rebuilds, and restores of only the read model or only the entities.
 
 use greenroom::durable::ProjectionAction;
+use greenroom_support::wait::eventually;
 
 use super::fixture::{ENTITY_SCHEMA, SHARDS, Shop};
 use super::read_model::{CLEAR, SCHEMA};
-use crate::shop::eventually;
 
 async fn rebuild_and_check(shop: &Shop) {
     shop.control(ProjectionAction::Pause).await;

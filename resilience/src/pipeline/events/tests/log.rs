@@ -1,13 +1,7 @@
 //! Tests for the content and rate limiting of log lines.
 
-use std::fmt::{self, Write as _};
-use std::sync::{Arc, Mutex};
-
+use greenroom_support::logs::{Filter, Logs};
 use tokio::time::advance;
-use tracing::field::{Field, Visit};
-use tracing::span::{Attributes, Id, Record};
-use tracing::subscriber::set_default;
-use tracing::{Dispatch, Metadata, Subscriber};
 
 use super::*;
 use crate::breaker::ManualControl;
@@ -15,62 +9,11 @@ use crate::pipeline::KeyedPipeline;
 use crate::registry::Registry;
 use crate::retry::{RetryBudgetConfig, RetryConfig};
 
-/// A `tracing` subscriber that records the log lines of the current thread.
-#[derive(Clone, Default)]
-struct LogCapture(Arc<Mutex<Vec<String>>>);
-
-struct LineVisitor(String);
-
-impl Visit for LineVisitor {
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        write!(self.0, " {field}={value:?}").expect("writing to a string cannot fail");
-    }
-}
-
-impl Subscriber for LogCapture {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().starts_with("greenroom_resilience")
-    }
-
-    fn event(&self, event: &tracing::Event<'_>) {
-        let mut line = LineVisitor(event.metadata().level().to_string());
-        event.record(&mut line);
-        self.0
-            .lock()
-            .expect("the lock is not poisoned")
-            .push(line.0);
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
-}
-
-impl LogCapture {
-    /// Records the output of this thread until the result is dropped.
-    fn install(&self) -> impl Sized + use<> {
-        // With only one dispatcher, `tracing` lets tests on other threads disable a call site.
-        let second = Dispatch::new(Self::default());
-        (second, set_default(self.clone()))
-    }
-
-    fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().expect("the lock is not poisoned"))
-    }
-}
+const OWN_EVENTS: Filter = Filter::Target("greenroom_resilience");
 
 #[tokio::test(start_paused = true)]
 async fn breaker_transitions_are_logged_but_rejections_are_not() {
-    let logs = LogCapture::default();
-    let _guard = logs.install();
+    let logs = Logs::capture(OWN_EVENTS);
 
     let shop = build(builder().circuit_breaker(sensitive_breaker()));
     for _ in 0..20 {
@@ -91,8 +34,7 @@ async fn breaker_transitions_are_logged_but_rejections_are_not() {
 
 #[tokio::test(start_paused = true)]
 async fn exhausted_budget_logs_one_line_per_second() {
-    let logs = LogCapture::default();
-    let _guard = logs.install();
+    let logs = Logs::capture(OWN_EVENTS);
     let budget = RetryBudgetConfig::ratio(0.0).min_per_second(1);
     let retry = RetryConfig::constant(ms(0)).budget(budget);
     let shop = build(builder().retry(retry));
@@ -118,8 +60,7 @@ async fn exhausted_budget_logs_one_line_per_second() {
 
 #[tokio::test(start_paused = true)]
 async fn flapping_breaker_does_not_flood_the_log() {
-    let logs = LogCapture::default();
-    let _guard = logs.install();
+    let logs = Logs::capture(OWN_EVENTS);
 
     let shop = build(builder().circuit_breaker(sensitive_breaker()));
     let breaker = shop.breaker().expect("the policy is configured");
@@ -133,8 +74,7 @@ async fn flapping_breaker_does_not_flood_the_log() {
 
 #[test]
 fn lints_are_logged_once_by_every_way_to_build_a_pipeline() {
-    let logs = LogCapture::default();
-    let _guard = logs.install();
+    let logs = Logs::capture(OWN_EVENTS);
     let budget = RetryBudgetConfig::default().min_per_second(1);
     let doubtful = || builder().retry(RetryConfig::constant(ms(1)).budget(budget));
     let expected = [
