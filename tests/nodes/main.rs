@@ -4,13 +4,13 @@
 mod recorder;
 
 use std::fs::{read_to_string, write};
-use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::TestCa;
 use greenroom::remote::{Node, Peer, PeerState};
+use greenroom_support::child::Process;
 use recorder::{RecorderCalls, RecorderMsg, SlowCalls, SlowMsg};
 use tempfile::TempDir;
 
@@ -21,7 +21,7 @@ use tempfile::TempDir;
 const MAX_UNREPORTED: u64 = 4_096 + 1_024 + 256;
 
 struct NodeProcess {
-    child: Child,
+    child: Process,
     dir: TempDir,
     address: String,
 }
@@ -38,32 +38,23 @@ impl NodeProcess {
             write(dir.path().join(file), text).expect("the PEM file is written");
         }
 
-        let mut child = Command::new(env!("CARGO_BIN_EXE_node"))
-            .arg(name)
-            .arg(dir.path())
-            // With one malloc arena per thread, the memory used by a full mailbox varies by
-            // megabytes depending on which thread fills it.
-            .env("MALLOC_ARENA_MAX", "1")
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("the node process starts");
+        let mut child = Process::spawn(
+            Command::new(env!("CARGO_BIN_EXE_node"))
+                .arg(name)
+                .arg(dir.path())
+                // With one malloc arena per thread, the memory used by a full mailbox varies by
+                // megabytes depending on which thread fills it.
+                .env("MALLOC_ARENA_MAX", "1")
+                .stdout(Stdio::piped()),
+        );
 
-        let mut address = String::new();
-        let stdout = child.stdout.take().expect("stdout is piped");
-        let read = BufReader::new(stdout).read_line(&mut address);
-        read.expect("the node prints its address");
-
+        // The node prints only its address.
+        let address = child.wait_for_line("");
         Self {
             child,
             dir,
-            address: address.trim().to_owned(),
+            address,
         }
-    }
-
-    fn signal(&self, signal: &str) {
-        let pid = self.child.id().to_string();
-        let kill = Command::new("kill").args([signal, &pid]).status();
-        assert!(kill.expect("kill runs").success());
     }
 
     /// Returns the numbers that the process's `Recorder` actor has recorded, in order.
@@ -76,14 +67,6 @@ impl NodeProcess {
             .lines()
             .filter_map(|line| line.parse().ok())
             .collect()
-    }
-}
-
-impl Drop for NodeProcess {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -138,7 +121,7 @@ async fn killed_node_handles_each_message_once_or_sender_gets_dead_letter() {
     while recorder.record(sent + 1).await.is_ok() {
         sent += 1;
         if sent == 20_000 {
-            process.child.kill().expect("the process is running");
+            process.child.kill();
         }
     }
 
@@ -180,7 +163,7 @@ async fn briefly_paused_node_receives_every_message() {
             recorder.record(sent).await.expect("the send succeeds");
         }
 
-        process.signal("-STOP");
+        process.child.signal("STOP");
 
         // Sends until the flow-control window is exhausted.
         let next = |sent| recorder.record(sent + 1).timeout(Duration::from_millis(50));
@@ -188,7 +171,7 @@ async fn briefly_paused_node_receives_every_message() {
             sent += 1;
         }
 
-        process.signal("-CONT");
+        process.child.signal("CONT");
     }
 
     assert_eq!(recorder.last().await.expect("the actor replies"), sent);
@@ -208,12 +191,12 @@ async fn node_paused_until_marked_down_gets_no_duplicates_on_resume() {
     while recorder.record(sent + 1).await.is_ok() {
         sent += 1;
         if sent == 20_000 {
-            process.signal("-STOP");
+            process.child.signal("STOP");
         }
     }
 
     assert!(matches!(recorder.terminated().await, StopReason::NodeLost));
-    process.signal("-CONT");
+    process.child.signal("CONT");
 
     while peer.state() != PeerState::Connected {
         peer.changed().await;
@@ -256,7 +239,7 @@ async fn five_nodes_connect_via_passed_references_and_survive_a_crash() {
         assert_eq!(process.recorded(), Vec::from_iter(1..=500));
     }
 
-    processes[2].child.kill().expect("the process is running");
+    processes[2].child.kill();
     assert!(matches!(
         recorders[2].terminated().await,
         StopReason::NodeLost

@@ -8,14 +8,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, StatusCode, Uri};
+use greenroom_support::child::Process;
 use greenroom_support::ports;
 use greenroom_support::postgres::Server;
 use greenroom_support::programs::example;
 use greenroom_support::wait::eventually;
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::net::TcpListener;
-use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -65,13 +64,13 @@ pub(crate) async fn generate(parent: &Path, name: &str) -> PathBuf {
 pub(crate) struct Node {
     http: SocketAddr,
     admin: SocketAddr,
-    pub(crate) process: Child,
+    pub(crate) process: Process,
 }
 
 impl Node {
     pub(crate) fn start(project: &Path, config: &str, settings: &[(&str, &str)]) -> Self {
         let [http, monitor, admin] = [(); 3].map(|()| ports::reserve());
-        let mut command = Command::from(example("shop"));
+        let mut command = example("shop");
         command.args([
             "--http",
             &http.to_string(),
@@ -86,31 +85,21 @@ impl Node {
             command.env(format!("GREENROOM__{key}"), value);
         }
 
-        let process = command
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .kill_on_drop(true)
-            .spawn();
-
+        command.stdout(Stdio::null()).stderr(Stdio::null());
         Self {
             http,
             admin,
-            process: process.expect("start the shop"),
+            process: Process::spawn(&mut command),
         }
     }
 
     async fn stop(&mut self) {
-        let pid = self
-            .process
-            .id()
-            .and_then(|id| Pid::from_raw(id.cast_signed()));
-        kill_process(pid.expect("the shop runs"), Signal::TERM).expect("send the signal");
+        self.process.signal("TERM");
         assert_eq!(self.exit_code().await, Some(0));
     }
 
     async fn exit_code(&mut self) -> Option<i32> {
-        let status = timeout(DEADLINE, self.process.wait()).await;
-        status.expect("the shop exits").expect("a status").code()
+        self.process.wait_for_exit(DEADLINE).await.code()
     }
 
     fn cli(&self, project: &Path) -> Cli {
@@ -174,7 +163,7 @@ async fn order_across_a_crash(
     first.expect("POST /carts/ann/checkout", 409, "Empty").await;
     first.expect(&add(2), 200, r#""tea":2"#).await;
     first.expect("POST /carts/ann/checkout", 200, "").await;
-    first.process.kill().await.expect("kill the shop");
+    first.process.kill();
 
     let node = next();
     for (request, status, text) in [
@@ -286,7 +275,7 @@ async fn backup_of_a_running_service_restores_its_unfinished_work() {
     let path = project.display();
     cli.ok(&format!("backup save {path}/shop.backup")).await;
     node.check_out_tea("lost").await;
-    node.process.kill().await.unwrap();
+    node.process.kill();
 
     fs::remove_dir_all(project.join("greenroom-data")).unwrap();
     let target = format!("--node n0 --data-dir {path}/greenroom-data --cluster-id 1");

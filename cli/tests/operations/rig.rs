@@ -8,13 +8,13 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use greenroom_support::child::Process;
 use greenroom_support::programs::example;
 use greenroom_support::wait::eventually;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use tokio::process::Command;
 
 pub(crate) const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
@@ -92,7 +92,7 @@ pub(crate) struct Node {
     pub(crate) address: SocketAddr,
     pub(crate) http: SocketAddr,
     pub(crate) admin: SocketAddr,
-    process: Option<Child>,
+    process: Option<Process>,
     /// The length of the log when the process was started.
     log_start: usize,
 }
@@ -197,7 +197,7 @@ impl Rig {
     }
 
     pub(crate) fn pid(&self, name: &str) -> Pid {
-        let id = self.nodes[name].process.as_ref().and_then(Child::id);
+        let id = self.nodes[name].process.as_ref().map(Process::id);
         let pid = id.and_then(|id| Pid::from_raw(id.try_into().ok()?));
         pid.expect("the node was started")
     }
@@ -219,7 +219,7 @@ impl Rig {
         let node = self.nodes.get_mut(name).expect("a known node");
         node.log_start = log_start;
 
-        let mut command = Command::new(&self.program);
+        let mut command = std::process::Command::new(&self.program);
         let own = [
             ("node.name", name.to_owned()),
             ("node.data_dir", name.to_owned()),
@@ -241,7 +241,7 @@ impl Rig {
         command
             .stdout(Stdio::null())
             .stderr(log.expect("open the log"));
-        node.process = Some(command.kill_on_drop(true).spawn().expect("start a node"));
+        node.process = Some(Process::spawn(&mut command));
     }
 
     /// Starts nodes, and waits until they are ready and serve requests.
@@ -261,19 +261,14 @@ impl Rig {
         kill_process(self.pid(name), signal).expect("send the signal");
         let node = self.nodes.get_mut(name).expect("a known node");
         let mut process = node.process.take().expect("the node was started");
-        let status = timeout(DEADLINE, process.wait()).await;
-        status.expect("the node exits").expect("a status").success()
+        process.wait_for_exit(DEADLINE).await.success()
     }
 
     /// Waits until a node exits with 1 by itself, and returns what this run has logged.
     pub(crate) async fn failure(&mut self, name: &str) -> String {
         let node = self.nodes.get_mut(name).expect("a known node");
         let mut process = node.process.take().expect("the node was started");
-        let status = timeout(DEADLINE, process.wait()).await;
-        assert_eq!(
-            status.expect("the node exits").expect("a status").code(),
-            Some(1)
-        );
+        assert_eq!(process.wait_for_exit(DEADLINE).await.code(), Some(1));
 
         self.log(name).split_off(self.nodes[name].log_start)
     }

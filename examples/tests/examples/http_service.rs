@@ -3,15 +3,15 @@
 #![cfg(unix)]
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures::future::join_all;
+use greenroom_support::child::Process;
 use greenroom_support::http::Client;
 use greenroom_support::programs;
 use tempfile::TempDir;
@@ -20,70 +20,33 @@ use tokio::time::{sleep, timeout};
 
 /// A running service, which is killed on drop.
 struct Service {
-    process: Child,
-    stdout: BufReader<ChildStdout>,
+    process: Process,
     client: Client,
 }
 
 impl Service {
     fn start(data: &Path, extra_args: &[&str]) -> Self {
-        let mut process = programs::example("http_service")
-            .args(["--listen", "127.0.0.1:0", "--data"])
-            .arg(data)
-            .args(extra_args)
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("run the example");
+        let mut process = Process::spawn(
+            programs::example("http_service")
+                .args(["--listen", "127.0.0.1:0", "--data"])
+                .arg(data)
+                .args(extra_args)
+                .stdout(Stdio::piped()),
+        );
 
-        let mut stdout = BufReader::new(process.stdout.take().expect("stdout is piped"));
-        let mut line = String::new();
-        stdout
-            .read_line(&mut line)
-            .expect("read the listen address");
-
-        let address = line.trim().strip_prefix("listening on ");
-        let address = address.unwrap_or_else(|| panic!("{line:?}"));
+        let address = process.wait_for_line("listening on ");
         let client = Client::new(address.parse().expect("an address"));
-        Self {
-            process,
-            stdout,
-            client,
-        }
-    }
-
-    /// Sends SIGKILL and waits for the process to exit.
-    fn kill(&mut self) {
-        self.process.kill().expect("kill the service");
-        self.process.wait().expect("wait for the service");
-    }
-
-    /// Sends SIGTERM.
-    fn terminate(&self) {
-        let process = self.process.id().to_string();
-        let kill = Command::new("kill").args(["-TERM", &process]).status();
-        assert!(kill.expect("run kill").success());
+        Self { process, client }
     }
 
     /// Waits for the process to exit, asserts that it succeeded, and returns the rest of its
     /// stdout.
-    fn wait_for_success(&mut self) -> String {
-        let mut output = String::new();
-        self.stdout
-            .read_to_string(&mut output)
-            .expect("read stdout");
-        assert!(
-            self.process.wait().expect("wait for the service").success(),
-            "{output}"
-        );
+    async fn wait_for_success(&mut self) -> String {
+        let status = self.process.wait_for_exit(Duration::from_secs(120)).await;
+        let output = self.process.remaining_output();
+        assert!(status.success(), "{output}");
 
         output
-    }
-}
-
-impl Drop for Service {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 
@@ -161,7 +124,7 @@ async fn assert_money_conserved_across_kills(extra_args: &[&str]) {
         timeout(Duration::from_secs(30), enough_rounds)
             .await
             .expect("100 rounds of deposits");
-        service.kill();
+        service.process.kill();
 
         for client_totals in clients.join_all().await {
             totals.acknowledged += client_totals.acknowledged;
@@ -213,7 +176,7 @@ async fn acknowledged_deposit_survives_kill() {
             );
         }
 
-        service.kill();
+        service.process.kill();
         let service = Service::start(&file, &[]);
         for (account, balance) in &balances {
             assert_eq!(
@@ -243,7 +206,7 @@ async fn sigterm_drains_in_flight_requests() {
         .await
         .expect("a finished request")
         .expect("no panic");
-    service.terminate();
+    service.process.signal("TERM");
 
     let mut accepted = u64::from(first.is_ok_and(|response| response.status == StatusCode::OK));
     while let Some(response) = requests.join_next().await {
@@ -255,7 +218,8 @@ async fn sigterm_drains_in_flight_requests() {
         }
     }
 
-    assert!(service.wait_for_success().contains("all accounts stored"));
+    let output = service.wait_for_success().await;
+    assert!(output.contains("all accounts stored"));
     let service = Service::start(&file, &[]);
     let sum = service
         .client

@@ -2,7 +2,7 @@
 
 use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -10,6 +10,7 @@ use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::testkit::MemoryNetwork;
 use greenroom::unstable::cluster::{ClusterBuilderExt, ClusterExt};
 use greenroom::unstable::journal::MemoryStorage;
+use greenroom_support::child::Process;
 use greenroom_support::kubernetes;
 use greenroom_support::wait::{Wait, eventually};
 use serde_json::{Value, json};
@@ -19,7 +20,7 @@ use crate::shop::{start, stop, wait_until_ready};
 /// A dnsmasq on loopback, which is killed on drop.
 struct Dnsmasq {
     port: u16,
-    process: Option<Child>,
+    process: Option<Process>,
 }
 
 /// Returns a port that is free for TCP and UDP. It is below the ephemeral range, so that no client
@@ -51,25 +52,16 @@ impl Dnsmasq {
         command.args(common.split(' '));
         command.arg(format!("--port={}", self.port));
         command.args(options.into_iter().map(|it| format!("--{}", it.as_ref())));
-        self.process = Some(command.spawn().expect("dnsmasq is installed"));
+        self.process = Some(Process::spawn(&mut command));
     }
 
     fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        self.process = None;
     }
 
     fn toml(&self, key: &str, name: &str) -> String {
         let port = self.port;
         format!("discovery = {{{key} = '{name}', name_servers = ['127.0.0.1:{port}']}}")
-    }
-}
-
-impl Drop for Dnsmasq {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
 

@@ -1,30 +1,26 @@
 //! Calls to a Python grpcio server. `GREENROOM_PYTHON` names the interpreter.
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use greenroom::resilience::{HedgeConfig, Pipeline};
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
+use greenroom_support::child::Process;
 use tonic::{Code, Request};
 
 use crate::fixture::*;
 
-async fn start(pipeline: &Pipeline) -> (Child, Client) {
+fn start(pipeline: &Pipeline) -> (Process, Client) {
     let python = std::env::var_os("GREENROOM_PYTHON").unwrap_or_else(|| "python3".into());
-    let mut server = Command::new(python)
-        .args(["-c", include_str!("server.py")])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .expect("Python is installed");
+    let mut server = Process::spawn(
+        Command::new(python)
+            .args(["-c", include_str!("server.py")])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped()),
+    );
 
-    let stdout = BufReader::new(server.stdout.take().expect("stdout is piped"));
-    let line = within(stdout.lines().next_line()).await.ok().flatten();
-    let port = line.and_then(|line| line.parse().ok());
-    let port: u16 = port.expect("the server prints its port; is grpcio installed?");
+    let port = server.wait_for_line("").parse();
+    let port: u16 = port.expect("the server prints its port");
     (server, client(pipeline, ([127, 0, 0, 1], port).into()))
 }
 
@@ -41,7 +37,7 @@ async fn all_four_kinds_of_method_are_retried() {
     const SCRIPT: &str = "fail,pushback 5,echo";
 
     let pipeline = retrying().idempotent().build().unwrap();
-    let (_server, mut client) = start(&pipeline).await;
+    let (_server, mut client) = start(&pipeline);
     let messages = || scripted(SCRIPT, stream::iter(["a", "b"].map(message)));
 
     let response = within(client.unary(scripted(SCRIPT, message("a")))).await;
@@ -66,7 +62,7 @@ async fn all_four_kinds_of_method_are_retried() {
 #[ignore = "requires grpcio"]
 async fn headers_and_negative_pushback_stop_retries_and_preserve_the_status() {
     let pipeline = retrying().idempotent().build().unwrap();
-    let (_server, client) = start(&pipeline).await;
+    let (_server, client) = start(&pipeline);
     for script in ["headers,echo", "pushback -1,echo"] {
         let status = unary(&client, scripted(script, message("a"))).error().await;
         assert_eq!(status.code(), Code::Unavailable);
@@ -82,7 +78,7 @@ async fn headers_and_negative_pushback_stop_retries_and_preserve_the_status() {
 #[ignore = "requires grpcio"]
 async fn deadline_reaches_the_handler_and_ends_the_call() {
     let pipeline = Pipeline::builder("echo").timeout(MINUTE).build().unwrap();
-    let (_server, mut client) = start(&pipeline).await;
+    let (_server, mut client) = start(&pipeline);
     let response = within(client.unary(scripted("echo", message("a")))).await;
     let (metadata, ..) = response.unwrap().into_parts();
     let remaining = metadata.get("remaining").unwrap().to_str().unwrap();
@@ -102,7 +98,7 @@ async fn deadline_reaches_the_handler_and_ends_the_call() {
 async fn hedged_attempt_overtakes_a_hanging_one() {
     let hedge = HedgeConfig::delay(Duration::from_millis(20));
     let pipeline = Pipeline::builder("echo").hedge(hedge).idempotent();
-    let (_server, client) = start(&pipeline.build().unwrap()).await;
+    let (_server, client) = start(&pipeline.build().unwrap());
     let call = unary(&client, scripted("hang,echo", message("a")));
     assert_eq!(call.response().await.text, "a");
 }
@@ -111,13 +107,13 @@ async fn hedged_attempt_overtakes_a_hanging_one() {
 #[ignore = "requires grpcio"]
 async fn server_killed_during_a_stream_is_unavailable() {
     let pipeline = retrying().idempotent().build().unwrap();
-    let (mut server, mut client) = start(&pipeline).await;
+    let (mut server, mut client) = start(&pipeline);
     let messages = stream::iter([message("a")]).chain(stream::pending());
     let response = within(client.bidirectional(scripted("echo", messages))).await;
     let mut stream = response.unwrap().into_inner();
     assert_eq!(read(&mut stream).await.unwrap().unwrap(), "a");
 
-    server.kill().await.unwrap();
+    server.kill();
     let status = read(&mut stream).await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable, "{status}");
     assert_eq!(recorded(&pipeline), (1, 1));

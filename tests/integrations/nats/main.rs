@@ -150,7 +150,7 @@ async fn next_publish(subscriber: &mut Subscriber) -> (Message, String) {
 #[tokio::test]
 #[ignore = "requires nats-server"]
 async fn each_event_is_stored_once_and_in_order_despite_outages_and_a_rebuild() -> ActorResult {
-    let mut server = Server::start().await;
+    let mut server = Server::start();
     let client = server.connect().await;
     let jetstream = jetstream::new(client.clone());
     let stream = publisher::create_stream(&jetstream, SOURCE).await?;
@@ -172,10 +172,10 @@ async fn each_event_is_stored_once_and_in_order_despite_outages_and_a_rebuild() 
     bank.check(&stream, "at first").await?;
 
     // An attempt that has timed out can still be sent when the client has reconnected.
-    server.kill().await;
+    server.kill();
     bank.deposit().await?;
     bank.wait_for_error("has not returned within").await?;
-    server.start_again().await;
+    server.start_again();
     bank.check(&stream, "after a restart").await?;
 
     let unlimited = &stream.cached_info().config;
@@ -209,7 +209,7 @@ async fn each_event_is_stored_once_and_in_order_despite_outages_and_a_rebuild() 
 #[tokio::test]
 #[ignore = "requires nats-server"]
 async fn publish_with_an_unknown_outcome_is_repeated_before_the_next_one() -> ActorResult {
-    let server = Server::start().await;
+    let server = Server::start();
     let client = server.connect().await;
     let mut publishes = client.subscribe(format!("{SOURCE}.>")).await?;
     let mut bank = Bank::start(&jetstream::new(client.clone()), &["ann"]).await?;
@@ -240,7 +240,7 @@ async fn publish_with_an_unknown_outcome_is_repeated_before_the_next_one() -> Ac
 #[tokio::test]
 #[ignore = "requires nats-server"]
 async fn existing_stream_is_used_only_with_limits_retention() -> ActorResult {
-    let server = Server::start().await;
+    let server = Server::start();
     let jetstream = jetstream::new(server.connect().await);
     for (name, retention, is_used) in [
         ("limits", RetentionPolicy::Limits, true),
@@ -263,7 +263,7 @@ async fn existing_stream_is_used_only_with_limits_retention() -> ActorResult {
 #[tokio::test]
 #[ignore = "requires nats-server"]
 async fn example_passes_with_a_server_and_asks_for_one_without() -> ActorResult {
-    let mut server = Server::start().await;
+    let mut server = Server::start();
     let mut example = Command::from(programs::example("nats_feed"));
     example.args(["--nats", &server.url()]);
     example.kill_on_drop(true);
@@ -271,7 +271,7 @@ async fn example_passes_with_a_server_and_asks_for_one_without() -> ActorResult 
     let output = timeout(WAIT_TIMEOUT, example.output()).await??;
     assert!(output.status.success(), "{output:?}");
 
-    server.kill().await;
+    server.kill();
     let output = timeout(WAIT_TIMEOUT, example.output()).await??;
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{output:?}");

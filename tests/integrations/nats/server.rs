@@ -1,29 +1,25 @@
 //! [`Server`]: a NATS server with JetStream for one test.
 
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use async_nats::{Client, ConnectOptions};
+use greenroom_support::child::Process;
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
-use tokio::time::timeout;
-
-use crate::WAIT_TIMEOUT;
 
 /// A server on loopback, with its data in a temporary directory. It is killed on drop.
 pub(crate) struct Server {
-    process: Child,
+    process: Process,
     port: String,
     dir: TempDir,
 }
 
 impl Server {
-    pub(crate) async fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let dir = tempfile::tempdir().expect("create a temporary directory");
         // With -1, the server selects a free port.
-        let (process, port) = spawn(dir.path(), "-1").await;
+        let (process, port) = spawn(dir.path(), "-1");
         Self { process, port, dir }
     }
 
@@ -38,40 +34,27 @@ impl Server {
     }
 
     /// Stops the server immediately, without a clean shutdown.
-    pub(crate) async fn kill(&mut self) {
-        self.process.kill().await.expect("kill nats-server");
+    pub(crate) fn kill(&mut self) {
+        self.process.kill();
     }
 
     /// Starts the server on the same port and data, after [`kill`](Self::kill).
-    pub(crate) async fn start_again(&mut self) {
-        self.process = spawn(self.dir.path(), &self.port).await.0;
+    pub(crate) fn start_again(&mut self) {
+        self.process = spawn(self.dir.path(), &self.port).0;
     }
 }
 
 /// Returns the process and its port, once it accepts clients.
-async fn spawn(dir: &Path, port: &str) -> (Child, String) {
-    let mut process = Command::new("nats-server")
-        .args(["--jetstream", "--addr", "127.0.0.1", "--port", port])
-        .arg("--store_dir")
-        .arg(dir)
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .expect("nats-server is installed");
+fn spawn(dir: &Path, port: &str) -> (Process, String) {
+    let mut process = Process::spawn(
+        Command::new("nats-server")
+            .args(["--jetstream", "--addr", "127.0.0.1", "--port", port])
+            .arg("--store_dir")
+            .arg(dir)
+            .stderr(Stdio::piped()),
+    );
 
-    // The pipe stays with the process, which would die of writing to a closed one.
-    let stderr = process.stderr.as_mut().expect("stderr is piped");
-    let mut stderr = BufReader::new(stderr);
-    let mut log = String::new();
-    while !log.contains("Server is ready") {
-        let read = timeout(WAIT_TIMEOUT, stderr.read_line(&mut log)).await;
-        assert!(matches!(read, Ok(Ok(1..))), "NATS did not start:\n{log}");
-    }
-
-    let port_in = |line: &str| {
-        let (_, port) = line.split_once("client connections on 127.0.0.1:")?;
-        Some(port.to_owned())
-    };
-    let port = log.lines().find_map(port_in).expect("the log has the port");
+    let port = process.wait_for_line("client connections on 127.0.0.1:");
+    process.wait_for_line("Server is ready");
     (process, port)
 }

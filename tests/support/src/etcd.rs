@@ -3,13 +3,14 @@
 use std::array::from_fn;
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::{Child, Command, Output};
+use std::process::{Command, Output};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::sleep;
 use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::child::Process;
 use crate::ports;
 
 /// An etcd server on loopback, with its data in a temporary directory. It is killed on drop. `etcd`
@@ -21,7 +22,7 @@ pub struct Server {
     /// The arguments that name the member and its cluster.
     identity: [String; 3],
     arguments: Vec<String>,
-    process: Mutex<Option<Child>>,
+    process: Mutex<Option<Process>>,
 }
 
 /// The lines with which etcd 3.4 and 3.5 report that they accept clients.
@@ -83,10 +84,7 @@ impl Server {
 
     /// Stops the server immediately, without a clean shutdown.
     pub fn kill(&self) {
-        if let Some(mut process) = self.process().take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        drop(self.process().take());
     }
 
     /// Kills the server and starts it again.
@@ -97,12 +95,12 @@ impl Server {
 
     /// Suspends the server. Its connections stay open, but it does not respond.
     pub fn pause(&self) {
-        self.signal("-STOP");
+        self.signal("STOP");
     }
 
     /// Continues after [`pause`](Self::pause).
     pub fn resume(&self) {
-        self.signal("-CONT");
+        self.signal("CONT");
     }
 
     /// Runs `etcdctl` against the server and returns its standard output. Panics if it fails.
@@ -156,7 +154,8 @@ impl Server {
 
     fn spawn(&self) {
         let [client, peer] = &self.urls;
-        let process = Command::new("etcd")
+        let mut command = Command::new("etcd");
+        command
             .arg("--data-dir")
             .arg(self.dir.path().join("data"))
             .args(["--listen-client-urls", client])
@@ -164,10 +163,9 @@ impl Server {
             .args(["--listen-peer-urls", peer])
             .args(&self.identity)
             .args(&self.arguments)
-            .stderr(File::create(self.dir.path().join("log")).expect("create the log file"))
-            .spawn();
+            .stderr(File::create(self.dir.path().join("log")).expect("create the log file"));
 
-        *self.process() = Some(process.expect("etcd is installed"));
+        *self.process() = Some(Process::spawn(&mut command));
     }
 
     /// Returns the server's output if it exits or is not ready within two minutes.
@@ -175,10 +173,10 @@ impl Server {
     fn wait_until_ready(&self) -> Result<(), String> {
         let mut log = String::new();
         for _ in 0..6_000 {
-            let status = self.process().as_mut().map(Child::try_wait);
+            let status = self.process().as_mut().map(Process::exit_status);
             log = fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
 
-            if !matches!(status, Some(Ok(None))) {
+            if status != Some(None) {
                 break;
             }
 
@@ -192,14 +190,14 @@ impl Server {
         Err(log)
     }
 
-    fn signal(&self, signal: &str) {
-        let id = self.process().as_ref().expect("etcd is running").id();
-        let command = format!("kill {signal} {id}");
-        let status = Command::new("sh").args(["-c", &command]).status();
-        assert!(status.is_ok_and(|status| status.success()), "{command}");
+    fn signal(&self, name: &str) {
+        self.process()
+            .as_ref()
+            .expect("etcd is running")
+            .signal(name);
     }
 
-    fn process(&self) -> MutexGuard<'_, Option<Child>> {
+    fn process(&self) -> MutexGuard<'_, Option<Process>> {
         self.process.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
+use crate::child::Process;
 use crate::{etcd, ports};
 
 const ADMIN_TOKEN: &str = "administrator";
@@ -21,7 +22,7 @@ const ADMIN_TOKEN: &str = "administrator";
 pub struct Server {
     dir: TempDir,
     port: u16,
-    process: Mutex<Option<Child>>,
+    process: Mutex<Option<Process>>,
     http: reqwest::Client,
     etcd: etcd::Server,
 }
@@ -163,10 +164,7 @@ impl Server {
 
     /// Stops the server immediately, without a clean shutdown.
     pub fn kill(&self) {
-        if let Some(mut process) = self.process().take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        drop(self.process().take());
     }
 
     /// Kills the server and starts it again.
@@ -178,7 +176,8 @@ impl Server {
     /// Returns the server's output if it exits or is not ready within five minutes.
     async fn try_start(&self) -> Result<(), String> {
         let log = self.dir.path().join("log");
-        let process = Command::new("kube-apiserver")
+        let mut command = Command::new("kube-apiserver");
+        command
             .current_dir(self.dir.path())
             .arg(format!("--etcd-servers={}", self.etcd.url()))
             .arg(format!("--secure-port={}", self.port))
@@ -196,14 +195,13 @@ impl Server {
                 "--authorization-mode=RBAC",
                 "--disable-admission-plugins=ServiceAccount",
             ])
-            .stderr(File::create(&log).expect("create the log file"))
-            .spawn();
+            .stderr(File::create(&log).expect("create the log file"));
 
-        *self.process() = Some(process.expect("kube-apiserver is installed"));
+        *self.process() = Some(Process::spawn(&mut command));
         let is_ok = async |path| matches!(self.send("GET", path, "", "").await, Ok((200, _)));
         for _ in 0..1_500 {
-            let status = self.process().as_mut().map(Child::try_wait);
-            if !matches!(status, Some(Ok(None))) {
+            let status = self.process().as_mut().map(Process::exit_status);
+            if status != Some(None) {
                 break;
             }
 
@@ -218,7 +216,7 @@ impl Server {
         Err(fs::read_to_string(log).unwrap_or_default())
     }
 
-    fn process(&self) -> MutexGuard<'_, Option<Child>> {
+    fn process(&self) -> MutexGuard<'_, Option<Process>> {
         self.process.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

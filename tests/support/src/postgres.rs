@@ -3,13 +3,13 @@
 use std::env;
 use std::ffi::OsStr;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::thread;
+use std::process::{Command, Stdio};
 
 use tempfile::{NamedTempFile, TempDir};
+
+use crate::child::Process;
 
 /// A server in a temporary directory. It listens only on a Unix socket in that directory.
 pub struct Server {
@@ -267,27 +267,18 @@ impl Server {
         fs::write(&path, config).expect("the directory is writable");
 
         let debian = Some("/usr/sbin/pgbouncer").filter(|path| Path::new(path).exists());
-        let mut process = Command::new(debian.unwrap_or("pgbouncer"))
-            .args(is_root().then_some("--user=postgres"))
-            .arg(path)
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("PgBouncer is installed");
-
-        let mut log = BufReader::new(process.stderr.take().expect("stderr is piped"))
-            .lines()
-            .map_while(Result::ok);
-        let pooler = PgBouncer {
-            process,
-            connection_string: format!("host={dir} port=6432 user=greenroom dbname=postgres"),
-        };
-        assert!(
-            log.any(|line| line.contains("process up")),
-            "PgBouncer did not start"
+        let mut process = Process::spawn(
+            Command::new(debian.unwrap_or("pgbouncer"))
+                .args(is_root().then_some("--user=postgres"))
+                .arg(path)
+                .stderr(Stdio::piped()),
         );
+        process.wait_for_line("process up");
 
-        thread::spawn(move || log.for_each(drop));
-        pooler
+        PgBouncer {
+            _process: process,
+            connection_string: format!("host={dir} port=6432 user=greenroom dbname=postgres"),
+        }
     }
 
     fn run_client(&self, program: &str, arguments: &[&str], file: &Path) {
@@ -347,15 +338,8 @@ fn send_signal(name: &str, ids: &str) {
 
 /// A PgBouncer process, which is killed on drop.
 pub struct PgBouncer {
-    process: Child,
+    _process: Process,
     pub connection_string: String,
-}
-
-impl Drop for PgBouncer {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }
 
 fn is_root() -> bool {

@@ -3,27 +3,17 @@
 use std::error::Error;
 use std::io::{self, BufRead as _, BufReader, Lines, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use greenroom_support::child::Process;
 use greenroom_support::programs;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::SERIAL;
 use crate::history::{History, MAX_POINTS, Sample};
-
-/// The running example. Its nodes exit when it is killed.
-struct Program(Child);
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// Sends a request and returns the lines of the response, which HTTP/1.0 does not split into
 /// chunks.
@@ -69,17 +59,11 @@ fn printed_link_allows_faults_and_a_late_page_gets_the_history() -> Result<(), B
     let mut command = programs::example("cluster");
     command.args("--port 0 --nodes 3 --load 1 --data".split(' '));
 
-    let mut program = Program(command.arg(dir.path()).stdout(Stdio::piped()).spawn()?);
-    // The pipe stays open, because the program prints more lines.
-    let mut stdout = BufReader::new(program.0.stdout.take().ok_or("stdout is not piped")?);
-    let mut line = String::new();
-    stdout.read_line(&mut line)?;
-
-    let link = line
-        .trim_end()
-        .strip_prefix("dashboard listening on http://");
-    let parts = link.and_then(|link| link.split_once("/#token="));
-    let (address, token) = parts.ok_or_else(|| format!("no link with a token in {line:?}"))?;
+    // The nodes exit when the program is killed.
+    let mut program = Process::spawn(command.arg(dir.path()).stdout(Stdio::piped()));
+    let link = program.wait_for_line("dashboard listening on http://");
+    let parts = link.split_once("/#token=");
+    let (address, token) = parts.ok_or_else(|| format!("no token in {link:?}"))?;
     assert_eq!(token.len(), 32);
 
     let early = history(address, 3)?;

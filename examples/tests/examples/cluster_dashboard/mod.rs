@@ -8,7 +8,6 @@
 //! cargo test --workspace --test examples cluster_dashboard -- --ignored
 //! ```
 
-mod process;
 mod stuck_request;
 
 use std::env;
@@ -16,11 +15,11 @@ use std::error::Error;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use greenroom_support::child::Process;
 use greenroom_support::programs;
-use process::ProcessGuard;
 use serde_json::{Value, json};
 use thirtyfour::prelude::*;
 use thirtyfour::stringmatch::StringMatchable as _;
@@ -30,10 +29,10 @@ use tokio::time::sleep;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts chromedriver and a headless Chromium.
-async fn start_browser() -> Result<(ProcessGuard, WebDriver), Box<dyn Error>> {
+async fn start_browser() -> Result<(Process, WebDriver), Box<dyn Error>> {
     let mut driver = Command::new("chromedriver");
-    let (process, port) = ProcessGuard::start(driver.arg("--port=0"), "successfully on port ")
-        .map_err(|error| format!("failed to start chromedriver: {error}"))?;
+    let mut process = Process::spawn(driver.arg("--port=0").stdout(Stdio::piped()));
+    let port = process.wait_for_line("successfully on port ");
 
     let mut chromium = DesiredCapabilities::chrome();
     for argument in [
@@ -218,7 +217,8 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
         cluster.args(["--load", "1"]);
     }
 
-    let (_cluster, link) = ProcessGuard::start(&mut cluster, "dashboard listening on ")?;
+    let mut cluster = Process::spawn(cluster.stdout(Stdio::piped()));
+    let link = cluster.wait_for_line("dashboard listening on ");
     let (address, _) = link.split_once('#').ok_or("the link has no token")?;
 
     browser.goto(address).await?;

@@ -3,16 +3,17 @@
 
 use std::error::Error;
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
 use greenroom::durable::{DurableConfig, FeedItem, Projection, StepError};
 use greenroom::prelude::*;
 use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::MemoryStorage;
+use greenroom_support::child::Process;
 use greenroom_support::programs;
 use thirtyfour::prelude::*;
 
-use super::process::ProcessGuard;
 use super::{
     assert_high_contrast, assert_no_errors, click, http_request, start_browser, wait_for_text,
 };
@@ -82,18 +83,19 @@ async fn check_shop(browser: &WebDriver) -> TestResult {
         ]);
         shop.envs(voters.map(|voters| ("GREENROOM__CLUSTER__VOTERS", voters)));
 
-        let started = ProcessGuard::start(shop.stderr(std::process::Stdio::null()), "dashboard: ");
-        started.map(|(process, url)| (process, url, api))
+        let mut process = Process::spawn(shop.stdout(Stdio::piped()).stderr(Stdio::null()));
+        let url = process.wait_for_line("dashboard: ");
+        (process, url, api)
     };
 
     let free = greenroom_support::ports::reserve();
-    let (waiting, url, _) = start("a", Some(format!("a={free},b=127.0.0.1:2,c=127.0.0.1:3")))?;
+    let (waiting, url, _) = start("a", Some(format!("a={free},b=127.0.0.1:2,c=127.0.0.1:3")));
     browser.goto(format!("{url}/")).await?;
     wait_for_text(browser, "#status", "✗ not ready").await?;
     wait_for_text(browser, "#problems", "b at 127.0.0.1:2").await?;
     assert_high_contrast(browser).await?;
 
-    let (shop, url, api) = start("n1", None)?;
+    let (shop, url, api) = start("n1", None);
     browser.goto(format!("http://{api}/items/tea")).await?;
     drop(waiting);
 

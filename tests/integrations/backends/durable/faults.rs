@@ -176,8 +176,8 @@ async fn inject_faults(nodes: &mut Nodes, client: &Client, load: &Load) {
         match fault {
             Fault::BurstOnly => {}
             Fault::Handoff => nodes.stop(&victim).await,
-            Fault::NodeCrash => nodes.kill(&victim).await,
-            Fault::StoreCrash => nodes.crash_store().await,
+            Fault::NodeCrash => nodes.kill(&victim),
+            Fault::StoreCrash => nodes.crash_store(),
         }
 
         if matches!(fault, Fault::Handoff | Fault::NodeCrash) {
@@ -214,7 +214,7 @@ async fn check(mut nodes: Nodes) {
     client.check_messages(&sent, "behind the poison").await;
     join_all(STEADY.map(|key| client.check_timers(key))).await;
     stop(&client.cluster).await;
-    nodes.kill_all().await;
+    nodes.kill_all();
 }
 
 #[tokio::test(flavor = "multi_thread")]

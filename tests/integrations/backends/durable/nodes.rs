@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 use std::{env, io, thread};
 
 use greenroom::System;
 use greenroom::cluster::Cluster;
 use greenroom::durable::DurableConfig;
+use greenroom_support::child::Process;
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
-use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -25,7 +25,7 @@ const CONFIG: &str = "GREENROOM_TEST_NODE";
 
 /// Dropping it kills the processes.
 pub(super) struct Nodes {
-    processes: BTreeMap<String, Child>,
+    processes: BTreeMap<String, Process>,
     shared_config: String,
     database: Option<Server>,
     directory: TempDir,
@@ -70,54 +70,50 @@ impl Nodes {
                 continue;
             }
 
-            let process = Command::new(env::current_exe().expect("the test binary has a path"))
+            let mut command = Command::new(env::current_exe().expect("the test binary has a path"));
+            command
                 .args(["durable::nodes::child_process", "--exact", "--nocapture"])
                 .env(CONFIG, self.config(name))
                 .stdin(Stdio::piped())
-                .stdout(Stdio::null())
-                .kill_on_drop(true)
-                .spawn();
-
-            let process = process.expect("start a process");
-            self.processes.insert(name.to_owned(), process);
+                .stdout(Stdio::null());
+            self.processes
+                .insert(name.to_owned(), Process::spawn(&mut command));
         }
     }
 
     /// Shuts the node down gracefully.
     pub(super) async fn stop(&mut self, name: &str) {
         let mut process = self.take_running(name);
-        drop(process.stdin.take());
-        let status = timeout(TIMEOUT, process.wait()).await;
-        let status = status.expect("it exits in time").expect("get the status");
+        process.close_stdin();
+        let status = process.wait_for_exit(TIMEOUT).await;
         assert!(status.success(), "{name} failed to shut down: {status}");
     }
 
     /// Kills the node with SIGKILL.
-    pub(super) async fn kill(&mut self, name: &str) {
-        let mut process = self.take_running(name);
-        process.kill().await.expect("kill the process");
+    pub(super) fn kill(&mut self, name: &str) {
+        self.take_running(name).kill();
     }
 
-    pub(super) async fn kill_all(&mut self) {
+    pub(super) fn kill_all(&mut self) {
         for name in VOTERS {
-            self.kill(name).await;
+            self.kill(name);
         }
     }
 
     /// Crashes and restarts whatever stores the entities: the database, or else all voters.
-    pub(super) async fn crash_store(&mut self) {
+    pub(super) fn crash_store(&mut self) {
         if let Some(database) = &self.database {
             database.kill();
             database.start_process();
         } else {
-            self.kill_all().await;
+            self.kill_all();
             self.start_missing();
         }
     }
 
-    fn take_running(&mut self, name: &str) -> Child {
+    fn take_running(&mut self, name: &str) -> Process {
         let mut process = self.processes.remove(name).expect("the node was started");
-        let status = process.try_wait().expect("get the status");
+        let status = process.exit_status();
         assert_eq!(status, None, "{name} has exited by itself");
         process
     }
