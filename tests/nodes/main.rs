@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::TestCa;
-use greenroom::remote::{Node, Peer, PeerState};
+use greenroom::remote::{Node, NodeGeneration, Peer, PeerState};
 use greenroom_support::child::Process;
+use greenroom_support::wait::Wait;
 use recorder::{RecorderCalls, RecorderMsg, SlowCalls, SlowMsg};
 use tempfile::TempDir;
 
@@ -20,10 +21,13 @@ use tempfile::TempDir;
 /// itself, so it can handle all of them before the link task sends another grant.
 const MAX_UNREPORTED: u64 = 4_096 + 1_024 + 256;
 
+const WAIT: Wait = Wait::DEFAULT.every(Duration::from_millis(5));
+
 struct NodeProcess {
     child: Process,
     dir: TempDir,
     address: String,
+    generation: NodeGeneration,
 }
 
 impl NodeProcess {
@@ -48,12 +52,14 @@ impl NodeProcess {
                 .stdout(Stdio::piped()),
         );
 
-        // The node prints only its address.
-        let address = child.wait_for_line("");
+        let address = child.wait_for_line("address ");
+        let number = child.wait_for_line("number ").parse().expect("a number");
+        let nonce = child.wait_for_line("nonce ").parse().expect("a number");
         Self {
             child,
             dir,
             address,
+            generation: NodeGeneration::new(number, 0, nonce),
         }
     }
 
@@ -75,10 +81,27 @@ async fn connect(ca: &TestCa, process: &NodeProcess) -> (System, Node, Peer) {
     let identity = ca.issue("here").expect("certificate is issued").identity();
     let node = Node::builder("here", "127.0.0.1:0")
         .tls(identity)
-        .down_after(Duration::from_secs(1));
+        .down_after(Duration::from_secs(600));
     let node = node.start(&system).await.expect("the node starts");
     let peer = node.connect(process.address.clone()).await;
     (system, node, peer.expect("connect succeeds"))
+}
+
+/// Waits until `node` notices that its connection to `process` is broken, and then declares that
+/// process lost. A short `down_after` would also apply to healthy processes on a slow machine.
+async fn mark_down_when_disconnected(node: &Node, peer: &Peer, process: &NodeProcess) {
+    let is_disconnected = async || peer.state() == PeerState::Disconnected;
+    WAIT.until("the peer is disconnected", is_disconnected)
+        .await;
+    node.mark_down(peer.name(), process.generation);
+}
+
+/// Sends the numbers after `sent` until a send fails, and returns the last number that was sent.
+async fn record_until_failure(recorder: &ActorRef<RecorderMsg>, mut sent: u64) -> u64 {
+    while recorder.record(sent + 1).await.is_ok() {
+        sent += 1;
+    }
+    sent
 }
 
 /// Asserts that each of the `sent` messages was either recorded exactly once or reported as a dead
@@ -115,19 +138,20 @@ async fn killed_node_handles_each_message_once_or_sender_gets_dead_letter() {
     let ca = TestCa::new().expect("the CA is created");
     let mut process = NodeProcess::start(&ca, "there");
 
-    let (system, _node, mut peer) = connect(&ca, &process).await;
+    let (system, node, peer) = connect(&ca, &process).await;
     let recorder: ActorRef<RecorderMsg> = peer.lookup("recorder").await.expect("lookup succeeds");
-    let mut sent = 0;
-    while recorder.record(sent + 1).await.is_ok() {
-        sent += 1;
-        if sent == 20_000 {
-            process.child.kill();
-        }
+    for number in 1..=20_000 {
+        recorder.record(number).await.expect("the send succeeds");
     }
 
-    while peer.state() != PeerState::Lost {
-        peer.changed().await;
-    }
+    process.child.kill();
+    let (sent, ()) = tokio::join!(
+        record_until_failure(&recorder, 20_000),
+        mark_down_when_disconnected(&node, &peer, &process),
+    );
+
+    let is_lost = async || peer.state() == PeerState::Lost;
+    WAIT.until("the peer is lost", is_lost).await;
 
     assert!(matches!(recorder.terminated().await, StopReason::NodeLost));
     let double_counted = assert_all_accounted_for(&system, &process, sent);
@@ -138,7 +162,7 @@ async fn killed_node_handles_each_message_once_or_sender_gets_dead_letter() {
 
     // A new process with the same name is a new generation of the node.
     process = NodeProcess::start(&ca, "there");
-    let peer = _node
+    let peer = node
         .connect(process.address.clone())
         .await
         .expect("connect succeeds");
@@ -185,22 +209,23 @@ async fn node_paused_until_marked_down_gets_no_duplicates_on_resume() {
     let ca = TestCa::new().expect("the CA is created");
     let process = NodeProcess::start(&ca, "there");
 
-    let (system, _node, mut peer) = connect(&ca, &process).await;
+    let (system, node, peer) = connect(&ca, &process).await;
     let recorder: ActorRef<RecorderMsg> = peer.lookup("recorder").await.expect("lookup succeeds");
-    let mut sent = 0;
-    while recorder.record(sent + 1).await.is_ok() {
-        sent += 1;
-        if sent == 20_000 {
-            process.child.signal("STOP");
-        }
+    for number in 1..=20_000 {
+        recorder.record(number).await.expect("the send succeeds");
     }
+
+    process.child.signal("STOP");
+    let (sent, ()) = tokio::join!(
+        record_until_failure(&recorder, 20_000),
+        mark_down_when_disconnected(&node, &peer, &process),
+    );
 
     assert!(matches!(recorder.terminated().await, StopReason::NodeLost));
     process.child.signal("CONT");
 
-    while peer.state() != PeerState::Connected {
-        peer.changed().await;
-    }
+    let is_connected = async || peer.state() == PeerState::Connected;
+    WAIT.until("the peer reconnects", is_connected).await;
 
     let new_recorder: ActorRef<RecorderMsg> =
         peer.lookup("recorder").await.expect("lookup succeeds");
@@ -233,13 +258,13 @@ async fn five_nodes_connect_via_passed_references_and_survive_a_crash() {
     }
 
     for (actor, process) in recorders.iter().zip(&processes) {
-        while actor.last().await.expect("the actor replies") < 500 {
-            tokio::task::yield_now().await;
-        }
+        let has_all = async || actor.last().await.expect("the actor replies") >= 500;
+        WAIT.until("all numbers arrive", has_all).await;
         assert_eq!(process.recorded(), Vec::from_iter(1..=500));
     }
 
     processes[2].child.kill();
+    mark_down_when_disconnected(&node, &peers[2], &processes[2]).await;
     assert!(matches!(
         recorders[2].terminated().await,
         StopReason::NodeLost
@@ -250,9 +275,8 @@ async fn five_nodes_connect_via_passed_references_and_survive_a_crash() {
         .await
         .expect("the send succeeds");
 
-    while recorders[3].last().await.expect("the actor replies") != 7 {
-        tokio::task::yield_now().await;
-    }
+    let has_all = async || recorders[3].last().await.expect("the actor replies") == 7;
+    WAIT.until("the new numbers arrive", has_all).await;
 }
 
 /// Returns the resident set size of the process `pid`, in kB.

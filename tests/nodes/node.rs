@@ -1,7 +1,7 @@
 //! A node in a separate process, which appends each number that its actor receives to a file.
 //!
 //! Usage: `node NAME DIR`. `DIR` contains the PEM files `certificate`, `key` and `authority`. The
-//! node prints its listen address to stdout.
+//! node prints its listen address and the two parts of its generation to stdout, one per line.
 
 mod recorder;
 
@@ -32,7 +32,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let node = node.start(&system).await?;
     node.publish("recorder", &recorder);
     node.publish("slow", &system.spawn("slow", || Slow).await?);
-    writeln!(std::io::stdout(), "{}", node.address())?;
+
+    let mut stdout = std::io::stdout();
+    writeln!(stdout, "address {}", node.address())?;
+    writeln!(stdout, "number {}", node.generation().number())?;
+    writeln!(stdout, "nonce {}", node.generation().nonce())?;
 
     Ok(system.shutdown_on_signal().await?)
 }

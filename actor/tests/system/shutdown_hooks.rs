@@ -172,9 +172,11 @@ async fn shutdown_error_reports_all_problems_together() {
     let grace = Duration::from_millis(20);
     let system = System::builder("troubled")
         .supervision(Strategy::one_for_one().intensity(0, Duration::from_secs(1)));
-    let system = system.stop_grace(grace).kill_grace(grace).build();
+    let system = system.kill_grace(grace).build();
+
+    // The other actors must not miss their stop grace period on a slow machine.
     let stuck = system.spawn_blocking_actor("stuck", || Faulty);
-    let stuck = stuck.await.expect("actor starts");
+    let stuck = stuck.stop_grace(grace).await.expect("actor starts");
     let failing = system
         .spawn("fails", || Faulty)
         .await

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use greenroom::MailboxConfig;
 use greenroom::prelude::*;
+use greenroom_support::wait::wait_until;
 use tokio::time::Instant;
 
 /// The messages in a time slice while the clock is paused. With a running clock, a slice ends after
@@ -217,11 +218,16 @@ async fn burst_of_termination_signals_is_handled_over_several_slices() {
     }
 
     let mut max_per_turn = 0;
-    while signals.load(Ordering::Relaxed) < 3_000 {
-        let before = signals.load(Ordering::Relaxed);
-        tokio::task::yield_now().await;
-        max_per_turn = max_per_turn.max(signals.load(Ordering::Relaxed) - before);
-    }
+    let mut previous = signals.load(Ordering::Relaxed);
+
+    // The scheduler takes one turn between two polls.
+    wait_until(|| {
+        let current = signals.load(Ordering::Relaxed);
+        max_per_turn = max_per_turn.max(current - previous);
+        previous = current;
+        current >= 3_000
+    })
+    .await;
 
     assert!(
         max_per_turn <= 512,

@@ -1,4 +1,8 @@
 //! Abandonment of actors whose handlers never yield.
+//!
+//! These tests use the real clock, because a paused clock needs a runtime with only one thread.
+//! Only the actor that blocks has a short stop grace period, so that a slow machine does not make
+//! the others miss theirs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::FutureExt;
 use greenroom::prelude::*;
 use greenroom_support::wait::wait_until;
+use tokio::runtime::Handle;
 
 use crate::support::*;
 
@@ -40,12 +45,22 @@ pub(crate) fn blocking_command(
 /// Blocks the thread until `flag` is cleared.
 pub(crate) fn spin_while(flag: &AtomicBool) {
     while flag.load(Ordering::SeqCst) {
-        std::thread::yield_now();
+        std::thread::park_timeout(ms(1));
     }
 }
 
-/// A system with short grace periods. `flag` is cleared on drop, so that a failed test does not
-/// leave a thread blocked.
+/// Returns the specification of an actor that will block, and is killed soon after a stop.
+pub(crate) fn blocker(name: &'static str) -> TestActorSpec {
+    spec(name).stop_grace(ms(20))
+}
+
+/// Returns the number of tasks that have not ended, including those of abandoned actors.
+fn task_count() -> usize {
+    Handle::current().metrics().num_alive_tasks()
+}
+
+/// A system that abandons an actor soon after a kill. `flag` is cleared on drop, so that a failed
+/// test does not leave a thread blocked.
 pub(crate) struct Fixture {
     pub(crate) system: System,
     pub(crate) harness: Harness,
@@ -61,7 +76,7 @@ impl Drop for Fixture {
 pub(crate) fn setup() -> Fixture {
     Fixture {
         system: System::builder("stuck")
-            .stop_grace(ms(20))
+            .stop_grace(secs(60))
             .kill_grace(ms(20))
             .build(),
         harness: Harness::default(),
@@ -79,8 +94,9 @@ async fn stuck_actor_is_abandoned_and_reported_at_shutdown() {
             flag,
         } = &fixture;
         let watcher = harness.spawn(system, &spec("watcher")).await;
+        let tasks_without_boss = task_count();
 
-        let parent = spec("boss").child(spec("child").child(spec("deep")));
+        let parent = blocker("boss").child(spec("child").child(spec("deep")));
         let parent = harness.spawn(system, &parent).await;
         let watched = parent.clone();
         watcher
@@ -108,6 +124,9 @@ async fn stuck_actor_is_abandoned_and_reported_at_shutdown() {
         wait_until(|| harness.count(expected_line) == 1).await;
         wait_until(|| harness.count("deep dropped") == 1 && harness.count("child dropped") == 1)
             .await;
+
+        // The children are killed, and count as abandoned for a while if that takes them too long.
+        wait_until(|| task_count() <= tasks_without_boss + 1).await;
         harness.spawn(system, &spec("boss")).await;
 
         let error = system.shutdown().await.expect_err("an actor is stuck");
@@ -140,7 +159,7 @@ async fn stuck_child_only_delays_parent_termination() {
         harness,
         flag,
     } = &fixture;
-    let parent = spec("boss").child(spec("a")).child(spec("b"));
+    let parent = spec("boss").child(spec("a")).child(blocker("b"));
     let parent = harness.spawn(system, &parent).await;
     block_actor(&harness.actor("b"), flag).await;
 
@@ -166,7 +185,7 @@ async fn stuck_sibling_does_not_block_group_restart() {
     let parent = spec("boss")
         .strategy(one_for_all())
         .child(spec("a"))
-        .child(spec("b"));
+        .child(blocker("b"));
 
     harness.spawn(system, &parent).await;
     let b = harness.actor("b");
@@ -183,25 +202,33 @@ async fn stuck_sibling_does_not_block_group_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn actor_that_yields_within_kill_grace_is_not_abandoned() {
-    let system = System::builder("stuck")
-        .stop_grace(ms(5))
-        .kill_grace(secs(30))
-        .build();
-    let harness = Harness::default();
-    let flag = Arc::new(AtomicBool::new(true));
-    let a = harness.spawn(&system, &spec("a")).await;
-    block_actor(&a, &flag).await;
+    let fixture = Fixture {
+        system: System::builder("stuck").kill_grace(secs(60)).build(),
+        harness: Harness::default(),
+        flag: Arc::new(AtomicBool::new(true)),
+    };
+    let Fixture {
+        system,
+        harness,
+        flag,
+    } = &fixture;
+    let a = harness.spawn(system, &spec("a").stop_grace(ms(5))).await;
+    let other = harness.spawn(system, &spec("other")).await;
+    block_actor(&a, flag).await;
     a.stop();
 
-    // The stop escalates to a kill after 5 ms, and the handler returns after that.
-    let clear = tokio::spawn(async move {
-        tokio::time::sleep(ms(20)).await;
-        flag.store(false, Ordering::SeqCst);
+    // Timers fire in order, so once this one has fired, the stop has escalated to a kill.
+    let later = exec(|ctx| {
+        let set = ctx.set_timer("later", ms(10), Command::Log(1));
+        Box::pin(async { Ok(set?) })
     });
+    other.tell(later).await.expect("tell succeeds");
+    wait_until(|| harness.count("other 1") == 1).await;
+
+    flag.store(false, Ordering::SeqCst);
     let reason = a.terminated().await;
     assert!(matches!(reason, StopReason::Killed), "{reason}");
 
-    clear.await.expect("no panic");
     system.shutdown().await.expect("no actor is abandoned");
 }
 
@@ -299,17 +326,10 @@ async fn abandoned_actor_that_finishes_is_no_longer_reported() {
     let reason = actor.terminated().await;
     assert!(matches!(reason, StopReason::Abandoned), "{reason}");
 
+    let tasks_while_stuck = task_count();
     fixture.flag.store(false, Ordering::SeqCst);
-    wait_until(|| fixture.harness.count("a dropped") == 1).await;
-
-    wait_until(|| {
-        fixture
-            .system
-            .shutdown()
-            .now_or_never()
-            .is_none_or(|result| result.is_ok())
-    })
-    .await;
+    wait_until(|| task_count() < tasks_while_stuck).await;
+    assert_eq!(fixture.harness.count("a dropped"), 1);
 
     fixture
         .system

@@ -8,7 +8,9 @@ use greenroom::DeadLetterReason;
 use greenroom::prelude::*;
 use greenroom_support::wait::wait_until;
 
-use crate::lifecycle::abandoned::{Fixture, block_actor, blocking_command, setup, spin_while};
+use crate::lifecycle::abandoned::{
+    Fixture, block_actor, blocker, blocking_command, setup, spin_while,
+};
 use crate::support::*;
 
 /// Returns a command that owns `held`, so that a test can observe when the command is dropped.
@@ -225,7 +227,11 @@ async fn remaining_messages_are_counted_when_a_drop_blocks() {
         .expect("tell succeeds");
 
     let flag = Arc::clone(&fixture.flag);
-    let blocks_on_drop = OnDrop(move || spin_while(&flag));
+    let harness = fixture.harness.clone();
+    let blocks_on_drop = OnDrop(move || {
+        harness.log("the drop blocks");
+        spin_while(&flag);
+    });
     for command in std::iter::once(command_holding(blocks_on_drop)).chain(log_commands(3)) {
         a.try_tell(command).expect("tell succeeds");
     }
@@ -234,6 +240,8 @@ async fn remaining_messages_are_counted_when_a_drop_blocks() {
     wait_until(|| fixture.harness.count("a works") == 1).await;
     fixture.abandon(&a).await;
 
+    // On a slow machine, the actor is abandoned before it has reacted to the kill.
+    wait_until(|| fixture.harness.count("the drop blocks") == 1).await;
     let counts = fixture.system.dead_letter_counts();
     assert_eq!((counts.stopped, counts.killed, counts.total()), (4, 1, 5));
 
@@ -265,23 +273,22 @@ async fn blocked_timer_tick_does_not_change_dead_letter_counts() {
             command_holding(OnDrop(move || block()))
         };
 
-        let set = exec(move |ctx| {
+        // One handler sets the timer and blocks, so that no tick can run in between.
+        let busy = Arc::new(AtomicBool::new(true));
+        let is_busy = Arc::new(AtomicBool::new(false));
+        let busy_clone = Arc::clone(&busy);
+        let is_busy_clone = Arc::clone(&is_busy);
+        let set_and_block = exec(move |ctx| {
             let set = ctx.set_interval("tick", ms(1), make_tick);
-            Box::pin(async {
+            Box::pin(async move {
                 // Yield so that this thread arms the timer before it blocks.
                 tokio::task::yield_now().await;
+                is_busy_clone.store(true, Ordering::SeqCst);
+                spin_while(&busy_clone);
                 Ok(set?)
             })
         });
-
-        let busy = Arc::new(AtomicBool::new(true));
-        let (blocker, is_busy) = blocking_command(&busy, |_| {}, |_| {});
-        block_with_batch(
-            &a,
-            (set, is_busy),
-            [blocker].into_iter().chain(log_commands(3)),
-        )
-        .await;
+        block_with_batch(&a, (set_and_block, is_busy), log_commands(3)).await;
 
         // Timers fire in order, so once this one has fired, the earlier tick is due as well.
         let later = exec(|ctx| {
@@ -336,7 +343,7 @@ async fn messages_are_counted_once_when_unblock_races_with_abandon() {
 async fn actor_abandoned_in_group_restart_exits_when_unblocked() {
     let fixture = setup();
     let parent = spec("boss").strategy(one_for_all());
-    let parent = parent.child(spec("a")).child(spec("b"));
+    let parent = parent.child(spec("a")).child(blocker("b"));
     fixture.harness.spawn(&fixture.system, &parent).await;
 
     let b = fixture.harness.actor("b");

@@ -25,12 +25,6 @@ fn multi_thread_runtime() -> Runtime {
     builder.build().expect("runtime builds")
 }
 
-/// Returns a system that abandons a blocked actor quickly.
-fn short_grace_system() -> System {
-    let builder = System::builder("hasty").stop_grace(ms(20));
-    builder.kill_grace(ms(20)).build()
-}
-
 async fn spawn_blocking(
     system: &System,
     harness: &Harness,
@@ -239,9 +233,13 @@ fn kill_drops_awaiting_handler() {
 fn actor_blocked_past_grace_is_abandoned_and_exits_later() {
     for kill in [false, true] {
         let runtime = multi_thread_runtime();
-        let system = short_grace_system();
+        let system = System::builder("hasty").kill_grace(ms(20)).build();
         let harness = Harness::default();
-        let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
+        let a = runtime.block_on(async {
+            let spawn = system.spawn_blocking_actor("a", harness.factory(&spec("a")));
+            spawn.stop_grace(ms(20)).await.expect("actor starts")
+        });
+
         let (command, entered, release) = blocking_command();
         a.blocking_tell(command).expect("tell succeeds");
         a.blocking_tell(Command::Log(1)).expect("tell succeeds");

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use greenroom::prelude::*;
+use greenroom_support::wait::wait_until;
 use tokio::time::Instant;
 
 use crate::support::*;
@@ -246,10 +247,7 @@ async fn kill_racing_with_mailbox_poll_reports_killed() {
             actor.try_tell(()).expect("tell succeeds");
         }
 
-        while handled.load(Ordering::SeqCst) < MESSAGES {
-            tokio::task::yield_now().await;
-        }
-
+        wait_until(|| handled.load(Ordering::SeqCst) >= MESSAGES).await;
         actor.kill();
         let reason = actor.terminated().await;
         assert!(matches!(reason, StopReason::Killed), "{round}: {reason}");

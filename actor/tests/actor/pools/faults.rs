@@ -5,12 +5,12 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::task::{self, Wake, Waker};
-use std::thread;
 use std::time::Duration;
 
 use greenroom::Routing;
 use greenroom::prelude::*;
 use greenroom::supervision::{OnFailure, RestartType, Strategy};
+use greenroom_support::wait::block_until;
 
 use super::{Job, JobLog, worker_name};
 
@@ -237,9 +237,7 @@ async fn sender_keeps_waiting_if_pool_restarts_again_during_routing() {
                 .is_ok()
         {
             let _ = worker.try_tell(Job::Fail(0));
-            while !worker.is_stopped() {
-                thread::yield_now();
-            }
+            block_until("the worker stops", || worker.is_stopped());
         }
 
         job.key()

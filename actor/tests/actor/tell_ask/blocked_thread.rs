@@ -53,7 +53,14 @@ fn ask_times_out_while_its_handler_blocks_the_thread() {
     let (blocker, release) = spawn_blocker(&runtime, &system);
     let (result_tx, result_rx) = channel();
     runtime.spawn(async move {
-        let answer = blocker.ask(Block).timeout(Duration::from_millis(30)).await;
+        let ask = || blocker.ask(Block).timeout(Duration::from_millis(30));
+        let mut answer = ask().await;
+
+        // On a slow machine, an ask can expire before its handler starts.
+        while matches!(answer, Err(AskError::Expired)) {
+            answer = ask().await;
+        }
+
         result_tx.send(answer).unwrap();
     });
 

@@ -15,12 +15,15 @@ use greenroom_protocols::replicated_log::{
     KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, RaftStatus, ReplicaId,
     ReplicatedLog, ReplicatedLogExt, SnapshotReader, StateMachine,
 };
+use greenroom_support::wait::Wait;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::Semaphore;
 use tokio::time::{advance, pause, resume, sleep, timeout};
 
 use super::support::{NODES, start_node, start_sole_node};
 use crate::storage_wrapper::Threaded;
+
+const WAIT: Wait = Wait::DEFAULT.every(Duration::from_millis(10));
 
 async fn open_journal(system: &System, storage: impl Storage) -> Journal {
     let store = JournalStore::open(system, "journals", storage).await;
@@ -146,16 +149,14 @@ async fn heartbeats_and_replication_continue_while_a_state_is_serialized() {
     let (journals, logs) = start_gated::<1>(&NODES).await;
 
     // The blocked threads keep the clock from advancing by itself.
-    let leader = loop {
-        if let Some(leader) = logs.iter().find(|log| log.leadership().is_some()) {
-            pause();
-            break leader;
-        }
-
+    let find_leader = async || {
         // This fails the test if a replica has stopped.
         join_all(logs.iter().map(status)).await;
-        sleep(Duration::from_millis(10)).await;
+        let leader = logs.iter().find(|log| log.leadership().is_some());
+        leader.ok_or("there is no leader")
     };
+    let leader = WAIT.until_ok(find_leader).await;
+    pause();
 
     let before = status(leader).await;
     let command = String::new();
@@ -163,9 +164,10 @@ async fn heartbeats_and_replication_continue_while_a_state_is_serialized() {
     let mut read = leader.read(|state| state.0).boxed();
     assert!((&mut proposal).now_or_never().is_none());
 
-    while status(leader).await.commit_index <= before.last_index {
-        tokio::task::yield_now().await;
-    }
+    let is_committed = async || status(leader).await.commit_index > before.last_index;
+    Wait::REAL_TIME
+        .until("the command commits", is_committed)
+        .await;
 
     // Three times the longest election timeout.
     for _ in 0..300 {
@@ -216,9 +218,10 @@ async fn commands_that_wait_for_a_snapshot_are_limited() {
         let command = command.clone();
         tokio::spawn(async move { client.propose(&command).await });
 
-        while status(log).await.commit_index < first + accepted {
-            tokio::task::yield_now().await;
-        }
+        let is_committed = async || status(log).await.commit_index >= first + accepted;
+        Wait::REAL_TIME
+            .until("the command commits", is_committed)
+            .await;
     }
 
     resume();
@@ -426,14 +429,14 @@ async fn snapshot_from_the_leader_waits_for_the_followers_own() {
 }
 
 async fn read_count<const GATE: usize>(log: &ReplicatedLog<Gated<GATE>>) -> u64 {
-    loop {
-        match log.read(|state| state.0).await {
-            Ok(count) => return count,
-            Err(ProposeError::Unknown | ProposeError::NoLeader | ProposeError::Overloaded) => {}
-            Err(error) => panic!("the read failed: {error}"),
-        }
-        sleep(Duration::from_millis(10)).await;
-    }
+    let read = async || match log.read(|state| state.0).await {
+        Ok(count) => Ok(count),
+        Err(
+            error @ (ProposeError::Unknown | ProposeError::NoLeader | ProposeError::Overloaded),
+        ) => Err(error),
+        Err(error) => panic!("the read failed: {error}"),
+    };
+    WAIT.until_ok(read).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -460,9 +463,11 @@ async fn follower_takes_part_in_an_election_while_it_restores_a_snapshot() {
     ann.shutdown().await.unwrap();
 
     // An entry commits only if the follower stores it.
-    while status(&survivor).await.commit_index <= before.last_index {
+    let commit = async || {
         let _ = timeout(Duration::from_millis(100), survivor.propose(&String::new())).await;
-    }
+        status(&survivor).await.commit_index > before.last_index
+    };
+    WAIT.until("an entry commits", commit).await;
 
     drop(gate);
     let total = count(&survivor, "").await;

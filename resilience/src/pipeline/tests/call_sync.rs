@@ -4,6 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::thread;
 
+use futures::FutureExt as _;
+
 use super::*;
 use crate::bulkhead::AcquireError;
 use crate::{BulkheadConfig, HedgeConfig, Jitter, RateLimiterConfig, Registry, RetryConfig};
@@ -154,17 +156,18 @@ async fn timeout_of_an_enclosing_pipeline_ends_a_wait() {
     assert_eq!(unenforced, Ok(Some(Deadline::after(ms(20)))));
 }
 
-#[test]
-fn late_attempt_is_neither_interrupted_nor_hedged_nor_retried() {
+#[tokio::test(start_paused = true)]
+async fn late_attempt_is_neither_interrupted_nor_hedged_nor_retried() {
     let builder = retrying(ms(1)).hedge(HedgeConfig::delay(ms(1)));
     let pipeline = builder.build().unwrap();
     for late in [Ok(7), Err("down")] {
         let mut attempts = 0;
         let result = pipeline.call_builder().timeout(ms(20)).call_sync(|| {
             attempts += 1;
-            while !Deadline::current().unwrap().is_expired() {
-                thread::yield_now();
-            }
+
+            // The first poll moves the clock.
+            let _ = tokio::time::advance(ms(20)).now_or_never();
+            assert!(Deadline::current().unwrap().is_expired());
             late
         });
 
