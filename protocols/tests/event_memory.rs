@@ -156,7 +156,7 @@ impl Events {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn replicas_use_less_memory_than_their_events() {
+async fn replicas_use_less_memory_than_their_events_slow() {
     let entities = setting("GREENROOM_SOAK_EVENTS", 4_096) / ROUNDS;
     let size = setting("GREENROOM_SOAK_EVENT_SIZE", 64 << 10);
     let shards = ((1 << 20) / size).clamp(1, 256) as u32;

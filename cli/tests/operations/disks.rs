@@ -51,7 +51,7 @@ async fn node_with_a_full_disk_exits_and_is_restarted() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn node_with_a_stalled_disk_exits_and_is_restarted() {
+async fn node_with_a_stalled_disk_exits_and_is_restarted_slow() {
     break_and_repair("stalled", "completed no write for 10 s").await;
 }
 

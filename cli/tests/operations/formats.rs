@@ -142,7 +142,7 @@ async fn read(rig: &mut Rig, source: &str) {
 }
 
 #[tokio::test]
-async fn data_directory_backup_and_export_are_read_unless_they_are_newer() {
+async fn data_directory_backup_and_export_are_read_unless_they_are_newer_smoke() {
     let mut rig = restore("embedded-1", &Servers::default()).await;
     read(&mut rig, "data directory").await;
 
@@ -168,7 +168,7 @@ async fn data_directory_backup_and_export_are_read_unless_they_are_newer() {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn database_is_read_unless_it_is_newer() {
+async fn database_is_read_unless_it_is_newer_smoke() {
     let servers = Servers {
         postgres: Some(postgres::Server::start().unwrap()),
         etcd: None,
@@ -199,7 +199,7 @@ async fn database_is_read_unless_it_is_newer() {
 
 #[tokio::test]
 #[ignore = "requires etcd and PostgreSQL"]
-async fn etcd_keys_are_read_unless_they_are_newer() {
+async fn etcd_keys_are_read_unless_they_are_newer_smoke() {
     let servers = Servers {
         postgres: Some(postgres::Server::start().unwrap()),
         etcd: Some(etcd::Server::start()),

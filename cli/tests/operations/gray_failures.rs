@@ -198,7 +198,7 @@ async fn release_with_new_components_and_timeouts_is_rolled_out_and_back_one_nod
 
 #[tokio::test]
 #[ignore = "requires etcd and PostgreSQL"]
-async fn nodes_on_postgres_survive_rolling_changes_kills_and_a_long_round_trip() {
+async fn nodes_on_postgres_survive_rolling_changes_kills_and_a_long_round_trip_slow() {
     for backend in [Backend::RaftAndPostgres, Backend::EtcdAndPostgres] {
         let mut testbed = start(backend).await;
         let leader = testbed.concentrate_leaders().await;

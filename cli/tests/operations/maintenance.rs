@@ -74,7 +74,7 @@ async fn wait_until_removed_nodes_are_not_dialed(rig: &Rig) {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn rolling_restart_and_scaling_lose_nothing_on_embedded_raft() {
+async fn rolling_restart_and_scaling_lose_nothing_on_embedded_raft_slow() {
     let mut rig = rig(7, 3);
     restart_and_scale(&mut rig).await;
     wait_for_voters(&rig, &FIRST).await;
@@ -154,7 +154,7 @@ fn install_certificates(rig: &Rig, issuer: &str, trusted: &[&str]) {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn certificates_and_their_ca_are_replaced() {
+async fn certificates_and_their_ca_are_replaced_slow() {
     let mut rig = rig(3, 3);
     for issuer in ["old", "new"] {
         let dir = rig.dir.path().join(issuer);

@@ -190,7 +190,7 @@ async fn order_across_a_crash(
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn service_runs_on_one_node_on_postgres_and_on_three_nodes() {
+async fn service_runs_on_one_node_on_postgres_and_on_three_nodes_smoke() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start_with_options("-c fsync=off").expect("PostgreSQL is installed");
     let url = server.connection_string();

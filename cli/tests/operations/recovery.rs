@@ -273,7 +273,7 @@ async fn grow_by_discovery(rig: &mut Rig, first: &str, others: [&str; 2]) {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn cluster_with_expected_voters_is_restored_and_then_forced() {
+async fn cluster_with_expected_voters_is_restored_and_then_forced_slow() {
     let mut rig = rig(6, 0);
     let discover = |rig: &mut Rig, nodes: [&str; 3]| {
         let seeds = nodes.map(|node| rig.nodes[node].address.to_string());

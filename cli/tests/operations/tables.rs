@@ -183,7 +183,7 @@ async fn damaged_voter_repairs_itself_however_the_damage_is_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn voters_that_are_all_damaged_serve_every_entity() {
+async fn voters_that_are_all_damaged_serve_every_entity_slow() {
     let mut rig = rig_with_blobs(3);
     rig.start(&NODES).await;
     fill(&rig).await;
@@ -300,7 +300,7 @@ async fn mount_disk(rig: &Rig, node: &str, size: &str) -> Child {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires user namespaces"]
-async fn full_disks_serve_reads_restarts_and_backups_until_deletions_make_room() {
+async fn full_disks_serve_reads_restarts_and_backups_until_deletions_make_room_slow() {
     for size in ["16m", "256m"] {
         let mut rig = rig_with_blobs(3);
         let mut disks = Vec::new();
@@ -354,7 +354,7 @@ async fn full_disks_serve_reads_restarts_and_backups_until_deletions_make_room()
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires user namespaces"]
-async fn repair_waits_until_the_disk_has_room_for_it() {
+async fn repair_waits_until_the_disk_has_room_for_it_slow() {
     let mut rig = rig_with_blobs(3);
     let _disk = mount_disk(&rig, "n3", "256m").await;
     rig.settings.insert("disk.reserve", "40MiB".to_owned());

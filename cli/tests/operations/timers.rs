@@ -51,7 +51,7 @@ async fn timer_keeps_firing_after_all_nodes_were_killed() {
 
 #[tokio::test]
 #[ignore = "requires promtool"]
-async fn promtool_accepts_the_metrics_of_the_service() {
+async fn promtool_accepts_the_metrics_of_the_service_smoke() {
     let mut rig = Rig::new(1, 1);
     let certs = format!("certs --dir {}/certs n1", rig.dir.path().display());
     Cli::default().ok(&certs).await;

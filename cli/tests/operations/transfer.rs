@@ -159,7 +159,7 @@ async fn request(rig: &Rig, method: &str, path: &str) -> String {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn three_voters_move_with_the_writes_that_one_has_missed() {
+async fn three_voters_move_with_the_writes_that_one_has_missed_slow() {
     let mut rig = Rig::new(3, 3);
     let all = ["n1", "n2", "n3"];
     rig.start(&all).await;
@@ -233,7 +233,7 @@ async fn three_voters_move_with_the_writes_that_one_has_missed() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn import_on_two_voters_does_not_run_as_two_clusters() {
+async fn import_on_two_voters_does_not_run_as_two_clusters_slow() {
     let mut old = Rig::new(1, 1);
     old.start(&["n1"]).await;
     old.increment("n1", "visits", "first").await;

@@ -140,12 +140,12 @@ fn check_failover(victim: usize, limit: Duration) {
 }
 
 #[test]
-fn actors_of_a_killed_follower_answer_within_1700_ms() {
+fn actors_of_a_killed_follower_answer_within_1700_ms_under_random_faults() {
     check_failover(4, ms(1_700));
 }
 
 #[test]
-fn actors_of_a_killed_leader_answer_one_election_later() {
+fn actors_of_a_killed_leader_answer_one_election_later_under_random_faults() {
     check_failover(0, ms(2_700));
 }
 

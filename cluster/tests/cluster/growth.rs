@@ -43,7 +43,7 @@ async fn failure(node: &Cluster) -> String {
 /// n1 is the voter that creates a new cluster, and n3 starts when two empty ones are a majority.
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-async fn data_and_timers_outlive_the_first_node_in_any_order_of_starts() {
+async fn data_and_timers_outlive_the_first_node_in_any_order_of_starts_slow() {
     for (first, must_exist) in [(0, true), (2, true), (2, false)] {
         let mut deployment = Deployment::default();
         let lone = start_in(deployment.system(), alone(&mut deployment, VOTERS[first])).await;

@@ -80,7 +80,7 @@ async fn start_accounts(cluster: Cluster, bank: Bank) -> Result<Accounts, Failur
 }
 
 #[test]
-fn acknowledged_deposits_survive_random_faults() {
+fn acknowledged_deposits_survive_under_random_faults() {
     let bank = Bank::default();
     let shared = Arc::clone(&bank);
     let setup = async move |cluster: Cluster| start_accounts(cluster, Arc::clone(&shared)).await;

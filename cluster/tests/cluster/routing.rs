@@ -253,7 +253,7 @@ fn ask_that_is_forwarded_gets_its_reply_before_the_old_owner_stops() {
 }
 
 #[test]
-fn order_is_kept_while_backlogs_move_again_and_again() {
+fn order_is_kept_while_backlogs_move_again_and_again_under_random_faults() {
     workers(5, 8, |it| it.mailbox(|it| it.capacity(4))).run(0..3, async |sim| {
         let client = settled(sim).await;
         sim.inject(Delay(sim.seed() as usize % 5, ms(40)));

@@ -429,7 +429,7 @@ fn result_that_could_not_be_stored_is_not_taken_for_none() {
 /// A connection allows 100,000 unanswered asks.
 #[test]
 #[ignore = "slow"]
-fn callers_that_have_given_up_leave_room_for_other_asks() {
+fn callers_that_have_given_up_leave_room_for_other_asks_slow() {
     simulate(3, (SagaConfig::default(), DAY), async |sim, _| {
         let orders = sim.node(0).await;
         orders.start("a", 0).await.unwrap();

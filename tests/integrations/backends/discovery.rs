@@ -178,7 +178,7 @@ async fn dns_forms_a_cluster_that_survives_every_kind_of_outage() {
 
 #[tokio::test]
 #[ignore = "requires dnsmasq"]
-async fn dns_prefers_the_own_ip_version_and_follows_changes() {
+async fn dns_prefers_the_own_ip_version_and_follows_changes_smoke() {
     let mut dns = Dnsmasq::new();
     let toml = dns.toml("dns", "shop.internal");
     let serve = |dns: &mut Dnsmasq, ips: &str| {

@@ -72,7 +72,7 @@ impl Host {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires etcd"]
-async fn nodes_find_each_other_and_share_actors_without_journals() {
+async fn nodes_find_each_other_and_share_actors_without_journals_smoke() {
     let etcd = Server::start();
     let dir = TempDir::new().unwrap();
     let builder = |name| node(&etcd, name).data_dir(dir.path().join("data"));

@@ -71,7 +71,7 @@ async fn create(server: &Server, lease: &str, spec: Value) {
 /// The cases share a server, because it is slow to start.
 #[tokio::test]
 #[ignore = "requires kube-apiserver"]
-async fn elections_on_a_real_api_server() {
+async fn elections_on_a_real_api_server_smoke() {
     let server = Server::start().await;
     tokio::join!(
         Box::pin(shutdown_releases_the_lease(&server)),

@@ -90,7 +90,7 @@ async fn start_sagas(cluster: &Cluster) -> ActorResult {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn views_show_events_timers_parked_messages_and_sagas() -> ActorResult {
+async fn views_show_events_timers_parked_messages_and_sagas_smoke() -> ActorResult {
     let server = Server::start().expect("PostgreSQL is installed");
     let dir = TempDir::new()?;
     let builder = Cluster::builder().data_dir(dir.path()).cluster_name("shop");
@@ -211,7 +211,7 @@ impl Invoice {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn views_follow_a_task_that_is_retried_across_a_restart() -> ActorResult {
+async fn views_follow_a_task_that_is_retried_across_a_restart_smoke() -> ActorResult {
     let server = Server::start().expect("PostgreSQL is installed");
     let dir = TempDir::new()?;
     let start_node = async |is_restarted| {

@@ -76,7 +76,7 @@ async fn headers_and_negative_pushback_stop_retries_and_preserve_the_status() {
 
 #[tokio::test]
 #[ignore = "requires grpcio"]
-async fn deadline_reaches_the_handler_and_ends_the_call() {
+async fn deadline_reaches_the_handler_and_ends_the_call_smoke() {
     let pipeline = Pipeline::builder("echo").timeout(MINUTE).build().unwrap();
     let (_server, mut client) = start(&pipeline);
     let response = within(client.unary(scripted("echo", message("a")))).await;

@@ -239,7 +239,7 @@ async fn publish_with_an_unknown_outcome_is_repeated_before_the_next_one() -> Ac
 
 #[tokio::test]
 #[ignore = "requires nats-server"]
-async fn existing_stream_is_used_only_with_limits_retention() -> ActorResult {
+async fn existing_stream_is_used_only_with_limits_retention_smoke() -> ActorResult {
     let server = Server::start();
     let jetstream = jetstream::new(server.connect().await);
     for (name, retention, is_used) in [

@@ -437,7 +437,7 @@ async fn require_standby(admin: &Client, name: &str) -> ActorResult {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL and PgBouncer"]
-async fn behind_pgbouncer_a_second_owner_fences_the_first() -> ActorResult {
+async fn behind_pgbouncer_a_second_owner_fences_the_first_smoke() -> ActorResult {
     let (server, admin) = start("").await?;
     let pooler = server.pgbouncer();
     let (system, first) = open_store(&pooler.connection_string).await?;

@@ -86,7 +86,7 @@ async fn count(admin: &Client, query: &str) -> i64 {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn postgres_store_passes_conformance_suite() -> ActorResult {
+async fn postgres_store_passes_conformance_suite_smoke() -> ActorResult {
     let (server, _admin) = start().await?;
     run_conformance_suite(&open(&server).await?).await;
     Ok(())
@@ -94,7 +94,7 @@ async fn postgres_store_passes_conformance_suite() -> ActorResult {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL and PgBouncer"]
-async fn postgres_store_passes_conformance_suite_behind_pgbouncer() -> ActorResult {
+async fn postgres_store_passes_conformance_suite_behind_pgbouncer_smoke() -> ActorResult {
     let (server, _admin) = start().await?;
     let pooler = server.pgbouncer();
     run_conformance_suite(&open_at(&pooler.connection_string).await?).await;

@@ -15,7 +15,7 @@ const LOST_UPDATE: &[Step] = &[INSERT, Concurrently(UPDATE), Sql(UPDATE)];
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn serialization_failure_retries_the_whole_transaction() -> Result<()> {
+async fn serialization_failure_retries_the_whole_transaction_smoke() -> Result<()> {
     for kind in ALL {
         let db = Database::new().await?;
         let pipeline = pipeline().build()?;

@@ -211,7 +211,7 @@ async fn actors_stop_concurrently() {
 /// Only 1,000 actors may be active, so most accesses passivate or reactivate one.
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-async fn random_access_to_100k_actors_loses_no_state() {
+async fn random_access_to_100k_actors_loses_no_state_slow() {
     let system = System::new("test");
     let bank = Bank::default();
     let accounts = spawn_bounded_accounts(&system, &bank, 1_000).await;

@@ -422,7 +422,7 @@ fn inspection_tells_when_it_leaves_out_tasks() {
 
 #[test]
 #[ignore = "slow"]
-fn rebuilds_lose_no_event_under_faults_and_mixed_releases() {
+fn rebuilds_lose_no_event_under_faults_and_mixed_releases_slow() {
     simulation(3).run(0..2, async |sim| {
         let load = async {
             for round in 0..20 {

@@ -88,7 +88,7 @@ fn invalid_order_rows_are_reported_with_line_numbers() {
 /// No machine keeps up with the second rate. The invariants show that no refused order has run.
 #[test]
 #[ignore = "slow"]
-fn open_loop_load_is_refused_and_charted() {
+fn open_loop_load_is_refused_and_charted_slow() {
     let _guard = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     let dir = TempDir::new().expect("create a temporary directory");
     let chart = dir.path().join("chart.svg");
@@ -113,7 +113,7 @@ fn open_loop_load_is_refused_and_charted() {
 /// second restart of node 2 moves sagas of the new version to nodes of the old release.
 #[test]
 #[ignore = "slow"]
-fn rolling_upgrade_reaches_every_node() {
+fn rolling_upgrade_reaches_every_node_slow() {
     let upgrades = [2, 2, 1, 3, 4, 5].map(|node| format!("upgrade {node} 1"));
     let stdout = run(&upgrades.join("\n"), &[]);
     assert!(stdout.contains("  6 Upgrade"), "{stdout}");
@@ -124,7 +124,7 @@ fn rolling_upgrade_reaches_every_node() {
 /// processing orders.
 #[test]
 #[ignore = "slow"]
-fn cluster_recovers_from_node_and_bank_faults() {
+fn cluster_recovers_from_node_and_bank_faults_slow() {
     let node_faults = [
         "kill 1 10",
         "pause 2 10",
@@ -168,7 +168,7 @@ fn state_survives_power_loss_and_full_restart() {
 
 #[test]
 #[ignore = "requires Linux, root and iproute2"]
-fn node_rejoins_after_partition_between_network_namespaces() {
+fn node_rejoins_after_partition_between_network_namespaces_slow() {
     let stdout = run("isolate 2 12\npartition 4 5", &["--netns"]);
     assert!(
         stdout.contains("isolate node-2 for 12.0 s: failure detected"),
@@ -197,7 +197,7 @@ fn etcd_without_the_feature_is_refused_with_the_command() {
 #[test]
 #[cfg(feature = "etcd")]
 #[ignore = "requires etcd and PostgreSQL"]
-fn invariants_hold_on_etcd_and_postgres() {
+fn invariants_hold_on_etcd_and_postgres_slow() {
     use greenroom_support::{etcd, postgres};
 
     let etcd = etcd::Server::start();

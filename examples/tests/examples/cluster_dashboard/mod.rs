@@ -207,7 +207,7 @@ async fn take_screenshot(browser: &WebDriver, file: &Path) -> WebDriverResult<()
 // multi-threaded runtime.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires Chromium and chromedriver"]
-async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Box<dyn Error>> {
+async fn dashboard_shows_killed_member_without_mouse_or_color_slow() -> Result<(), Box<dyn Error>> {
     let (_driver, browser) = start_browser().await?;
     let mut cluster = programs::example("cluster");
     let screenshot = env::var_os("GREENROOM_SCREENSHOT");

@@ -308,7 +308,7 @@ async fn check_system(browser: &WebDriver) -> TestResult {
 // Dropping a `WebDriver` blocks while another thread closes the browser.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires Chromium and chromedriver"]
-async fn dashboard_explains_stuck_requests_and_shows_names_as_text() -> TestResult {
+async fn dashboard_explains_stuck_requests_and_shows_names_as_text_smoke() -> TestResult {
     let (_driver, browser) = start_browser().await?;
     check_shop(&browser).await?;
     check_failures(&browser).await?;

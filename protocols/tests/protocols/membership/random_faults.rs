@@ -8,7 +8,7 @@ use super::support::{NODES, TestMembers};
 
 #[test]
 #[ignore = "slow"]
-fn membership_converges_after_random_faults() {
+fn membership_converges_after_random_faults_slow() {
     let run = |seed| {
         run_cluster(seed, async |cluster| {
             let members = TestMembers::start(cluster).await;

@@ -65,7 +65,7 @@ impl<'a, A: StateMachine> ReplicaGroup<'a, A> {
 }
 
 #[test]
-fn embedded_raft_passes_conformance_suite() {
+fn embedded_raft_passes_conformance_suite_under_random_faults() {
     for_seeds(0..1, |seed| {
         run_cluster(seed, async |cluster| {
             check_replication(&ReplicaGroup::start(cluster).await).await

@@ -23,7 +23,7 @@ impl TestDisk for FaultyDisk {
 }
 
 #[test]
-fn acknowledged_writes_survive_power_loss() {
+fn acknowledged_writes_survive_power_loss_under_random_faults() {
     for_seeds(0..2, |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers, FaultyDisk> = TestReplicas::start(cluster).await;

@@ -254,7 +254,7 @@ fn lock_is_renewed_while_its_holder_is_alive() {
 }
 
 #[test]
-fn lock_is_exclusive_and_recovers_from_dead_holders() {
+fn lock_is_exclusive_and_recovers_from_dead_holders_under_random_faults() {
     for_seeds(0..1, |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;

@@ -276,7 +276,7 @@ async fn embedded_raft() {
 
 /// The first run was made by the release that wrote the archive. Never change that.
 #[tokio::test]
-async fn released_formats_of_all_components_stay_readable() {
+async fn released_formats_of_all_components_stay_readable_smoke() {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("formats/components-1.tar.gz");
     let tar = |directory: &TempDir, options: &[&str]| {
         let mut command = Command::new("tar");
@@ -309,7 +309,7 @@ async fn released_formats_of_all_components_stay_readable() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn embedded_raft_with_discovery() {
+async fn embedded_raft_with_discovery_slow() {
     let addresses = NODES.map(|name| format!("{name}:7000"));
     let config = format!("cluster.expected_voters = 3\ndiscovery.addresses = {addresses:?}");
     check(|builder| builder.toml(&config).toml(RAFT), &[]).await;

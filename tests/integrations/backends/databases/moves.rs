@@ -166,7 +166,7 @@ async fn move_under_load(
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn shards_move_under_load_despite_interruptions() {
+async fn shards_move_under_load_despite_interruptions_slow() {
     let server = server();
     let mut shop = Shop::default();
     let a = &*server.connection_string();

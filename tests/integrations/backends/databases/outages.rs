@@ -85,7 +85,7 @@ async fn outage(shop: &mut Shop, servers: &[Server; 3], down: usize, hangs: bool
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn shards_of_other_databases_serve_during_an_outage() {
+async fn shards_of_other_databases_serve_during_an_outage_slow() {
     let servers = [(); 3].map(|()| server());
     for hangs in [false, true] {
         let mut shop = Shop::default();

@@ -219,13 +219,13 @@ async fn check(mut nodes: Nodes) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn embedded_entities_recover_from_faults_under_load() {
+async fn embedded_entities_recover_from_faults_under_load_slow() {
     check(Nodes::start("127.0.9.1", None)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn postgres_entities_recover_from_faults_under_load() {
+async fn postgres_entities_recover_from_faults_under_load_slow() {
     let server = Server::start_with_options("-c fsync=off").expect("PostgreSQL is installed");
     check(Nodes::start("127.0.9.2", Some(server))).await;
 }

@@ -233,7 +233,7 @@ fn compensation_resumes_after_a_crash() {
 }
 
 #[test]
-fn concurrent_steps_share_a_write_unless_one_is_slow() {
+fn concurrent_steps_share_a_write_unless_one_takes_long() {
     let graph = StepGraph::builder("trip")
         .step("hotel", StepKind::Compensatable, [])
         .step("flight", StepKind::Compensatable, []);
