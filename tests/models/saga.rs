@@ -210,7 +210,9 @@ impl Model for SagaModel {
                 "outcome matches all steps",
                 |model: &Self, state: &State| {
                     let steps = model.definition.describe().zip(&state.effects);
-                    let mut effects = steps.filter(|(step, _)| !step.1.is_wait()).map(|it| it.1);
+                    let mut effects = steps
+                        .filter(|(step, _)| !step.1.is_wait())
+                        .map(|(_, effect)| effect);
                     match state.outcome {
                         None => true,
                         Some(SagaOutcome::Completed) => {
@@ -242,7 +244,7 @@ impl Model for SagaModel {
                 |model, state: &State| {
                     let mut actions = Vec::new();
                     model.actions(state, &mut actions);
-                    actions.retain(|it| !matches!(it, Action::Crash | Action::Signal(_)));
+                    actions.retain(|action| !matches!(action, Action::Crash | Action::Signal(_)));
                     state.outcome.is_some() || !actions.is_empty()
                 },
             ),

@@ -51,7 +51,7 @@ pub(crate) fn check_unstable(source: &Source) -> Vec<String> {
         return Vec::new();
     }
 
-    let is_separator = |it: char| !it.is_alphanumeric() && it != '_';
+    let is_separator = |character: char| !character.is_alphanumeric() && character != '_';
     (source.text.lines().zip(1..))
         .filter(|(text, _)| text.split(is_separator).any(|word| word == "unstable"))
         .map(|(_, line)| format!("{path}:{line}: examples must not use `unstable`"))

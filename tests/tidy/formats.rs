@@ -36,7 +36,9 @@ pub(crate) fn check_declarations(sources: &[Source]) -> Vec<String> {
     let text = fs::read_to_string(&path).expect("the file is checked in");
     let recorded: BTreeSet<_> = text.lines().map(str::to_owned).collect();
     let current = declarations(sources);
-    if env::var("GREENROOM_GOLDEN").is_ok_and(|it| it == "write") && recorded.is_subset(&current) {
+    if env::var("GREENROOM_GOLDEN").is_ok_and(|mode| mode == "write")
+        && recorded.is_subset(&current)
+    {
         fs::write(path, Vec::from_iter(current).join("\n") + "\n").expect("the file is writable");
         return Vec::new();
     }
@@ -77,19 +79,23 @@ fn declarations(sources: &[Source]) -> BTreeSet<String> {
 
     aliases.retain(|(module, alias)| {
         let name = words(alias).nth(1).unwrap_or_default();
-        let mut own = found.iter().filter_map(|it| it.strip_prefix(module));
+        let mut own = found.iter().filter_map(|item| item.strip_prefix(module));
         // These only share their name with a variant.
         let is_local = alias.contains("Future<") || alias.contains("Sender<");
         !is_local && own.any(|item| words(item).any(|word| word == name))
     });
 
-    found.extend(aliases.iter().map(|(module, it)| format!("{module}: {it}")));
+    found.extend(
+        aliases
+            .iter()
+            .map(|(module, alias)| format!("{module}: {alias}")),
+    );
     found
 }
 
 fn module_of(path: &str) -> Option<String> {
-    let is_included = INCLUDED.iter().any(|it| path.starts_with(it))
-        && !EXCLUDED.iter().any(|it| path.contains(it));
+    let is_included = INCLUDED.iter().any(|prefix| path.starts_with(prefix))
+        && !EXCLUDED.iter().any(|part| path.contains(part));
     let (package, file) = path.split_once("/src/").filter(|_| is_included)?;
     Some(format!("{package}/{}", words(file).next()?))
 }
@@ -153,21 +159,21 @@ fn until<'a>(code: &'a str, ends: &[char]) -> &'a str {
     let mut depth = 0;
     let mut is_quoted = false;
     let mut is_escaped = false;
-    let mut parts = code.split_inclusive(|it: char| {
-        is_quoted ^= it == '"' && !is_escaped;
-        is_escaped = it == '\\' && !is_escaped;
+    let mut parts = code.split_inclusive(|character: char| {
+        is_quoted ^= character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
 
         if !is_quoted {
-            depth += i32::from("([{".contains(it)) - i32::from(")]}".contains(it));
+            depth += i32::from("([{".contains(character)) - i32::from(")]}".contains(character));
         }
-        !is_quoted && depth == 0 && ends.contains(&it)
+        !is_quoted && depth == 0 && ends.contains(&character)
     });
 
     parts.next().unwrap_or_default()
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|it: char| !it.is_alphanumeric() && it != '_')
+    text.split(|character: char| !character.is_alphanumeric() && character != '_')
 }
 
 #[test]

@@ -239,7 +239,11 @@ pub(crate) fn check_durable_imports(source: &Source) -> Vec<String> {
 /// Reports where a folder of `durable` uses the state of a higher one, or a method that it adds to
 /// `HostedType`. Neither needs an import.
 pub(crate) fn check_durable_calls(sources: &[Source]) -> Vec<String> {
-    let rank = |folder: &str| DURABLE_TASK_FOLDERS.iter().position(|it| *it == folder);
+    let rank = |folder: &str| {
+        DURABLE_TASK_FOLDERS
+            .iter()
+            .position(|other| *other == folder)
+    };
     let files = sources.iter().filter_map(|source| {
         let folder = inner_module(source, DURABLE_DIR)?;
         rank(folder).map(|_| (source, folder))
@@ -260,13 +264,16 @@ pub(crate) fn check_durable_calls(sources: &[Source]) -> Vec<String> {
         let code: String = source
             .non_test_code()
             .iter()
-            .map(|(_, it)| it.trim())
+            .map(|(_, line)| line.trim())
             .collect();
 
-        for &(name, owner) in owners.iter().filter(|(_, it)| rank(it) > rank(from)) {
-            let calls = ["self", "host"].map(|it| format!("{it}.{name}("));
-            let fields = ["state", "state.lock()"].map(|it| format!("{it}.{name}."));
-            let is_used = calls.iter().chain(&fields).any(|it| code.contains(it));
+        for &(name, owner) in owners.iter().filter(|(_, owner)| rank(owner) > rank(from)) {
+            let calls = ["self", "host"].map(|receiver| format!("{receiver}.{name}("));
+            let fields = ["state", "state.lock()"].map(|receiver| format!("{receiver}.{name}."));
+            let is_used = calls
+                .iter()
+                .chain(&fields)
+                .any(|pattern| code.contains(pattern));
             if is_used && (from, name) != DURABLE_UPWARD_CALL {
                 violations.push(format!(
                     "{}: `{name}` belongs to `{owner}`; move this to `runtime/transitions.rs`",
@@ -682,7 +689,7 @@ mod tests {
             let method = "impl HostedType {\n    pub(crate) fn discard(&self) {}\n}";
             let sources = [("delivery/parked.rs", method), (file, text)];
             let sources =
-                sources.map(|(it, text)| Source::new(&format!("{DURABLE_DIR}{it}"), text));
+                sources.map(|(path, text)| Source::new(&format!("{DURABLE_DIR}{path}"), text));
             check_durable_calls(&sources).len()
         };
 

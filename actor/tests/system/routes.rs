@@ -136,7 +136,7 @@ async fn dashboard_shows_a_cycle_among_many_actors_and_keys_only_with_the_token(
     let key = |row: &Value| {
         row["path"]
             .as_str()
-            .and_then(|it| Some(it.split_once('-')?.1.to_owned()))
+            .and_then(|name| Some(name.split_once('-')?.1.to_owned()))
     };
     let keys: Vec<_> = actors.iter().filter_map(key).collect();
     assert_eq!(keys, ["busy", "hung", "restarted", "before", "a", "b"]);

@@ -149,7 +149,7 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL and PgBouncer"]
 async fn random_faults_of_a_replicated_and_pooled_database_lose_and_repeat_nothing_slow() {
-    let number = |name, default| env::var(name).map_or(default, |it| it.parse().unwrap());
+    let number = |name, default| env::var(name).map_or(default, |text| text.parse().unwrap());
     let end = Instant::now() + Duration::from_secs(number("GREENROOM_SOAK_SECONDS", 60));
     let seed = number("GREENROOM_SEED", 0);
     let mut hasher = DefaultHasher::new();

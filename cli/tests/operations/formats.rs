@@ -107,7 +107,9 @@ async fn write(archive: &str, servers: &Servers) {
 async fn restore(name: &str, servers: &Servers) -> Rig {
     let package = env!("CARGO_MANIFEST_DIR");
     let archive = format!("{package}/tests/operations/formats/{name}.tar.gz");
-    if env::var("GREENROOM_GOLDEN").is_ok_and(|it| it == "write") && !Path::new(&archive).exists() {
+    if env::var("GREENROOM_GOLDEN").is_ok_and(|mode| mode == "write")
+        && !Path::new(&archive).exists()
+    {
         write(&archive, servers).await;
     }
 

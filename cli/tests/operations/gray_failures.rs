@@ -139,7 +139,7 @@ fn check_graceful_stops(testbed: &Testbed, expected_error: Option<&str>) {
     let mut errors = log.lines().filter(|line| line.contains("ERROR")).peekable();
     assert_eq!(errors.peek().is_some(), expected_error.is_some(), "{log}");
     assert!(
-        errors.all(|line| expected_error.is_some_and(|it| line.contains(it))),
+        errors.all(|line| expected_error.is_some_and(|expected| line.contains(expected))),
         "{log}"
     );
     assert!(!log.contains("failed to start"), "{log}");

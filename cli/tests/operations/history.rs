@@ -75,6 +75,6 @@ async fn history_and_cycles_are_shown_by_a_node_that_does_not_know_the_type() {
         .as_array()
         .unwrap()
         .iter()
-        .map(|it| &it["per_second"]);
+        .map(|point| &point["per_second"]);
     assert!(rates.any(|rate| rate.as_u64() > Some(0)), "{actors}");
 }

@@ -16,7 +16,7 @@ async fn roles(cli: &Cli, node: &str) -> Vec<String> {
     let members = cli.json("members").await;
     let members = members.as_array().expect("an array").iter();
     let member = members.filter(|member| member["name"] == node);
-    let roles = member.flat_map(|it| it["roles"].as_object().expect("an object").values());
+    let roles = member.flat_map(|member| member["roles"].as_object().expect("an object").values());
     let roles: BTreeSet<_> = roles.filter_map(Value::as_str).map(str::to_owned).collect();
     roles.into_iter().collect()
 }

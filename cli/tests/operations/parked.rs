@@ -70,7 +70,7 @@ async fn check_listings(cli: &Cli) {
     for (limit, is_truncated) in [(2, true), (3, false)] {
         let line = format!("parked list --json --limit {limit}");
         let output = cli.command(&line).output().await.expect("run greenroom");
-        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| str::from_utf8(it));
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| str::from_utf8(bytes));
         let stdout = stdout.expect("UTF-8");
         let stderr = stderr.expect("UTF-8");
         assert_eq!(stdout.matches("\"id\"").count(), limit);
@@ -104,7 +104,11 @@ async fn parked_messages_are_controlled_through_a_node_without_entities() {
 
     eventually("three are parked", async || list(&cli).await.len() == 3).await;
     check_listings(&cli).await;
-    let ids: Vec<_> = list(&cli).await.into_iter().map(|it| it.id).collect();
+    let ids: Vec<_> = list(&cli)
+        .await
+        .into_iter()
+        .map(|message| message.id)
+        .collect();
     let [ann, bob, eve] = <[String; 3]>::try_from(ids).unwrap();
 
     is_open.store(true, Ordering::Relaxed);
@@ -144,7 +148,7 @@ async fn filters_and_all_select_messages_on_every_page() {
 
     // A page has 1,000 messages.
     for group in 0..21 {
-        let payers = (0..50).map(|it| accounts.get(&format!("{group}-{it}")));
+        let payers = (0..50).map(|number| accounts.get(&format!("{group}-{number}")));
         let payments = payers.map(|payer| payer.pay(1).timeout(DEADLINE));
         try_join_all(payments).await.unwrap();
     }

@@ -80,7 +80,12 @@ async fn a_projection_is_controlled_through_a_node_without_entities() {
     let projection = Projection::at_least_once("lit", handler);
     second.project(projection).await.unwrap();
 
-    let is_failing = async || list(&cli).await.iter().any(|it| it.failing_shards == 1);
+    let is_failing = async || {
+        list(&cli)
+            .await
+            .iter()
+            .any(|projection| projection.failing_shards == 1)
+    };
     eventually("the projection fails", is_failing).await;
     let table = cli.ok("projections list").await;
     assert_contains(&table, &["1/4", "panels/a", "is closed\\u{1b}"]);

@@ -72,7 +72,7 @@ async fn sagas_are_controlled_through_a_node_that_does_not_run_them() {
     .await;
 
     let status = trips.status("ann/1&2").await.unwrap();
-    assert!(matches!(status, Some(SagaState::Active(it)) if it.is_compensating));
+    assert!(matches!(status, Some(SagaState::Active(saga)) if saga.is_compensating));
 
     let timeline = cli.ok("sagas show trips ann/1&2").await;
     let parts = [

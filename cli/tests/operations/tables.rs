@@ -66,8 +66,12 @@ fn files_in(directory: &Path) -> Vec<PathBuf> {
 /// Waits until `node` has one snapshot, which links a table, and returns that table.
 async fn linked_table(rig: &Rig, node: &str) -> PathBuf {
     let is_table = |path: &PathBuf| {
-        let is_linked = fs::metadata(path).is_ok_and(|it| it.nlink() > 1 && it.len() > 4 << 20);
-        is_linked && path.parent().is_some_and(|it| it.join("manifest").exists())
+        let is_linked = fs::metadata(path)
+            .is_ok_and(|metadata| metadata.nlink() > 1 && metadata.len() > 4 << 20);
+        is_linked
+            && path
+                .parent()
+                .is_some_and(|dir| dir.join("manifest").exists())
     };
 
     let state = rig.data_dir(node).join("replicated/state");
@@ -155,7 +159,7 @@ async fn damaged_voter_repairs_itself_however_the_damage_is_found() {
 
     // At a start, which reads the end of each table.
     let table = files_in(&rig.data_dir("n3").join("replicated/state")).into_iter();
-    let tables = table.filter(|it| it.with_file_name("manifest").exists());
+    let tables = table.filter(|path| path.with_file_name("manifest").exists());
     tables.for_each(|table| flip_bit(&table, fs::metadata(&table).unwrap().len() - 20));
     rig.settings.insert("disk.verify_interval", "1s".to_owned());
     rig.settings.insert("disk.verify_rate", "64MiB".to_owned());
@@ -234,13 +238,15 @@ async fn only_voter_names_the_damaged_file_and_serves_the_other_entities() {
     rig.kill("n1").await;
     let state = rig.data_dir("n1").join("replicated/state");
     let manifests = files_in(&state).into_iter();
-    let manifests: Vec<_> = manifests.filter(|it| it.ends_with("manifest")).collect();
+    let manifests: Vec<_> = manifests
+        .filter(|path| path.ends_with("manifest"))
+        .collect();
     manifests.iter().for_each(|manifest| flip_bit(manifest, 0));
     rig.spawn("n1");
 
     let parts = ["manifest is corrupt", advice[1]];
     assert_contains(&rig.failure("n1").await, &parts);
-    assert!(manifests.iter().all(|it| it.exists()));
+    assert!(manifests.iter().all(|path| path.exists()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

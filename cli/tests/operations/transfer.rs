@@ -17,7 +17,10 @@ use crate::rig::{Cli, DEADLINE, Rig, assert_contains, send};
 /// Returns the content of each file below `path`.
 fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
-        Ok(entries) => entries.flatten().flat_map(|it| files(&it.path())).collect(),
+        Ok(entries) => entries
+            .flatten()
+            .flat_map(|entry| files(&entry.path()))
+            .collect(),
         Err(_) => [(path.to_owned(), fs::read(path).expect("a readable file"))].into(),
     }
 }
@@ -314,8 +317,8 @@ async fn read_model_that_is_ahead_of_its_cursors_gets_each_event_once() {
         let projection = Projection::exactly_once(
             "ticks",
             &Postgres::new(&url).unwrap(),
-            |sql, it: FeedItem<Meter>| async move {
-                let insert = format!("INSERT INTO ticks VALUES ({}, {})", it.key, it.number);
+            |sql, item: FeedItem<Meter>| async move {
+                let insert = format!("INSERT INTO ticks VALUES ({}, {})", item.key, item.number);
                 Ok(sql.batch_execute(&insert).await?)
             },
         );

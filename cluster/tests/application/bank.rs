@@ -108,9 +108,9 @@ macro_rules! release {
                 let payers = accounts.clone();
                 Ok(Bank {
                     transfers: cluster.sagas("transfers", transfer.build()?).await?,
-                    pay: Box::new(move |it| {
+                    pay: Box::new(move |payment| {
                         $(let $note = None;)?
-                        payers.get(&it.from).pay(it.to, it.cents, $($note)?)
+                        payers.get(&payment.from).pay(payment.to, payment.cents, $($note)?)
                     }),
                     deposit: Box::new(move |key, cents| accounts.get(&key).deposit(cents)),
                 })
@@ -164,19 +164,20 @@ async fn submit(sim: &Sim, number: u32) -> bool {
 
 async fn deposit_into_all(sim: &Sim, cents: i64, id: &str) {
     for key in 0..ACCOUNTS {
-        let deposit = async |it: &Bank| (it.deposit)(key, cents).request_id(id).await;
+        let deposit = async |bank: &Bank| (bank.deposit)(key, cents).request_id(id).await;
         sim.retry(deposit).await;
     }
 }
 
 async fn balances(sim: &Sim) -> Vec<i64> {
-    join_all((0..ACCOUNTS).map(|key| sim.retry(async move |it| (it.deposit)(key, 0).await))).await
+    join_all((0..ACCOUNTS).map(|key| sim.retry(async move |bank| (bank.deposit)(key, 0).await)))
+        .await
 }
 
 #[test]
 fn bank_conserves_its_money() {
     let simulation = Simulation::new(3, first::setup).next_release(second::setup);
-    let simulation = simulation.configure(|_, it| it.toml("sharding.shard_count = 6"));
+    let simulation = simulation.configure(|_, builder| builder.toml("sharding.shard_count = 6"));
     simulation.repeat_every(25).run(0..3, async |sim| {
         deposit_into_all(sim, OPENING_BALANCE, "open").await;
 

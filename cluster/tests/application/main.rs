@@ -268,7 +268,10 @@ fn saga_is_compensated_after_a_week() {
             sim.retry(async |loans| loans.start("a", ()).await).await;
             sim.fast_forward(week - 120 * SECOND).await;
             sleep(5 * SECOND).await;
-            assert_eq!(sim.retry(async |it| it.in_flight().await).await.len(), 1);
+            assert_eq!(
+                sim.retry(async |shop| shop.in_flight().await).await.len(),
+                1
+            );
 
             sim.fast_forward(120 * SECOND).await;
             let outcome = sim.retry(async |loans| loans.outcome("a").await).await;

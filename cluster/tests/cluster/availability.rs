@@ -306,7 +306,10 @@ async fn check_gray_failure(
 
         let info = cluster.inspect().await;
         assert_eq!(info.local_shards["counters"], 0, "{}", fault(node));
-        assert!(info.replicas.values().all(|it| !it.is_leader), "{info:?}");
+        assert!(
+            info.replicas.values().all(|replica| !replica.is_leader),
+            "{info:?}"
+        );
         assert_eq!(metric(&cluster, "greenroom_node_impaired").await, 1);
         assert!(metric(&cluster, "greenroom_node_impairments_total").await > 0);
 
@@ -335,7 +338,7 @@ fn node_with_a_slow_disk_hands_its_work_over_and_takes_it_back() {
     three_nodes().run(0..1, async |sim| {
         for (offset, latency) in [(0, 300), (0, 1_000), (1, 300)] {
             let target = ("greenroom.events", offset);
-            let fault = |it| SlowDisk(it, ms(latency));
+            let fault = |node| SlowDisk(node, ms(latency));
             check_gray_failure(sim, target, fault, "`health.max_disk_latency`").await;
         }
     });
@@ -346,7 +349,7 @@ fn node_without_its_store_or_its_links_hands_its_work_over_and_takes_it_back() {
     three_nodes().run(0..1, async |sim| {
         let target = ("greenroom.shards", 0);
         check_gray_failure(sim, target, StoreUnreachable, "the entity store").await;
-        check_gray_failure(sim, target, |it| Partition(vec![it]), "no lease").await;
+        check_gray_failure(sim, target, |node| Partition(vec![node]), "no lease").await;
     });
 }
 
@@ -392,8 +395,11 @@ fn one_end_of_a_broken_link_gives_way() {
             assert_ne!(are_ready, [true; 2]);
 
             // Ready means that requests succeed.
-            let serving = ends.into_iter().zip(&are_ready).filter(|it| *it.1);
-            for node in serving.map(|it| it.0).chain([3 - ends[0] - ends[1]]) {
+            let serving = ends
+                .into_iter()
+                .zip(&are_ready)
+                .filter(|(_, is_ready)| **is_ready);
+            for node in serving.map(|(node, _)| node).chain([3 - ends[0] - ends[1]]) {
                 let member = sim.node(node).await;
                 for key in 0..KEYS {
                     let call = member.counters.get(&key.to_string()).add(0);
@@ -615,7 +621,7 @@ fn singleton_stops_within_its_grace_period_and_starts_elsewhere_before_its_node_
         let recorded = Arc::clone(&events);
         let start = async move |cluster: Cluster| {
             let events = Arc::clone(&recorded);
-            let singleton = move |it| Singleton(it, Arc::clone(&events), stop_time);
+            let singleton = move |node| Singleton(node, Arc::clone(&events), stop_time);
             cluster.singleton("only", singleton).await.unwrap();
             cluster.system().spawn("slow", || SlowToStop).await.unwrap();
         };

@@ -140,7 +140,7 @@ impl<'a> Hosts<'a> {
                     node.readiness()
                         .await
                         .err()
-                        .map(|it| format!("{node:?} {it}")),
+                        .map(|reason| format!("{node:?} {reason}")),
                 );
 
                 let members = node.membership().members().await.expect("a member");

@@ -72,8 +72,9 @@ impl Client {
             guests: Vec::new(),
         };
 
-        let rooms =
-            cluster.sharded_actors_with("rooms", room, |it| it.passivate_after(idle_timeout));
+        let rooms = cluster.sharded_actors_with("rooms", room, |options| {
+            options.passivate_after(idle_timeout)
+        });
         let rooms = rooms.await.expect("start the rooms");
         let guest = cluster.system().spawn("guest", Guest::default).await;
         Self {
@@ -108,7 +109,7 @@ type Fault = Option<fn(usize) -> ClusterFault>;
 async fn lose_room(sim: &SimulatedCluster<Client>, fault: Fault, limit: Duration) {
     // The shards must have stopped moving.
     sleep(3 * SECOND).await;
-    let owner = number(&sim.retry(async |it| it.room.locate().await).await);
+    let owner = number(&sim.retry(async |member| member.room.locate().await).await);
     let client = sim.node((owner + 1) % 3).await;
     let ends = Cell::new(0);
     let chat = async {

@@ -85,7 +85,7 @@ fn trips_are_booked_atomically_under_random_faults() {
         let definition = trip(&client);
         // Each step has two nodes.
         let number = cluster.node().name().bytes().last().unwrap_or_default();
-        let steps = [0, 1].map(|it| STEPS[(usize::from(number) + it) % 3]);
+        let steps = [0, 1].map(|offset| STEPS[(usize::from(number) + offset) % 3]);
         async move { cluster.choreography("trips", definition, &steps).await }
     };
 
@@ -93,7 +93,7 @@ fn trips_are_booked_atomically_under_random_faults() {
     simulation.run(0..1, async |sim| {
         let trips = join_all((0..20).map(async |trip| {
             sleep(Duration::from_millis(200) * trip as u32).await;
-            sim.retry(async |it| it.run(trip.to_string(), trip).await)
+            sim.retry(async |sagas| sagas.run(trip.to_string(), trip).await)
                 .await
         }));
         let faults = sim.inject_random_faults(Duration::from_secs(5));
@@ -103,7 +103,7 @@ fn trips_are_booked_atomically_under_random_faults() {
         for (trip, outcome) in outcomes.into_iter().enumerate() {
             let completes = trip % 5 >= STEPS.len();
             assert_eq!(outcome == SagaOutcome::Completed, completes, "trip {trip}");
-            let booked = |step| agency.inspect(|it| it.booked.get(&(trip, step)).copied());
+            let booked = |step| agency.inspect(|state| state.booked.get(&(trip, step)).copied());
             let booked = [0, 1, 2].map(|step| booked(step).unwrap_or_default());
             assert_eq!(booked, [i32::from(completes); 3], "trip {trip}");
         }

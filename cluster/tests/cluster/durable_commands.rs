@@ -386,7 +386,7 @@ fn order_of_a_hash_map_does_not_make_a_repeat_conflict() {
     one_host().run(0..1, async |sim| {
         let counter = sim.node(0).await.counters.get("a");
         // Each map has its own random order.
-        let amounts = |amount: u64| (0..32_u32).map(|it| (it.to_string(), amount)).collect();
+        let amounts = |amount: u64| (0..32_u32).map(|key| (key.to_string(), amount)).collect();
         for _ in 0..4 {
             assert_eq!(counter.add_all(amounts(1)).request_id("r1").await, Ok(32));
         }
@@ -488,19 +488,20 @@ fn nothing_reveals_a_state_that_a_power_loss_can_undo() {
         sim.inject(SlowDisk(0, ms(400)));
         let add = async |delay: u64| {
             sleep(ms(delay)).await;
-            let add = async |it: &Member| it.counters.get("a").add(1).request_id("r1").await;
+            let add =
+                async |member: &Member| member.counters.get("a").add(1).request_id("r1").await;
             sim.call(0, add).await.and_then(Result::ok)
         };
 
         let read = async {
             sleep(ms(20)).await;
-            let read = async |it: &Member| it.counters.get("a").value().await;
+            let read = async |member: &Member| member.counters.get("a").value().await;
             sim.call(0, read).await.and_then(Result::ok)
         };
 
         let follow = async {
             sleep(ms(20)).await;
-            let follow = async |it: &Member| it.counters.get("a").subscribe().next().await;
+            let follow = async |member: &Member| member.counters.get("a").subscribe().next().await;
             sim.call(0, follow).await.and_then(Result::ok)
         };
         let power_loss = async {

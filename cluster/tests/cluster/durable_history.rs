@@ -38,7 +38,7 @@ fn all_events_stay_and_are_read_by_page_on_a_node_that_hosts_nothing() {
         assert_eq!(subscriber.next().await, Ok(Update::State(0)));
 
         for first in (1..=250).step_by(10) {
-            let amounts = (first..first + 10).map(|it| 2 * it).collect();
+            let amounts = (first..first + 10).map(|number| 2 * number).collect();
             ledger.append(amounts).await.unwrap();
         }
 
@@ -49,12 +49,15 @@ fn all_events_stay_and_are_read_by_page_on_a_node_that_hosts_nothing() {
 
         for (after, limit, last) in [(0, 1_000, 250), (0, 7, 7), (99, 2, 101), (245, 7, 250)] {
             let page = client.history(&1, after, limit).await.unwrap();
-            assert!(page.iter().all(|it| times.contains(&it.time)), "{page:?}");
+            assert!(
+                page.iter().all(|entry| times.contains(&entry.time)),
+                "{page:?}"
+            );
 
-            let page = Vec::from_iter(page.iter().map(|it| (it.number, it.event)));
+            let page = Vec::from_iter(page.iter().map(|entry| (entry.number, entry.event)));
             assert_eq!(
                 page,
-                Vec::from_iter((after + 1..=last).map(|it| (it, 2 * it)))
+                Vec::from_iter((after + 1..=last).map(|number| (number, 2 * number)))
             );
         }
 
@@ -82,7 +85,7 @@ async fn list<E: DurableEntity<Key = u32>>(
         let page = entities.keys(keys.last(), limit).await;
         let page = page.expect("the store is available");
         assert!(page.len() <= limit, "{page:?}");
-        assert!(!page.iter().any(|it| keys.contains(it)), "{page:?}");
+        assert!(!page.iter().any(|key| keys.contains(key)), "{page:?}");
 
         keys.extend_from_slice(&page);
         if page.len() < limit {
@@ -132,7 +135,7 @@ fn keys_of_the_entities_that_have_a_state_are_listed_by_page() {
             notes.get(&3).jot(1, 0).await.unwrap();
 
             let expected =
-                Vec::from_iter((0..36_u32).filter(|it| !it.is_multiple_of(3) || *it == 3));
+                Vec::from_iter((0..36_u32).filter(|key| !key.is_multiple_of(3) || *key == 3));
             for limit in [1, 7, 1_000] {
                 assert_eq!(list(ledgers, limit).await, expected, "limit {limit}");
                 assert_eq!(list(notes, limit).await, expected, "limit {limit}");
@@ -195,7 +198,8 @@ fn deletion_leaves_nothing_but_the_number_of_the_last_event() {
 
 #[test]
 fn state_after_a_deletion_is_loaded_with_any_number_of_timers() {
-    let setup = async |it: Cluster| it.durable::<Note>(|_| Note).await.expect("a new type");
+    let setup =
+        async |cluster: Cluster| cluster.durable::<Note>(|_| Note).await.expect("a new type");
     let simulation = simulation(1, setup).configure(shards(2));
     simulation.run(0..1, async |sim| {
         // The timers move the end of a load's first page across the other records.
@@ -291,7 +295,8 @@ fn events_that_an_earlier_retention_has_left_are_deleted_after_the_next_snapshot
         ledgers(1, config(Some(first)), &[]).run(0..1, async |sim| {
             begin(sim).await.book(1, 1..=10).await;
             for retention in [second, Some(HOUR)] {
-                let start = move |it| Member::start(it, config(retention), &[], Arc::default());
+                let start =
+                    move |cluster| Member::start(cluster, config(retention), &[], Arc::default());
                 sim.rolling_restart(start).await;
                 skip(sim, HOUR * 2).await;
             }
@@ -326,7 +331,8 @@ fn retention_waits_for_a_paused_projection_and_for_an_absent_one_until_it_is_rem
         assert_error(refused, "still runs the projection");
 
         let world = Arc::clone(&node.world);
-        let without = move |it: Cluster| Member::start(it, retention(), &[], Arc::clone(&world));
+        let without =
+            move |cluster: Cluster| Member::start(cluster, retention(), &[], Arc::clone(&world));
         sim.rolling_restart(without).await;
 
         let node = sim.node(0).await;
@@ -336,7 +342,10 @@ fn retention_waits_for_a_paused_projection_and_for_an_absent_one_until_it_is_rem
         skip(sim, 2 * HOUR).await;
         assert_eq!(node.history(1).await, events(21..=30));
         assert_eq!(absent().await, 1);
-        assert_eq!(node.status("audit").await.map(|it| it.remaining), Some(5));
+        assert_eq!(
+            node.status("audit").await.map(|status| status.remaining),
+            Some(5)
+        );
 
         node.control("audit", Remove).await;
         assert_eq!((node.status("audit").await, absent().await), (None, 0));
@@ -376,7 +385,12 @@ impl Scroll {
 
 #[test]
 fn state_of_3_mb_is_loaded_from_its_snapshot() {
-    let setup = async |it: Cluster| it.durable::<Scroll>(|_| Scroll).await.expect("a new type");
+    let setup = async |cluster: Cluster| {
+        cluster
+            .durable::<Scroll>(|_| Scroll)
+            .await
+            .expect("a new type")
+    };
     let simulation = simulation(1, setup).configure(shards(2));
     simulation.run(0..1, async |sim| {
         let scroll = sim.node(0).await.get("a");

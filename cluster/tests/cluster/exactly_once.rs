@@ -153,10 +153,13 @@ impl App {
         let samples = info
             .statistics
             .remove("entities")
-            .and_then(|mut it| it.remove("accounts"));
-        let samples = samples.into_iter().flatten().filter(|it| it.name == name);
+            .and_then(|mut statistics| statistics.remove("accounts"));
+        let samples = samples
+            .into_iter()
+            .flatten()
+            .filter(|sample| sample.name == name);
         samples
-            .map(|it| (it.label.map(|it| it.1.into()), it.value))
+            .map(|sample| (sample.label.map(|label| label.1.into()), sample.value))
             .collect()
     }
 }
@@ -299,7 +302,9 @@ fn compensation_that_calls_another_entity_fails() {
         let refund = move |_: &EntityRef<Account>, step: &Step| bob.add(*step.input());
         SagaDefinition::builder("transfer")
             .compensatable_on("debit", [], accounts, ann, credit, refund)
-            .pivot_on("credit", ["debit"], accounts, ann, |it, _| it.add(-100))
+            .pivot_on("credit", ["debit"], accounts, ann, |account, _| {
+                account.add(-100)
+            })
     }
 
     simulation(1, refund_elsewhere).run(0..1, async |sim| {
@@ -310,8 +315,8 @@ fn compensation_that_calls_another_entity_fails() {
         let status = format!("{:?}", app.sagas.status("1").await);
         assert!(status.contains("has called another entity"), "{status}");
 
-        let repaired = |it| {
-            setup(it, |accounts| {
+        let repaired = |cluster| {
+            setup(cluster, |accounts| {
                 let ann = |_: &Step| "ann".to_owned();
                 debit(accounts).pivot_on("credit", ["debit"], accounts, ann, credit)
             })
@@ -449,12 +454,13 @@ fn saga_is_suspended_if_its_step_on_an_entity_becomes_a_plain_call() {
         app.sagas.start("1", 10).await.unwrap();
         sim.settle().await;
 
-        let rollout = sim.rolling_restart(|it| setup(it, plain_debit));
+        let rollout = sim.rolling_restart(|cluster| setup(cluster, plain_debit));
         tokio::time::timeout(5 * SECOND, rollout).await.unwrap_err();
         assert!(sim.node(0).await.sagas.cancel("1").await.unwrap());
         assert_error(sim.node(0).await.sagas.outcome("1").await, "is suspended");
 
-        sim.rolling_restart(|it| setup(it, approved_transfer)).await;
+        sim.rolling_restart(|cluster| setup(cluster, approved_transfer))
+            .await;
         sim.settle().await;
         assert_eq!(sim.node(0).await.balances().await, [10, 0]);
     });
@@ -639,8 +645,8 @@ fn projection(nodes: usize) -> Simulation<Projected> {
         let totals = cluster.durable(|_| Total).await?;
         let accounts = cluster.durable_with(config, |_| Account).await?;
 
-        let projection = Projection::to_entities("total", |it: FeedItem<Account>, outbox| {
-            if let Change::Event(Some(cents)) = it.change {
+        let projection = Projection::to_entities("total", |item: FeedItem<Account>, outbox| {
+            if let Change::Event(Some(cents)) = item.change {
                 outbox.send::<Total>("all").count(cents);
             }
             Ok(())
@@ -658,7 +664,7 @@ fn projection(nodes: usize) -> Simulation<Projected> {
 fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
     projection(3).run(0..3, async |sim| {
         let control = async |action| {
-            let control = async |it: &Projected| it.0.projection("total").control(action).await;
+            let control = async |node: &Projected| node.0.projection("total").control(action).await;
             sim.retry(control).await;
         };
 
@@ -666,7 +672,7 @@ fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
             for number in numbers {
                 let key = (number % 5).to_string();
                 let id = number.to_string();
-                sim.retry(async |it| it.0.get(&key).add(number).request_id(&id).await)
+                sim.retry(async |node| node.0.get(&key).add(number).request_id(&id).await)
                     .await
                     .unwrap();
                 sleep(ms(100)).await;
@@ -676,7 +682,7 @@ fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
         let work = async {
             add(0..20).await;
             control(ProjectionAction::Pause).await;
-            sim.retry(async |it| it.1.get("all").set((0, false)).request_id("clear").await)
+            sim.retry(async |node| node.1.get("all").set((0, false)).request_id("clear").await)
                 .await;
         };
         join(sim.inject_random_faults(4 * SECOND), work).await;
@@ -692,7 +698,9 @@ fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
         join(sim.inject_random_faults(3 * SECOND), add(20..40)).await;
         sim.settle().await;
 
-        let total = sim.retry(async |it| it.1.get("all").total().await).await;
+        let total = sim
+            .retry(async |node| node.1.get("all").total().await)
+            .await;
         assert_eq!(total, (0..40).sum::<i64>());
     });
 }
@@ -713,7 +721,7 @@ fn wait_and_pause_of_a_projection_include_its_messages() {
         assert_error(projection.wait_for("ann", SECOND).await, reason);
 
         let error = async || projection.status().await.unwrap().unwrap().error;
-        assert!(error().await.is_some_and(|it| it.contains(reason)));
+        assert!(error().await.is_some_and(|text| text.contains(reason)));
 
         // After a rebuild, the message would count twice.
         for action in [ProjectionAction::Pause, ProjectionAction::Rebuild] {

@@ -64,8 +64,12 @@ fn idle_leader_keeps_its_lease_and_loses_it_before_the_next_one_is_elected() {
         let faults = [
             |leader| vec![Pause(leader)],
             |leader| vec![Partition(vec![leader])],
-            |leader| Vec::from_iter((1..3).map(|it| OneWayPartition(leader, (leader + it) % 3))),
-            |leader| Vec::from_iter((1..3).map(|it| OneWayPartition((leader + it) % 3, leader))),
+            |leader| {
+                Vec::from_iter((1..3).map(|offset| OneWayPartition(leader, (leader + offset) % 3)))
+            },
+            |leader| {
+                Vec::from_iter((1..3).map(|offset| OneWayPartition((leader + offset) % 3, leader)))
+            },
         ];
 
         let logs = futures::future::join_all((0..3).map(|node| sim.node(node))).await;

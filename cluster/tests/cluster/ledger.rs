@@ -185,7 +185,9 @@ impl Member {
         let handler = move |item: FeedItem<Ledger>| {
             // Not in the future, which a paused node could poll after it has lost its lease.
             let mut world = shared.lock();
-            let broken = world.broken.filter(|it| it.0 == (item.key, item.number));
+            let broken = world
+                .broken
+                .filter(|fault| fault.0 == (item.key, item.number));
             if broken.is_none() {
                 world.seen.push(Seen {
                     projection,
@@ -195,7 +197,7 @@ impl Member {
                 });
             }
 
-            handle(Arc::clone(&shared), world.work, broken.map(|it| it.1))
+            handle(Arc::clone(&shared), world.work, broken.map(|fault| fault.1))
         };
 
         Projection::at_least_once(projection, handler)
@@ -206,9 +208,9 @@ impl Member {
     /// Returns the items of the entity `key` that `projection` has got, including repeats.
     pub(crate) fn items(&self, projection: &str, key: u32) -> Vec<Item> {
         let world = self.world.lock();
-        let is_wanted = |it: &&Seen| it.projection == projection && it.key == key;
+        let is_wanted = |seen: &&Seen| seen.projection == projection && seen.key == key;
         let seen = world.seen.iter().filter(is_wanted);
-        seen.map(|it| it.item.clone()).collect()
+        seen.map(|seen| seen.item.clone()).collect()
     }
 
     /// Persists `amounts` in one command.
@@ -224,7 +226,7 @@ impl Member {
         let history = self.ledgers.history(&key, 0, usize::MAX).await;
         let history = history.expect("the store is available").into_iter();
         history
-            .map(|it| (it.number, Change::Event(it.event)))
+            .map(|entry| (entry.number, Change::Event(entry.event)))
             .collect()
     }
 
@@ -302,15 +304,15 @@ pub(crate) async fn skip(sim: &Sim, duration: Duration) {
 
 /// Runs `projection` on the first node, until that restarts.
 pub(crate) async fn add_projection(sim: &Sim, projection: Projection<Ledger>) {
-    let start = async move |it: &Member| it.cluster.project(projection).await;
+    let start = async move |member: &Member| member.cluster.project(projection).await;
     let started = sim.call(0, start).await.expect("the node is up");
     started.expect("the projection starts");
 }
 
 /// Waits until `projection` has caught up with the entity `key`, and returns what it has got.
 pub(crate) async fn projected(sim: &Sim, projection: &str, key: u32) -> Vec<Item> {
-    let wait = async |it: &Member| {
-        let projection = it.ledgers.projection(projection);
+    let wait = async |member: &Member| {
+        let projection = member.ledgers.projection(projection);
         projection.wait_for(&key, ms(4_000)).await
     };
     sim.retry(wait).await;

@@ -328,7 +328,11 @@ fn isolated_entity_acknowledges_no_event_that_is_lost() {
         let (results, ()) = tokio::join!(calls, isolate);
 
         // These calls have ended before the partition. The failover may take any time.
-        let usual = results[100..200].iter().map(|(_, it)| *it).max().unwrap();
+        let usual = results[100..200]
+            .iter()
+            .map(|(_, latency)| *latency)
+            .max()
+            .unwrap();
         let mut counts = vec![Vec::new(); 6];
         for (index, (count, latency)) in results.into_iter().enumerate() {
             counts[index % 6].push(count.unwrap());

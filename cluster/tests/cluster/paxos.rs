@@ -120,7 +120,8 @@ fn competing_proposers_agree_across_a_partition() {
 
         sim.inject(ClusterFault::Partition(vec![2]));
         let proposals = registers.iter().zip(VOTERS);
-        let proposals = proposals.map(async |(it, name)| it.propose(&plan(name), SHORT).await);
+        let proposals =
+            proposals.map(async |(paxos, name)| paxos.propose(&plan(name), SHORT).await);
         let results = join_all(proposals).await;
         let chosen = results[0].clone().unwrap();
         assert!([plan("n1"), plan("n2")].contains(&chosen));

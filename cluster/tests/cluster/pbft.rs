@@ -235,7 +235,7 @@ async fn faulty_commands_change_nothing_across_state_transfer_and_restart() {
 
     nodes[3] = deployment.start("n4").await;
     groups[3] = join(&nodes[3]).await;
-    let has_caught_up = async || groups[3].read_local(|it| it.0).await == Ok(8);
+    let has_caught_up = async || groups[3].read_local(|state| state.0).await == Ok(8);
     eventually("n4 has caught up", has_caught_up).await;
     assert_eq!(metric(&nodes[3], "state_transfers_total").await, 1);
 
@@ -244,7 +244,7 @@ async fn faulty_commands_change_nothing_across_state_transfer_and_restart() {
         groups[4].propose(attack).await.unwrap_err();
     }
 
-    assert_eq!(groups[3].read_local(|it| it.0).await, Ok(8));
+    assert_eq!(groups[3].read_local(|state| state.0).await, Ok(8));
 
     join_all(nodes.iter().map(stop)).await;
     let nodes = deployment.start_all(&NODES).await;

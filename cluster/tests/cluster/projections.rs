@@ -79,7 +79,7 @@ fn projection_that_is_added_later_gets_all_events_and_migrates_them() {
         let runtime = node.cluster.entity_runtime().await.unwrap();
         assert_eq!(runtime.projections().await, Ok(vec![status]));
 
-        let start = async |it: &Member| collect::<TextLedger>(&it.cluster).await;
+        let start = async |member: &Member| collect::<TextLedger>(&member.cluster).await;
         let (projection, texts) = sim.call(0, start).await.unwrap();
         projection.wait_for(&2, ms(5_000)).await.unwrap();
         assert!(texts.lock().contains(&(2, 7, "7 cents".to_owned())));
@@ -341,9 +341,9 @@ fn events_that_exceed_a_page_are_all_projected_and_in_the_history() {
     // The small events let the pages grow before they reach the large ones.
     let lens = [vec![1_usize; 20], vec![300_000; 8], vec![2; 3]].concat();
     let expected = Vec::from_iter((1_u64..).zip(lens));
-    let setup = async |it: Cluster| {
-        let blobs = it.durable::<Blob>(|_| Blob).await.expect("a new type");
-        (it, blobs)
+    let setup = async |cluster: Cluster| {
+        let blobs = cluster.durable::<Blob>(|_| Blob).await.expect("a new type");
+        (cluster, blobs)
     };
 
     let simulation = simulation(1, setup).configure(shards(1));
@@ -359,12 +359,17 @@ fn events_that_exceed_a_page_are_all_projected_and_in_the_history() {
             for key in 0..2 {
                 projection.wait_for(&key, ms(5_000)).await.unwrap();
                 let history = blobs.history(&key, 0, 100).await.unwrap();
-                let history = history.iter().map(|it| (it.number, it.event.len()));
+                let history = history
+                    .iter()
+                    .map(|entry| (entry.number, entry.event.len()));
                 assert_eq!(Vec::from_iter(history), expected);
 
                 let texts = texts.lock();
                 let items = texts.iter().filter(|text| text.0 == key);
-                assert_eq!(Vec::from_iter(items.map(|it| (it.1, it.2.len()))), expected);
+                assert_eq!(
+                    Vec::from_iter(items.map(|item| (item.1, item.2.len()))),
+                    expected
+                );
             }
         };
 

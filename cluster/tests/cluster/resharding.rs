@@ -189,19 +189,22 @@ impl Stored {
 
         for name in PROJECTIONS {
             let world = world.clone();
-            let projection = Projection::to_entities(name, move |it: FeedItem<Worker>, outbox| {
-                if name == "failing" && it.key % 3 == 1 {
-                    world.check(it.number)?;
-                }
+            let projection =
+                Projection::to_entities(name, move |item: FeedItem<Worker>, outbox| {
+                    if name == "failing" && item.key % 3 == 1 {
+                        world.check(item.number)?;
+                    }
 
-                let event = match it.change {
-                    Change::Event(event) => Some(event),
-                    Change::Deleted => None,
-                };
-                outbox.send::<Mirror>(name).add(it.key, it.number, event);
+                    let event = match item.change {
+                        Change::Event(event) => Some(event),
+                        Change::Deleted => None,
+                    };
+                    outbox
+                        .send::<Mirror>(name)
+                        .add(item.key, item.number, event);
 
-                Ok(())
-            });
+                    Ok(())
+                });
 
             cluster
                 .project(projection)
@@ -294,7 +297,7 @@ impl Service {
         };
 
         let deadline = Instant::now() + LONG;
-        while read().await.iter().filter(|it| it.0 < KEYS).count() < len
+        while read().await.iter().filter(|entry| entry.0 < KEYS).count() < len
             && Instant::now() < deadline
         {
             sleep(Duration::from_secs(1)).await;

@@ -132,7 +132,7 @@ fn pages_of_parked_timers_have_each_one_once() {
         assert!(all.len() > BURST / 2, "{} are parked", all.len());
 
         let mut page = runtime.parked(7).await.unwrap();
-        while let Some(last) = page.last().map(|it| it.id.clone()) {
+        while let Some(last) = page.last().map(|message| message.id.clone()) {
             paged.append(&mut page);
             if paged.len() % 2 == 0 {
                 assert!(runtime.discard_parked(&last).await.unwrap());
@@ -141,7 +141,9 @@ fn pages_of_parked_timers_have_each_one_once() {
         }
 
         assert_eq!(paged, all);
-        let discards = all.iter().map(|it| runtime.discard_parked(&it.id));
+        let discards = all
+            .iter()
+            .map(|message| runtime.discard_parked(&message.id));
         try_join_all(discards).await.unwrap();
     });
 }

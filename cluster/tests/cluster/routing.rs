@@ -174,7 +174,7 @@ async fn shut_down(sim: &SimulatedCluster<Member>, node: usize) -> Duration {
 fn actors_that_ask_each_other_keep_working_during_a_handoff() {
     // With few shards, most asks are within a moving shard or between two of them.
     for shards in [3, 6, 64] {
-        workers(3, shards, |it| it).run(0..2, async |sim| {
+        workers(3, shards, |options| options).run(0..2, async |sim| {
             let client = settled(sim).await;
             let callers = join_all((0..30).map(async |key| {
                 for _ in 0..30 {
@@ -197,7 +197,7 @@ fn actors_that_ask_each_other_keep_working_during_a_handoff() {
 
 #[test]
 fn backlog_moves_with_its_actor_and_a_slow_handler_delays_no_other() {
-    workers(3, 3, |it| it).run(0..2, async |sim| {
+    workers(3, 3, |options| options).run(0..2, async |sim| {
         let client = settled(sim).await;
         let slow = client.key_on(1).await;
 
@@ -231,8 +231,8 @@ fn backlog_moves_with_its_actor_and_a_slow_handler_delays_no_other() {
 
 #[test]
 fn ask_that_is_forwarded_gets_its_reply_before_the_old_owner_stops() {
-    let lanes: Options = |it| it.mailbox(|it| it.priority(2, |_| 0));
-    let fifo: Options = |it| it;
+    let lanes: Options = |options| options.mailbox(|mailbox| mailbox.priority(2, |_| 0));
+    let fifo: Options = |options| options;
     for options in [fifo, lanes] {
         workers(3, 4, options).run(0..1, async |sim| {
             let client = settled(sim).await;
@@ -254,7 +254,10 @@ fn ask_that_is_forwarded_gets_its_reply_before_the_old_owner_stops() {
 
 #[test]
 fn order_is_kept_while_backlogs_move_again_and_again_under_random_faults() {
-    workers(5, 8, |it| it.mailbox(|it| it.capacity(4))).run(0..3, async |sim| {
+    workers(5, 8, |options| {
+        options.mailbox(|mailbox| mailbox.capacity(4))
+    })
+    .run(0..3, async |sim| {
         let client = settled(sim).await;
         sim.inject(Delay(sim.seed() as usize % 5, ms(40)));
 
@@ -289,7 +292,7 @@ fn order_is_kept_while_backlogs_move_again_and_again_under_random_faults() {
         sleep(ms(6_000)).await;
         let steps = client.ledger.lock().steps.clone();
         assert!(
-            steps.len() == 20 && steps.values().all(|it| *it == 400),
+            steps.len() == 20 && steps.values().all(|count| *count == 400),
             "{steps:?}"
         );
     });
@@ -298,7 +301,11 @@ fn order_is_kept_while_backlogs_move_again_and_again_under_random_faults() {
 #[test]
 fn type_runs_only_on_the_nodes_that_host_it() {
     let ledger = Arc::<Mutex<Ledger>>::default();
-    simulation(3, setup(|node| node == 2, |it| it, Arc::clone(&ledger))).run(0..1, async |sim| {
+    simulation(
+        3,
+        setup(|node| node == 2, |options| options, Arc::clone(&ledger)),
+    )
+    .run(0..1, async |sim| {
         let nodes = async || {
             let client = sim.node(0).await;
             let nodes = join_all((0..30).map(|key| client.node_of(key))).await;
@@ -306,8 +313,8 @@ fn type_runs_only_on_the_nodes_that_host_it() {
         };
         assert_eq!(nodes().await, BTreeSet::from([2]));
 
-        let release = setup(|node| node < 2, |it| it, Arc::clone(&ledger));
-        sim.rolling_restart(async move |it| Ok::<_, Infallible>(release(it).await))
+        let release = setup(|node| node < 2, |options| options, Arc::clone(&ledger));
+        sim.rolling_restart(async move |cluster| Ok::<_, Infallible>(release(cluster).await))
             .await;
         sleep(ms(3_000)).await;
         assert_eq!(nodes().await, BTreeSet::from([0, 1]));
@@ -316,7 +323,7 @@ fn type_runs_only_on_the_nodes_that_host_it() {
 
 #[test]
 fn handler_runs_under_the_deadline_of_its_ask_on_any_node() {
-    workers(3, 8, |it| it).run(0..1, async |sim| {
+    workers(3, 8, |options| options).run(0..1, async |sim| {
         let client = settled(sim).await;
         for node in 0..3 {
             let worker = client.worker(client.key_on(node).await);
@@ -326,7 +333,7 @@ fn handler_runs_under_the_deadline_of_its_ask_on_any_node() {
                 .await
                 .expect("an answer");
             assert!(
-                left.is_some_and(|it| (ms(2_800)..=ms(2_901)).contains(&it)),
+                left.is_some_and(|left| (ms(2_800)..=ms(2_901)).contains(&left)),
                 "{left:?}"
             );
         }
@@ -335,7 +342,7 @@ fn handler_runs_under_the_deadline_of_its_ask_on_any_node() {
 
 #[test]
 fn options_apply_and_references_outlive_their_actor() {
-    let options: Options = |it| it.passivate_after(ms(1_000)).max_active(10);
+    let options: Options = |options| options.passivate_after(ms(1_000)).max_active(10);
     workers(3, 8, options).run(0..1, async |sim| {
         let client = settled(sim).await;
         for node in 0..2 {
@@ -369,7 +376,9 @@ fn options_apply_and_references_outlive_their_actor() {
 
 #[test]
 fn flooded_actor_applies_backpressure_and_leaves_room_for_the_others() {
-    let simulation = workers(1, 1, |it| it.mailbox(|it| it.capacity(4)));
+    let simulation = workers(1, 1, |options| {
+        options.mailbox(|mailbox| mailbox.capacity(4))
+    });
     let simulation = simulation.configure(|_, builder| builder.toml("sharding.buffer_size = 20"));
     simulation.run(0..1, async |sim| {
         let client = settled(sim).await;
@@ -407,7 +416,7 @@ fn flooded_actor_applies_backpressure_and_leaves_room_for_the_others() {
 
 #[test]
 fn queued_messages_outlive_a_lapse_of_the_lease() {
-    workers(3, 3, |it| it).run(0..1, async |sim| {
+    workers(3, 3, |options| options).run(0..1, async |sim| {
         let client = settled(sim).await;
         let worker = client.worker(client.key_on(0).await);
 
@@ -437,7 +446,7 @@ fn queued_messages_outlive_a_lapse_of_the_lease() {
 
 #[test]
 fn overlapping_slow_handlers_do_not_delay_a_fast_actor() {
-    workers(3, 3, |it| it).run(0..1, async |sim| {
+    workers(3, 3, |options| options).run(0..1, async |sim| {
         let client = settled(sim).await;
         let mut keys = Vec::new();
         for key in 0..40 {
@@ -540,7 +549,7 @@ fn releases_with_different_message_versions_share_a_type() {
             };
 
             let answers = join_all((0..30).map(add)).await.into_iter();
-            let answers: BTreeSet<_> = answers.map(|it| it.expect("an answer")).collect();
+            let answers: BTreeSet<_> = answers.map(|answer| answer.expect("an answer")).collect();
             assert_eq!(answers, BTreeSet::from([(1, 7), (2, 7)]));
         }
     });
@@ -548,7 +557,7 @@ fn releases_with_different_message_versions_share_a_type() {
 
 #[test]
 fn nodes_that_stop_together_do_not_wait_for_each_other() {
-    workers(3, 16, |it| it).run(0..3, async |sim| {
+    workers(3, 16, |options| options).run(0..3, async |sim| {
         settled(sim).await;
         for sender in 0..3 {
             let member = sim.node(sender).await;

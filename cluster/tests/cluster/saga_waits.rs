@@ -239,7 +239,7 @@ fn waiting_sagas_leave_memory_and_wake_up_within_the_limit() {
         sleep(SECOND).await;
 
         let calls = calls.lock().clone();
-        assert!((0..200).all(|it| calls[&it.to_string()] == ["reserve", "release"]));
+        assert!((0..200).all(|order| calls[&order.to_string()] == ["reserve", "release"]));
         assert!(sim.cluster(0).await.inspect().await.sagas["orders"].throttled > 40);
     });
 }

@@ -104,7 +104,10 @@ fn every_order_runs_once_under_random_faults() {
             SagaOutcome::Completed => services.attempted("ship").contains(order),
             SagaOutcome::Compensated => services.attempted("release").contains(order),
         };
-        eventually("all are done", async || (0..50).all(|it| is_done(&it))).await;
+        eventually("all are done", async || {
+            (0..50).all(|order| is_done(&order))
+        })
+        .await;
 
         let orders = sim.node(0).await;
         for order in 0..50 {
@@ -355,7 +358,7 @@ async fn older_release_suspends_the_sagas_that_it_cannot_resume() {
     let mut later = attempts.iter().rev().map(|attempt| &attempt.key);
     let later = later.find(|key| key.executor == first.executor).unwrap();
     let mut open = later.open_below_watermark.iter();
-    assert!(later.saga > first.saga && open.any(|it| (it.0..it.1).contains(&first.run)));
+    assert!(later.saga > first.saga && open.any(|span| (span.0..span.1).contains(&first.run)));
 
     stop(&node).await;
 
@@ -442,7 +445,7 @@ async fn large_results_take_several_commits_and_larger_values_are_refused() {
         let report = SagaDefinition::builder("report").retriable("title", [], render);
         let report = PAGES
             .iter()
-            .fold(report, |it, page| it.retriable(page, [], render));
+            .fold(report, |saga, page| saga.retriable(page, [], render));
 
         let report = report.retriable("send", PAGES, move |step| async move {
             let texts = PAGES.map(|page| step.output_of::<String>(page));
@@ -458,7 +461,7 @@ async fn large_results_take_several_commits_and_larger_values_are_refused() {
         // A restart does not end the backoff.
         reports.resume("a").await.unwrap();
         let result = timeout(10 * SECOND, reports.run("a", String::new())).await;
-        let size = result.ok().map(|it| it.unwrap().unwrap().len());
+        let size = result.ok().map(|output| output.unwrap().unwrap().len());
         assert_eq!(size, (!is_first_run).then_some(SIZE));
 
         reports.start("b", "x".repeat(SIZE)).await.unwrap();

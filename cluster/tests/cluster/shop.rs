@@ -111,7 +111,9 @@ pub(crate) fn network_faults(within: Duration) -> FaultMix<ClusterFault> {
         .with(4, link(ClusterFault::ConnectionReset))
         .with(4, link(ClusterFault::OneWayPartition))
         .with(4, link(ClusterFault::PartialPartition))
-        .with(2, move |it| ClusterFault::Delay(it.node().index(), delay))
+        .with(2, move |choice| {
+            ClusterFault::Delay(choice.node().index(), delay)
+        })
 }
 
 /// Nodes on an in-memory network, whose disks survive restarts.

@@ -46,7 +46,10 @@ fn disk_faults_delay_lose_and_refuse_writes() {
     bare(1).run(0..1, async |sim| {
         sim.inject(SlowDisk(0, SECOND));
         let start = Instant::now();
-        assert_eq!(sim.call(0, async |it| write(it, 0).await).await, Some(true));
+        assert_eq!(
+            sim.call(0, async |node| write(node, 0).await).await,
+            Some(true)
+        );
         assert!((SECOND..2 * SECOND).contains(&start.elapsed()));
 
         // The first crash precedes the sync, and the second only its acknowledgment.
@@ -57,13 +60,16 @@ fn disk_faults_delay_lose_and_refuse_writes() {
                 sleep(delay).await;
                 sim.inject(Crash(0));
             };
-            let written = sim.call(0, async |it| write(it, index).await);
+            let written = sim.call(0, async |node| write(node, index).await);
             assert_eq!(join(written, crash).await.0, None);
         }
 
         sim.settle().await;
         sim.inject(FullDisk(0));
-        assert_ne!(sim.call(0, async |it| write(it, 3).await).await, Some(true));
+        assert_ne!(
+            sim.call(0, async |node| write(node, 3).await).await,
+            Some(true)
+        );
 
         sleep(3 * SECOND).await;
         sim.settle().await;
@@ -253,17 +259,19 @@ fn random_faults_include_late_attempts_and_requests() {
             sleep(SECOND / 50 * number).await;
 
             // Too short for a retry, so the error is that of the first attempt.
-            let add = sim.call(0, async |it| {
-                it.get("a").add(1).timeout(SECOND / 1_000).await
+            let add = sim.call(0, async |node| {
+                node.get("a").add(1).timeout(SECOND / 1_000).await
             });
             if let Some(Err(error)) = add.await {
-                has_late_attempt.update(|it| it || error.to_string().contains("is delayed"));
+                has_late_attempt
+                    .update(|was_seen| was_seen || error.to_string().contains("is delayed"));
             }
 
             let result = service.call(move |calls| calls.push(number)).await;
             let is_executed = service.inspect(|calls| calls.contains(&number));
-            has_late_request
-                .update(|it| it || (result == Err(ServiceError::TimedOut) && !is_executed));
+            has_late_request.update(|was_seen| {
+                was_seen || (result == Err(ServiceError::TimedOut) && !is_executed)
+            });
         };
 
         join(

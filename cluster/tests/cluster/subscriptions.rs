@@ -211,7 +211,8 @@ fn thousands_of_subscribers_displace_no_command() {
 fn subscribers_at_different_positions_leave_room_in_the_mailbox() {
     let config = DurableConfig::default().mailbox_capacity(8);
     let setup = async move |cluster: Cluster| host(&cluster, config.clone()).await;
-    let small = simulation(3, setup).configure(|_, it| it.toml("sharding.buffer_size = 8"));
+    let small =
+        simulation(3, setup).configure(|_, builder| builder.toml("sharding.buffer_size = 8"));
     small.run(0..1, async |sim| {
         let (home, vase) = vase(sim).await;
         let mut subscribers = Vec::new();
@@ -239,12 +240,14 @@ fn subscribers_at_different_positions_leave_room_in_the_mailbox() {
 #[test]
 fn subscribers_of_many_entities_displace_no_command_during_a_stop() {
     let toml = "sharding = { shard_count = 3, buffer_size = 64 }";
-    let small = auctions().configure(move |_, it| it.toml(toml));
+    let small = auctions().configure(move |_, builder| builder.toml(toml));
     small.run(0..1, async |sim| {
         let (home, vase) = vase(sim).await;
         let node = sim.node((home + 1) % 3).await;
         let started = Cell::new(0);
-        let lots: Vec<_> = (0..600).map(|it| node.get(&it.to_string())).collect();
+        let lots: Vec<_> = (0..600)
+            .map(|number| node.get(&number.to_string()))
+            .collect();
         let follow = lots.iter().map(async |lot| {
             let mut updates = subscribe(lot, 0).await;
             started.set(started.get() + 1);
@@ -262,7 +265,7 @@ fn subscribers_of_many_entities_displace_no_command_during_a_stop() {
             }
 
             for lots in lots.chunks(20) {
-                run_all(lots.iter().map(async |it| _ = it.bid(1).await.unwrap())).await;
+                run_all(lots.iter().map(async |lot| _ = lot.bid(1).await.unwrap())).await;
             }
         };
 
@@ -327,7 +330,7 @@ fn first_state_includes_the_commands_that_have_replied() {
             sleep(ms(5 * index)).await;
             let replied = price.get();
             let first = vase.subscribe().next().await;
-            let is_fresh = matches!(first, Ok(Update::State(it)) if it >= replied);
+            let is_fresh = matches!(first, Ok(Update::State(state)) if state >= replied);
             assert!(is_fresh, "expected at least {replied}, got {first:?}");
         });
         join(bid, run_all(subscribers)).await;
@@ -355,7 +358,7 @@ fn state_that_is_too_large_is_the_same_error_on_every_node() {
         banner.resize(3_999_900).await.unwrap();
         for mut updates in subscribers {
             let first = updates.next().await;
-            assert!(matches!(first, Ok(Update::State(it)) if it.len() == 3_999_900));
+            assert!(matches!(first, Ok(Update::State(state)) if state.len() == 3_999_900));
         }
     });
 }

@@ -91,7 +91,9 @@ async fn background_tasks_have_ended_when_the_shutdown_returns() {
     sleep(Duration::from_secs(3)).await;
 
     // On the leader, the actor has a copy too.
-    let follower = owned.iter().position(|it| Arc::strong_count(it) == 2);
+    let follower = owned
+        .iter()
+        .position(|handle| Arc::strong_count(handle) == 2);
     let follower = follower.unwrap();
     stop(&nodes[follower]).await;
     assert_eq!(Arc::strong_count(&owned[follower]), 1);

@@ -81,7 +81,8 @@ async fn prepare(coordinator: &Coordinator, wallet: &Wallet) {
 fn transactions_of_a_lost_coordinator_are_finished() {
     for is_decided in [false, true] {
         simulate(async |sim, nodes| {
-            let wallets = join_all(["north", "south"].map(|it| Wallet::open(&nodes[4], it))).await;
+            let wallets =
+                join_all(["north", "south"].map(|name| Wallet::open(&nodes[4], name))).await;
             let coordinator = nodes[3].coordinator().await.unwrap();
             transfer(coordinator.clone(), "south").await.unwrap();
 

@@ -57,7 +57,7 @@ fn ticks_follow_crontab_in_berlin() {
     for &(expression, start, expected) in DIALECT {
         let schedule = Schedule::cron(expression, "Europe/Berlin").unwrap();
         let start = UNIX_EPOCH + Duration::from_secs(start);
-        let ticks = std::iter::successors(Some(start), |it| schedule.first_tick(*it).ok());
+        let ticks = std::iter::successors(Some(start), |time| schedule.first_tick(*time).ok());
         let minutes = ticks.map(|tick| tick.duration_since(start).unwrap().as_secs() / 60);
         let minutes: Vec<_> = minutes.skip(1).take(expected.len()).collect();
         assert_eq!(minutes, expected, "{expression}");
@@ -76,7 +76,8 @@ fn unusable_schedules_are_explained() {
     ];
 
     for (expression, zone, expected) in cases {
-        let tick = Schedule::cron(expression, zone).and_then(|it| it.first_tick(UNIX_EPOCH));
+        let tick =
+            Schedule::cron(expression, zone).and_then(|schedule| schedule.first_tick(UNIX_EPOCH));
         let error = tick.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }

@@ -51,7 +51,11 @@ impl Dnsmasq {
         let mut command = Command::new("dnsmasq");
         command.args(common.split(' '));
         command.arg(format!("--port={}", self.port));
-        command.args(options.into_iter().map(|it| format!("--{}", it.as_ref())));
+        command.args(
+            options
+                .into_iter()
+                .map(|option| format!("--{}", option.as_ref())),
+        );
         self.process = Some(Process::spawn(&mut command));
     }
 

@@ -183,7 +183,7 @@ async fn shutdown_frees_the_name_and_the_leadership_at_once() {
         log.leader()
             .await
             .unwrap()
-            .is_some_and(|it| it.node == "n1")
+            .is_some_and(|leader| leader.node == "n1")
     })
     .await;
     assert!(log.leadership().is_none());
@@ -241,7 +241,7 @@ async fn revoked_lease_or_detached_key_ends_the_term() {
     let (_, first) = lead(&log).await;
 
     let leads_after = async |old: Epoch<_>| {
-        let epoch = || log.leadership().and_then(|it| it.epoch());
+        let epoch = || log.leadership().and_then(|leadership| leadership.epoch());
         eventually("a new term starts", async || epoch() > Some(old)).await;
         lead(&log).await.1
     };

@@ -77,14 +77,14 @@ async fn fill(logs: &[Log], is_trimmed: impl AsyncFn() -> bool) -> u64 {
 
     let count = tickets.len() as u64;
     for log in logs {
-        assert_eq!(log.read(|it| it.last).await, Ok(count));
+        assert_eq!(log.read(|state| state.last).await, Ok(count));
     }
 
     count
 }
 
 async fn assert_restored(log: &Log, count: u64) {
-    let state = log.read(|it| (it.last, it.attachments.concat().len()));
+    let state = log.read(|state| (state.last, state.attachments.concat().len()));
     assert_eq!(state.await, Ok((count, 1_800_000)));
     assert_eq!(ticket(log, 0).await, count + 1);
 }
@@ -297,7 +297,7 @@ async fn database_can_be_added_until_decisions_are_in_etcd() {
 
     eventually("the node with the database leads its logs", async || {
         let leader = corrected.inspect().await.logs.remove("greenroom.decisions");
-        leader.flatten().is_some_and(|it| it.node == "n2")
+        leader.flatten().is_some_and(|leader| leader.node == "n2")
     })
     .await;
 
@@ -391,7 +391,7 @@ async fn command_above_the_quota_is_unknown_and_the_log_recovers() {
     assert_eq!(log.propose(&large).await, Err(ProposeError::Unknown));
 
     etcd.etcdctl(&["alarm", "disarm"]);
-    let last = log.read(|it| it.last).await.unwrap();
+    let last = log.read(|state| state.last).await.unwrap();
     assert_eq!(ticket(&log, 0).await, last + 1);
 
     stop(&cluster).await;

@@ -150,7 +150,7 @@ impl Shop {
         assert_contains(&failure.to_string(), &expected);
 
         let error = failure.downcast_ref();
-        assert!(matches!(error, Some(JournalError::Storage(it)) if it.is_data_loss()));
+        assert!(matches!(error, Some(JournalError::Storage(cause)) if cause.is_data_loss()));
 
         let terminated = timeout(TIMEOUT, self.cluster.system().terminated()).await;
         assert!(terminated.is_ok(), "{scenario:?} is still running");

@@ -101,7 +101,11 @@ impl Bank {
     async fn wait_for_error(&self, text: &str) -> ActorResult {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let error = self.projection.status().await?.and_then(|it| it.error);
+            let error = self
+                .projection
+                .status()
+                .await?
+                .and_then(|status| status.error);
             if error.as_ref().is_some_and(|error| error.contains(text)) {
                 return Ok(());
             }

@@ -361,7 +361,7 @@ async fn participant_reports_nothing_whose_wait_for_the_standby_is_cancelled() -
 
     let prepared = ParticipantRecord::Prepared(id(1), info);
     let committed =
-        |it| ParticipantRecord::Finished(id(it), BranchOutcome::Decided(Decision::Commit));
+        |number| ParticipantRecord::Finished(id(number), BranchOutcome::Decided(Decision::Commit));
     let insert = |id: i32| vec![Sql(format!("INSERT INTO items VALUES ({id})"))];
     for step in 0..3 {
         north.recover("north").await?;

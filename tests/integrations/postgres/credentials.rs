@@ -65,7 +65,7 @@ async fn write_waits_for_the_new_password_from_a_file_or_a_callback() -> ActorRe
 #[ignore = "requires PostgreSQL"]
 async fn missing_privilege_on_the_schema_is_named() -> ActorResult {
     let (server, url) = start();
-    let postgres = |url: &str| Postgres::new(url).map(|it| it.schema("Shop"));
+    let postgres = |url: &str| Postgres::new(url).map(|postgres| postgres.schema("Shop"));
     let list = [(postgres(&server.connection_string())?, "0-0".parse()?)];
     let id = Databases::open(&list, 1, None).await?.id().to_owned();
 

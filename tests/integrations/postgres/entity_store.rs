@@ -425,7 +425,7 @@ async fn appends_survive_takeovers_merges_and_cancelled_calls() -> ActorResult {
         assert_eq!(page.sequence, count);
         assert_eq!(
             page.records[0].1,
-            Vec::from_iter((1..=count).map(|it| it as u8))
+            Vec::from_iter((1..=count).map(|number| number as u8))
         );
     }
 

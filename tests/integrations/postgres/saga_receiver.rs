@@ -40,7 +40,7 @@ async fn functions_of_the_saga_guide_follow_its_rules_in_any_order() {
     client.batch_execute(&[table, sql].concat()).await.unwrap();
 
     // Each bit is a debit or its compensation, and a deposit follows the first.
-    for (order, balance) in (0..16).flat_map(|it| [(it, 0), (it, 10)]) {
+    for (order, balance) in (0..16).flat_map(|order| [(order, 0), (order, 10)]) {
         let key = format!("{order} {balance}");
         let mut outcome = None;
         add(client, &key, balance).await;
@@ -48,7 +48,9 @@ async fn functions_of_the_saga_guide_follow_its_rules_in_any_order() {
         for position in 0..4 {
             if order >> position & 1 == 1 {
                 call(client, "undo_debit", &key).await;
-                outcome = outcome.filter(|it| *it == "refused").or(Some("cancelled"));
+                outcome = outcome
+                    .filter(|outcome| *outcome == "refused")
+                    .or(Some("cancelled"));
             } else {
                 let first = if balance > 0 { "done" } else { "refused" };
                 let expected = outcome.get_or_insert(first);
@@ -72,7 +74,7 @@ async fn functions_of_the_saga_guide_follow_its_rules_in_any_order() {
             clients
                 .iter()
                 .zip(names)
-                .map(|(it, name)| call(it, name, &key)),
+                .map(|(client, name)| call(client, name, &key)),
         )
         .await;
         assert_eq!(add(client, &key, 0).await, 100);

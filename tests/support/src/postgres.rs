@@ -185,7 +185,8 @@ impl Server {
         let mut ids = parent.to_owned();
         let line = format!("\nPPid:\t{parent}\n");
         for process in fs::read_dir("/proc").expect("list the processes").flatten() {
-            if fs::read_to_string(process.path().join("status")).is_ok_and(|it| it.contains(&line))
+            if fs::read_to_string(process.path().join("status"))
+                .is_ok_and(|status| status.contains(&line))
             {
                 ids += &format!(" {}", process.file_name().display());
             }

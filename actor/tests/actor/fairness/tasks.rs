@@ -194,7 +194,9 @@ fn tell_times_out_while_the_actor_blocks_the_senders_worker() {
     let (_release, released) = mpsc::channel::<()>();
     let (result, timed_out) = mpsc::channel();
     runtime.spawn(async move {
-        let blocker = system.spawn_value(Worker(())).mailbox(|it| it.capacity(1));
+        let blocker = system
+            .spawn_value(Worker(()))
+            .mailbox(|mailbox| mailbox.capacity(1));
         let blocker = blocker.start().unwrap();
         send(&blocker, move || _ = released.recv());
 

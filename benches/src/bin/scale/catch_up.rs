@@ -35,7 +35,7 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
 
     let before = testbed.fill(options.events, options.callers)?;
     let timeout = Duration::from_secs(options.timeout.into());
-    let (during, joined) = testbed.under_load(options.callers, |it| join(it, timeout))?;
+    let (during, joined) = testbed.under_load(options.callers, |testbed| join(testbed, timeout))?;
     testbed.verify()?;
 
     let mut row = row! {

@@ -110,7 +110,8 @@ impl Meter {
 
         let elapsed = started.elapsed();
         let after = self.totals()?;
-        let [nodes, database, wal] = [0, 1, 2].map(|it| (after[it] - before[it]) / count as f64);
+        let [nodes, database, wal] =
+            [0, 1, 2].map(|index| (after[index] - before[index]) / count as f64);
         Ok(row! {
             "load": load,
             "per_s": count as f64 / elapsed.as_secs_f64(),

@@ -115,7 +115,13 @@ impl Node {
         let cluster = &self.cluster;
         let ledgers = &self.ledgers;
         Ok(match request {
-            Request::Readiness => json!(cluster.readiness().await.err().map(|it| it.to_string())),
+            Request::Readiness => json!(
+                cluster
+                    .readiness()
+                    .await
+                    .err()
+                    .map(|error| error.to_string())
+            ),
             Request::Owners => {
                 let owners = cluster.inspect().await.shards.remove(Ledger::NAME);
                 json!(owners.unwrap_or_default())

@@ -46,7 +46,9 @@ enum Store {
 }
 
 pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
-    report::rounds(options.rounds, &options.stores, |it| round(options, it))
+    report::rounds(options.rounds, &options.stores, |store| {
+        round(options, store)
+    })
 }
 
 fn round(options: &Options, store: Store) -> Result<Row, BoxError> {
@@ -132,15 +134,16 @@ impl Observer {
         check_eq("distinct events", times.len() as u64, handled.count)?;
 
         let p99_ms = |start: fn(&Timed) -> Instant| {
-            let lag = |it: &Timed| times[&it.event_id].saturating_duration_since(start(it));
+            let lag =
+                |timed: &Timed| times[&timed.event_id].saturating_duration_since(start(timed));
             let mut lags: Vec<_> = appends.iter().map(lag).collect();
             lags.sort_unstable();
             lags[lags.len() * 99 / 100].as_secs_f64() * 1e3
         };
 
         Ok(Lag {
-            from_reply_ms: p99_ms(|it| it.replied),
-            from_due_ms: p99_ms(|it| it.due),
+            from_reply_ms: p99_ms(|timed| timed.replied),
+            from_due_ms: p99_ms(|timed| timed.due),
         })
     }
 

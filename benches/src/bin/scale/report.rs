@@ -54,7 +54,10 @@ pub fn median(rows: &[Row]) -> Row {
 
 /// Formats `value` as a whole number from 100 on, and with three significant digits below.
 fn rounded(value: f64) -> String {
-    let decimals = [100.0, 10.0, 1.0].iter().filter(|it| value < **it).count();
+    let decimals = [100.0, 10.0, 1.0]
+        .iter()
+        .filter(|limit| value < **limit)
+        .count();
     format!("{value:.decimals$}")
 }
 

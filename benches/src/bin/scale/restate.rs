@@ -54,7 +54,7 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     let peer = rows[1].clone();
     for row in &mut rows {
         let ratios = ["counter_per_s", "saga_per_s", "loop_per_s"]
-            .map(|it| number(row, it) / number(&peer, it));
+            .map(|column| number(row, column) / number(&peer, column));
         row.extend(row! {
             "counter_ratio": ratios[0],
             "saga_ratio": ratios[1],

@@ -23,7 +23,7 @@ pub struct Options {
 
 pub fn nodes(options: &Options) -> Result<Vec<Row>, BoxError> {
     let setups = [3, 5, 9].map(|nodes| (Layout::new(nodes, 0), CALLERS));
-    let mut rows = report::rounds(options.rounds, &setups, |it| round(options, it))?;
+    let mut rows = report::rounds(options.rounds, &setups, |setup| round(options, setup))?;
     add_ratio(&mut rows, "all_nodes_cpu_us", "all_nodes_ratio");
     Ok(rows)
 }
@@ -32,7 +32,7 @@ pub fn databases(options: &Options) -> Result<Vec<Row>, BoxError> {
     let small = Layout::new(2, 1);
     let large = Layout::new(6, 3);
     let setups = [(small, CALLERS), (large, CALLERS), (large, 3 * CALLERS)];
-    let mut rows = report::rounds(options.rounds, &setups, |it| round(options, it))?;
+    let mut rows = report::rounds(options.rounds, &setups, |setup| round(options, setup))?;
     add_ratio(&mut rows, "busiest_node_cpu_us", "node_ratio");
     add_ratio(&mut rows, "busiest_database_cpu_us", "database_ratio");
 

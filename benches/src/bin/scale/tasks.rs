@@ -44,8 +44,8 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     let measure = |backlog| measure_delay(backlog, options.probes);
     let rows = report::rounds(options.rounds, &[0, options.backlog], measure)?;
-    let [steady, takeover] =
-        ["p99_ms", "takeover_p99_ms"].map(|it| (number(&rows[0], it), number(&rows[1], it)));
+    let [steady, takeover] = ["p99_ms", "takeover_p99_ms"]
+        .map(|column| (number(&rows[0], column), number(&rows[1], column)));
     let mut testbed = start(1, options.waiting)?;
     let size = Request::Size(testbed.data_dir(0));
     let [rss, _]: [f64; 2] = testbed.nodes[0].call(&size)?;

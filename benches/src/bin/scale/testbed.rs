@@ -180,7 +180,11 @@ impl Testbed {
         for (index, node) in self.nodes[..self.hosts].iter().enumerate() {
             let owners: Vec<Option<String>> = node.call(&Request::Owners)?;
             let name = name(index);
-            let owned = owners.iter().flatten().filter(|it| **it == name).count();
+            let owned = owners
+                .iter()
+                .flatten()
+                .filter(|owner| **owner == name)
+                .count();
 
             // A share is rounded down once more if it is part of a database's range.
             if owners.contains(&None) || owned + 1 < self.shards * 9 / 10 / self.hosts {

@@ -77,7 +77,9 @@ impl Testbed {
 
         let etcd = (backend == Backend::EtcdAndPostgres).then(etcd::Server::start);
         let voters = NODES.iter().zip(&proxies);
-        let voters: Vec<_> = voters.map(|(name, it)| format!("{name}={it}")).collect();
+        let voters: Vec<_> = voters
+            .map(|(name, address)| format!("{name}={address}"))
+            .collect();
         match &etcd {
             Some(etcd) => rig.settings.insert("etcd.endpoints", etcd.url().to_owned()),
             None => rig.settings.insert("cluster.voters", voters.join(",")),
@@ -184,11 +186,11 @@ impl Testbed {
         let has_succeeded = self.rig.stop(NODES[node], signal).await;
         assert_eq!(has_succeeded, signal == Signal::TERM, "the exit status");
 
-        (self.traffic.iter()).for_each(|it| it.set_in_service(node, false));
+        (self.traffic.iter()).for_each(|traffic| traffic.set_in_service(node, false));
         tokio::time::sleep(downtime).await;
         self.spawn(node);
         self.wait_until_ready(node).await;
-        (self.traffic.iter()).for_each(|it| it.set_in_service(node, true));
+        (self.traffic.iter()).for_each(|traffic| traffic.set_in_service(node, true));
     }
 
     pub(crate) async fn rolling_restart(&mut self) {
@@ -226,7 +228,9 @@ impl Testbed {
         };
 
         let cut = cut.into_iter().map(|other| [node, other]);
-        self.network.links.send_modify(|it| it.cut.extend(cut));
+        self.network
+            .links
+            .send_modify(|links| links.cut.extend(cut));
     }
 
     pub(crate) fn heal(&self) {
@@ -237,6 +241,8 @@ impl Testbed {
     }
 
     pub(crate) fn set_round_trip_time(&self, time: Duration) {
-        self.network.links.send_modify(|it| it.delay = time / 2);
+        self.network
+            .links
+            .send_modify(|links| links.delay = time / 2);
     }
 }

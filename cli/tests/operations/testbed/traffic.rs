@@ -56,7 +56,11 @@ impl Traffic {
             for number in (0..).take_while(|_| !shared.is_stopped.load(SeqCst)) {
                 sleep_until(start).await;
                 running.spawn(Arc::clone(&shared).request(number, start));
-                finished.extend(running.try_join_next().map(|it| it.expect("no panic")));
+                finished.extend(
+                    running
+                        .try_join_next()
+                        .map(|result| result.expect("no panic")),
+                );
                 start += Duration::from_secs(1) / rate;
             }
 
@@ -98,7 +102,7 @@ impl Traffic {
 
         for (counter, values) in values.iter().enumerate() {
             let next = rig.increment("n2", &format!("c{counter}"), "last").await;
-            let extra: Vec<_> = (1..next).filter(|it| !values.contains(it)).collect();
+            let extra: Vec<_> = (1..next).filter(|value| !values.contains(value)).collect();
             assert_eq!(
                 next,
                 values.len() as u64 + 1,

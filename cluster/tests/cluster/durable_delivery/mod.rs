@@ -326,7 +326,7 @@ async fn book_when(sim: &Sim, key: u32, is_ready: impl Fn(&Book) -> bool) -> Boo
 /// Waits until exactly `count` messages are parked, and returns them by sender.
 async fn parked(sim: &Sim, count: usize) -> Vec<ParkedMessage> {
     WAIT.until_ok(async || {
-        let mut list = sim.retry(async |it| it.runtime.parked(100).await).await;
+        let mut list = sim.retry(async |node| node.runtime.parked(100).await).await;
         list.sort_by(|a, b| a.from.cmp(&b.from));
 
         match list.len() == count {
@@ -354,7 +354,7 @@ fn slow_recipient_handles_each_message_of_a_burst_once_and_catches_up() {
         }
 
         let start = Instant::now();
-        let book = book_when(sim, 9, |it| it.received.values().sum::<u64>() == 120).await;
+        let book = book_when(sim, 9, |book| book.received.values().sum::<u64>() == 120).await;
         assert!(start.elapsed() < ms(300), "{:?} behind", start.elapsed());
         assert!(book.anomalies.is_empty(), "{book:?}");
 
@@ -381,11 +381,11 @@ fn poison_messages_hold_up_only_their_own_sender_and_recipient() {
         assert_eq!((&*list[0].from, &*list[0].to), ("peers/1", "peers/9"));
         assert_eq!((&*list[1].from, &*list[1].to), ("peers/2", "peers/9"));
         assert!(list[0].error.contains("the message is poison"), "{list:?}");
-        assert!(list.iter().all(|it| it.attempts == 3), "{list:?}");
+        assert!(list.iter().all(|message| message.attempts == 3), "{list:?}");
 
         node.publish(3, &[9]).await;
-        book_when(sim, 8, |it| it.received.len() == 2).await;
-        let held_up = book_when(sim, 9, |it| it.received_from(3) == 2).await;
+        book_when(sim, 8, |book| book.received.len() == 2).await;
+        let held_up = book_when(sim, 9, |book| book.received_from(3) == 2).await;
         assert_eq!(held_up.received.len(), 1, "{held_up:?}");
 
         node.world.lock().broken.clear();
@@ -419,7 +419,7 @@ fn message_to_an_unknown_type_is_parked_with_an_error_that_names_it() {
 
 /// Returns a node that does not run the entity `key`.
 async fn other_node(sim: &Sim, key: u32) -> std::rc::Rc<Member> {
-    let owner = sim.retry(async |it| it.peer(key).locate().await).await;
+    let owner = sim.retry(async |node| node.peer(key).locate().await).await;
     sim.node(usize::from(owner == "n0")).await
 }
 
@@ -488,9 +488,9 @@ fn full_backlog_refuses_only_the_channel_or_sender_that_has_filled_it() {
         // A command that sends nothing adds nothing to the backlog.
         node.publish(1, &[]).await;
         node.publish(2, &[9]).await;
-        book_when(sim, 9, |it| it.received_from(2) == 1).await;
+        book_when(sim, 9, |book| book.received_from(2) == 1).await;
         node.publish(1, &[8]).await;
-        book_when(sim, 8, |it| it.received_from(1) == 1).await;
+        book_when(sim, 8, |book| book.received_from(1) == 1).await;
 
         // A second full channel uses up the share of the sender.
         node.world.lock().broken.insert((1, 7, 0));
@@ -513,7 +513,7 @@ fn full_backlog_refuses_only_the_channel_or_sender_that_has_filled_it() {
 
         sim.settle().await;
         node.publish(1, &[9]).await;
-        let book = book_when(sim, 9, |it| it.received_from(1) == 11).await;
+        let book = book_when(sim, 9, |book| book.received_from(1) == 11).await;
         assert!(book.anomalies.is_empty(), "{book:?}");
     });
 }
@@ -532,7 +532,7 @@ fn message_whose_handler_hangs_is_parked_and_lets_other_senders_through() {
 
         node.world.lock().work = Duration::ZERO;
         node.publish(2, &[9]).await;
-        let book = book_when(sim, 9, |it| it.received_from(2) == 1).await;
+        let book = book_when(sim, 9, |book| book.received_from(2) == 1).await;
         assert_eq!(book.received_from(1), 0);
         assert!(node.runtime.retry_parked(&message.id).await.unwrap());
     });
@@ -565,7 +565,10 @@ fn parked_messages_and_timers_leave_room_for_the_others() {
         let messages = parked(sim, 60).await;
         node.publish(1, &[8]).await;
         node.set(8, &["healthy"], node.now()).await.unwrap();
-        book_when(sim, 8, |it| it.received_from(1) == 1 && it.ticks.len() == 1).await;
+        book_when(sim, 8, |book| {
+            book.received_from(1) == 1 && book.ticks.len() == 1
+        })
+        .await;
         node.world.lock().broken.clear();
 
         for message in messages {
@@ -636,7 +639,7 @@ fn entity_starts_a_saga_whose_step_calls_that_entity() {
             node.peer(1).place_order(id.to_owned()).await.unwrap();
         }
 
-        book_when(sim, 1, |it| it.commands.len() >= 2).await;
+        book_when(sim, 1, |book| book.commands.len() >= 2).await;
         sim.settle().await;
         assert_eq!(book(sim, 1).await.commands, [42, 42]);
     });
@@ -713,7 +716,7 @@ async fn timed_load(sim: &Sim, first: u32) -> Duration {
 
 /// Checks that the periodic timer of `key` still fires, and accounts for each of its ticks once.
 async fn check_ticks(sim: &Sim, key: u32, earlier: usize) {
-    let book = book_when(sim, key, |it| it.ticks.len() > earlier).await;
+    let book = book_when(sim, key, |book| book.ticks.len() > earlier).await;
     for pair in book.ticks.windows(2) {
         let periods = u32::try_from(pair[0].2 + 1).expect("few ticks are missed");
         assert_eq!(
@@ -723,7 +726,7 @@ async fn check_ticks(sim: &Sim, key: u32, earlier: usize) {
         );
     }
 
-    sim.retry(async |it| it.peer(key).disarm("beat".to_owned()).await)
+    sim.retry(async |node| node.peer(key).disarm("beat".to_owned()).await)
         .await;
 }
 
@@ -769,7 +772,7 @@ fn durable_entities_lose_repeat_and_reorder_nothing_under_random_faults() {
         assert_eq!(book(sim, 0).await.received_from(POISONER), 1);
 
         world.lock().broken.clear();
-        sim.retry(async |it| it.runtime.retry_parked(&poison.id).await)
+        sim.retry(async |node| node.runtime.retry_parked(&poison.id).await)
             .await;
         sim.settle().await;
 

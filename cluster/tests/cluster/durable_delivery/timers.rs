@@ -16,7 +16,7 @@ fn replaced_timer_fires_only_at_its_new_time_and_a_cancelled_one_never() {
         node.set(1, &["earlier"], now + ms(300)).await.unwrap();
         assert!(node.cancel(1, "cancelled").await);
 
-        book_when(sim, 1, |it| it.tick_names().contains(&"later")).await;
+        book_when(sim, 1, |book| book.tick_names().contains(&"later")).await;
         assert!(node.now() >= now + ms(899), "the timer fired early");
         assert!(node.now() < now + ms(1_200), "the timer fired late");
         assert_eq!(
@@ -38,7 +38,7 @@ fn timers_survive_a_crash_and_fire_once() {
             .unwrap();
         assert!(node.cancel(1, "cancelled").await);
 
-        book_when(sim, 1, |it| it.ticks.len() == 1).await;
+        book_when(sim, 1, |book| book.ticks.len() == 1).await;
         node.set(1, &["during"], node.now() + ms(300))
             .await
             .unwrap();
@@ -48,7 +48,7 @@ fn timers_survive_a_crash_and_fire_once() {
         sim.fast_forward(11 * MINUTE).await;
         sim.settle().await;
 
-        let book = book_when(sim, 1, |it| it.ticks.len() >= 3).await;
+        let book = book_when(sim, 1, |book| book.ticks.len() >= 3).await;
         assert_eq!(book.tick_names(), ["before", "during", "after"]);
     });
 }
@@ -66,7 +66,7 @@ fn failing_timer_is_parked_and_holds_up_no_other() {
         assert!(timer.error.contains("the timer is poison"), "{timer:?}");
 
         node.set(1, &["after"], node.now()).await.unwrap();
-        let book = book_when(sim, 1, |it| it.ticks.len() >= 2).await;
+        let book = book_when(sim, 1, |book| book.ticks.len() >= 2).await;
         assert_eq!(book.tick_names(), ["beside", "after"]);
         assert!(node.runtime.discard_parked(&timer.id).await.unwrap());
         assert!(!node.cancel(1, "poison").await, "it is still set");
@@ -87,7 +87,8 @@ fn command_that_exceeds_max_timers_fails_as_a_whole() {
         node.set(1, &["a"], at).await.unwrap();
 
         let error = node.set(1, &["b", "c"], at).await.unwrap_err();
-        let names_it = matches!(&error, CommandError::Failed(it) if it.contains("max_timers"));
+        let names_it =
+            matches!(&error, CommandError::Failed(reason) if reason.contains("max_timers"));
         assert!(names_it, "{error}");
         assert_eq!(book(sim, 1).await.armed, 1);
         assert!(!node.cancel(1, "b").await);

@@ -36,8 +36,9 @@ fn tasks_keep_their_limits_and_end_once_under_random_faults() {
                 _ => Run("ok".into()),
             };
             sleep(key * SECOND / 4).await;
-            rig.act(key, (0..20).map(|it| (name(it), action(it)))).await;
-            rig.act(key, [0, 5, 8, 19].map(|it| (name(it), Cancel)))
+            rig.act(key, (0..20).map(|number| (name(number), action(number))))
+                .await;
+            rig.act(key, [0, 5, 8, 19].map(|number| (name(number), Cancel)))
                 .await;
         };
 
@@ -49,8 +50,8 @@ fn tasks_keep_their_limits_and_end_once_under_random_faults() {
             assert!(
                 outcomes
                     .iter()
-                    .map(|it| it.0.clone())
-                    .eq((0..20).map(|it| format!("{key}/{it:02}"))),
+                    .map(|attempt| attempt.0.clone())
+                    .eq((0..20).map(|number| format!("{key}/{number:02}"))),
                 "{outcomes:?}"
             );
 
@@ -60,7 +61,7 @@ fn tasks_keep_their_limits_and_end_once_under_random_faults() {
                         assert!(may_have_run || attempts.is_none())
                     }
                     (Ok(_), Some(attempts)) => {
-                        assert!(attempts.iter().all(|it| it.1 == attempts[0].1))
+                        assert!(attempts.iter().all(|attempt| attempt.1 == attempts[0].1))
                     }
                     other => panic!("{name}: {other:?}"),
                 }
@@ -72,8 +73,11 @@ fn tasks_keep_their_limits_and_end_once_under_random_faults() {
 
         // No permit has leaked.
         rig.world.lock().spans.clear();
-        rig.act(50, (0..12).map(|it| (it, RunLimited((it % 2).to_string()))))
-            .await;
+        rig.act(
+            50,
+            (0..12).map(|number| (number, RunLimited((number % 2).to_string()))),
+        )
+        .await;
         rig.sim.settle().await;
         assert_eq!(rig.world.lock().peaks(), [3, 2]);
     });
@@ -85,7 +89,7 @@ fn quiet_key_takes_its_turn_beside_backlogs_also_after_a_takeover() {
         for key in 0..8 {
             rig.act(
                 key,
-                (0..200).map(|it| (it, RunLimited((key % 2).to_string()))),
+                (0..200).map(|number| (number, RunLimited((key % 2).to_string()))),
             )
             .await;
         }
@@ -117,7 +121,7 @@ fn too_many_tasks_or_keys_are_refused_and_a_full_entity_can_be_deleted() {
         let app = rig.sim.node(0).await;
         rig.act(
             0,
-            (0..1_000).map(|it| (it, RunLimited((it % 5).to_string()))),
+            (0..1_000).map(|number| (number, RunLimited((number % 5).to_string()))),
         )
         .await;
         sleep(SECOND / 20).await;
@@ -129,7 +133,7 @@ fn too_many_tasks_or_keys_are_refused_and_a_full_entity_can_be_deleted() {
                 .act(vec![("more".into(), RunLimited(tenant.into()))])
                 .await;
             assert!(
-                matches!(&result, Err(CommandError::Overloaded(it)) if it.contains(setting)),
+                matches!(&result, Err(CommandError::Overloaded(text)) if text.contains(setting)),
                 "{result:?}"
             );
         }
@@ -143,7 +147,7 @@ fn too_many_tasks_or_keys_are_refused_and_a_full_entity_can_be_deleted() {
 #[test]
 fn key_of_a_blocked_entity_leaves_slots_for_other_keys() {
     run(1, 1, async |rig| {
-        rig.act(0, (0..20).map(|it| (it, RunLimited("busy".into()))))
+        rig.act(0, (0..20).map(|number| (number, RunLimited("busy".into()))))
             .await;
 
         let quiet = async {

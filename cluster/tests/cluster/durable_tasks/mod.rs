@@ -229,7 +229,7 @@ impl Rig<'_> {
     async fn act<N: ToString>(&self, key: u32, actions: impl IntoIterator<Item = (N, Action)>) {
         let actions: Vec<_> = actions
             .into_iter()
-            .map(|(name, it)| (name.to_string(), it))
+            .map(|(name, action)| (name.to_string(), action))
             .collect();
 
         let id = format!("{:?}", actions[0]);
@@ -261,7 +261,10 @@ impl Rig<'_> {
         assert_eq!(outcomes.len(), expected.len(), "{outcomes:?}");
 
         for ((name, outcome), expected) in outcomes.into_iter().zip(expected) {
-            let text = format!("{name}: {}", outcome.unwrap_or_else(|it| it.to_string()));
+            let text = format!(
+                "{name}: {}",
+                outcome.unwrap_or_else(|error| error.to_string())
+            );
             assert!(text.starts_with(expected), "{text}");
         }
     }

@@ -13,7 +13,7 @@ fn each_end_of_a_task_reaches_its_handler_and_is_listed() {
     run(1, 1, async |rig| {
         rig.act(
             0,
-            ["fail", "hang", "large", "ok", "refuse"].map(|it| (it, Run(it.into()))),
+            ["fail", "hang", "large", "ok", "refuse"].map(|name| (name, Run(name.into()))),
         )
         .await;
         sleep(SECOND).await;
@@ -22,7 +22,7 @@ fn each_end_of_a_task_reaches_its_handler_and_is_listed() {
         let failing = app.runtime.failing_tasks(10).await.unwrap();
         let failing: Vec<_> = failing
             .iter()
-            .map(|it| (&*it.name, it.attempts, it.error.as_deref()))
+            .map(|task| (&*task.name, task.attempts, task.error.as_deref()))
             .collect();
         assert_eq!(failing, [("fail", 1, Some("1"))]);
 
@@ -219,7 +219,7 @@ fn outcomes_wait_for_a_handler_that_fails_without_running_again() {
         ])
         .await;
         assert_eq!(
-            ["a", "message"].map(|it| rig.world.lock().attempts[it].len()),
+            ["a", "message"].map(|name| rig.world.lock().attempts[name].len()),
             [1, 2]
         );
     });

@@ -121,21 +121,21 @@ impl Hosts {
     /// Restarts the process of `host` on the first address of the host `other`.
     pub(super) async fn restart_at(&self, host: &'static str, other: &str) {
         let listen = address(other);
-        self.with_host(host, |it| it.listen = Some(listen.clone()));
+        self.with_host(host, |state| state.listen = Some(listen.clone()));
         self.world.set_dns(&address(host), &[listen.as_str()]);
         self.world.restart_at(host, &listen).await;
     }
 
     /// Runs the `main` function of a process. An error during startup is fatal.
     async fn main(&self, host: &'static str, node: &'static str, system: System) {
-        let state = self.with_host(host, |it| it.clone());
+        let state = self.with_host(host, |state| state.clone());
         let Some(listen) = state.listen else {
             return;
         };
 
-        self.with_host(host, |it| {
-            it.system = Some(system.clone());
-            it.service = None;
+        self.with_host(host, |state| {
+            state.system = Some(system.clone());
+            state.service = None;
         });
 
         let host_of = |voter: &'static str| if voter == node { host } else { voter };
@@ -160,7 +160,7 @@ impl Hosts {
             });
 
         match Box::pin(Service::start(builder, &system)).await {
-            Ok(service) => self.with_host(host, |it| it.service = Some(service)),
+            Ok(service) => self.with_host(host, |state| state.service = Some(service)),
             Err(error) => system.fail(error),
         }
     }
@@ -171,22 +171,22 @@ impl Hosts {
 
     /// Returns the disk of the host's replicas.
     pub(super) fn disk(&self, host: &'static str) -> MemoryDisk {
-        self.with_host(host, |it| it.disk.clone())
+        self.with_host(host, |state| state.disk.clone())
     }
 
     /// Makes the processes of `host` start with a generation above `previous`.
     pub(super) fn set_previous_generation(&self, host: &'static str, previous: NodeGeneration) {
-        self.with_host(host, |it| it.previous_generation = Some(previous));
+        self.with_host(host, |state| state.previous_generation = Some(previous));
     }
 
     pub(super) fn service(&self, host: &'static str) -> Service {
-        let service = self.with_host(host, |it| it.service.clone());
+        let service = self.with_host(host, |state| state.service.clone());
         service.expect("the node has started")
     }
 
     /// Returns the fatal error of the host's process, if it has had one.
     pub(super) fn failure(&self, host: &'static str) -> Option<String> {
-        let system = self.with_host(host, |it| it.system.clone())?;
+        let system = self.with_host(host, |state| state.system.clone())?;
         Some(system.failed().now_or_never()?.to_string())
     }
 
@@ -198,13 +198,14 @@ impl Hosts {
     }
 
     pub(super) async fn increment(&self, host: &'static str) -> Option<u64> {
-        let service = self.with_host(host, |it| it.service.clone())?;
+        let service = self.with_host(host, |state| state.service.clone())?;
         service.log.propose(&1).await.ok()
     }
 
     /// Returns whether `host` is ready, and sees all of `hosts` as members.
     pub(super) async fn is_healthy(&self, host: &'static str, hosts: &[&str]) -> bool {
-        let Some(Service { cluster, .. }) = self.with_host(host, |it| it.service.clone()) else {
+        let Some(Service { cluster, .. }) = self.with_host(host, |state| state.service.clone())
+        else {
             return false;
         };
 

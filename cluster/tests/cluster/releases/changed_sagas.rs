@@ -29,14 +29,14 @@ fn order(steps: &'static str, undone: &Undone) -> SagaDefinition<(), u32> {
     let config = SagaConfig::default().max_running(1);
     let mut steps = steps
         .split(' ')
-        .map(|it| it.split_once('=').unwrap_or((it, it)));
+        .map(|step| step.split_once('=').unwrap_or((step, step)));
     let (first, stored) = steps.next().expect("it has steps");
     let undone = Arc::clone(undone);
-    let undo = move |it: StepContext<()>| {
-        assert_eq!(it.output_of(first), Ok(Some(100)));
+    let undo = move |ctx: StepContext<()>| {
+        assert_eq!(ctx.output_of(first), Ok(Some(100)));
         undone
             .lock()
-            .push(format!("{} {}", it.id(), it.idempotency_key().step));
+            .push(format!("{} {}", ctx.id(), ctx.idempotency_key().step));
         async { Ok(()) }
     };
 
@@ -48,7 +48,7 @@ fn order(steps: &'static str, undone: &Undone) -> SagaDefinition<(), u32> {
 
     for (name, stored) in steps {
         let pass_on =
-            move |it: StepContext<()>| async move { Ok(it.output_of(previous)?.unwrap_or(0)) };
+            move |ctx: StepContext<()>| async move { Ok(ctx.output_of(previous)?.unwrap_or(0)) };
         order = match name {
             "paid" => order.wait_for(PAID, [previous], HOUR),
             "payment" => order.wait_for(PAYMENT, [previous], HOUR),
@@ -263,9 +263,11 @@ fn changed_choreography_is_reported_unless_its_subsaga_is_only_renamed() {
     }
 
     simulation(1, async |_| Ok(())).run(0..1, async |sim| {
-        sim.rolling_restart(async |it| setup(it, "stay", "stay", false).await)
+        sim.rolling_restart(async |cluster| setup(cluster, "stay", "stay", false).await)
             .await;
-        begin(sim, async |it| setup(it, "room", "room", false).await);
+        begin(sim, async |cluster| {
+            setup(cluster, "room", "room", false).await
+        });
 
         let expected = [
             "1 unfinished saga",
@@ -274,7 +276,7 @@ fn changed_choreography_is_reported_unless_its_subsaga_is_only_renamed() {
         ];
         assert_stranded(&sim.cluster(0).await, &expected).await;
 
-        sim.rolling_restart(async |it| setup(it, "room", "stay", true).await)
+        sim.rolling_restart(async |cluster| setup(cluster, "room", "stay", true).await)
             .await;
     });
 }

@@ -280,9 +280,10 @@ fn a_long_replay_outlasts_its_callers_and_the_passivation() {
     }
 
     let simulation = Simulation::new(2, on_learner::<First>).configure(shards(2));
-    let simulation = simulation.configure(|_, it| {
+    let simulation = simulation.configure(|_, builder| {
         // The delay must not end the lease.
-        it.voters([("n0", "n0:7000")])
+        builder
+            .voters([("n0", "n0:7000")])
             .toml("sharding.lease_duration = '10s'")
     });
 
@@ -345,7 +346,7 @@ fn a_subscriber_of_the_other_release_gets_its_own_version_of_the_state() {
 fn an_operators_deletion_has_the_effects_of_a_handlers() {
     let record = async |item: FeedItem<First>| {
         if item.change == Change::Deleted {
-            DELETIONS.with_borrow_mut(|it| it.push(item.number));
+            DELETIONS.with_borrow_mut(|deletions| deletions.push(item.number));
         }
         Ok(())
     };

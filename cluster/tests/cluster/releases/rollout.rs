@@ -35,7 +35,7 @@ pub(super) async fn assert_stranded(cluster: &Cluster, expected: &[&str]) {
             .expect_err("it is not ready")
             .to_string();
 
-        if expected.iter().all(|it| reasons.contains(it)) {
+        if expected.iter().all(|part| reasons.contains(part)) {
             return;
         }
 

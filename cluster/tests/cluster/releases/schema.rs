@@ -31,8 +31,8 @@ fn record(schema: &dyn Fn() -> Schema) {
 /// Asserts that `result` is a failure with each of the `expected` texts, or without any, a success.
 pub(super) fn assert_reports(row: &str, result: Result<String, String>, expected: &[&str]) {
     let report = result.err().unwrap_or_default();
-    let is_expected =
-        report.is_empty() == expected.is_empty() && expected.iter().all(|it| report.contains(it));
+    let is_expected = report.is_empty() == expected.is_empty()
+        && expected.iter().all(|part| report.contains(part));
     assert!(is_expected, "{row}: expected {expected:?} in:\n{report}");
 }
 
@@ -320,7 +320,7 @@ fn handlers_and_types_keep_their_stored_names_or_are_retired() {
             ("names kept", host::<KeptHandler>, &[]),
             (
                 "handler retired",
-                |it| host::<RenamedHandler>(retire(it, EXPIRE)),
+                |cluster| host::<RenamedHandler>(retire(cluster, EXPIRE)),
                 &[],
             ),
             ("argument", host::<Argument>, &["`code`", "`Option`"]),
@@ -336,7 +336,7 @@ fn handlers_and_types_keep_their_stored_names_or_are_retired() {
             ("type", host::<Chair>, &["entity seats", "Retired::"]),
             (
                 "type retired",
-                |it| host::<Chair>(retire(it, Retired::Entities("seats"))),
+                |cluster| host::<Chair>(retire(cluster, Retired::Entities("seats"))),
                 &[],
             ),
         ],
@@ -379,25 +379,29 @@ fn changed_steps_need_both_definitions_in_both_releases() {
         "with_previous_version",
     ];
 
-    let staged: Setup = |it| orders(it, &["a b", "a b c", "a", "b a"]);
+    let staged: Setup = |cluster| orders(cluster, &["a b", "a b c", "a", "b a"]);
     check(
-        &[|it| orders(it, &["a b"])],
+        &[|cluster| orders(cluster, &["a b"])],
         &[
-            ("added", |it| orders(it, &["a b c"]), gone),
-            ("removed", |it| orders(it, &["a"]), gone),
-            ("reordered", |it| orders(it, &["b a"]), gone),
-            ("renamed", |it| orders(it, &["c b"]), gone),
-            ("name kept", |it| orders(it, &["c=a b"]), &[]),
-            ("at once", |it| orders(it, &["a", "a b"]), &["rollback"]),
+            ("added", |cluster| orders(cluster, &["a b c"]), gone),
+            ("removed", |cluster| orders(cluster, &["a"]), gone),
+            ("reordered", |cluster| orders(cluster, &["b a"]), gone),
+            ("renamed", |cluster| orders(cluster, &["c b"]), gone),
+            ("name kept", |cluster| orders(cluster, &["c=a b"]), &[]),
+            (
+                "at once",
+                |cluster| orders(cluster, &["a", "a b"]),
+                &["rollback"],
+            ),
             ("staged", staged, &[]),
             (
                 "sagas",
-                |it| sagas(it, "sales", order("a b")),
+                |cluster| sagas(cluster, "sales", order("a b")),
                 &["sagas orders", "Retired::"],
             ),
             (
                 "retired",
-                |it| nothing(retire(it, Retired::Sagas("orders"))),
+                |cluster| nothing(retire(cluster, Retired::Sagas("orders"))),
                 &[],
             ),
         ],
@@ -406,15 +410,19 @@ fn changed_steps_need_both_definitions_in_both_releases() {
     check(
         &[staged],
         &[
-            ("added", |it| orders(it, &["a b c", "a b", "a", "b a"]), &[]),
+            (
+                "added",
+                |cluster| orders(cluster, &["a b c", "a b", "a", "b a"]),
+                &[],
+            ),
             (
                 "removed",
-                |it| orders(it, &["a", "a b", "a b c", "b a"]),
+                |cluster| orders(cluster, &["a", "a b", "a b c", "b a"]),
                 &[],
             ),
             (
                 "reordered",
-                |it| orders(it, &["b a", "a b", "a b c", "a"]),
+                |cluster| orders(cluster, &["b a", "a b", "a b c", "a"]),
                 &[],
             ),
         ],

@@ -136,32 +136,32 @@ fn opaque_types_are_reported_until_they_have_samples() {
     let rows: [(Release, Release, &str); 6] = [
         (
             of::<Vec<Untagged>>,
-            |it| it.sample(&Untagged::Number(1)),
+            |schema| schema.sample(&Untagged::Number(1)),
             "::Untagged` at",
         ),
         (
             of::<Option<Box<Tagged>>>,
-            |it| it.sample(&Tagged::B),
+            |schema| schema.sample(&Tagged::B),
             "::Tagged`",
         ),
         (
             of::<Vec<Adjacent>>,
-            |it| it.sample(&Adjacent::A(1)),
+            |schema| schema.sample(&Adjacent::A(1)),
             "::Adjacent`",
         ),
         (
             of::<Vec<Flattened>>,
-            |it| it.sample(&Flattened { one: One { a: 1 } }),
+            |schema| schema.sample(&Flattened { one: One { a: 1 } }),
             "::Flattened`",
         ),
         (
             of::<Vec<Value>>,
-            |it| it.sample(&json!({ "it's | \n": [1.5] })),
+            |schema| schema.sample(&json!({ "it's | \n": [1.5] })),
             "::Value`",
         ),
         (
             of::<Vec<Sku>>,
-            |it| it.sample(&Sku("sku-1".to_owned())),
+            |schema| schema.sample(&Sku("sku-1".to_owned())),
             "::Sku`",
         ),
     ];

@@ -204,7 +204,9 @@ fn renamed_or_dropped_types_and_sagas_are_reported_until_they_are_retired() {
         )
         .await;
 
-        begin(sim, async |it| start_others(&it, "purchases").await);
+        begin(sim, async |cluster| {
+            start_others(&cluster, "purchases").await
+        });
         assert_stranded(
             &sim.cluster(0).await,
             &[SAGAS, "Retired::Sagas(\"orders\")"],
@@ -275,10 +277,10 @@ fn nodes_with_some_of_the_types_restart_in_any_order_and_hand_them_over() {
         }
     }
 
-    simulation(3, async |it| only_on("n2", it).await).run(0..1, async |sim| {
+    simulation(3, async |cluster| only_on("n2", cluster).await).run(0..1, async |sim| {
         fill(sim).await.unwrap();
-        (0..3).for_each(|it| sim.inject(ClusterFault::Crash(it)));
-        (0..2).for_each(|it| sim.heal(&ClusterFault::Crash(it)));
+        (0..3).for_each(|node| sim.inject(ClusterFault::Crash(node)));
+        (0..2).for_each(|node| sim.heal(&ClusterFault::Crash(node)));
 
         while sim.cluster(0).await.readiness().await.is_err() {
             sleep(SECOND).await;
@@ -329,7 +331,7 @@ fn simulation_explains_a_deployment_that_stops() {
 #[test]
 fn operator_can_override_the_check() {
     simulation(3, first::setup)
-        .configure(|_, it| it.toml("health.allow_stranded = true"))
+        .configure(|_, builder| builder.toml("health.allow_stranded = true"))
         .run(0..1, async |sim| {
             carts(sim).await.get("ann").open().await.unwrap();
             begin(sim, renamed_type::setup);

@@ -87,7 +87,7 @@ async fn start_new(
     node: &'static str,
     disk: MemoryDisk,
 ) {
-    let members = NEW.map(|it| (it, MemberKind::Voter)).into();
+    let members = NEW.map(|name| (name, MemberKind::Voter)).into();
     let start = replicas.add_with_disk(cluster, node, members, disk, RaftConfig::default());
     start.await;
 }

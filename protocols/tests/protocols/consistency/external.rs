@@ -280,7 +280,7 @@ fn tokens_survive_an_upgrade_of_the_commands() {
         let new = LogSet::new(&system).add("a", new).unwrap();
 
         // Handlers of web frameworks need futures that are `Send`.
-        let text = async move { new.read(Causal, &mut token, |it| it.0.clone()).await };
+        let text = async move { new.read(Causal, &mut token, |state| state.0.clone()).await };
         assert_eq!(tokio::spawn(text).await.unwrap().unwrap(), "7");
     });
 }

@@ -60,7 +60,9 @@ fn panic_and_shutdown_are_reported_at_every_level() {
         let mut token = SessionToken::default();
         let voter = nodes.log(0, 0);
         for level in levels {
-            let panicked = voter.read(level, &mut token, |it| it.0.unwrap()).await;
+            let panicked = voter
+                .read(level, &mut token, |state| state.0.unwrap())
+                .await;
             assert_eq!(panicked, Err(ProposeError::QueryPanicked.into()));
         }
 

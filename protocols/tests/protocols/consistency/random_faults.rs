@@ -50,8 +50,9 @@ impl Run {
         let value = self.rng.borrow_mut().next_u64();
         let now = self.started_at.elapsed();
 
-        let invoke =
-            |it: &mut LogHistory| it.invoke_by(client, now, (log, RegisterOp::Write(value)));
+        let invoke = |history: &mut LogHistory| {
+            history.invoke_by(client, now, (log, RegisterOp::Write(value)))
+        };
         let ids = self.histories.borrow_mut().each_mut().map(invoke);
         let log = self.nodes.log(node, log).with_timeout(TIMEOUT);
         match timeout(TIMEOUT * 2, log.propose(token, value)).await {

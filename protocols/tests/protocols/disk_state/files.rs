@@ -88,7 +88,9 @@ impl Replica {
     async fn count(&self) -> Result<u64, Failure> {
         let records = try_read_all(&self.store, "a").await?;
         let count = records.len() as u64;
-        let expected: Records = (1..=count).map(|it| (key(it), value(it))).collect();
+        let expected: Records = (1..=count)
+            .map(|number| (key(number), value(number)))
+            .collect();
         assert!(records == expected, "the records differ");
         Ok(count)
     }
@@ -139,7 +141,7 @@ async fn latest_snapshot(path: &Path) -> Option<PathBuf> {
 async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
     let parent = tempfile::tempdir().unwrap();
     let network = MemoryNetwork::default();
-    let [first, second, restored] = ["ann", "bea", "new"].map(|it| parent.path().join(it));
+    let [first, second, restored] = ["ann", "bea", "new"].map(|name| parent.path().join(name));
     let ann = Replica::start(&network, "ann", &first).await.unwrap();
     ann.write(1..=115).await;
 

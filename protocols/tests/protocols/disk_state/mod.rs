@@ -71,7 +71,7 @@ async fn try_read_all(
     loop {
         let next = records
             .last_key_value()
-            .map(|it| [&it.0[..], &[0]].concat());
+            .map(|record| [&record.0[..], &[0]].concat());
         let scans = [Scan {
             shard: 0,
             keys: next.unwrap_or_default()..vec![u8::MAX],
@@ -124,7 +124,7 @@ fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
             if number % 25 == 0 {
                 let keys = key(number / 2)..key(number / 2 + 3);
                 let single = key(number / 25);
-                model.retain(|it, _| !keys.contains(it) && *it != single);
+                model.retain(|key, _| !keys.contains(key) && *key != single);
                 write.deleted_ranges.push(keys);
                 write.changes.insert(single, None);
             }
@@ -188,7 +188,9 @@ fn file_error_halts_the_replica_and_loses_no_write() {
         let (_, store) = latest.take().unwrap();
 
         // The failed write was committed before it was applied.
-        let expected: Records = (1..=count).map(|it| (key(it), value(it))).collect();
+        let expected: Records = (1..=count)
+            .map(|number| (key(number), value(number)))
+            .collect();
         assert!(read_all(&store, "a").await == expected);
     });
 }
@@ -238,7 +240,7 @@ fn sagas_are_deduplicated_and_keep_their_records_after_restart() {
             assert!(
                 shipments
                     .into_iter()
-                    .eq((0..100).map(|it| (it, record(it))))
+                    .eq((0..100).map(|number| (number, record(number))))
             );
 
             cluster.restart("ann").await;

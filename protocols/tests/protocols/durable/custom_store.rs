@@ -66,7 +66,12 @@ impl CustomStore {
         answer: impl Fn(&mut EntityType, &Q) -> T,
     ) -> StoreFuture<'static, T> {
         let mut types = self.types.lock();
-        let answer = |it| answer(types.entry(entity_type(it).to_owned()).or_default(), it);
+        let answer = |request| {
+            answer(
+                types.entry(entity_type(request).to_owned()).or_default(),
+                request,
+            )
+        };
         Box::pin(ready(match self.is_down {
             true => Err(StorageError::new("the store is down")),
             false => Ok(requests.iter().map(answer).collect()),
@@ -95,7 +100,7 @@ impl EntityStore for CustomStore {
                 }
 
                 let shard = stored.shards.entry(shard).or_default();
-                if let Some(other) = shard.owner.filter(|it| it.epoch > owner.epoch) {
+                if let Some(other) = shard.owner.filter(|current| current.epoch > owner.epoch) {
                     return Err(Rejection::Fenced(other.epoch));
                 }
 
@@ -110,7 +115,7 @@ impl EntityStore for CustomStore {
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
         self.answer(
-            |it: &Arc<ShardWrite>| &it.entity_type,
+            |write: &Arc<ShardWrite>| &write.entity_type,
             writes,
             |stored, write| {
                 let shard = stored.shards.entry(write.shard).or_default();
@@ -196,7 +201,9 @@ async fn five_events(system: &System, store: Arc<CustomStore>) -> EntityRuntime 
 /// Removes the third event of `ann`, or else its row of the feed. Both keys end with its number.
 fn lose_third(store: &CustomStore, is_event: bool) {
     let mut types = store.types.lock();
-    let shard = types.get_mut("sums").and_then(|it| it.shards.get_mut(&0));
+    let shard = types
+        .get_mut("sums")
+        .and_then(|stored| stored.shards.get_mut(&0));
     let records = &mut shard.expect("the shard is written").records;
     records.retain(|key, _| {
         !key.ends_with(&3_u64.to_be_bytes()) || key[1..].starts_with(b"ann") != is_event
@@ -382,7 +389,8 @@ fn replies_are_deleted_once_a_later_call_says_that_they_have_arrived() {
 
         let stored = || {
             let values = Vec::from_iter(store.records().into_values()).concat();
-            let is_stored = |reply: &&Vec<u8>| values.windows(reply.len()).any(|it| it == *reply);
+            let is_stored =
+                |reply: &&Vec<u8>| values.windows(reply.len()).any(|window| window == *reply);
             replies.iter().filter(is_stored).count()
         };
 

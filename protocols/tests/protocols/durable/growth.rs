@@ -55,9 +55,16 @@ fn only_the_number_of_its_last_event_remains_of_a_deleted_entity() {
         let key = |step: &StepContext<()>| step.id().to_owned();
         let order = SagaDefinition::builder("order")
             .config(config)
-            .compensatable_on("put", [], &carts, key, |it, _| it.put(1), |it, _| it.put(0))
+            .compensatable_on(
+                "put",
+                [],
+                &carts,
+                key,
+                |cart, _| cart.put(1),
+                |cart, _| cart.put(0),
+            )
             .sleep("wait", ["put"], MINUTE * 3 / 2)
-            .retriable_on("close", ["wait"], &carts, key, |it, _| it.close());
+            .retriable_on("close", ["wait"], &carts, key, |cart, _| cart.close());
         let orders = Sagas::open(&runtime, "orders", order.build().unwrap())
             .await
             .unwrap();

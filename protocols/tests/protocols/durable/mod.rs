@@ -183,28 +183,34 @@ impl Text {
 #[test]
 fn earlier_versions_are_migrated_and_unknown_versions_fail() {
     let assert_refused = |host: &mut Host, record: &str| {
-        let error = host.run(Text, 1, |it| it.pad(1)).unwrap_err().to_string();
+        let error = host
+            .run(Text, 1, |text| text.pad(1))
+            .unwrap_err()
+            .to_string();
         for part in ["entity sums/ann", record, "no migration from version 1"] {
             assert!(error.contains(part), "{error}");
         }
     };
 
     let mut host = Host::default();
-    assert_eq!(host.run(Sum, 1, |it| it.add(2)), Ok(2));
+    assert_eq!(host.run(Sum, 1, |sum| sum.add(2)), Ok(2));
     assert_refused(&mut host, "event 1");
-    assert_eq!(host.run(Sum, 129, |it| it.add(2)), Ok(260));
+    assert_eq!(host.run(Sum, 129, |sum| sum.add(2)), Ok(260));
 
     // Only the version of the events has changed, so the snapshot needs no migration.
-    assert_eq!(host.run(Signed, 1, |it| it.sum()), Ok(260));
-    assert_eq!(host.run(Counted, 1, |it| it.deposit(5)), Ok((265, 131)));
+    assert_eq!(host.run(Signed, 1, |sum| sum.sum()), Ok(260));
+    assert_eq!(
+        host.run(Counted, 1, |counted| counted.deposit(5)),
+        Ok((265, 131))
+    );
     assert_refused(&mut host, "the snapshot");
 }
 
 #[test]
 fn state_larger_than_a_commit_is_recovered() {
     let mut host = Host::default();
-    assert_eq!(host.run(Text, 250, |it| it.pad(20_000)), Ok(5_000_000));
-    assert_eq!(host.run(Text, 1, |it| it.pad(1)), Ok(5_000_001));
+    assert_eq!(host.run(Text, 250, |text| text.pad(20_000)), Ok(5_000_000));
+    assert_eq!(host.run(Text, 1, |text| text.pad(1)), Ok(5_000_001));
 }
 
 #[test]

@@ -36,7 +36,11 @@ impl Halves {
         call: impl FnOnce() -> StoreFuture<'a, T>,
     ) -> StoreFuture<'a, T> {
         let partitions: Vec<_> = shards.map(|shard| self.partition_of(shard)).collect();
-        assert!(partitions.iter().all(|it| *it == partitions[0]));
+        assert!(
+            partitions
+                .iter()
+                .all(|partition| *partition == partitions[0])
+        );
 
         let Some(delay) = self.outage.lock().filter(|_| partitions[0] == 1) else {
             return call();
@@ -115,8 +119,8 @@ impl Relay {
 }
 
 fn keys<const N: usize>(store: &Halves, partition: usize) -> [String; N] {
-    let keys = (0..).map(|it: u32| it.to_string());
-    let mut keys = keys.filter(|it| store.partition_of(shard_of(it, SHARDS)) == partition);
+    let keys = (0..).map(|number: u32| number.to_string());
+    let mut keys = keys.filter(|key| store.partition_of(shard_of(key, SHARDS)) == partition);
     [(); N].map(|()| keys.next().expect("there is no last key"))
 }
 

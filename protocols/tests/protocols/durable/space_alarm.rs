@@ -67,7 +67,7 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
         let key = |step: &StepContext<()>| step.id().to_owned();
         let saga = SagaDefinition::builder("order")
             .sleep("wait", [], 10 * SECOND)
-            .retriable_on("add", ["wait"], &tallies, key, |it, _| it.add(5));
+            .retriable_on("add", ["wait"], &tallies, key, |tally, _| tally.add(5));
         let sagas = Sagas::open(&runtime, "orders", saga.build().unwrap());
         let sagas = sagas.await.unwrap();
         let ann = tallies.get("ann");
@@ -100,7 +100,9 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
         for _ in 0..60 {
             for call in [ann.add(1), ann.forward(), tallies.get("cy").add_later()] {
                 let error = call.await.unwrap_err();
-                assert!(matches!(&error, CommandError::Overloaded(it) if it.contains("n2 is")));
+                assert!(
+                    matches!(&error, CommandError::Overloaded(reason) if reason.contains("n2 is"))
+                );
             }
             sleep(30 * SECOND).await;
         }

@@ -38,8 +38,9 @@ struct Calls {
 
 impl Calls {
     fn records_written(&self) -> usize {
-        let count =
-            |it: &Arc<ShardWrite>| it.deleted_ranges.len() + it.changes.len() + it.inserts.len();
+        let count = |write: &Arc<ShardWrite>| {
+            write.deleted_ranges.len() + write.changes.len() + write.inserts.len()
+        };
         self.writes.iter().flatten().map(count).sum()
     }
 }
@@ -74,7 +75,7 @@ impl EntityStore for RecordingStore {
     ) -> StoreFuture<'a, Result<(), Rejection>> {
         self.calls.lock().writes.push(writes.to_vec());
         let mut events = writes.iter().flat_map(|write| &write.inserts);
-        let is_poison = events.any(|(_, it)| String::from_utf8_lossy(it).contains(POISON));
+        let is_poison = events.any(|(_, event)| String::from_utf8_lossy(event).contains(POISON));
         Box::pin(async move {
             sleep(LATENCY).await;
             match is_poison {
@@ -192,10 +193,10 @@ fn types_share_a_call_and_a_command_stores_little_more_than_its_event() {
         }
 
         let calls = rig.take_calls();
-        let shared = calls
-            .writes
-            .iter()
-            .filter(|call| call.iter().any(|it| it.entity_type != call[0].entity_type));
+        let shared = calls.writes.iter().filter(|call| {
+            call.iter()
+                .any(|write| write.entity_type != call[0].entity_type)
+        });
         assert_eq!(shared.count(), 90);
         assert!(
             calls.records_written() < 90 * 33 * 11 / 10,
@@ -233,7 +234,7 @@ fn write_that_always_fails_holds_up_only_its_shard() {
             rig.take_calls()
                 .writes
                 .iter()
-                .any(|it| it.len() > 1 && &*it[0].entity_type == "notes")
+                .any(|call| call.len() > 1 && &*call[0].entity_type == "notes")
         );
         assert!(poisoned.unwrap_err().to_string().contains(POISON));
         assert_eq!(others, vec![Ok(2); 32]);
@@ -368,7 +369,11 @@ fn tick_passes_no_consumed_or_cancelled_timer_and_replaces_no_record() {
         rig.notes.get(&0).tick(100).await.unwrap();
         sleep(50 * SECOND + SECOND / 2).await;
         let earlier = rig.take_calls();
-        let changes = earlier.writes.iter().flatten().flat_map(|it| &it.changes);
+        let changes = earlier
+            .writes
+            .iter()
+            .flatten()
+            .flat_map(|write| &write.changes);
         let deleted: Vec<_> = changes
             .filter(|change| change.1.is_none())
             .map(|change| change.0)
@@ -391,7 +396,7 @@ fn tick_passes_no_consumed_or_cancelled_timer_and_replaces_no_record() {
                     .writes
                     .iter()
                     .flatten()
-                    .any(|it| it.changes.contains_key(key))
+                    .any(|write| write.changes.contains_key(key))
             );
         }
     });

@@ -51,7 +51,7 @@ fn newer_format_is_refused_and_left_untouched() {
     storage.write(put(1, 1, 10)).unwrap();
     drop(storage);
 
-    let paths = ["manifest", "0000000000000000.segment"].map(|it| dir.path().join(it));
+    let paths = ["manifest", "0000000000000000.segment"].map(|name| dir.path().join(name));
     let mut manifest = fs::read(&paths[0]).unwrap();
     manifest[..16].copy_from_slice(b"greenroom wal 2\n");
 
@@ -59,7 +59,7 @@ fn newer_format_is_refused_and_left_untouched() {
     *checksum = crc32c::crc32c(body).to_le_bytes();
     fs::write(&paths[0], manifest).unwrap();
 
-    let contents = || paths.each_ref().map(|it| fs::read(it).unwrap());
+    let contents = || paths.each_ref().map(|path| fs::read(path).unwrap());
     let before = contents();
     let error = refusal(dir.path());
     assert!(error.contains("newer release"), "{error}");

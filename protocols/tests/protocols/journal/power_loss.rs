@@ -186,7 +186,9 @@ fn bit_flip_is_reported_with_its_location() {
         for (name, content) in &files {
             for sector in written_sectors(content) {
                 for byte in (0..40).chain(500..SECTOR) {
-                    let error = refusal(&files, name, |it| it[sector + byte] ^= 1 << (byte % 8));
+                    let error = refusal(&files, name, |bytes| {
+                        bytes[sector + byte] ^= 1 << (byte % 8)
+                    });
                     let location = format!("{name} is corrupt at offset {sector}:");
                     assert!(error.contains(&location), "{error}");
                 }
@@ -203,10 +205,10 @@ fn lost_sectors_and_files_are_reported() {
     for (name, content) in &files {
         for sector in written_sectors(content) {
             let errors = [
-                refusal(&files, name, |it| it[sector..][..SECTOR].fill(0)),
-                refusal(&files, name, |it| it[sector..].fill(0)),
-                refusal(&files, name, |it| it.truncate(sector)),
-                refusal(&files, name, |it| it.truncate(sector + 100)),
+                refusal(&files, name, |bytes| bytes[sector..][..SECTOR].fill(0)),
+                refusal(&files, name, |bytes| bytes[sector..].fill(0)),
+                refusal(&files, name, |bytes| bytes.truncate(sector)),
+                refusal(&files, name, |bytes| bytes.truncate(sector + 100)),
             ];
 
             for error in errors {
@@ -220,7 +222,9 @@ fn lost_sectors_and_files_are_reported() {
         assert!(error.to_string().contains(name), "{error}");
     }
 
-    let misdirected = refusal(&files, FIRST_SEGMENT, |it| it.copy_within(512..1024, 2048));
+    let misdirected = refusal(&files, FIRST_SEGMENT, |bytes| {
+        bytes.copy_within(512..1024, 2048)
+    });
     assert!(misdirected.contains("offset 2048"), "{misdirected}");
 }
 
@@ -230,7 +234,7 @@ fn only_the_last_commit_can_be_torn() {
     let files = with_stale_manifest(files);
     let newest = files.keys().nth(2).unwrap();
     for sector in 0..3 {
-        let zero = |it: &mut Vec<u8>| it[sector * SECTOR..][..SECTOR].fill(0);
+        let zero = |bytes: &mut Vec<u8>| bytes[sector * SECTOR..][..SECTOR].fill(0);
         let error = refusal(&files, newest, zero);
         assert!(error.contains("acknowledged commit is zeroed"), "{error}");
     }

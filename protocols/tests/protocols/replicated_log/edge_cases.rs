@@ -392,11 +392,11 @@ fn restarted_follower_gets_the_first_entries_of_a_new_leader_without_a_retransmi
         // The followers look each other up once per second, and the rounds miss that differently.
         for round in 1..=4 {
             let leader = replicas.wait_for_leader().await;
-            let [next, restarted] = [0, 1].map(|it| {
+            let [next, restarted] = [0, 1].map(|index| {
                 NODES
                     .into_iter()
                     .filter(|node| *node != leader)
-                    .nth(it)
+                    .nth(index)
                     .unwrap()
             });
             replicas.system(restarted).shutdown().await.unwrap();
@@ -470,7 +470,7 @@ fn replicas_with_different_timeouts_keep_one_leader_with_a_lease() {
         // The lease is no longer than cal's timeout.
         NODES[1..]
             .iter()
-            .for_each(|it| cluster.partition("ann", it));
+            .for_each(|other| cluster.partition("ann", other));
         assert!(timeout(ms(500), leadership.lost()).await.is_ok());
     });
 }

@@ -140,7 +140,9 @@ fn full_session_table_refuses_until_a_session_is_closed_or_idle() {
         assert!((secs(60)..secs(130)).contains(&start_time.elapsed()));
 
         let info = Inspector::default().log("sums", &ann).snapshot().await;
-        let samples = info.statistics["logs"]["sums"].iter().map(|it| it.value);
+        let samples = info.statistics["logs"]["sums"]
+            .iter()
+            .map(|sample| sample.value);
         assert_eq!(samples.collect::<Vec<_>>(), [2, 2, refused]);
 
         // The idle session was replaced, and opens again once there is room.
@@ -150,7 +152,10 @@ fn full_session_table_refuses_until_a_session_is_closed_or_idle() {
         drop(newcomer);
         sleep(secs(1)).await;
         idle.propose(Command::Add(2, 1)).await.unwrap();
-        assert_eq!(ann.read(|it| it.state_machine().value(2)).await, Ok(1));
+        assert_eq!(
+            ann.read(|state| state.state_machine().value(2)).await,
+            Ok(1)
+        );
     });
 }
 

@@ -235,7 +235,7 @@ fn put(key: u8) -> KvCommand {
 
 async fn assert_has_keys(log: &ReplicatedLog<KeyValue>, count: u8) {
     let has_keys = move |kv: &KeyValue| {
-        let value = |key: u8| kv.get(&key.to_string()).map(|it| &it.value);
+        let value = |key: u8| kv.get(&key.to_string()).map(|entry| &entry.value);
         (0..count).all(|key| value(key) == Some(&vec![key; 1_000_000]))
     };
 

@@ -267,8 +267,8 @@ impl Store {
         let parked = runtime.parked(1).await?.pop();
         let read = seen.lock().take();
         match parked {
-            Some(it) if read.is_none() => {
-                let text = format!("from {} to {}: {}", it.from, it.to, it.error);
+            Some(message) if read.is_none() => {
+                let text = format!("from {} to {}: {}", message.from, message.to, message.error);
                 Err(Failure::message(text))
             }
             _ => Ok(read),

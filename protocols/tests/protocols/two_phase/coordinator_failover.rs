@@ -237,7 +237,7 @@ fn oldest_replacements_are_retired_and_their_epochs_are_not_reused() {
                 let actors = system.inspect().actors;
                 let names: Vec<_> = actors.iter().map(|actor| actor.path.to_string()).collect();
                 assert_eq!(
-                    names.iter().filter(|it| it.contains("/pod-")).count(),
+                    names.iter().filter(|name| name.contains("/pod-")).count(),
                     count
                 );
                 assert!(names.iter().any(|name| name.contains("/pod-00")));

@@ -94,7 +94,7 @@ impl Alarms {
     fn arm(&self, run: u64, ctx: &mut EntityContext<Self>) -> u64 {
         let tomorrow = Schedule::after(Duration::from_secs(86_400));
         ctx.set_timer(run, tomorrow).ring();
-        let timers = (0..=run).filter(|it| ctx.has_timer(it));
+        let timers = (0..=run).filter(|timer| ctx.has_timer(timer));
         timers.count() as u64
     }
 
@@ -164,7 +164,12 @@ async fn two_phase(nodes: &[Cluster]) -> Result<u64, Failure> {
         .commit()
         .await?;
 
-    let is_finished = async || participant.in_doubt().await.is_ok_and(|it| it.is_empty());
+    let is_finished = async || {
+        participant
+            .in_doubt()
+            .await
+            .is_ok_and(|branches| branches.is_empty())
+    };
     eventually("the participant has committed", is_finished).await;
     Ok(table.rows().await["count"])
 }
@@ -293,7 +298,7 @@ async fn released_formats_of_all_components_stay_readable_smoke() {
         run_cluster(directory.path(), run, &system, &embedded, &[]).await
     };
 
-    if env::var("GREENROOM_GOLDEN").is_ok_and(|it| it == "write") && !archive.exists() {
+    if env::var("GREENROOM_GOLDEN").is_ok_and(|mode| mode == "write") && !archive.exists() {
         let directory = TempDir::new().unwrap();
         let values = serde_json::to_vec(&run(&directory, 0).await).unwrap();
         fs::write(directory.path().join("values.json"), values).unwrap();

@@ -122,14 +122,14 @@ impl Shop {
 
     /// Returns an unused key of an entity in `shards`.
     pub(super) fn key(&self, shards: &Shards) -> String {
-        self.find(shards, |it| shard_of(it, SHARD_COUNT))
+        self.find(shards, |key| shard_of(key, SHARD_COUNT))
             .to_string()
     }
 
     /// Returns an unused order whose saga is in `shards`.
     pub(super) fn order(&self, shards: &Shards) -> u64 {
-        self.find(shards, |it| {
-            shard_of(&shard_of(it, 16).to_string(), SHARD_COUNT)
+        self.find(shards, |key| {
+            shard_of(&shard_of(key, 16).to_string(), SHARD_COUNT)
         })
     }
 

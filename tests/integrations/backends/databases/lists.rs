@@ -26,7 +26,8 @@ async fn changed_lists_are_refused_and_nothing_is_written() {
         urls.push(create_database(&server, name).await);
     }
 
-    let [a, b, c, empty, other_a, other_b, other_c] = [0, 1, 2, 3, 4, 5, 6].map(|it| &*urls[it]);
+    let [a, b, c, empty, other_a, other_b, other_c] =
+        [0, 1, 2, 3, 4, 5, 6].map(|index| &*urls[index]);
     let thirds = |a: &str, b: &str, c: &str| list(&[(a, "0-3"), (b, "4-7"), (c, "8-11")]);
     let used = dir.path().join("used");
     let other = dir.path().join("other");

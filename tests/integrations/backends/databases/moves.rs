@@ -61,7 +61,12 @@ impl Load {
         let next = self.1.load(Ordering::Relaxed) + 1;
         let call = counters.get(&self.0).add(1).request_id(next.to_string());
         let count = call.timeout(Duration::from_secs(2)).await;
-        assert_eq!(count.map_err(|it| it.to_string())?, next, "{}", self.0);
+        assert_eq!(
+            count.map_err(|error| error.to_string())?,
+            next,
+            "{}",
+            self.0
+        );
 
         self.1.store(next, Ordering::Relaxed);
         Ok(())
@@ -101,7 +106,7 @@ async fn move_under_load(
         .await
         .expect("start the saga");
 
-    let loads = [&moved, &kept].map(|it| Load(shop.key(it), AtomicU64::new(0)));
+    let loads = [&moved, &kept].map(|shards| Load(shop.key(shards), AtomicU64::new(0)));
     let load = join_all(loads.iter().map(async |load| {
         loop {
             drop(load.increment(counters).await);
@@ -225,7 +230,7 @@ async fn only_one_database_gets_the_shards_and_their_log() {
 
     let append = async |log: &PostgresLogStore| {
         let page = log.sync(Position::default(), Some("entry".into())).await;
-        page.map(|it| it.entries.len()).ok()
+        page.map(|page| page.entries.len()).ok()
     };
     let log = open_log(a).await;
     assert_eq!(append(&log).await, Some(1));

@@ -20,7 +20,7 @@ fn config(servers: &[Server; 3]) -> String {
     // A start waits twice as long for a server that hangs.
     let [a, b, c] = servers
         .each_ref()
-        .map(|it| it.connection_string() + " connect_timeout=2");
+        .map(|server| server.connection_string() + " connect_timeout=2");
     let list = list(&[(&a, "0-3"), (&b, "4-7"), (&c, "8-11")]);
     format!("postgres.databases = {list}")
 }
@@ -66,7 +66,7 @@ async fn outage(shop: &mut Shop, servers: &[Server; 3], down: usize, hangs: bool
     shop.exercise(&live).await;
     let clusters: Vec<_> = shop.nodes.iter().map(|node| node.cluster.clone()).collect();
     wait_until_ready(&clusters).await;
-    wait_until_up(&clusters[0], [0, 1, 2].map(|it| it != down)).await;
+    wait_until_up(&clusters[0], [0, 1, 2].map(|index| index != down)).await;
 
     drop(paused);
     if !hangs {
@@ -101,7 +101,7 @@ async fn shards_of_other_databases_serve_during_an_outage_slow() {
             let query = "SELECT DISTINCT shard FROM greenroom_greenroom.greenroom_records";
             let rows = client.query(query, &[]).await.unwrap();
             let is_own = |shard: i64| shards.contains(&(shard as u32));
-            assert!(!rows.is_empty() && rows.iter().all(|it| is_own(it.get(0))));
+            assert!(!rows.is_empty() && rows.iter().all(|row| is_own(row.get(0))));
 
             let clear = "SET lock_timeout = 0; DROP SCHEMA greenroom_greenroom CASCADE";
             client.batch_execute(clear).await.unwrap();

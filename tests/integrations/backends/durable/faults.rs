@@ -143,7 +143,7 @@ impl Client {
         .await;
 
         let parked = runtime.parked(100).await.expect("read the store");
-        let mut senders: Vec<_> = parked.iter().map(|it| it.from.clone()).collect();
+        let mut senders: Vec<_> = parked.iter().map(|message| message.from.clone()).collect();
         senders.sort();
         assert_eq!(senders, FAULTS.map(|(key, _)| format!("peers/{key}")));
 

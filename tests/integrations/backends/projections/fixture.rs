@@ -89,7 +89,9 @@ pub(super) fn keys() -> Vec<String> {
         let keys = (0_u32..).map(|number| format!("key{number}"));
         keys.filter(move |key| shard_of(key, SHARDS) == shard)
     };
-    (0..SHARDS).flat_map(|it| keys_of(it).take(2)).collect()
+    (0..SHARDS)
+        .flat_map(|shard| keys_of(shard).take(2))
+        .collect()
 }
 
 impl Shop {

@@ -39,7 +39,7 @@ async fn twelve_projections_work_with_a_pool_of_two() {
         projections.push(cluster.project(projection).await.unwrap());
     }
 
-    let keys: Vec<_> = (0..40).map(|it| format!("key{it}")).collect();
+    let keys: Vec<_> = (0..40).map(|number| format!("key{number}")).collect();
     join_all(keys.iter().map(|key| add(&counters, key, 1))).await;
 
     for projection in &projections {
@@ -57,7 +57,7 @@ async fn twelve_projections_work_with_a_pool_of_two() {
     let statistics = cluster.inspect().await.statistics.remove("projections");
     let samples = statistics.unwrap().into_values().flatten();
     let failures = samples.filter(|sample| sample.name == "greenroom_projection_failures_total");
-    assert_eq!(Vec::from_iter(failures.map(|it| it.value)), [0; 12]);
+    assert_eq!(Vec::from_iter(failures.map(|sample| sample.value)), [0; 12]);
 
     stop(&cluster).await;
 }

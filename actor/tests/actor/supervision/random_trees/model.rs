@@ -187,7 +187,8 @@ impl Model {
         let group = self.actors[id].group.clone();
         watches.retain(|target, watch| {
             let sibling = parent.and_then(|parent| self.child_toward(parent, *target));
-            let Some(sibling) = sibling.filter(|it| it != target || self.node(*it).is_temporary)
+            let Some(sibling) =
+                sibling.filter(|other| other != target || self.node(*other).is_temporary)
             else {
                 return true;
             };

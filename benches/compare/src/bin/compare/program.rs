@@ -102,14 +102,19 @@ impl Program {
                     balances[to] += amount;
                 }
 
-                (1..).zip(balances).map(|(weight, it)| weight * it).sum()
+                (1..)
+                    .zip(balances)
+                    .map(|(weight, balance)| weight * balance)
+                    .sum()
             }
             Self::Sieve => {
-                let is_prime = |n: &u64| (2..=n.isqrt()).all(|it| !n.is_multiple_of(it));
+                let is_prime = |n: &u64| (2..=n.isqrt()).all(|divisor| !n.is_multiple_of(divisor));
                 (2..size).filter(is_prime).sum()
             }
             Self::RadixSort => unsorted(size).sum(),
-            Self::Trapezoid => (0..TRAPEZOID_WORKERS).map(|it| area(it, size)).sum(),
+            Self::Trapezoid => (0..TRAPEZOID_WORKERS)
+                .map(|worker| area(worker, size))
+                .sum(),
         }
     }
 }

@@ -35,7 +35,7 @@ relative to the best competitor of that kind. `speedup` is greenroom's advantage
 fn savina_summary(series: &[Series]) -> String {
     let speedup = |scenario| {
         let ranked = series::ranking(series, scenario);
-        let is_peer = |it: &&&Series| ["ractor", "kameo"].contains(&it.system.name);
+        let is_peer = |series: &&&Series| ["ractor", "kameo"].contains(&series.system.name);
         Some(ranked.iter().find(is_peer)?.median() / series::greenroom(&ranked)?.median())
     };
     let programs = series::scenarios(series).into_iter();

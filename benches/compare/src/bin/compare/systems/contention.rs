@@ -72,7 +72,8 @@ pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResu
         };
 
         thread::scope(|scope| {
-            let senders = Vec::from_iter((0..SENDERS).map(|it| scope.spawn(move || flood(it))));
+            let senders =
+                Vec::from_iter((0..SENDERS).map(|sender| scope.spawn(move || flood(sender))));
             let mut accepted = 0;
             let latencies = probe(load, |started| {
                 accepted += u64::from(target.try_send(SENDERS as u64));
@@ -89,7 +90,7 @@ pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResu
     .await?;
 
     // The watchdog of the round reports a message that is lost.
-    let total = || handled.iter().map(|it| it.load(Relaxed)).sum::<u64>();
+    let total = || handled.iter().map(|count| count.load(Relaxed)).sum::<u64>();
     while total() < accepted {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
