@@ -3,7 +3,6 @@
 use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::cluster::{Cluster, ClusterBuilder};

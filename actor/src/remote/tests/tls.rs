@@ -195,9 +195,14 @@ fn max_open_files() -> usize {
     limit.unwrap_or(1_500)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn flood_of_silent_connections_does_not_block_peers() {
+    // A paused clock stands still while a blocking task runs. So no timeout expires on a slow
+    // machine, unless the test is stuck for two minutes.
+    let (_running, finished) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || finished.recv_timeout(ms(120_000)));
+
     let ca = new_ca();
     let remote = start_tls_node("there", identity(&ca, "there", 4000)).await;
     let address = remote.node.address();

@@ -486,12 +486,12 @@ impl Drop for BlockingDrop {
 fn actor_blocked_in_its_destructor_is_abandoned() {
     for kill in [false, true] {
         let runtime = multi_thread_runtime();
-        let system = short_grace_system();
+        let system = System::builder("hasty").kill_grace(ms(20)).build();
         let (_release, blocked) = channel();
         let mut instance = Some(BlockingDrop(blocked));
         let reason = runtime.block_on(async {
             let a = system.spawn_blocking_actor("a", move || instance.take().unwrap());
-            let a = a.await.unwrap();
+            let a = a.stop_grace(ms(20)).await.unwrap();
             match kill {
                 true => a.kill(),
                 false => a.stop(),

@@ -306,9 +306,8 @@ async fn state_of_many_writes_is_restored_and_an_unfinished_snapshot_is_deleted(
         log.propose(&put(key)).await.unwrap().unwrap();
     }
 
-    while header().await == without_snapshot {
-        sleep(Duration::from_millis(10)).await;
-    }
+    let has_snapshot = async || header().await != without_snapshot;
+    WAIT.until("a snapshot is taken", has_snapshot).await;
 
     let unfinished = 99 << 20;
     let mut batch = WriteBatch::default();
@@ -369,13 +368,19 @@ async fn start_with_follower<A: StateMachine>(
     let other = |name| start::<Count>((network, &NODES, 1), name, MemoryStorage::default());
     let follower = start::<A>((network, &NODES, snapshot_every), NODES[2], storage);
     let (first, second, follower) = tokio::join!(other(NODES[0]), other(NODES[1]), follower);
-    while first.1.leadership().is_none() {
+    let make_leader = async || {
+        if first.1.leadership().is_some() {
+            return true;
+        }
+
         let members = status(&first.1).await.members;
         let target = members.members().next().expect("the log has members").0;
         transfer_leader(&second.1, target).await;
         transfer_leader(&follower.1, target).await;
-        sleep(Duration::from_millis(50)).await;
-    }
+        false
+    };
+    let wait = WAIT.every(Duration::from_millis(50));
+    wait.until("ann is the leader", make_leader).await;
 
     ([first, second], follower)
 }
@@ -383,13 +388,12 @@ async fn start_with_follower<A: StateMachine>(
 /// Proposes `command` until a replica has applied it, and returns the response.
 async fn count(log: &ReplicatedLog<Count>, command: &str) -> u64 {
     let command = command.to_owned();
-    loop {
-        match log.propose(&command).await {
-            Ok(count) => return count,
-            Err(ProposeError::Unknown | ProposeError::NoLeader) => {}
-            Err(error) => panic!("the proposal failed: {error}"),
-        }
-    }
+    let propose = async || match log.propose(&command).await {
+        Ok(count) => Ok(count),
+        Err(error @ (ProposeError::Unknown | ProposeError::NoLeader)) => Err(error),
+        Err(error) => panic!("the proposal failed: {error}"),
+    };
+    WAIT.until_ok(propose).await
 }
 
 #[tokio::test]

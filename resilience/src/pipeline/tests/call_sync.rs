@@ -166,7 +166,7 @@ async fn late_attempt_is_neither_interrupted_nor_hedged_nor_retried() {
             attempts += 1;
 
             // The first poll moves the clock.
-            let _ = tokio::time::advance(ms(20)).now_or_never();
+            let _ = advance(ms(20)).now_or_never();
             assert!(Deadline::current().unwrap().is_expired());
             late
         });
