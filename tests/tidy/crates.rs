@@ -77,7 +77,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("greenroom-launcher", &["greenroom"]),
-    ("greenroom-support", &["greenroom-launcher"]),
+    ("greenroom-support", &[]),
     (
         "greenroom-actor-tests",
         &[

@@ -1,5 +1,6 @@
 //! Runs the examples, each of which checks its own results and reports them in its exit code.
 
+use std::collections::BTreeSet;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
@@ -198,37 +199,31 @@ fn bank_two_phase_passes_on_postgres() {
     );
 }
 
-mod slow {
-    use std::collections::BTreeSet;
+/// Returns the names of the `[[example]]` targets of this package.
+fn examples_in_manifest() -> BTreeSet<&'static str> {
+    include_str!("../../Cargo.toml")
+        .split("[[example]]")
+        .skip(1)
+        .map(|table| {
+            table
+                .lines()
+                .find_map(|line| line.strip_prefix("name = "))
+                .expect("an example has a name")
+                .trim_matches('"')
+        })
+        .collect()
+}
 
-    use super::{RUNS, assert_passes, name_of};
+#[tokio::test]
+#[ignore = "slow"]
+async fn every_example_passes_slow() {
+    let mut names = examples_in_manifest();
+    assert!(names.contains("counter"), "the manifest was misread");
 
-    /// Returns the names of the `[[example]]` targets of this package.
-    fn examples_in_manifest() -> BTreeSet<&'static str> {
-        include_str!("../../Cargo.toml")
-            .split("[[example]]")
-            .skip(1)
-            .map(|table| {
-                table
-                    .lines()
-                    .find_map(|line| line.strip_prefix("name = "))
-                    .expect("an example has a name")
-                    .trim_matches('"')
-            })
-            .collect()
-    }
+    // `cluster`, `gateway` and `shop` are in packages of their own.
+    names.extend(RUNS.iter().map(|(command_line, _)| name_of(command_line)));
 
-    #[tokio::test]
-    #[ignore = "slow"]
-    async fn every_example_passes() {
-        let mut names = examples_in_manifest();
-        assert!(names.contains("counter"), "the manifest was misread");
-
-        // `cluster`, `gateway` and `shop` are in packages of their own.
-        names.extend(RUNS.iter().map(|(command_line, _)| name_of(command_line)));
-
-        for name in names {
-            assert_passes(name).await;
-        }
+    for name in names {
+        assert_passes(name).await;
     }
 }

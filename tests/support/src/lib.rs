@@ -25,6 +25,3 @@ pub mod ports;
 pub mod postgres;
 pub mod programs;
 pub mod wait;
-
-#[cfg(feature = "processes")]
-pub use greenroom_launcher as processes;
