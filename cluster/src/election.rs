@@ -8,7 +8,7 @@ use crate::error::ClusterError;
 /// A handle to the election of the cluster's leader, created by [`Cluster::election`]. Cheap to
 /// clone.
 ///
-#[doc = include_str!("../docs/election.md")]
+#[doc = include_str!("../../docs/cluster/election.md")]
 #[derive(Debug, Clone)]
 #[doc(alias = "Lease", alias = "leader election")]
 pub struct Election(LeaderElection);

@@ -44,9 +44,9 @@ pub use observe::NotReady;
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../docs/guide.md")]
-#[doc = include_str!("../docs/discovery.md")]
-#[doc = include_str!("../docs/postgres.md")]
-#[doc = include_str!("../docs/takeover.md")]
-#[doc = include_str!("../docs/etcd.md")]
+#[doc = include_str!("../../docs/cluster/guide.md")]
+#[doc = include_str!("../../docs/cluster/discovery.md")]
+#[doc = include_str!("../../docs/cluster/postgres.md")]
+#[doc = include_str!("../../docs/cluster/takeover.md")]
+#[doc = include_str!("../../docs/cluster/etcd.md")]
 pub mod guide {}

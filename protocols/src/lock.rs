@@ -27,7 +27,7 @@ use crate::replicated_log::{ProposeError, ReplicatedLog, StateMachine};
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../docs/lock.md")]
+#[doc = include_str!("../../docs/protocols/lock.md")]
 pub mod guide {}
 
 /// The shortest TTL, below which a lease would expire during its own renewal.

@@ -8,5 +8,5 @@ pub use crate::postgres_client::{
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../docs/postgres.md")]
+#[doc = include_str!("../../docs/protocols/postgres.md")]
 pub mod guide {}

@@ -1,6 +1,6 @@
 //! The admin API, which the `greenroom` command uses, and the types of its responses.
 //!
-#![doc = include_str!("../../docs/admin.md")]
+#![doc = include_str!("../../../docs/cluster/admin.md")]
 
 mod auth;
 mod backup;

@@ -14,5 +14,5 @@ pub use online::Store;
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/backup.md")]
+#[doc = include_str!("../../../docs/cluster/backup.md")]
 pub mod guide {}

@@ -20,5 +20,5 @@ pub use simulation::Simulation;
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/simulation.md")]
+#[doc = include_str!("../../../docs/cluster/simulation.md")]
 pub mod guide {}

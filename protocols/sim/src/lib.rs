@@ -79,7 +79,7 @@ mod stream;
 mod trace_hash;
 mod world;
 
-#[doc = include_str!("../docs/guide.md")]
+#[doc = include_str!("../../../docs/protocols/simulator.md")]
 pub mod guide {}
 
 pub use coverage::Coverage;

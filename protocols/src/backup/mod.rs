@@ -1,6 +1,6 @@
 //! Online backups, and disaster recovery from a backup or from one surviving node.
 //!
-#![doc = include_str!("../../docs/backup.md")]
+#![doc = include_str!("../../../docs/protocols/backup.md")]
 
 mod error;
 mod format;

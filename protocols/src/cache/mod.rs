@@ -17,5 +17,5 @@ pub use handle::{DistributedCache, DistributedCacheExt};
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/cache.md")]
+#[doc = include_str!("../../../docs/protocols/cache.md")]
 pub mod guide {}

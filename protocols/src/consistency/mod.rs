@@ -15,5 +15,5 @@ pub use tracked::{Tracked, TrackedCommand, TrackedResponse};
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/consistency.md")]
+#[doc = include_str!("../../../docs/protocols/consistency.md")]
 pub mod guide {}

@@ -26,5 +26,5 @@ pub use voter_source::VoterSource;
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/crdt.md")]
+#[doc = include_str!("../../../docs/protocols/crdt.md")]
 pub mod guide {}

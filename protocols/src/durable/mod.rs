@@ -56,7 +56,7 @@ pub use schedule::{InvalidSchedule, Schedule, Tick};
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/durable.md")]
+#[doc = include_str!("../../../docs/protocols/durable.md")]
 pub mod guide {}
 
 // What exports and imports build on.

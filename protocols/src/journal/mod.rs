@@ -1,6 +1,6 @@
 //! Durable record storage with group commit and checksums.
 //!
-#![doc = include_str!("../../docs/journal.md")]
+#![doc = include_str!("../../../docs/protocols/journal.md")]
 
 mod checkpointed_log;
 #[cfg(feature = "testkit")]

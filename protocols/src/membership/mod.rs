@@ -46,7 +46,7 @@ use crate::host::DriverMsg;
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/membership.md")]
+#[doc = include_str!("../../../docs/protocols/membership.md")]
 pub mod guide {}
 
 /// The error returned when this node is no longer a member: it has left, another node has taken its

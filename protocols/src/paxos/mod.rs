@@ -12,5 +12,5 @@ pub use handle::{MAX_VALUE_SIZE, PaxosRegister, PaxosRegisterExt};
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/paxos.md")]
+#[doc = include_str!("../../../docs/protocols/paxos.md")]
 pub mod guide {}

@@ -19,5 +19,5 @@ pub use keys::{PublicKey, SigningKey};
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/pbft.md")]
+#[doc = include_str!("../../../docs/protocols/pbft.md")]
 pub mod guide {}

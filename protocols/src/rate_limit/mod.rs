@@ -13,5 +13,5 @@ pub use limiter::{GlobalRateLimiter, GlobalRateLimiterError, GlobalRateLimiterEx
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/rate_limit.md")]
+#[doc = include_str!("../../../docs/protocols/rate_limit.md")]
 pub mod guide {}

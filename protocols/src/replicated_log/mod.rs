@@ -83,7 +83,7 @@ pub use state_machine::StateMachine;
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/replicated_log.md")]
+#[doc = include_str!("../../../docs/protocols/replicated_log.md")]
 pub mod guide {}
 #[cfg(feature = "pbft")]
 pub(crate) use state_machine::{

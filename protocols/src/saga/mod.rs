@@ -44,5 +44,5 @@ pub use crate::durable::{SagaName, StepError};
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/saga.md")]
+#[doc = include_str!("../../../docs/protocols/saga.md")]
 pub mod guide {}

@@ -20,5 +20,5 @@ pub use crate::membership::MemberId;
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/sharding.md")]
+#[doc = include_str!("../../../docs/protocols/sharding.md")]
 pub mod guide {}

@@ -38,7 +38,7 @@ pub use transactional_table::{TableOperation, TransactionalTable};
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/two_phase.md")]
+#[doc = include_str!("../../../docs/protocols/two_phase.md")]
 pub mod guide {}
 
 /// A record that a participant persists for a transaction.

@@ -1,7 +1,7 @@
 //! Single-decree Paxos: consensus on one value, as described in Lamport's "Paxos Made Simple"
 //! (2001). Section numbers in this module refer to that paper.
 //!
-#![doc = include_str!("../../docs/paxos.md")]
+#![doc = include_str!("../../../../docs/internals/paxos.md")]
 
 mod acceptor_state;
 mod machine;

@@ -1,7 +1,7 @@
 //! The Raft consensus algorithm: leader election, log replication, membership changes and
 //! snapshots.
 //!
-#![doc = include_str!("../../docs/raft.md")]
+#![doc = include_str!("../../../../docs/internals/raft.md")]
 
 mod compaction;
 mod conf_change;

@@ -1,7 +1,7 @@
 //! Sagas: independently committed steps that either all complete or are all compensated
 //! (Garcia-Molina and Salem, *Sagas*, 1987).
 //!
-#![doc = include_str!("../../docs/saga.md")]
+#![doc = include_str!("../../../../docs/internals/saga.md")]
 
 mod choreography_progress;
 mod config;

@@ -1,6 +1,6 @@
 //! Cluster sharding: shard assignment, leases, handoff and rebalancing.
 //!
-#![doc = include_str!("../../docs/sharding.md")]
+#![doc = include_str!("../../../../docs/internals/sharding.md")]
 
 mod config;
 mod coordinator;

@@ -1,7 +1,7 @@
 //! Atomic commitment by two-phase commit with presumed abort or presumed commit (Mohan, Lindsay and
 //! Obermarck, *Transaction management in the R\* distributed database management system*, 1986).
 //!
-#![doc = include_str!("../../docs/two_phase.md")]
+#![doc = include_str!("../../../../docs/internals/two_phase.md")]
 
 mod config;
 mod coordinator;
