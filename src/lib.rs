@@ -1,6 +1,93 @@
 //! Typed actors with supervision, resilience policies for any call, and clusters.
 //!
-#![doc = include_str!("../docs/crate.md")]
+//! An actor owns its state and handles one message at a time. Greenroom runs actors on tokio and
+//! provides:
+//!
+//! - Supervision, with restart backoff and escalation.
+//! - Bounded mailboxes, with backpressure or another overflow policy.
+//! - At-most-once delivery, with errors that report whether a message is safe to retry.
+//! - Dead letters, which account for every message that was neither handled nor returned to its
+//!   sender.
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom::prelude::*;
+//!
+//! #[derive(Default)]
+//! struct Counter {
+//!     count: u64,
+//! }
+//!
+//! #[actor]
+//! impl Counter {
+//!     #[message]
+//!     fn add(&mut self, n: u64) {
+//!         self.count += n;
+//!     }
+//!
+//!     #[message]
+//!     fn count(&mut self) -> u64 {
+//!         self.count
+//!     }
+//! }
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let system = System::new("demo");
+//!     let counter = system.spawn("counter", Counter::default).await?;
+//!
+//!     counter.add(3).await?; // A tell waits for mailbox capacity.
+//!     assert_eq!(counter.count().await?, 3); // An ask waits for the reply.
+//!
+//!     system.shutdown().await?;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! # Getting started
+//!
+//! | Task | Items |
+//! | --- | --- |
+//! | Defining an actor | [`actor`](macro@actor), [`Actor`], [`Context`], [`Reply`] |
+//! | Spawning and shutting down | [`System`], [`Spawn`], [`ShutdownPhase`] |
+//! | Sending messages | [`ActorRef`], [`SendError`], [`AskError`], [`Outcome`] |
+//! | Handling failures | [`Failure`], [`Strategy`](supervision::Strategy), [`Signal`] |
+//! | Working with groups of actors | [`KeyedActors`], [`Pool`], [`Topic`], [`Receptionist`] |
+//! | Inspecting a running system | [`Snapshot`], [`DeadLetters`] |
+//! | Timeouts, retries and circuit breakers for any call | [`Pipeline`](resilience::Pipeline) |
+//! | Running on several nodes | `cluster::Cluster` (feature `cluster`) |
+//! | State, messages and timers that survive a crash | `durable` (feature `cluster`) |
+//!
+//! The guides are in the directory `docs` of the repository. Start with
+//! `docs/actors/first_actor.md`.
+//!
+//! # Feature flags
+//!
+//! Actors and [resilience policies](resilience) need no feature. Features only add items; they do
+//! not change existing behavior. `docs/crate.md` in the repository describes each of them.
+//!
+//! - `remote`: references to actors on other nodes.
+//! - `protocols`: membership, Raft, locks, sharding, durable entities, sagas, two-phase commit and
+//!   logical clocks. Enables `remote`.
+//! - `cluster`: the `Cluster`, which starts the protocols from one configuration. Enables
+//!   `protocols`.
+//! - `cache`, `consistency`, `crdt`, `paxos`, `pbft`, `rate-limit`: the optional protocols of those
+//!   names. Enable `cluster` too, which starts them.
+//! - `cron`: cron schedules for the timers of durable entities.
+//! - `postgres`, `etcd`: other stores for a cluster. Building `etcd` requires `protoc`.
+//! - `dns`, `kubernetes`: discovery of nodes. `kubernetes` also adds elections on a Lease.
+//! - `config`: pipelines that are defined in configuration files, with hot reload.
+//! - `local-cache`, `chaos`: policies that cache results, and that inject faults and latency.
+//! - `metrics`, `opentelemetry`: metrics, and traces that span nodes.
+//! - `axum`: routes for inspection and health, the dashboard, and the cluster's admin API.
+//! - `tower`, `http`, `reqwest`, `tonic`: integrations with those libraries.
+//! - `sqlx`, `tokio-postgres`, `deadpool-postgres`: classification of errors, and retried
+//!   transactions, for those PostgreSQL clients.
+//! - `testkit`: virtual time, probes, fault injection and simulated clusters.
+//! - `test-ca`: a certificate authority for tests and demonstrations with TLS.
+//! - `unstable`: what authors of stores, protocols and tools need. Any release can change it.
+
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -66,7 +153,7 @@ pub use greenroom_actor::{
     ShutdownError, ShutdownPhase, Signal, SlowSubscriber, Snapshot, Spawn, SpawnError,
     SpawnKeyedActors, SpawnPool, StashFull, StopReason, StreamEvent, System, SystemBuilder, Target,
     Tell, Terminated, TimerError, TooManyTasks, Topic, TopicError, TrySendError, ValueFactory,
-    actor, guide, message, signal, started, stopped,
+    actor, message, signal, started, stopped,
 };
 // The root of that crate also has a module of this name.
 #[doc(inline)]
@@ -77,28 +164,3 @@ pub use greenroom_actor::{ActorService, ServiceAsk};
 #[cfg(feature = "protocols")]
 #[doc(inline)]
 pub use greenroom_protocols::{Epoch, FenceError, FenceGuard, Fenced, Health};
-
-/// Runs the README's examples as doctests.
-#[cfg(all(doctest, feature = "cluster"))]
-#[doc = include_str!("../README.md")]
-struct ReadmeDoctests;
-
-/// Compiles the example of the metrics guide.
-#[cfg(all(doctest, feature = "cluster", feature = "metrics"))]
-#[doc = include_str!("../docs/metrics.md")]
-struct MetricsDoctests;
-
-/// Compiles the examples of the guide to releases.
-#[cfg(all(doctest, feature = "cluster", feature = "testkit"))]
-#[doc = include_str!("../docs/releases.md")]
-struct ReleasesDoctests;
-
-/// Compiles the example of the security guide.
-#[cfg(all(doctest, feature = "remote"))]
-#[doc = include_str!("../docs/security.md")]
-struct SecurityDoctests;
-
-/// Runs the examples of the `#[actor]` attribute, whose crate cannot depend on this one.
-#[cfg(doctest)]
-#[doc = include_str!("../actor/macros/docs/macro.md")]
-struct MacroDoctests;

@@ -2,10 +2,26 @@
 //!
 //! | To test | Use |
 //! | --- | --- |
-//! | Actors in one system | [`run`]; see the [guide](crate::guide::testing) |
+//! | Actors in one system | [`run`] |
 //! | Nodes that use only remote actors (feature `remote`) | `run_cluster` |
-//! | An application on a `Cluster` (feature `cluster`) | `Simulation`; see `guide` |
+//! | An application on a `Cluster` (feature `cluster`) | `Simulation` |
 //! | That stored types and messages stay compatible (feature `cluster`) | `Schema` |
+//!
+//! # Examples
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use greenroom::testkit;
+//!
+//! let seed = 7;
+//! testkit::run(seed, async |system| {
+//!     // Time is virtual, so this returns at once.
+//!     tokio::time::sleep(Duration::from_secs(3600)).await;
+//! });
+//! ```
+//!
+//! The guides are `docs/actors/testing.md` and `docs/cluster/simulation.md` in the repository.
 
 #[doc(inline)]
 pub use greenroom_actor::testkit::{DeadLetterProbe, Faults, Probe, for_seeds, run};
@@ -15,5 +31,5 @@ pub use greenroom_actor::testkit::{Link, MemoryNetwork, TestCluster, run_cluster
 #[cfg(feature = "cluster")]
 #[doc(inline)]
 pub use greenroom_cluster::testkit::{
-    ClusterFault, ExternalService, Schema, ServiceError, SimulatedCluster, Simulation, guide,
+    ClusterFault, ExternalService, Schema, ServiceError, SimulatedCluster, Simulation,
 };

@@ -1,12 +1,34 @@
 //! Two-phase commit (2PC): atomic transactions across several participants.
 //!
-//! Start with the [guide].
+//! A [`Coordinator`] begins a [`Transaction`], which enlists an operation for each [`Participant`]
+//! by its [`ParticipantKey`]. Either all participants commit or none does, even if nodes crash. A
+//! participant manages a [`TransactionalTable`], or a database with `PostgresResource` (feature
+//! `postgres`). The protocol is that of R\* (Mohan, Lindsay and Obermarck, 1986).
+//!
+//! Everything that a transaction uses stays locked until it finishes. If it takes more than
+//! milliseconds, use a [saga](crate::saga).
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom::two_phase::{Coordinator, ParticipantKey, TransactionError};
+//!
+//! /// Each of these participants adds an amount to its balance.
+//! const NORTH: ParticipantKey<i64> = ParticipantKey::from_static("north");
+//! const SOUTH: ParticipantKey<i64> = ParticipantKey::from_static("south");
+//!
+//! async fn transfer(coordinator: &Coordinator, cents: i64) -> Result<(), TransactionError> {
+//!     coordinator.begin().enlist(&NORTH, &-cents).enlist(&SOUTH, &cents).commit().await
+//! }
+//! ```
+//!
+//! The guide is `docs/protocols/two_phase.md` in the repository.
 
 #[doc(inline)]
 pub use greenroom_protocols::two_phase::{
     Coordinator, Decision, EndpointName, InDoubt, NoVoteReason, Participant, ParticipantKey,
     Presumption, RowLocked, TableOperation, TableTransaction, Transaction, TransactionError,
-    TransactionId, TransactionalTable, TwoPhaseConfig, guide,
+    TransactionId, TransactionalTable, TwoPhaseConfig,
 };
 #[cfg(feature = "postgres")]
 #[doc(inline)]

@@ -8,7 +8,32 @@ use crate::error::ClusterError;
 /// A handle to the election of the cluster's leader, created by [`Cluster::election`]. Cheap to
 /// clone.
 ///
-#[doc = include_str!("../../docs/cluster/election.md")]
+/// A cluster has at most one leader at a time, which also runs the
+/// [singletons](Cluster::singleton). Each new leader has a higher fencing token. The same code runs
+/// on embedded Raft, on etcd and on a Kubernetes Lease.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use greenroom::cluster::Election;
+///
+/// # async fn delete_expired_carts(_token: u64) {}
+/// async fn clean_up_while_leading(election: &Election) {
+///     election
+///         .while_leading(async |leadership| {
+///             while let Some(epoch) = leadership.epoch() {
+///                 // The database refuses a token that is lower than one that it has seen.
+///                 delete_expired_carts(epoch.number()).await;
+///                 tokio::time::sleep(Duration::from_secs(60)).await;
+///             }
+///         })
+///         .await;
+/// }
+/// ```
+///
+/// The guide is `docs/cluster/election.md` in the repository.
 #[derive(Debug, Clone)]
 #[doc(alias = "Lease", alias = "leader election")]
 pub struct Election(LeaderElection);

@@ -1,4 +1,7 @@
 //! One builder for a Greenroom cluster.
+//!
+//! `greenroom::cluster` re-exports the stable items, and has an overview and an example. The guide
+//! is `docs/cluster/guide.md` in the repository.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -41,12 +44,3 @@ pub use error::ClusterError;
 pub use greenroom_protocols::release::Retired;
 pub use lock::Lock;
 pub use observe::NotReady;
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../docs/cluster/guide.md")]
-#[doc = include_str!("../../docs/cluster/discovery.md")]
-#[doc = include_str!("../../docs/cluster/postgres.md")]
-#[doc = include_str!("../../docs/cluster/takeover.md")]
-#[doc = include_str!("../../docs/cluster/etcd.md")]
-pub mod guide {}

@@ -1,5 +1,8 @@
 //! Distributed locks with leases and fencing tokens.
 //!
+//! `greenroom::lock` re-exports the stable items, and has an overview and an example. The guide is
+//! `docs/protocols/lock.md` in the repository.
+//!
 //! # Design
 //!
 //! The table remembers only the oldest waiter that has polled recently, and a release reserves the
@@ -24,11 +27,6 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::replicated_log::{ProposeError, ReplicatedLog, StateMachine};
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../docs/protocols/lock.md")]
-pub mod guide {}
 
 /// The shortest TTL, below which a lease would expire during its own renewal.
 const MIN_TTL: Duration = Duration::from_millis(100);

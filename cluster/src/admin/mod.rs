@@ -1,6 +1,24 @@
 //! The admin API, which the `greenroom` command uses, and the types of its responses.
 //!
-#![doc = include_str!("../../../docs/cluster/admin.md")]
+//! A node serves the API if `admin.listen` is set, and forwards requests to the other nodes. A tool
+//! can decode its JSON responses into the types of this module, such as [`NodeStatus`],
+//! [`MemberStatus`] and [`Listing`]. A failed request returns an [`ErrorBody`].
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom::unstable::admin::NodeStatus;
+//!
+//! /// Prints the response to `GET /v1/status`.
+//! fn print_status(status: &NodeStatus) {
+//!     println!("{} owns {} shards", status.node, status.shards);
+//!     for reason in &status.not_ready {
+//!         println!("it is not ready: {reason}");
+//!     }
+//! }
+//! ```
+//!
+//! The guide is `docs/cluster/admin.md` in the repository. It lists the routes.
 
 mod auth;
 mod backup;

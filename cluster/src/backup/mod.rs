@@ -1,4 +1,7 @@
 //! Online backups, and disaster recovery from a backup or from one surviving node.
+//!
+//! `greenroom::cluster::backup` re-exports the stable items, and has an overview and an example.
+//! The guide is `docs/cluster/backup.md` in the repository.
 
 mod error;
 mod offline;
@@ -11,8 +14,3 @@ pub use greenroom_protocols::backup::transfer::{Transfer, TransferProgress, Tran
 pub use greenroom_protocols::backup::{BackupInfo, RecoveredLog, verify};
 pub use offline::{Recovery, force_new_cluster, restore};
 pub use online::Store;
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/cluster/backup.md")]
-pub mod guide {}

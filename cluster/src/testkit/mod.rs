@@ -1,4 +1,7 @@
 //! Runs an application on a simulated cluster (feature `testkit`).
+//!
+//! `greenroom::testkit` re-exports the stable items, and has an overview and an example. The guide
+//! is `docs/cluster/simulation.md` in the repository.
 
 mod fault;
 mod handler_events;
@@ -17,8 +20,3 @@ pub use schema::{Schema, SchemaExt};
 pub use service::{ExternalService, ServiceError};
 pub use simulated_cluster::{SimulatedCluster, SimulatedClusterExt};
 pub use simulation::Simulation;
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/cluster/simulation.md")]
-pub mod guide {}

@@ -7,8 +7,8 @@
 //!
 //! [`for_seeds`] runs a scenario with a range of seeds and reports the seed that fails.
 //! [`for_schedules`] also injects faults, and shrinks a failing schedule to the faults that matter.
-//! The [`guide`] walks through finding a bug in a state machine, and [`check`] has checkers for
-//! linearizability and other properties.
+//! [`check`] has checkers for linearizability and other properties. The guide
+//! `docs/protocols/simulator.md` in the repository walks through finding a bug in a state machine.
 //!
 //! # Examples
 //!
@@ -78,9 +78,6 @@ mod seed_runner;
 mod stream;
 mod trace_hash;
 mod world;
-
-#[doc = include_str!("../../../docs/protocols/simulator.md")]
-pub mod guide {}
 
 pub use coverage::Coverage;
 pub use faults::{Fault, FaultMix, FaultSampler, Schedule, ScheduledFault, shrink};

@@ -101,7 +101,7 @@ impl<'a> Chunks<'a> {
 /// Streams a backup of all `journals` to `writer` while the node keeps running, and flushes it.
 ///
 /// It first waits until each log that runs on `journals` has caught up with its leader. See the
-/// [module documentation](super) for the consistency of the result. The node never waits for
+/// guide `docs/protocols/backup.md` for the consistency of the result. The node never waits for
 /// `writer`.
 ///
 /// # Errors

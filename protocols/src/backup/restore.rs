@@ -12,7 +12,7 @@ use crate::replicated_log::{ConfigurationError, MemberKind, NodeName, StoppedRep
 
 /// The settings for restoring a backup on one node of a new cluster.
 ///
-/// See the [module documentation](super) for an example.
+/// See the guide `docs/protocols/backup.md` for an example.
 #[derive(Debug, Clone)]
 #[must_use = "nothing is restored until `run` is called"]
 pub struct Restore {

@@ -1,4 +1,7 @@
 //! A distributed read-through cache with replication, invalidation and bounded staleness.
+//!
+//! `greenroom::cache` re-exports the stable items, and has an overview and an example. The guide is
+//! `docs/protocols/cache.md` in the repository.
 
 mod batcher;
 mod error;
@@ -14,8 +17,3 @@ pub use greenroom_protocols_core::cache::{DistributedCacheConfig, LoadError};
 
 pub use error::CacheError;
 pub use handle::{DistributedCache, DistributedCacheExt};
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/cache.md")]
-pub mod guide {}

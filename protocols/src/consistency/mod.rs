@@ -1,4 +1,7 @@
 //! Reads of replicated logs at four consistency levels, with session tokens.
+//!
+//! `greenroom::consistency` re-exports the stable items, and has an overview and an example. The
+//! guide is `docs/protocols/consistency.md` in the repository.
 
 mod error;
 mod frontier;
@@ -12,8 +15,3 @@ pub use handle::{Consistency, ConsistentLog};
 pub use log_set::LogSet;
 pub use token::SessionToken;
 pub use tracked::{Tracked, TrackedCommand, TrackedResponse};
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/consistency.md")]
-pub mod guide {}

@@ -1,4 +1,7 @@
 //! Conflict-free replicated data types (CRDTs), which every node can update without coordination.
+//!
+//! `greenroom::crdt` re-exports the stable items, and has an overview and an example. The guide is
+//! `docs/protocols/crdt.md` in the repository.
 
 mod any_replicator;
 mod any_value;
@@ -23,8 +26,3 @@ pub use greenroom_protocols_core::crdt::{
 };
 pub use handle::{CrdtSubscription, Replicator, ReplicatorExt};
 pub use voter_source::VoterSource;
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/crdt.md")]
-pub mod guide {}

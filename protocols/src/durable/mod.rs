@@ -1,4 +1,7 @@
 //! Durable entities: state, messages and timers that change in one atomic commit per command.
+//!
+//! `greenroom::durable` re-exports the stable items, and has an overview and an example. The guide
+//! is `docs/protocols/durable.md` in the repository.
 
 mod attempt;
 mod capability;
@@ -53,11 +56,6 @@ pub use projection::{
 pub use runtime::EntityRuntime;
 pub use sagas::SagaName;
 pub use schedule::{InvalidSchedule, Schedule, Tick};
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/durable.md")]
-pub mod guide {}
 
 // What exports and imports build on.
 pub(crate) use reshard::Resharder;

@@ -1,6 +1,27 @@
 //! Durable record storage with group commit and checksums.
 //!
-#![doc = include_str!("../../../docs/protocols/journal.md")]
+//! A [`Journal`] is an ordered store of records that survive a crash. Each record is addressed by a
+//! keyspace and an index, and all changes in one [`WriteBatch`] are applied atomically. The
+//! journals of a [`JournalStore`] share one [`Storage`], such as a [`FileStorage`], and its fsyncs.
+//! A `Cluster` opens its journals itself.
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom::unstable::journal::{Journal, JournalError, JournalExt, WriteBatch};
+//!
+//! const ORDERS: u8 = 0; // A keyspace.
+//!
+//! async fn store_order(journal: &Journal, index: u64) -> Result<(), JournalError> {
+//!     let mut batch = WriteBatch::default();
+//!     batch.put(ORDERS, index, b"3 apples".to_vec());
+//!
+//!     journal.write(batch).await?; // The batch is now durable.
+//!     Ok(())
+//! }
+//! ```
+//!
+//! The guide is `docs/protocols/journal.md` in the repository.
 
 mod checkpointed_log;
 #[cfg(feature = "testkit")]

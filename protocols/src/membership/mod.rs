@@ -1,4 +1,7 @@
 //! Cluster membership and failure detection by SWIM gossip.
+//!
+//! `greenroom::membership` re-exports the stable items, and has an overview and an example. The
+//! guide is `docs/protocols/membership.md` in the repository.
 
 mod builder;
 mod gossip_io;
@@ -43,11 +46,6 @@ pub use builder::{MembershipBuilder, MembershipError};
 use gossip_io::GossipHost;
 
 use crate::host::DriverMsg;
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/membership.md")]
-pub mod guide {}
 
 /// The error returned when this node is no longer a member: it has left, another node has taken its
 /// name, or its system is shutting down.

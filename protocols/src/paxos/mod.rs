@@ -1,4 +1,7 @@
 //! A write-once register: consensus on one value by single-decree Paxos.
+//!
+//! `greenroom::paxos` re-exports the stable items, and has an overview and an example. The guide is
+//! `docs/protocols/paxos.md` in the repository.
 
 mod error;
 mod handle;
@@ -9,8 +12,3 @@ mod golden_tests;
 
 pub use error::{PaxosError, StartError};
 pub use handle::{MAX_VALUE_SIZE, PaxosRegister, PaxosRegisterExt};
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/paxos.md")]
-pub mod guide {}

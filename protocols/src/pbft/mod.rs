@@ -1,4 +1,7 @@
 //! State machine replication that tolerates Byzantine faults, with PBFT.
+//!
+//! `greenroom::pbft` re-exports the stable items, and has an overview and an example. The guide is
+//! `docs/protocols/pbft.md` in the repository.
 
 mod config;
 mod error;
@@ -16,8 +19,3 @@ pub use error::{PbftError, StartError};
 pub use greenroom_protocols_core::pbft::PbftStatus;
 pub use handle::{Pbft, PbftExt};
 pub use keys::{PublicKey, SigningKey};
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/pbft.md")]
-pub mod guide {}

@@ -1,4 +1,4 @@
-//! Connections to PostgreSQL. [`postgres`](crate::postgres::guide) exports them, with the guide.
+//! Connections to PostgreSQL. [`postgres`](crate::postgres) exports them.
 
 mod connection;
 mod connector;

@@ -1,4 +1,7 @@
 //! A rate limit for a whole cluster, as a policy of a resilience pipeline.
+//!
+//! `greenroom::rate_limit` re-exports the stable items, and has an overview and an example. The
+//! guide is `docs/protocols/rate_limit.md` in the repository.
 
 mod host;
 mod limiter;
@@ -10,8 +13,3 @@ mod golden_tests;
 pub use greenroom_protocols_core::rate_limit::GlobalRateLimitConfig;
 
 pub use limiter::{GlobalRateLimiter, GlobalRateLimiterError, GlobalRateLimiterExt};
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/rate_limit.md")]
-pub mod guide {}

@@ -1,4 +1,7 @@
 //! State machine replication and leader election with Raft.
+//!
+//! `greenroom::replicated_log` re-exports the stable items, and has an overview and an example. The
+//! guide is `docs/protocols/replicated_log.md` in the repository.
 
 mod any_backend;
 mod any_state;
@@ -80,11 +83,6 @@ pub(crate) use snapshot_file::SnapshotFile;
 pub(crate) use snapshot_format::canonical_record;
 pub use snapshot_format::{SnapshotReader, SnapshotWriter};
 pub use state_machine::StateMachine;
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/replicated_log.md")]
-pub mod guide {}
 #[cfg(feature = "pbft")]
 pub(crate) use state_machine::{
     catch_codec_panic, decode_command, decode_state, encode_canonical_state,

@@ -1,4 +1,7 @@
 //! Sagas: crash-safe multi-step transactions with compensation, by orchestration or choreography.
+//!
+//! `greenroom::saga` re-exports the stable items, and has an overview and an example. The guide is
+//! `docs/protocols/saga.md` in the repository.
 
 mod admission;
 mod any_definition;
@@ -41,8 +44,3 @@ pub use step_context::StepContext;
 pub(crate) use step_context::{Outputs, StepWrites};
 
 pub use crate::durable::{SagaName, StepError};
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/saga.md")]
-pub mod guide {}

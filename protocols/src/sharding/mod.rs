@@ -1,4 +1,7 @@
 //! Cluster sharding: virtual actors distributed by key, each active on one node at a time.
+//!
+//! `greenroom::sharding` re-exports the stable items, and has an overview and an example. The guide
+//! is `docs/protocols/sharding.md` in the repository.
 
 mod coordinator;
 mod handle;
@@ -17,8 +20,3 @@ pub use handle::{Sharding, ShardingBuilder};
 pub use lease::ShardLease;
 
 pub use crate::membership::MemberId;
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/sharding.md")]
-pub mod guide {}

@@ -1,4 +1,7 @@
 //! Two-phase commit (2PC): atomic transactions across several participants.
+//!
+//! `greenroom::two_phase` re-exports the stable items, and has an overview and an example. The
+//! guide is `docs/protocols/two_phase.md` in the repository.
 
 #[cfg(feature = "testkit")]
 mod conformance;
@@ -35,11 +38,6 @@ pub use postgres_resource::{DatabaseError, PostgresResource, SqlOperation};
 pub use resource_manager::ResourceManager;
 pub use table_transaction::{RowLocked, TableTransaction};
 pub use transactional_table::{TableOperation, TransactionalTable};
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/protocols/two_phase.md")]
-pub mod guide {}
 
 /// A record that a participant persists for a transaction.
 pub type ParticipantRecord = core::ParticipantRecord<EndpointName>;

@@ -1,6 +1,23 @@
 //! Cluster sharding: shard assignment, leases, handoff and rebalancing.
 //!
-#![doc = include_str!("../../../../docs/internals/sharding.md")]
+//! [`shard_of`] maps each key to a shard, whose owner is recorded in a replicated [`ShardMap`]. The
+//! [`ShardCoordinator`] moves shards to the owners that [`rebalance()`] computes. A [`ShardRegion`]
+//! on every node renews that node's lease, as in Gray and Cheriton, *Leases* (SOSP 1989).
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom_protocols_core::sharding::{Hashing, WeightedNode, rebalance, shard_of};
+//!
+//! let shard_count = 16;
+//! let nodes = ["ann", "bea"].map(|node| WeightedNode { node, weight: 1 });
+//! let owners = rebalance(&nodes, shard_count, &[], Hashing::default());
+//!
+//! let shard = shard_of("account-7", shard_count);
+//! println!("the key is on {}", owners[shard as usize]);
+//! ```
+//!
+//! The guide is `docs/internals/sharding.md` in the repository.
 
 mod config;
 mod coordinator;

@@ -1,7 +1,35 @@
 //! Atomic commitment by two-phase commit with presumed abort or presumed commit (Mohan, Lindsay and
 //! Obermarck, *Transaction management in the R\* distributed database management system*, 1986).
 //!
-#![doc = include_str!("../../../../docs/internals/two_phase.md")]
+//! A [`Coordinator`] asks each [`Participant`] to prepare its operation and to vote. It commits if
+//! all participants vote yes and aborts otherwise, and then sends them the [`Decision`]. The
+//! [`Presumption`] determines which records and acknowledgments can be left out.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::collections::BTreeMap;
+//! use std::time::Duration;
+//!
+//! use greenroom_machine::Machine;
+//! use greenroom_protocols_core::two_phase::{Coordinator, CoordinatorInput, CoordinatorOutput};
+//!
+//! fn transfer(coordinator: &mut Coordinator<&'static str, i64>, now: Duration) {
+//!     let operations = BTreeMap::from([("north", -200), ("south", 200)]);
+//!     coordinator.handle(now, CoordinatorInput::Begin { id: 1, conflict_retries: 0, operations });
+//!
+//!     while let Some(output) = coordinator.poll_output() {
+//!         match output {
+//!             CoordinatorOutput::Send(participant, message) => { /* Send the message. */ }
+//!             CoordinatorOutput::Persist { record, .. } => { /* Append it to the log. */ }
+//!             CoordinatorOutput::Decided(id, result) => println!("{id} has ended: {result:?}"),
+//!         }
+//!     }
+//! }
+//! ```
+//!
+//! The guide is `docs/internals/two_phase.md` in the repository. It describes the messages and the
+//! guarantees.
 
 mod config;
 mod coordinator;
