@@ -26,7 +26,8 @@ use crate::node::{LocalNode, Topology};
 /// A builder for a node of a [`Cluster`], created by [`Cluster::builder`].
 ///
 /// Settings apply in the order of the calls, so a later source overrides an earlier one. Errors are
-/// reported by [`start`](Self::start). The [guide](crate::guide#configuration) lists the keys.
+/// reported by [`start`](Self::start). The guide `docs/cluster/guide.md#configuration` lists the
+/// keys.
 ///
 /// ```no_run
 /// # async fn demo(system: greenroom::System) -> Result<(), greenroom::cluster::ClusterError> {
@@ -118,8 +119,10 @@ impl ClusterBuilder {
         self.set_by("cluster.name", "cluster_name")
     }
 
-    /// Sets `cluster.id`, the ID of the latest [recovery](crate::backup::guide). Nodes with
-    /// different IDs refuse to connect. Default: 0, for a cluster that was never recovered.
+    /// Sets `cluster.id`, the ID of the latest recovery. Nodes with different IDs refuse to
+    /// connect. Default: 0, for a cluster that was never recovered.
+    ///
+    /// See `docs/cluster/backup.md`.
     pub fn cluster_id(mut self, id: u8) -> Self {
         self.config.cluster_id = id;
         self.set_by("cluster.id", "cluster_id")
@@ -182,8 +185,10 @@ impl ClusterBuilder {
         self.set_by("tls", "tls")
     }
 
-    /// Sets `etcd.endpoints`, the client URLs of the [etcd](crate::guide#etcd) cluster that
-    /// replaces embedded Raft, such as `https://etcd-1:2379`. Default: none.
+    /// Sets `etcd.endpoints`, the client URLs of the etcd cluster that replaces embedded Raft, such
+    /// as `https://etcd-1:2379`. Default: none.
+    ///
+    /// See `docs/cluster/etcd.md`.
     #[cfg(feature = "etcd")]
     pub fn etcd(self, endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
@@ -191,8 +196,9 @@ impl ClusterBuilder {
         self.apply(|config| config.set("etcd.endpoints", &endpoints, "`ClusterBuilder::etcd`"))
     }
 
-    /// Sets `postgres.url`, the [PostgreSQL](crate::guide#postgresql) database that stores events
-    /// and journals. Default: none.
+    /// Sets `postgres.url`, the PostgreSQL database that stores events and journals. Default: none.
+    ///
+    /// See `docs/cluster/postgres.md`.
     #[cfg(feature = "postgres")]
     pub fn postgres(self, url: impl Into<String>) -> Self {
         let url: String = url.into();

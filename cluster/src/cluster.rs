@@ -28,7 +28,8 @@ use crate::stored_types::Registered;
 ///
 /// A name has 1 to 30 ASCII letters, digits, hyphens, dots or underscores, and each can be started
 /// once per node. On the first start of a cluster with embedded Raft, the methods that use
-/// replicated state wait until all voters are running. The [guide](crate::guide) has examples.
+/// replicated state wait until all voters are running. The guide `docs/cluster/guide.md` has
+/// examples.
 #[derive(Clone)]
 pub struct Cluster(pub(crate) Arc<Inner>);
 
@@ -80,15 +81,17 @@ impl Cluster {
         &self.0.membership
     }
 
-    /// Returns the addresses that the last successful [discovery](crate::guide#discovery) lookup
-    /// found, whether or not a node runs there. Empty until then, and if no source is configured.
+    /// Returns the addresses that the last successful discovery lookup found, whether or not a node
+    /// runs there. Empty until then, and if no source is configured.
+    ///
+    /// See `docs/cluster/discovery.md`.
     #[must_use]
     pub fn discovered_addresses(&self) -> Vec<String> {
         self.backend().discovered_addresses()
     }
 
     /// Returns this node's journal `name`, which is durable but not replicated. It is stored in the
-    /// data directory, or under the node's name in [PostgreSQL](crate::guide#postgresql).
+    /// data directory, or under the node's name in PostgreSQL.
     #[must_use]
     pub fn journal(&self, name: &str) -> Journal {
         self.backend().journal(name)

@@ -54,16 +54,16 @@ use crate::node::Check;
 use crate::stored_types::{KeyType, Registered};
 
 impl Cluster {
-    /// Starts this node's replica of the [replicated
-    /// log](greenroom_protocols::replicated_log::guide) `name`. Call it on every voter, and on each
+    /// Starts this node's replica of the replicated log `name`. Call it on every voter, and on each
     /// other node that uses the log.
+    ///
+    /// See `docs/protocols/replicated_log.md`.
     ///
     /// The first start of a log waits until all voters have called this method, so open several
     /// logs in the same order on all nodes. To add a log in a rolling upgrade, use
     /// [`log_in_background`](Self::log_in_background).
     ///
-    /// On [etcd](crate::guide#etcd), call it only on the nodes that use the log. It waits for no
-    /// others.
+    /// On etcd, call it only on the nodes that use the log. It waits for no others.
     ///
     /// # Errors
     ///
@@ -133,9 +133,11 @@ impl Cluster {
         self.tasks().spawn_shared("start of a log", start)
     }
 
-    /// Starts the [sharded](greenroom_protocols::sharding::guide) actor type `name`, with one actor
-    /// per key on one node at a time. `factory` creates an actor from its key and the lease on its
-    /// shard, with which it can fence writes to its own database.
+    /// Starts the sharded actor type `name`, with one actor per key on one node at a time.
+    /// `factory` creates an actor from its key and the lease on its shard, with which it can fence
+    /// writes to its own database.
+    ///
+    /// See `docs/protocols/sharding.md`.
     ///
     /// The actors run only on the nodes that have started their type, so a type can be added in a
     /// rolling upgrade or confined to some nodes. The others use
@@ -245,11 +247,12 @@ impl Cluster {
         self.registry().add_check(check);
     }
 
-    /// Starts this node's part of the [sagas](greenroom_protocols::saga::guide) `name`.
-    /// They are stored in the cluster or in [PostgreSQL](crate::guide#postgresql), and another node
-    /// [takes them over](crate::guide#takeover) if theirs fails or leaves. Waits until a majority
-    /// of the voters is running, or on [etcd](crate::guide#etcd), until etcd responds. A cluster on
-    /// etcd needs `postgres.url` for this method.
+    /// Starts this node's part of the sagas `name`. They are stored in the cluster or in
+    /// PostgreSQL, and another node takes them over if theirs fails or leaves. Waits until a
+    /// majority of the voters is running, or on etcd, until etcd responds. A cluster on etcd needs
+    /// `postgres.url` for this method.
+    ///
+    /// See `docs/protocols/saga.md` and `docs/cluster/takeover.md`.
     ///
     /// Like [sharded actors](Self::sharded_actors), the sagas run only on the nodes that have
     /// started them.
@@ -318,11 +321,11 @@ impl Cluster {
         Ok(Sagas::client(&runtime, name.into().as_str()))
     }
 
-    /// Starts the service `name` of a
-    /// [choreography](greenroom_protocols::saga::guide#choreography), which runs the given `steps`
-    /// of each saga of `definition`. Nodes that have the same step share its work. The sagas are
-    /// stored like [orchestrated ones](Self::sagas), so this waits for a majority of the voters
-    /// too.
+    /// Starts the service `name` of a choreography, which runs the given `steps` of each saga of
+    /// `definition`. Nodes that have the same step share its work. The sagas are stored like
+    /// [orchestrated ones](Self::sagas), so this waits for a majority of the voters too.
+    ///
+    /// See `docs/protocols/saga.md#choreography`.
     ///
     /// # Errors
     ///
@@ -404,10 +407,11 @@ impl Cluster {
         self.registry().start_named("singleton", name, start).await
     }
 
-    /// Returns this node's [two-phase commit](greenroom_protocols::two_phase::guide) coordinator,
-    /// which the first call starts. Its decisions are replicated, so a voter, or on
-    /// [etcd](crate::guide#etcd) any other node, finishes its transactions if this node is down for
-    /// 10 s.
+    /// Returns this node's two-phase commit coordinator, which the first call starts. Its decisions
+    /// are replicated, so a voter, or on etcd any other node, finishes its transactions if this
+    /// node is down for 10 s.
+    ///
+    /// See `docs/protocols/two_phase.md`.
     ///
     /// # Errors
     ///
@@ -446,8 +450,8 @@ impl Cluster {
     }
 
     /// Recovers `resource` and starts the two-phase commit participant `key` for it, which the
-    /// coordinators of all nodes can enlist. Start each key on only one node at a
-    /// time; see [takeover](crate::guide#takeover).
+    /// coordinators of all nodes can enlist. Start each key on only one node at a time; see
+    /// `docs/cluster/takeover.md`.
     ///
     /// # Errors
     ///
@@ -586,9 +590,10 @@ impl ClusterExt for Cluster {
     feature = "rate-limit"
 ))]
 impl Cluster {
-    /// Starts this node's replica of the log `name`, whose reads choose a
-    /// [consistency level](greenroom_protocols::consistency::guide). One session token covers all
-    /// logs that this method starts, of which there can be 16.
+    /// Starts this node's replica of the log `name`, whose reads choose a consistency level. One
+    /// session token covers all logs that this method starts, of which there can be 16.
+    ///
+    /// See `docs/protocols/consistency.md`.
     ///
     /// The log starts like that of [`log`](Self::log), and they share their names. Their formats
     /// differ, so a log must always be opened with the same method, on all nodes.
@@ -626,9 +631,10 @@ impl Cluster {
         self.start_with_statistics("log", name, start).await
     }
 
-    /// Starts this node's part of the [Paxos register](greenroom_protocols::paxos::guide) `name`,
-    /// in which the cluster chooses one value. Call it on every voter, and on each other node that
-    /// proposes or reads the value.
+    /// Starts this node's part of the Paxos register `name`, in which the cluster chooses one
+    /// value. Call it on every voter, and on each other node that proposes or reads the value.
+    ///
+    /// See `docs/protocols/paxos.md`.
     ///
     /// The register does not use the replicated logs. With `cluster.expected_voters`, this method
     /// waits until the voters are known, and otherwise it waits for no other node.
@@ -654,10 +660,12 @@ impl Cluster {
             .await
     }
 
-    /// Starts this node's member of the [PBFT group](greenroom_protocols::pbft::guide) `name`,
-    /// which replicates `A` despite Byzantine faults. Call it on each replica and client in
-    /// `config`. It uses a node-local [journal](Self::journal), and waits neither for Raft nor for
-    /// other nodes. A cluster on etcd needs `postgres.url` for this method.
+    /// Starts this node's member of the PBFT group `name`, which replicates `A` despite Byzantine
+    /// faults. Call it on each replica and client in `config`. It uses a node-local
+    /// [journal](Self::journal), and waits neither for Raft nor for other nodes. A cluster on etcd
+    /// needs `postgres.url` for this method.
+    ///
+    /// See `docs/protocols/pbft.md`.
     ///
     /// # Errors
     ///
@@ -683,13 +691,14 @@ impl Cluster {
         self.start_with_statistics("PBFT group", name, start).await
     }
 
-    /// Starts this node's replica of `name`, a map from keys `K` to
-    /// [CRDTs](greenroom_protocols::crdt::guide) `T`. Start it on every node, with the same types.
-    /// It needs no Raft quorum.
+    /// Starts this node's replica of `name`, a map from keys `K` to CRDTs `T`. Start it on every
+    /// node, with the same types. It needs no Raft quorum.
     ///
-    /// Unless `config` lists initial nodes, its [voters](greenroom_protocols::crdt::guide#voters)
-    /// are those of the cluster, or are kept in etcd. A durable replicator uses a node-local
-    /// [journal](Self::journal).
+    /// See `docs/protocols/crdt.md`.
+    ///
+    /// Unless `config` lists initial nodes, its voters are those of the cluster, or are kept in
+    /// etcd. A durable replicator uses a node-local [journal](Self::journal). See
+    /// `docs/protocols/crdt.md#voters`.
     ///
     /// # Errors
     ///
@@ -711,9 +720,11 @@ impl Cluster {
         self.start_with_statistics("replicator", name, start).await
     }
 
-    /// Makes this node a host of the [distributed cache](greenroom_protocols::cache::guide) `name`.
-    /// `loader` reads the value of a key from the source of truth. Call it on every node that uses
-    /// the cache. It waits neither for other nodes nor for Raft.
+    /// Makes this node a host of the distributed cache `name`. `loader` reads the value of a key
+    /// from the source of truth. Call it on every node that uses the cache. It waits neither for
+    /// other nodes nor for Raft.
+    ///
+    /// See `docs/protocols/cache.md`.
     ///
     /// Each load calls a clone of `loader`, which can therefore own a client or an `Arc`.
     ///
@@ -742,9 +753,10 @@ impl Cluster {
         self.start_with_statistics("cache", name, start).await
     }
 
-    /// Starts this node's part in the [cluster-wide rate
-    /// limit](greenroom_protocols::rate_limit::guide) `name`. Add it to a pipeline with
+    /// Starts this node's part in the cluster-wide rate limit `name`. Add it to a pipeline with
     /// `.leased_rate_limit(limiter.local())`.
+    ///
+    /// See `docs/protocols/rate_limit.md`.
     ///
     /// It uses only the membership, so it neither waits for other nodes nor needs a quorum.
     ///

@@ -11,10 +11,11 @@ use crate::error::ClusterError;
 use crate::stored_types::Registered;
 
 impl Cluster {
-    /// Hosts the [durable entities](greenroom_protocols::durable::guide) of type `E`, which are
-    /// stored in the cluster or in [PostgreSQL](crate::guide#postgresql). `factory` creates the
-    /// part of an entity that is not stored. A cluster on [etcd](crate::guide#etcd) needs
+    /// Hosts the durable entities of type `E`, which are stored in the cluster or in PostgreSQL.
+    /// `factory` creates the part of an entity that is not stored. A cluster on etcd needs
     /// `postgres.url` for this method.
+    ///
+    /// See `docs/protocols/durable.md`.
     ///
     /// The entities run only on the nodes that have started their type. The others use
     /// [`durable_client`](Self::durable_client). Waits until a majority of the voters is running,
@@ -79,9 +80,10 @@ impl Cluster {
         Ok(self.entity_runtime().await?.entities())
     }
 
-    /// Runs a [projection](greenroom_protocols::durable::guide#projections) for the shards that
-    /// this node owns. Call it on each node that hosts the entities, after
-    /// [`durable`](Self::durable).
+    /// Runs a projection for the shards that this node owns. Call it on each node that hosts the
+    /// entities, after [`durable`](Self::durable).
+    ///
+    /// See `docs/protocols/durable.md#projections`.
     ///
     /// # Errors
     ///

@@ -9,8 +9,9 @@ use greenroom_protocols::replicated_log::ReplicatedLog;
 use crate::cluster::Cluster;
 use crate::error::ClusterError;
 
-/// A handle to a [distributed lock](greenroom_protocols::lock::guide), created by
-/// [`Cluster::lock`]. Cheap to clone.
+/// A handle to a distributed lock, created by [`Cluster::lock`]. Cheap to clone.
+///
+/// See `docs/protocols/lock.md`.
 #[derive(Debug, Clone)]
 pub struct Lock {
     log: ReplicatedLog<Locks>,

@@ -17,8 +17,10 @@ pub enum Store {
 }
 
 impl Cluster {
-    /// Streams a [backup](crate::backup::guide) of `store` to `writer`, while the node keeps
-    /// serving. It has every write that was acknowledged before the call.
+    /// Streams a backup of `store` to `writer`, while the node keeps serving. It has every write
+    /// that was acknowledged before the call.
+    ///
+    /// See `docs/cluster/backup.md`.
     ///
     /// # Errors
     ///

@@ -31,11 +31,11 @@ impl Cluster {
     /// node that joins as a voter must have been promoted in each of them; a learner does not wait
     /// for that, but must reach the stores of entities and sagas through a voter. If the node has
     /// sharded actors or entities, it needs a lease, and a running node that it reaches must take
-    /// their shards. No write of theirs may have waited longer than `health.max_write_age`, 3 s
-    /// by default. With PostgreSQL, at least one of the databases must meet that limit, respond
-    /// and be writable. A node that is [impaired](crate::guide#health-and-inspection) is not ready
-    /// while another is healthy. Nor is one that starts without the code for stored data or pending
-    /// work, unless that is [retired](Self::retire).
+    /// their shards. No write of theirs may have waited longer than `health.max_write_age`, 3 s by
+    /// default. With PostgreSQL, at least one of the databases must meet that limit, respond and be
+    /// writable. A node that is impaired is not ready while another is healthy. Nor is one that
+    /// starts without the code for stored data or pending work, unless that is
+    /// [retired](Self::retire). See `docs/cluster/guide.md#health-and-inspection`.
     ///
     /// # Errors
     ///

@@ -43,8 +43,10 @@ pub enum ClusterFault {
     Delay(usize, Duration),
     /// Every other attempt of the node to call a durable entity, or to deliver messages or timers
     /// to one, is held back, starting with the first. The sender learns at once that the outcome is
-    /// unknown, and retries. The attempt [arrives](super::guide#late-requests) this much later,
-    /// even if the fault is healed or the node crashes meanwhile.
+    /// unknown, and retries. The attempt arrives this much later, even if the fault is healed or
+    /// the node crashes meanwhile.
+    ///
+    /// See `docs/cluster/simulation.md#late-requests`.
     LateAttempts(usize, Duration),
     /// Each write that the node starts takes this much longer, even if the fault is healed
     /// meanwhile. After 10 s without progress, a replica gives up on its disk, and the node exits
@@ -67,9 +69,10 @@ pub enum ClusterFault {
     ServiceDown(&'static str),
     /// The service executes the calls, but its replies are lost.
     ServiceLosesReplies(&'static str),
-    /// Every other call to the service times out, starting with the first. Its request
-    /// [arrives](super::guide#late-requests) this long after the timeout, even if the fault is
-    /// healed.
+    /// Every other call to the service times out, starting with the first. Its request arrives this
+    /// long after the timeout, even if the fault is healed.
+    ///
+    /// See `docs/cluster/simulation.md#late-requests`.
     ServiceLateRequests(&'static str, Duration),
 }
 

@@ -26,7 +26,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// The nodes of one run of a [`Simulation`](super::Simulation). `T` is what the setup function
 /// returns on each node. The nodes are numbered from 0, and are named `n0`, `n1` and so on.
 ///
-/// The [guide](super::guide) has examples.
+/// The guide `docs/cluster/simulation.md` has examples.
 pub struct SimulatedCluster<T> {
     pub(super) run: Rc<Run>,
     pub(super) handles: PhantomData<T>,
@@ -241,8 +241,10 @@ impl<T: 'static> SimulatedCluster<T> {
         self.run.nodes.fast_forward(duration).await;
     }
 
-    /// Heals all faults, and waits until the cluster has [finished its
-    /// work](super::guide#built-in-checks). It also runs before and after the test.
+    /// Heals all faults, and waits until the cluster has finished its work. It also runs before and
+    /// after the test.
+    ///
+    /// See `docs/cluster/simulation.md#built-in-checks`.
     ///
     /// # Panics
     ///

@@ -39,7 +39,7 @@ The usual causes, and what to use instead:
 type Test<'a> = dyn Fn(Rc<Run>) -> LocalBoxFuture<'a, ()> + 'a;
 
 /// A deterministic test of an application, which runs real [`Cluster`]s on a simulated network,
-/// disk and clock. See the [guide](super::guide).
+/// disk and clock. See the guide `docs/cluster/simulation.md`.
 ///
 /// The method is that of FoundationDB (Zhou et al., SIGMOD 2021, section 4).
 ///
@@ -198,8 +198,9 @@ impl<T: 'static> Simulation<T> {
     ///
     /// # Panics
     ///
-    /// Panics with a [report](super::guide#reading-a-failure) if `test` panics, a
-    /// [built-in check](super::guide#built-in-checks) fails, or two runs of one seed differ.
+    /// Panics with a report if `test` panics, a built-in check fails, or two runs of one seed
+    /// differ. See `docs/cluster/simulation.md#reading-a-failure` and
+    /// `docs/cluster/simulation.md#built-in-checks`.
     #[track_caller]
     #[expect(clippy::needless_pass_by_value, reason = "callers pass a closure")]
     pub fn run(&self, seeds: Range<u64>, test: impl AsyncFn(&SimulatedCluster<T>)) {

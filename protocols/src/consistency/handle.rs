@@ -19,8 +19,8 @@ use crate::statistics::{Sample, Statistics, samples};
 /// Equal to the time that a log waits for a leader, which is enough for several elections.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The guarantee of a read, from the strongest to the weakest. The [guide](super::guide#levels)
-/// compares them.
+/// The guarantee of a read, from the strongest to the weakest. The guide
+/// `docs/protocols/consistency.md#levels` compares them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {

@@ -6,9 +6,11 @@ use std::future::ready;
 use futures::future::BoxFuture;
 use greenroom_machine::NodeName;
 
-/// The source of the [voters](super::guide#voters) of a replicator, for
-/// [`start_with_voters`](super::ReplicatorExt::start_with_voters). All nodes must agree on
-/// the voters, so they cannot come from the membership.
+/// The source of the voters of a replicator, for
+/// [`start_with_voters`](super::ReplicatorExt::start_with_voters). All nodes must agree on the
+/// voters, so they cannot come from the membership.
+///
+/// See `docs/protocols/crdt.md#voters`.
 pub trait VoterSource: Send + Sync + 'static {
     /// Waits until at least one voter is known, and returns the voters or the reason why it cannot.
     /// It is called before each request that needs other nodes, and is cancelled after
@@ -16,7 +18,9 @@ pub trait VoterSource: Send + Sync + 'static {
     fn voters(&self) -> BoxFuture<'_, Result<BTreeSet<NodeName>, String>>;
 
     /// Returns whether `node`, which has left the cluster gracefully, is expected to return.
-    /// Otherwise it is [removed](super::guide#pruning). Default: `false`.
+    /// Otherwise it is removed. Default: `false`.
+    ///
+    /// See `docs/protocols/crdt.md#pruning`.
     fn expects_back(&self, node: &NodeName) -> bool {
         let _ = node;
         false

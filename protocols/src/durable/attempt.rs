@@ -10,7 +10,9 @@ use greenroom_resilience::{Backoff, Jitter, Outcome};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// A [task](super::guide#tasks), as its attempts and the handler of its outcome see it.
+/// A task, as its attempts and the handler of its outcome see it.
+///
+/// See `docs/protocols/durable.md#tasks`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(alias = "activity")]
 #[non_exhaustive]
@@ -137,8 +139,9 @@ impl TaskKind {
     }
 }
 
-/// An error from one attempt of a [task](crate::durable::guide#tasks) or of a step of a
-/// [saga](crate::saga::guide).
+/// An error from one attempt of a task or of a step of a [saga](crate::saga).
+///
+/// See `docs/protocols/durable.md#tasks`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StepError {

@@ -95,9 +95,11 @@ impl DurableConfig {
         self
     }
 
-    /// Sets for how long events are [kept](super::guide#history) after a snapshot has included
-    /// them. They are also kept until all projections have handled them. With a retention, a state
-    /// cannot be [rebuilt](super::guide#rebuilding-a-state). Default: `None`, or forever.
+    /// Sets for how long events are kept after a snapshot has included them. They are also kept
+    /// until all projections have handled them. With a retention, a state cannot be rebuilt.
+    /// Default: `None`, or forever.
+    ///
+    /// See `docs/protocols/durable.md#history` and `docs/protocols/durable.md#rebuilding-a-state`.
     pub fn event_retention(mut self, duration: impl Into<Option<Duration>>) -> Self {
         self.event_retention = duration.into();
         self
@@ -139,8 +141,10 @@ impl DurableConfig {
         self
     }
 
-    /// Sets the most pending [tasks](super::guide#tasks) of one entity, which keeps their names in
-    /// memory. Beyond that, a command that starts one is refused as overloaded. Default: 1,000.
+    /// Sets the most pending tasks of one entity, which keeps their names in memory. Beyond that, a
+    /// command that starts one is refused as overloaded. Default: 1,000.
+    ///
+    /// See `docs/protocols/durable.md#tasks`.
     pub const fn max_tasks(mut self, count: usize) -> Self {
         self.max_tasks = count;
         self

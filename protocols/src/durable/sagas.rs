@@ -1,7 +1,7 @@
 //! What entities need to know about sagas: their limits, their shards, and [`SagaRecipient`].
 //!
-//! The [sagas](crate::saga::guide) of one name run on the shards of an entity type of their own.
-//! That code builds on this module, and registers itself with the runtime.
+//! The [sagas](crate::saga) of one name run on the shards of an entity type of their own. That code
+//! builds on this module, and registers itself with the runtime.
 
 use std::any::Any;
 use std::borrow::Cow;

@@ -133,17 +133,20 @@ pub trait Storage: Send + 'static {
         max_bytes: usize,
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError>;
 
-    /// Returns the lowest [cluster ID](crate::backup#cluster-ids-and-fencing-tokens) of all
-    /// journals in the storage. Override it if the storage is restored by other means than a
-    /// [`Restore`](crate::backup::Restore), which records the ID in each journal. Default: 0.
+    /// Returns the lowest cluster ID of all journals in the storage. Override it if the storage is
+    /// restored by other means than a [`Restore`](crate::backup::Restore), which records the ID in
+    /// each journal. Default: 0.
+    ///
+    /// See `docs/protocols/backup.md#cluster-ids-and-fencing-tokens`.
     fn cluster_id(&self) -> u8 {
         0
     }
 
     /// Returns a local directory that is as durable as the records, and that only this storage
-    /// uses. Replicas create it, and keep [large
-    /// states](crate::replicated_log::guide#states-on-disk) there. Default: `None`, so that each
+    /// uses. Replicas create it, and keep large states there. Default: `None`, so that each
     /// snapshot is copied into the journal.
+    ///
+    /// See `docs/protocols/replicated_log.md#states-on-disk`.
     fn directory(&self) -> Option<PathBuf> {
         None
     }

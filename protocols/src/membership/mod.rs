@@ -60,7 +60,8 @@ pub struct NotAMember;
 /// When gossip declares a member down, the remoting layer marks it down too: references to its
 /// actors terminate, and their watchers are notified. Set
 /// [`down_after`](greenroom::remote::NodeBuilder::down_after) to `Duration::MAX`, or the remoting
-/// layer also marks peers down by its own timeout. The [guide] has an example.
+/// layer also marks peers down by its own timeout. The guide `docs/protocols/membership.md` has an
+/// example.
 #[derive(Clone)]
 #[doc(alias = "Cluster", alias = "SWIM")]
 pub struct Membership {

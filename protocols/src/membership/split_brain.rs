@@ -26,8 +26,8 @@ impl Membership {
     ///
     /// Both sides keep running until the decision, so the surviving side must wait longer than
     /// `stable_after` before it takes over the work of lost members. No strategy is safe in every
-    /// case: see [`split_brain`](greenroom_protocols_core::split_brain). Use a [replicated
-    /// log](crate::replicated_log::guide) for work that must never run twice.
+    /// case: see [`split_brain`](greenroom_protocols_core::split_brain). Use a
+    /// [replicated log](crate::replicated_log) for work that must never run twice.
     ///
     /// ```no_run
     /// use std::time::Duration;

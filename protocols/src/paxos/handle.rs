@@ -34,7 +34,8 @@ pub const MAX_VALUE_SIZE: usize = 64 << 10;
 const VERSION: u32 = 1;
 
 /// A handle to this node's part of a write-once register with a value of type `V`. Cheap to clone.
-/// The register runs until its system shuts down. The [guide](super::guide) has an example.
+/// The register runs until its system shuts down. The guide `docs/protocols/paxos.md` has an
+/// example.
 pub struct PaxosRegister<V> {
     driver: ActorRef<DriverMsg<PaxosHost>>,
     shared: Arc<Shared>,

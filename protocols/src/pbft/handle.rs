@@ -33,8 +33,10 @@ const IDENTITY_KEYSPACE: u8 = 128;
 /// How much longer than the request timeout a caller waits for a member that is busy.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// A handle to this node's member of a [PBFT group](super::guide). Cheap to clone. The member runs
-/// until its system shuts down.
+/// A handle to this node's member of a PBFT group. Cheap to clone. The member runs until its system
+/// shuts down.
+///
+/// See `docs/protocols/pbft.md`.
 pub struct Pbft<A: StateMachine> {
     actor: ActorRef<DriverMsg<MemberHost>>,
     counters: Arc<Counters>,

@@ -35,8 +35,8 @@ pub(crate) const OWNERS_SCHEMA_SQL: &str = "
         name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
     )";
 
-/// The address, credentials and TLS settings of a database. The [guide](crate::postgres::guide) has
-/// an example.
+/// The address, credentials and TLS settings of a database. The guide `docs/protocols/postgres.md`
+/// has an example.
 #[derive(Clone)]
 pub struct Postgres {
     config: Config,
@@ -230,9 +230,9 @@ impl Postgres {
     /// Calls `password` with the name of the host before each new connection, for short-lived
     /// tokens such as those of AWS IAM. It overrides `password` and `password_file` in the URL.
     ///
-    /// An error, or a password that the server refuses, counts as an
-    /// [outage](crate::postgres::guide#outages). The call is cancelled after twice the
-    /// `connect_timeout`, which is 10 s by default.
+    /// An error, or a password that the server refuses, counts as an outage. The call is cancelled
+    /// after twice the `connect_timeout`, which is 10 s by default. See
+    /// `docs/protocols/postgres.md#outages`.
     ///
     /// ```
     /// # use greenroom::postgres::{Postgres, PostgresError};
@@ -285,9 +285,11 @@ impl Postgres {
         self
     }
 
-    /// Sets the [cluster ID](crate::backup#cluster-ids-and-fencing-tokens). After the database was
-    /// restored, use a higher one than ever before, so that sagas and coordinators do not reuse the
-    /// idempotency keys and transaction IDs that were lost. Default: 0.
+    /// Sets the cluster ID. After the database was restored, use a higher one than ever before, so
+    /// that sagas and coordinators do not reuse the idempotency keys and transaction IDs that were
+    /// lost. Default: 0.
+    ///
+    /// See `docs/protocols/backup.md#cluster-ids-and-fencing-tokens`.
     #[must_use]
     pub const fn cluster_id(mut self, id: u8) -> Self {
         self.cluster_id = id;

@@ -178,8 +178,8 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// It takes one sooner if the commands since the last snapshot add up to both 32 MiB and half
     /// the size of that snapshot. It takes one later if the state is large: after no fewer commands
     /// than one for each 4 KiB by which the last snapshot exceeds 4 MiB, up to 262,144. The files
-    /// that a snapshot [links](super::guide#states-on-disk) do not count, and 12 MiB of commands
-    /// then suffice.
+    /// that a snapshot links do not count, and 12 MiB of commands then suffice. See
+    /// `docs/protocols/replicated_log.md#states-on-disk`.
     pub fn snapshot_every(mut self, commands: u64) -> Self {
         self.options.snapshot_every = commands.max(1);
         self
@@ -187,8 +187,9 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
 
     /// Sets the existing `directory` in which the state machine may [create](StateMachine::create)
     /// temporary files. A state may not use it until it has grown. If it is on another file system
-    /// than the journal, a [state on disk](super::guide#states-on-disk) is copied for each
-    /// snapshot.
+    /// than the journal, a state on disk is copied for each snapshot.
+    ///
+    /// See `docs/protocols/replicated_log.md#states-on-disk`.
     ///
     /// Default: the [directory](crate::journal::Storage::directory) of the journal's storage, or
     /// else [`std::env::temp_dir`], which is in memory on some systems and read-only in others.
@@ -200,8 +201,10 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         self
     }
 
-    /// Sets the rate at which the replica [verifies its files](super::guide#damaged-files) in the
-    /// background, and the `interval` before each pass. Default: 4 MiB per second, and 1 minute.
+    /// Sets the rate at which the replica verifies its files in the background, and the `interval`
+    /// before each pass. Default: 4 MiB per second, and 1 minute.
+    ///
+    /// See `docs/protocols/replicated_log.md#damaged-files`.
     pub fn verification(mut self, bytes_per_second: NonZeroU64, interval: Duration) -> Self {
         self.options.verification = VerificationConfig {
             bytes_per_second,
@@ -210,8 +213,9 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         self
     }
 
-    /// Sets the `bytes` that a [repair](super::guide#damaged-files) must leave free on the disk.
-    /// Default: 0.
+    /// Sets the `bytes` that a repair must leave free on the disk. Default: 0.
+    ///
+    /// See `docs/protocols/replicated_log.md#damaged-files`.
     pub fn disk_reserve(mut self, bytes: u64) -> Self {
         self.options.disk_reserve = bytes;
         self

@@ -25,12 +25,14 @@ pub struct JournalInfo {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JournalItem<'a> {
     /// One record of the latest snapshot of a replicated log. A state is one record unless it
-    /// [writes several](crate::replicated_log::StateMachine::write_snapshot). The files of a
-    /// [state on disk](crate::replicated_log::guide#states-on-disk) are left out.
+    /// [writes several](crate::replicated_log::StateMachine::write_snapshot). The files of a state
+    /// on disk are left out.
+    ///
+    /// See `docs/protocols/replicated_log.md#states-on-disk`.
     Snapshot {
         /// The index of the last entry that the snapshot includes.
         index: u64,
-        /// The data as a [`codec`](greenroom::codec::guide) record. Empty if the snapshot has none.
+        /// The data as a [`codec`](greenroom::codec) record. Empty if the snapshot has none.
         state: &'a [u8],
     },
     /// An entry of a replicated log. The last entries may not have been committed.
@@ -39,7 +41,7 @@ pub enum JournalItem<'a> {
         index: u64,
         /// The term of the leader that created the entry.
         term: u64,
-        /// The command as a [`codec`](greenroom::codec::guide) record, if the entry has one.
+        /// The command as a [`codec`](greenroom::codec) record, if the entry has one.
         command: Option<&'a [u8]>,
         /// The new members, if the entry changes them.
         members: Option<&'a Configuration>,

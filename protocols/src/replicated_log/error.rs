@@ -74,8 +74,10 @@ pub enum ProposeError {
         /// The maximum number of sessions.
         limit: u64,
     },
-    /// A file of the local replica is [damaged](super::guide#damaged-files). The text names it. The
-    /// read had no effect; read from another replica, or retry once this one is repaired.
+    /// A file of the local replica is damaged. The text names it. The read had no effect; read from
+    /// another replica, or retry once this one is repaired.
+    ///
+    /// See `docs/protocols/replicated_log.md#damaged-files`.
     #[error("{0}")]
     Damaged(String),
 }

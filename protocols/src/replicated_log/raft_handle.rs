@@ -146,8 +146,10 @@ impl RaftHandle {
         })
     }
 
-    /// Reads all [files](super::guide#damaged-files) of this replica's state and of its snapshot,
-    /// as fast as the disk allows, and returns their size in bytes. Damage starts a repair.
+    /// Reads all files of this replica's state and of its snapshot, as fast as the disk allows, and
+    /// returns their size in bytes. Damage starts a repair.
+    ///
+    /// See `docs/protocols/replicated_log.md#damaged-files`.
     ///
     /// # Errors
     ///

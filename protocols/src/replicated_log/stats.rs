@@ -30,7 +30,9 @@ pub struct ReplicaInfo {
     pub is_throttling: bool,
     /// The number of terms in which this replica has been the leader or learned of one.
     pub elections: u64,
-    /// Whether a file of this replica is [damaged](crate::replicated_log::guide#damaged-files).
+    /// Whether a file of this replica is damaged.
+    ///
+    /// See `docs/protocols/replicated_log.md#damaged-files`.
     pub is_damaged: bool,
     /// The number of times that this replica has replaced a damaged state.
     pub repairs: u64,

@@ -48,8 +48,9 @@ const FAST_FACTOR: usize = 4;
 /// The number of calls over which the mean duration is averaged.
 const MEAN_SAMPLES: u32 = 32;
 
-/// The settings of the [admission control](super::guide#overload) of [`Sagas`](super::Sagas) on one
-/// node.
+/// The settings of the admission control of [`Sagas`](super::Sagas) on one node.
+///
+/// See `docs/protocols/saga.md#overload`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 #[non_exhaustive]
@@ -115,7 +116,9 @@ impl AdmissionConfig {
     }
 }
 
-/// The state of the [admission control](crate::saga::guide#overload) of sagas on one node.
+/// The state of the admission control of sagas on one node.
+///
+/// See `docs/protocols/saga.md#overload`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AdmissionInfo {

@@ -324,9 +324,9 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// Sets the schema version of the input, the signals and the results, and the hook that
     /// converts inputs of other versions. Default: 1, with no migration.
     ///
-    /// Raise the version for an [incompatible change](codec). The other values have
-    /// [hooks of their own](super::guide#changing-inputs-and-results). A definition that is used as
-    /// a [`subsaga`](Self::subsaga) has the version of the enclosing definition.
+    /// Raise the version for an [incompatible change](codec). The other values have hooks of their
+    /// own. A definition that is used as a [`subsaga`](Self::subsaga) has the version of the
+    /// enclosing definition. See `docs/protocols/saga.md#changing-inputs-and-results`.
     pub fn version(
         mut self,
         version: u32,
@@ -381,8 +381,8 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// Each attempt calls a clone of its closure, which can therefore own a client or an `Arc`.
     ///
     /// `compensate` reverses the step. It can also be called for a step that never took effect, so
-    /// the receiver must follow [three rules](super::guide#steps-on-other-services). For a step on
-    /// a durable entity, use [`compensatable_on`](Self::compensatable_on).
+    /// the receiver must follow the rules in `docs/protocols/saga.md#steps-on-other-services`. For
+    /// a step on a durable entity, use [`compensatable_on`](Self::compensatable_on).
     pub fn compensatable<'a, R, F, U>(
         self,
         name: &str,
@@ -447,8 +447,9 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         self.add_step(name, StepKind::Retriable, dependencies, handlers)
     }
 
-    /// Adds a step that [sleeps](super::guide#waiting) for `duration` once all `dependencies` have
-    /// completed.
+    /// Adds a step that sleeps for `duration` once all `dependencies` have completed.
+    ///
+    /// See `docs/protocols/saga.md#waiting`.
     pub fn sleep<'a>(
         self,
         name: &str,
@@ -459,9 +460,11 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         self.add_step(name, StepKind::Sleep, dependencies, handlers)
     }
 
-    /// Adds a step that [waits](super::guide#waiting) for `signal`, and has its name and value. If
-    /// the signal has not arrived `timeout` after all `dependencies` have completed, the saga is
-    /// compensated. So the step must come before the pivot and the retriable steps.
+    /// Adds a step that waits for `signal`, and has its name and value. If the signal has not
+    /// arrived `timeout` after all `dependencies` have completed, the saga is compensated. So the
+    /// step must come before the pivot and the retriable steps.
+    ///
+    /// See `docs/protocols/saga.md#waiting`.
     pub fn wait_for<'a, T: Serialize + DeserializeOwned + 'static>(
         self,
         signal: SagaSignal<T>,

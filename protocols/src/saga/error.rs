@@ -42,7 +42,9 @@ pub enum Aborted {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum SagaError {
-    /// There is no saga with this ID, or it is no longer [retained](super::guide#retention).
+    /// There is no saga with this ID, or it is no longer retained.
+    ///
+    /// See `docs/protocols/saga.md#retention`.
     #[error("there is no saga {0:?}; it has not been started, or is no longer retained")]
     NotFound(String),
     /// A saga with this ID already exists. It has a different input, or one that this release
@@ -90,8 +92,10 @@ pub enum SagaError {
     /// with the same ID.
     #[error("the sagas are unavailable: {0}")]
     Unavailable(String),
-    /// The cluster has more sagas than it [can finish](super::guide#overload), or its disks are
-    /// nearly full. The request had no effect.
+    /// The cluster has more sagas than it can finish, or its disks are nearly full. The request had
+    /// no effect.
+    ///
+    /// See `docs/protocols/saga.md#overload`.
     #[error("the request was refused because of overload; retry after {retry_after:.1?}")]
     Overloaded {
         /// The time to wait before repeating the call.

@@ -46,7 +46,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// whose result has type `O`. Cheap to clone.
 ///
 /// Each saga runs on one node at a time, and on another one if that fails or leaves. All methods
-/// work on any node. The [guide](super::guide) has an example, and lists the guarantees.
+/// work on any node. The guide `docs/protocols/saga.md` has an example, and lists the guarantees.
 #[doc(alias = "process manager", alias = "orchestrator", alias = "workflow")]
 pub struct Sagas<I, O = ()> {
     shared: Arc<Shared>,
@@ -73,10 +73,11 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
     ///
     /// # Errors
     ///
-    /// Returns [`SagaError::Overloaded`] if the call is [not admitted](super::guide#overload),
-    /// [`SagaError::DuplicateId`] if `id` was used with a different input, and
-    /// [`SagaError::Input`] if `id` exceeds 1 KiB, `input` is [too large](super::guide#limitations)
-    /// or the saga's node cannot decode it. Otherwise, it fails like [`cancel`](Self::cancel).
+    /// Returns [`SagaError::Overloaded`] if the call is not admitted, [`SagaError::DuplicateId`] if
+    /// `id` was used with a different input, and [`SagaError::Input`] if `id` exceeds 1 KiB,
+    /// `input` is too large or the saga's node cannot decode it. Otherwise, it fails like
+    /// [`cancel`](Self::cancel). See `docs/protocols/saga.md#overload` and
+    /// `docs/protocols/saga.md#limitations`.
     ///
     /// # Cancel safety
     ///
@@ -93,8 +94,9 @@ where
     O: Serialize + DeserializeOwned,
 {
     /// [Starts](Self::start) the saga `id` and waits for its [result](Self::result). Repeating the
-    /// call on any node waits for the same saga, for as long as that is
-    /// [retained](super::guide#retention).
+    /// call on any node waits for the same saga, for as long as that is retained.
+    ///
+    /// See `docs/protocols/saga.md#retention`.
     ///
     /// # Errors
     ///
@@ -244,8 +246,10 @@ impl<I, O> Sagas<I, O> {
         })
     }
 
-    /// Returns the history of the saga `id`, or `None` if there is no such saga, or the history
-    /// is no longer [retained](super::guide#retention).
+    /// Returns the history of the saga `id`, or `None` if there is no such saga, or the history is
+    /// no longer retained.
+    ///
+    /// See `docs/protocols/saga.md#retention`.
     ///
     /// # Errors
     ///
@@ -329,8 +333,8 @@ impl<I, O> Sagas<I, O> {
     /// Finishes the saga `id` with `outcome`, without running any more steps or compensations.
     /// Returns `false` if the saga does not exist or has finished.
     ///
-    /// This is for a saga that cannot finish, such as one that was [restored](crate::backup#sagas)
-    /// after it had finished. The caller must make its effects agree with `outcome`.
+    /// This is for a saga that cannot finish, such as one that was restored after it had finished.
+    /// The caller must make its effects agree with `outcome`. See `docs/protocols/backup.md#sagas`.
     ///
     /// # Errors
     ///
@@ -372,8 +376,10 @@ impl<I, O> Sagas<I, O> {
         *self.shared.timeout.lock() = timeout;
     }
 
-    /// Changes the [admission control](super::guide#overload) of this handle and its clones. Calls
-    /// that are queued or running continue. With several databases, `config` applies to each.
+    /// Changes the admission control of this handle and its clones. Calls that are queued or
+    /// running continue. With several databases, `config` applies to each.
+    ///
+    /// See `docs/protocols/saga.md#overload`.
     ///
     /// # Errors
     ///
@@ -383,8 +389,9 @@ impl<I, O> Sagas<I, O> {
         admissions.try_for_each(|it| it.configure(config))
     }
 
-    /// Returns the state of the [admission control](super::guide#overload), summed over the
-    /// databases.
+    /// Returns the state of the admission control, summed over the databases.
+    ///
+    /// See `docs/protocols/saga.md#overload`.
     #[must_use]
     pub fn admission(&self) -> AdmissionInfo {
         let infos = || self.shared.admissions.iter().map(|it| it.info());
@@ -452,7 +459,7 @@ pub trait SagasExt<I, O>: Sized {
     #[must_use]
     fn erase(&self) -> AnySagas;
 
-    /// Returns the name of the [sharded](crate::sharding::guide) entity type that runs these sagas.
+    /// Returns the name of the [sharded](crate::sharding) entity type that runs these sagas.
     #[must_use]
     fn entity_type(&self) -> &str;
 }

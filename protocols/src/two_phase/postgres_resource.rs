@@ -115,9 +115,9 @@ pub enum DatabaseError {
 }
 
 impl<W: SqlOperation> PostgresResource<W> {
-    /// Creates a resource manager, which connects when its participant is
-    /// opened by `Cluster::participant`. See [`postgres`](crate::postgres::guide) for
-    /// outages, fencing and connection poolers.
+    /// Creates a resource manager, which connects when its participant is opened by
+    /// `Cluster::participant`. See `docs/protocols/postgres.md` for outages, fencing and connection
+    /// poolers.
     ///
     /// ```
     /// # use greenroom::postgres::{Postgres, PostgresError};

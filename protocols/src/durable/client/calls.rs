@@ -171,8 +171,8 @@ impl<R> Call<R> {
     /// The first reply is final, even if it is an `Err` or the command changes nothing. A repeat to
     /// the same entity within the [retention](crate::durable::DurableConfig::request_retention)
     /// gets that reply and has no effect. Another command with that ID fails with
-    /// [`CommandError::Conflict`]. The command and the reply count toward the [size of the
-    /// commit](crate::durable::guide#commits).
+    /// [`CommandError::Conflict`]. The command and the reply count toward the size of the commit.
+    /// See `docs/protocols/durable.md#commits`.
     ///
     /// A repeat is compared with the stored command after both are decoded, so it is still
     /// recognized after a change of the schema. If the stored one cannot be decoded, as after some

@@ -39,7 +39,8 @@ impl<E: DurableEntity> DurableEntities<E> {
     /// or fewer at the end. Start with 0, and continue with the last number.
     ///
     /// It includes the events of all commands that have replied, and does not activate the entity.
-    /// Numbers are missing where the [retention](crate::durable::guide#history) has deleted events.
+    /// Numbers are missing where the retention has deleted events. See
+    /// `docs/protocols/durable.md#history`.
     ///
     /// # Errors
     ///
@@ -113,7 +114,7 @@ type ApplyEvent<'a> = dyn FnMut(&[u8]) -> Result<(), CodecError> + Send + 'a;
 
 impl EntityRuntime {
     /// Like [`DurableEntities::history`], for tools that do not know the entity's type. Each event
-    /// is a record of the [codec](greenroom::codec::guide), in the version in which it was stored.
+    /// is a record of the [codec](greenroom::codec), in the version in which it was stored.
     ///
     /// # Errors
     ///

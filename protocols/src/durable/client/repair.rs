@@ -47,7 +47,9 @@ pub struct EntityInfo<Record> {
     pub is_truncated: bool,
 }
 
-/// A [timer](crate::durable::guide#timers) in an [`EntityInfo`].
+/// A timer in an [`EntityInfo`].
+///
+/// See `docs/protocols/durable.md#timers`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TimerInfo<Record> {
@@ -64,7 +66,7 @@ pub struct TimerInfo<Record> {
 impl EntityRuntime {
     /// Returns the state, the timers and the tasks of the entity `key`, on any node. It activates
     /// the entity. `convert` gets the state and each command as a record of the
-    /// [codec](greenroom::codec::guide).
+    /// [codec](greenroom::codec).
     ///
     /// ```
     /// # use greenroom::unstable::durable::EntityRuntime;
@@ -107,9 +109,11 @@ impl EntityRuntime {
         })
     }
 
-    /// [Rebuilds](crate::durable::guide#rebuilding-a-state) the state of the entity `key` from its
-    /// events, with the release of the node that owns it. Its timers and tasks stay. Subscribers
-    /// that are waiting for a change get the new state.
+    /// Rebuilds the state of the entity `key` from its events, with the release of the node that
+    /// owns it. Its timers and tasks stay. Subscribers that are waiting for a change get the new
+    /// state.
+    ///
+    /// See `docs/protocols/durable.md#rebuilding-a-state`.
     ///
     /// # Errors
     ///
@@ -124,8 +128,9 @@ impl EntityRuntime {
         self.stored_entity(entity_type, key).rebuild().await
     }
 
-    /// [Deletes](crate::durable::guide#deletion) the entity `key` as its handlers could, even if it
-    /// cannot be loaded.
+    /// Deletes the entity `key` as its handlers could, even if it cannot be loaded.
+    ///
+    /// See `docs/protocols/durable.md#deletion`.
     ///
     /// # Errors
     ///

@@ -17,8 +17,9 @@ use crate::durable::store::records::{
 use crate::durable::store::task_records::{TaskKey, TaskSummary};
 use crate::durable::wire::{Message, Messages, Refusal};
 
-/// A [task](crate::durable::guide#tasks) in the store. Times are in milliseconds since the Unix
-/// epoch.
+/// A task in the store. Times are in milliseconds since the Unix epoch.
+///
+/// See `docs/protocols/durable.md#tasks`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TaskInfo {

@@ -204,9 +204,11 @@ impl<E: DurableEntity> EntityContext<E> {
         &self.state
     }
 
-    /// [Deletes](crate::durable::guide#deletion) the entity with its events and timers, and cancels
-    /// its tasks. Its next command finds the default state. This command can still send messages
-    /// and start tasks, but must not change the state again.
+    /// Deletes the entity with its events and timers, and cancels its tasks. Its next command finds
+    /// the default state. This command can still send messages and start tasks, but must not change
+    /// the state again.
+    ///
+    /// See `docs/protocols/durable.md#deletion`.
     ///
     /// The feed of the projections keeps the key and the time of each commit until the event
     /// retention has passed, or forever without one. The commands and replies of request IDs, and
@@ -220,9 +222,10 @@ impl<E: DurableEntity> EntityContext<E> {
         self.state = E::State::default();
     }
 
-    /// Adds a [message](crate::durable::guide#messages) for the entity `key` of type `T` to the
-    /// commit. Call the method of the recipient's handler on the result:
-    /// `ctx.send::<Account>(&to).deposit(5)`.
+    /// Adds a message for the entity `key` of type `T` to the commit. Call the method of the
+    /// recipient's handler on the result: `ctx.send::<Account>(&to).deposit(5)`.
+    ///
+    /// See `docs/protocols/durable.md#messages`.
     ///
     /// To recognize a repeat, a recipient keeps one small record for each sender. It is removed one
     /// or two [retention periods](crate::durable::DurableConfig::request_retention) after the last
@@ -249,9 +252,10 @@ impl<E: DurableEntity> EntityContext<E> {
         link.map_or(0, |it| cluster_id_of(it.ownership.owner.epoch))
     }
 
-    /// Sets the [timer](crate::durable::guide#timers) `name`, which has 1 to 128 bytes, and
-    /// replaces an earlier one. Call the method of the handler on the result:
-    /// `ctx.set_timer("idle", when).expire()`.
+    /// Sets the timer `name`, which has 1 to 128 bytes, and replaces an earlier one. Call the
+    /// method of the handler on the result: `ctx.set_timer("idle", when).expire()`.
+    ///
+    /// See `docs/protocols/durable.md#timers`.
     pub fn set_timer(&self, name: impl fmt::Display, schedule: Schedule) -> Outgoing<'_, E> {
         let name = name.to_string();
         let target = || {

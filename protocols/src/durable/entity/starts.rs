@@ -203,9 +203,11 @@ impl Scope {
 }
 
 impl<E: DurableEntity> EntityContext<E> {
-    /// Adds the [task](crate::durable::guide#tasks) `name` to the commit, and cancels an earlier
-    /// one. The name has 1 to 128 bytes. Call the method of the task on the result, and then name
-    /// the handler of its outcome: `ctx.run("invoice").charge(500).then().charged()`.
+    /// Adds the task `name` to the commit, and cancels an earlier one. The name has 1 to 128 bytes.
+    /// Call the method of the task on the result, and then name the handler of its outcome:
+    /// `ctx.run("invoice").charge(500).then().charged()`.
+    ///
+    /// See `docs/protocols/durable.md#tasks`.
     ///
     /// # Concurrency limits
     ///
@@ -256,8 +258,10 @@ impl<E: DurableEntity> EntityContext<E> {
         self.scope.outcome.as_ref()?.task.as_ref()
     }
 
-    /// Like [`send`](Self::send), for a message whose [outcome](crate::durable::guide#outcomes)
-    /// returns to a handler: `ctx.ask::<Account>(&to).deposit(5).then().sent(5)`.
+    /// Like [`send`](Self::send), for a message whose outcome returns to a handler:
+    /// `ctx.ask::<Account>(&to).deposit(5).then().sent(5)`.
+    ///
+    /// See `docs/protocols/durable.md#outcomes`.
     pub fn ask<T: DurableEntity>(
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
@@ -271,12 +275,13 @@ impl<E: DurableEntity> EntityContext<E> {
 
     /// Adds the start of the saga `id` to the commit. It is delivered like a message, to the
     /// [sagas](crate::saga::Sagas) `name`. The command fails if this node has not started them, or
-    /// if `id` or `input` exceeds the [limits](crate::saga::guide#limitations).
+    /// if `id` or `input` exceeds the limits.
+    ///
+    /// See `docs/protocols/saga.md#limitations`.
     ///
     /// The saga starts after the command has replied, and has no status until then, but a signal to
-    /// it is kept. A repeated start is ignored only while the saga is
-    /// [retained](crate::saga::guide#retention). A start with the same ID and another input is
-    /// parked.
+    /// it is kept. A repeated start is ignored only while the saga is retained. A start with the
+    /// same ID and another input is parked. See `docs/protocols/saga.md#retention`.
     pub fn start_saga<I: Serialize + DeserializeOwned, O>(
         &self,
         // Generic, so that `"typo".into()` does not compile.
@@ -323,8 +328,9 @@ impl<'a, E, R> Started<'a, E, R> {
         }
     }
 
-    /// Has the [outcome](crate::durable::guide#outcomes) delivered, exactly once. Call the method
-    /// of its handler on the result.
+    /// Has the outcome delivered, exactly once. Call the method of its handler on the result.
+    ///
+    /// See `docs/protocols/durable.md#outcomes`.
     pub const fn then(self) -> Then<'a, E, R> {
         Then(self)
     }

@@ -14,7 +14,7 @@ use crate::durable::sagas::SagaName;
 use crate::durable::schedule::{Tick, system_time, unix_millis};
 use crate::durable::store::records::{Address, Body, Destination, Position};
 
-/// Unit tests (feature `testkit`). See [testing](crate::durable::guide#testing) for an example.
+/// Unit tests (feature `testkit`). See `docs/protocols/durable.md#testing` for an example.
 ///
 /// The context records what handlers do until a test takes it. Unlike in a running entity, an `Err`
 /// undoes nothing, and a call to another entity fails.

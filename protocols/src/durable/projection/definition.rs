@@ -29,7 +29,7 @@ pub(super) type Handler<T> =
     dyn Fn(T, &Item) -> Result<BoxFuture<'static, ActorResult>, CodecError> + Send + Sync;
 
 /// A handler for all events of the entity type `E`, such as one that builds a read model. See
-/// [projections](crate::durable::guide#projections) for an example and the guarantees.
+/// `docs/protocols/durable.md#projections` for an example and the guarantees.
 #[must_use = "a projection does nothing until it is started"]
 pub struct Projection<E> {
     definition: Definition,
@@ -72,7 +72,9 @@ pub struct FeedItem<E: DurableEntity> {
 pub enum Change<Event> {
     /// It has persisted this event, which has been migrated to the current version.
     Event(Event),
-    /// It was [deleted](crate::durable::guide#deletion). Later events belong to a new entity.
+    /// It was deleted. Later events belong to a new entity.
+    ///
+    /// See `docs/protocols/durable.md#deletion`.
     Deleted,
 }
 
@@ -126,9 +128,9 @@ impl<E: DurableEntity> Projection<E> {
     /// with the progress, so each item takes effect exactly once, and once more after a rebuild.
     /// The handler can run again for an item, so it must have no other effects.
     ///
-    /// If a message fails, it is retried and [parked](crate::durable::guide#messages), and holds up
-    /// the later items of its shard. See [projections](crate::durable::guide#projections) for an
-    /// example.
+    /// If a message fails, it is retried and parked, and holds up the later items of its shard. See
+    /// `docs/protocols/durable.md#messages` for that, and `docs/protocols/durable.md#projections`
+    /// for an example.
     pub fn to_entities(
         name: &str,
         handler: impl Fn(FeedItem<E>, &Outbox) -> ActorResult + Send + Sync + 'static,

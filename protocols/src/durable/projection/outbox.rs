@@ -48,8 +48,10 @@ pub(super) type SendHandler =
 pub struct Outbox(Mutex<Changes>);
 
 impl Outbox {
-    /// Adds a [message](crate::durable::guide#messages) for the entity `key` of type `T`. Call the
-    /// method of the recipient's handler on the result: `outbox.send::<Total>(&item).add(5)`.
+    /// Adds a message for the entity `key` of type `T`. Call the method of the recipient's handler
+    /// on the result: `outbox.send::<Total>(&item).add(5)`.
+    ///
+    /// See `docs/protocols/durable.md#messages`.
     pub fn send<T: DurableEntity>(
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),

@@ -31,8 +31,8 @@ const SELECT_WRITABILITY: &str = "
 /// How long a start waits for a database that does not respond, or for the locks of other nodes.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One or more databases, each of which holds a fixed range of shards. Cheap to clone. The
-/// [guide](crate::postgres::guide#several-databases) describes them.
+/// One or more databases, each of which holds a fixed range of shards. Cheap to clone. The guide
+/// `docs/protocols/postgres.md#several-databases` describes them.
 #[derive(Debug, Clone)]
 pub struct Databases {
     id: String,

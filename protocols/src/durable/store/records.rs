@@ -21,7 +21,7 @@
 //! | `ENTITIES`, partition, `UNFINISHED`, saga | nothing; the saga has not finished |
 //! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one tail |
 //! | `KEYS`, entity | nothing; the entity has a state |
-//! | `SAGAS`, ... | the records of [sagas](crate::saga::guide) |
+//! | `SAGAS`, ... | the records of [sagas](crate::saga) |
 //! | `TASKS` or `FAILING`, ... | the records of [tasks](super::task_records) |
 //! | `STARTS`, hash of a saga's name and ID, [`Position`] | nothing; the queue has its start |
 //!

@@ -26,7 +26,9 @@ const MAX_READ_SIZE: usize = 2 << 20;
 const BUFFER_SIZE: usize = 8 << 20;
 
 /// The replicated state machine behind [`ReplicatedEntityStore`](super::ReplicatedEntityStore). A
-/// replica keeps the records [on disk](crate::replicated_log::guide#states-on-disk).
+/// replica keeps the records on disk.
+///
+/// See `docs/protocols/replicated_log.md#states-on-disk`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct EntityStoreState {
     types: BTreeMap<String, StoredType>,

@@ -1,4 +1,4 @@
-//! Runs [sagas](crate::saga::guide) on the shards, writes and timers of an entity type.
+//! Runs [sagas](crate::saga) on the shards, writes and timers of an entity type.
 //!
 //! # Design
 //!

@@ -47,9 +47,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// An [`EntityStore`] in a PostgreSQL database. Entities survive the loss of all nodes and are as
 /// durable as the database.
 ///
-/// The store notices [lost writes](crate::postgres::guide#lost-writes). Its tables, functions and
-/// [views](crate::postgres::guide#reading-the-data) are created if they are missing. If its role
-/// may not create them, run [`SCHEMA_SQL`](Self::SCHEMA_SQL) with another role.
+/// The store notices lost writes. Its tables, functions and views are created if they are missing.
+/// If its role may not create them, run [`SCHEMA_SQL`](Self::SCHEMA_SQL) with another role. See
+/// `docs/protocols/postgres.md#lost-writes` and `docs/protocols/postgres.md#reading-the-data`.
 ///
 /// One store serves all entity types of a node, and one write can have up to 3 MiB. Clones share
 /// their connections.
