@@ -92,7 +92,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("greenroom-compile-fail", &["greenroom", "greenroom-macros"]),
     ("greenroom-examples", FACADE_AND_LAUNCHER),
     ("greenroom-gateway", FACADE),
-    ("greenroom-guides", &["greenroom"]),
+    (
+        "greenroom-guides",
+        &["greenroom", "greenroom-machine", "greenroom-protocols-core"],
+    ),
     ("greenroom-integration-tests", FACADE_AND_CORE),
     (
         "greenroom-protocols-tests",
