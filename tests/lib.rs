@@ -3,5 +3,5 @@
 
 /// Compiles and runs the guide's HTTP service.
 #[cfg(doctest)]
-#[doc = include_str!("../actor/docs/guide/http_service.md")]
+#[doc = include_str!("../docs/actors/http_service.md")]
 struct HttpService;

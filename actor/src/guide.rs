@@ -1,49 +1,49 @@
 //! The user guide, with one page per subject, from a first actor to a fault-tolerant service.
 //!
-#![doc = include_str!("../docs/guide/index.md")]
+#![doc = include_str!("../../docs/actors/index.md")]
 
-#[doc = include_str!("../docs/guide/first_actor.md")]
+#[doc = include_str!("../../docs/actors/first_actor.md")]
 pub mod first_actor {}
 
-#[doc = include_str!("../docs/guide/messages.md")]
+#[doc = include_str!("../../docs/actors/messages.md")]
 pub mod messages {}
 
-#[doc = include_str!("../docs/guide/mailboxes.md")]
+#[doc = include_str!("../../docs/actors/mailboxes.md")]
 pub mod mailboxes {}
 
-#[doc = include_str!("../docs/guide/guarded.md")]
+#[doc = include_str!("../../docs/actors/guarded.md")]
 pub mod guarded {}
 
-#[doc = include_str!("../docs/guide/supervision.md")]
+#[doc = include_str!("../../docs/actors/supervision.md")]
 pub mod supervision {}
 
-#[doc = include_str!("../docs/guide/context.md")]
+#[doc = include_str!("../../docs/actors/context.md")]
 pub mod context {}
 
-#[doc = include_str!("../docs/guide/discovery.md")]
+#[doc = include_str!("../../docs/actors/discovery.md")]
 pub mod discovery {}
 
-#[doc = include_str!("../docs/guide/blocking.md")]
+#[doc = include_str!("../../docs/actors/blocking.md")]
 pub mod blocking {}
 
-#[doc = include_str!("../docs/guide/shutdown.md")]
+#[doc = include_str!("../../docs/actors/shutdown.md")]
 pub mod shutdown {}
 
-#[doc = include_str!("../docs/guide/testing.md")]
+#[doc = include_str!("../../docs/actors/testing.md")]
 pub mod testing {}
 
-#[doc = include_str!("../docs/guide/observing.md")]
+#[doc = include_str!("../../docs/actors/observing.md")]
 pub mod observing {}
 
-#[doc = include_str!("../docs/guide/recipes.md")]
+#[doc = include_str!("../../docs/actors/recipes.md")]
 pub mod recipes {}
 
 /// A supervised HTTP service that maps requests to asks and errors to status codes, and drains on
 /// SIGTERM.
 // Not a doctest: the example needs an HTTP server, which this crate does not depend on. The `tests`
 // package compiles and runs it.
-#[cfg_attr(not(doctest), doc = "", doc = include_str!("../docs/guide/http_service.md"))]
+#[cfg_attr(not(doctest), doc = "", doc = include_str!("../../docs/actors/http_service.md"))]
 pub mod http_service {}
 
-#[doc = include_str!("../docs/guide/coming_from.md")]
+#[doc = include_str!("../../docs/actors/coming_from.md")]
 pub mod coming_from {}

@@ -104,7 +104,7 @@
 
 pub mod adaptive;
 pub mod backoff;
-#[doc = include_str!("../docs/blocking.md")]
+#[doc = include_str!("../../docs/resilience/blocking.md")]
 pub mod blocking {}
 pub mod breaker;
 pub mod bulkhead;
@@ -114,7 +114,7 @@ pub mod cache;
 pub mod chaos;
 mod clock;
 pub mod coalesce;
-#[doc = include_str!("../docs/coming_from.md")]
+#[doc = include_str!("../../docs/resilience/coming_from.md")]
 pub mod coming_from {}
 mod bucketed_window;
 mod call_effect;

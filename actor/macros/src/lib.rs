@@ -20,7 +20,7 @@ mod stored_as;
 mod task;
 
 // The links are relative to the page of `greenroom`, because this crate cannot name its items.
-#[doc = include_str!("../docs/macro.md")]
+#[doc = include_str!("../../../docs/actors/macro.md")]
 #[proc_macro_attribute]
 pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::actor(arguments.into(), item.into()).into()

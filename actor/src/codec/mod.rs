@@ -30,7 +30,7 @@ use ser::{Mode, Serializer};
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/codec.md")]
+#[doc = include_str!("../../../docs/actors/codec.md")]
 pub mod guide {}
 
 /// The maximum nesting of a value. Each collection, struct, enum variant, newtype and `Some` is one

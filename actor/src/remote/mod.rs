@@ -46,7 +46,7 @@ pub use {messages::reflection::DetachedPeer, node::NodeExt, transport::memory::M
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/remote.md")]
+#[doc = include_str!("../../../docs/actors/remote.md")]
 pub mod guide {}
 
 #[cfg(all(test, not(greenroom_loom)))]

@@ -4,7 +4,7 @@
 
 /// The guide to this module.
 ///
-#[doc = include_str!("../../docs/trace.md")]
+#[doc = include_str!("../../../docs/actors/trace.md")]
 pub mod guide {}
 
 #[cfg(feature = "opentelemetry")]

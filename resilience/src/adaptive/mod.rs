@@ -1,6 +1,6 @@
 //! Adaptive concurrency limiting: a concurrency limit that adjusts to the measured latency.
 //!
-#![doc = include_str!("../../docs/adaptive.md")]
+#![doc = include_str!("../../../docs/resilience/adaptive.md")]
 
 mod algorithm;
 mod config;

@@ -1,6 +1,6 @@
 //! Circuit breaker: rejects calls to a failing service and periodically tests it for recovery.
 //!
-#![doc = include_str!("../../docs/breaker.md")]
+#![doc = include_str!("../../../docs/resilience/breaker.md")]
 
 mod circuit_breaker;
 mod config;

@@ -1,6 +1,6 @@
 //! Bulkhead: limits the number of concurrent calls, with an optional bounded priority queue.
 //!
-#![doc = include_str!("../../docs/bulkhead.md")]
+#![doc = include_str!("../../../docs/resilience/bulkhead.md")]
 
 mod acquire;
 mod config;

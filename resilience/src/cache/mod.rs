@@ -1,6 +1,6 @@
 //! A read-through cache for call results (feature `local-cache`).
 //!
-#![doc = include_str!("../../docs/cache.md")]
+#![doc = include_str!("../../../docs/resilience/cache.md")]
 
 mod config;
 mod read_through;

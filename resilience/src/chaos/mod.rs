@@ -1,6 +1,6 @@
 //! Fault and latency injection, configured with [`ChaosConfig`] (feature `chaos`).
 //!
-#![doc = include_str!("../../docs/chaos.md")]
+#![doc = include_str!("../../../docs/resilience/chaos.md")]
 
 mod config;
 mod fault;

@@ -1,7 +1,7 @@
 //! Single flight (request coalescing): concurrent calls for the same key share one call and its
 //! result.
 //!
-#![doc = include_str!("../../docs/coalesce.md")]
+#![doc = include_str!("../../../docs/resilience/coalesce.md")]
 
 mod config;
 mod flight_table;

@@ -1,6 +1,6 @@
 //! Deadline propagation: makes the caller's deadline available to all code that a future runs.
 //!
-#![doc = include_str!("../../docs/deadline.md")]
+#![doc = include_str!("../../../docs/resilience/deadline.md")]
 
 #[expect(clippy::module_inception, reason = "named after its main type")]
 mod deadline;

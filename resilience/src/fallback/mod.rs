@@ -1,6 +1,6 @@
 //! Fallbacks for failed calls: [`WithFallback`] and its future, [`FallbackCall`].
 //!
-#![doc = include_str!("../../docs/fallback.md")]
+#![doc = include_str!("../../../docs/resilience/fallback.md")]
 
 mod builder;
 mod call;

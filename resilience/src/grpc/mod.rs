@@ -1,6 +1,6 @@
 //! Layers for gRPC clients and servers built with tonic (feature `tonic`).
 //!
-#![doc = include_str!("../../docs/grpc.md")]
+#![doc = include_str!("../../../docs/resilience/grpc.md")]
 
 pub mod client;
 mod pushback;

@@ -1,6 +1,6 @@
 //! Hedged requests: starting another attempt when the first is slow or fails. See [`HedgeConfig`].
 //!
-#![doc = include_str!("../../docs/hedge.md")]
+#![doc = include_str!("../../../docs/resilience/hedge.md")]
 
 mod config;
 mod latency_window;

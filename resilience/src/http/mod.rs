@@ -1,6 +1,6 @@
 //! Classification of HTTP responses, and conversion of rejections to responses (feature `http`).
 //!
-#![doc = include_str!("../../docs/http.md")]
+#![doc = include_str!("../../../docs/resilience/http.md")]
 
 mod classifier;
 mod rejection;

@@ -1,6 +1,6 @@
 //! Pipelines, which compose several resilience policies around any async call.
 //!
-#![doc = include_str!("../../docs/pipeline.md")]
+#![doc = include_str!("../../../docs/resilience/pipeline.md")]
 
 mod attempt;
 mod builder;

@@ -1,7 +1,7 @@
 //! Error classification and retried transactions for PostgreSQL (features `tokio-postgres`,
 //! `deadpool-postgres` and `sqlx`).
 //!
-#![doc = include_str!("../../docs/postgres.md")]
+#![doc = include_str!("../../../docs/resilience/postgres.md")]
 
 mod attempt;
 #[cfg(feature = "deadpool-postgres")]

@@ -1,7 +1,7 @@
 //! Rate limiting: limits how many calls may start per period, with a token bucket or a sliding
 //! window.
 //!
-#![doc = include_str!("../../docs/rate_limit.md")]
+#![doc = include_str!("../../../docs/resilience/rate_limit.md")]
 
 mod algorithm_interface;
 mod config;

@@ -1,6 +1,6 @@
 //! A [`Registry`] of named pipelines, with configuration files and hot reloading.
 //!
-#![doc = include_str!("../../docs/registry.md")]
+#![doc = include_str!("../../../docs/resilience/registry.md")]
 
 #[cfg(feature = "config")]
 pub mod config;

@@ -1,6 +1,6 @@
 //! Pipelines as middleware for reqwest clients (feature `reqwest`).
 //!
-#![doc = include_str!("../../docs/reqwest.md")]
+#![doc = include_str!("../../../docs/resilience/reqwest.md")]
 
 mod attempt;
 mod body_deadline;

@@ -1,6 +1,6 @@
 //! Retry: makes further attempts after a failure, with backoff and a shared retry budget.
 //!
-#![doc = include_str!("../../docs/retry.md")]
+#![doc = include_str!("../../../docs/resilience/retry.md")]
 
 pub(crate) mod budget;
 mod config;

@@ -1,6 +1,6 @@
 //! Load shedding: rejecting the least critical calls early when demand exceeds capacity.
 //!
-#![doc = include_str!("../../docs/shed.md")]
+#![doc = include_str!("../../../docs/resilience/shed.md")]
 
 pub(crate) mod codel;
 mod config;

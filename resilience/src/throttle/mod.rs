@@ -1,6 +1,6 @@
 //! Client-side adaptive throttling: locally rejecting calls that the service would probably reject.
 //!
-#![doc = include_str!("../../docs/throttle.md")]
+#![doc = include_str!("../../../docs/resilience/throttle.md")]
 
 mod config;
 mod state_machine;

@@ -1,6 +1,6 @@
 //! Pipelines and policies as tower layers (feature `tower`).
 //!
-#![doc = include_str!("../../docs/tower.md")]
+#![doc = include_str!("../../../docs/resilience/tower.md")]
 
 mod attempt;
 mod deadline;

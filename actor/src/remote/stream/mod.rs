@@ -39,7 +39,7 @@ const DEFAULT_SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A [`Stream`] that can be sent to another node in a message or a reply.
 ///
-#[doc = include_str!("../../../docs/remote_stream.md")]
+#[doc = include_str!("../../../../docs/actors/remote_stream.md")]
 #[must_use = "dropping a `RemoteStream` cancels it"]
 #[doc(alias = "SourceRef", alias = "StreamRef")]
 pub struct RemoteStream<T> {

@@ -1,6 +1,6 @@
 //! A pipeline around a tonic channel.
 //!
-#![doc = include_str!("../../../docs/grpc_client.md")]
+#![doc = include_str!("../../../../docs/resilience/grpc_client.md")]
 
 mod attempt;
 mod attempt_failure;

@@ -1,6 +1,6 @@
 //! Observability for pipelines: events, metrics and logging.
 //!
-#![doc = include_str!("../../../docs/events.md")]
+#![doc = include_str!("../../../../docs/resilience/events.md")]
 
 mod bus;
 mod event;

@@ -1,9 +1,9 @@
-//! Checks the settings table in `docs/registry.md` against the schema and the loader.
+//! Checks the settings table in `docs/resilience/registry.md` against the schema and the loader.
 
 use super::schema::descriptions;
 use super::*;
 
-const PAGE: &str = include_str!("../../../../docs/registry.md");
+const PAGE: &str = include_str!("../../../../../docs/resilience/registry.md");
 
 /// Returns the key, type and default in each row of the table.
 fn rows() -> impl Iterator<Item = [&'static str; 3]> {
