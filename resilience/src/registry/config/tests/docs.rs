@@ -7,7 +7,7 @@ const PAGE: &str = include_str!("../../../../../docs/resilience/registry.md");
 
 /// Returns the key, type and default in each row of the table.
 fn rows() -> impl Iterator<Item = [&'static str; 3]> {
-    let lines = PAGE.lines().skip_while(|line| *line != "# Settings");
+    let lines = PAGE.lines().skip_while(|line| *line != "## Settings");
     lines.filter(|line| line.starts_with("| `")).map(|line| {
         let cells: Vec<_> = line.split('|').collect();
         [1, 2, 3].map(|column| cells[column].trim_matches([' ', '`']))
