@@ -27,7 +27,8 @@
 //! - A [bulkhead] limits the number of concurrent calls, with a bounded queue.
 //! - A [rate limiter](rate_limit) limits the number of calls per period, in bursts or evenly
 //!   spaced.
-//! - [Timeouts](timeout) limit the duration of a call or of each attempt.
+//! - [Timeouts](pipeline::PipelineBuilder::timeout) limit the duration of a call or of each
+//!   attempt.
 //! - [Load shedding](shed) rejects the least critical calls first, based on queue delay or
 //!   utilization.
 //! - A client-side [throttle] locally rejects calls that the service would probably reject.
@@ -41,7 +42,7 @@
 //! [events](pipeline::events), metrics and logs. The `chaos` feature adds fault injection. A
 //! [`Registry`] holds named pipelines, defined in code or in configuration files (feature
 //! `config`), and preserves their state when they are reconfigured. Pipelines also wrap
-//! [blocking calls](blocking), with or without a runtime.
+//! [blocking calls](Pipeline::call_blocking), with or without a runtime.
 //!
 //! The `tower` feature provides pipelines and policies as tower layers, `http` interprets status
 //! codes and `Retry-After`, and `metrics` reports to the `metrics` facade. No feature is enabled by
@@ -55,6 +56,8 @@
 //!
 //! All policies use tokio's clock, so tests can pause time. Randomness comes from a
 //! [seed](pipeline::PipelineBuilder::seed), so a run can be reproduced.
+//!
+//! The guides are in `docs/resilience` in the repository.
 //!
 //! # Examples
 //!
@@ -104,21 +107,17 @@
 
 pub mod adaptive;
 pub mod backoff;
-#[doc = include_str!("../../docs/resilience/blocking.md")]
-pub mod blocking {}
 pub mod breaker;
+mod bucketed_window;
 pub mod bulkhead;
 #[cfg(feature = "local-cache")]
 pub mod cache;
+mod call_effect;
 #[cfg(feature = "chaos")]
 pub mod chaos;
+mod classification;
 mod clock;
 pub mod coalesce;
-#[doc = include_str!("../../docs/resilience/coming_from.md")]
-pub mod coming_from {}
-mod bucketed_window;
-mod call_effect;
-mod classification;
 mod config_error;
 pub mod deadline;
 pub mod fallback;
@@ -146,7 +145,6 @@ mod sync_primitives;
 #[cfg(test)]
 mod test_support;
 pub mod throttle;
-pub mod timeout;
 #[cfg(feature = "tower")]
 pub mod tower;
 #[cfg(feature = "unstable")]

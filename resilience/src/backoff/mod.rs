@@ -12,6 +12,19 @@
 //! [`Backoff::validate`] on one built from user input. Even an invalid backoff never panics and
 //! never returns a delay longer than its maximum.
 //!
+//! # Examples
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use greenroom_resilience::{Backoff, Jitter};
+//!
+//! let delays = Duration::from_millis(50)..=Duration::from_secs(1);
+//! let backoff = Backoff::exponential(delays).jitter(Jitter::Equal);
+//! backoff.validate()?;
+//! # Ok::<(), greenroom_resilience::ConfigError>(())
+//! ```
+//!
 //! [1]: https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/
 
 mod jitter;

@@ -55,8 +55,8 @@ pub struct Occupancy {
     /// The concurrency limit, which is the total number of permits.
     pub max_concurrent: usize,
     /// The number of permits held by running calls. It can temporarily exceed `max_concurrent`
-    /// after the limit is lowered, or while a permit passes from a canceled
-    /// [blocking call](crate::blocking) to its thread.
+    /// after the limit is lowered, or while a permit passes from a canceled [blocking
+    /// call](crate::Pipeline::call_blocking) to its thread.
     pub in_use: usize,
     /// The number of permits reserved for waiters that have not yet been polled to take them.
     pub granted: usize,
@@ -66,7 +66,8 @@ pub struct Occupancy {
 
 /// A concurrency limiter: a semaphore with a bounded priority queue. Clones share the same permits.
 ///
-/// Create one from a [`BulkheadConfig`]. See the [module documentation](super) for details.
+/// Create one from a [`BulkheadConfig`]. See `docs/resilience/bulkhead.md` in the repository for
+/// details.
 #[derive(Clone)]
 #[doc(alias = "SemaphoreBulkhead")]
 #[doc(alias = "ConcurrencyLimiter")]

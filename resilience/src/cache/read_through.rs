@@ -26,7 +26,8 @@ use crate::config_error::ConfigError;
 
 /// A read-through cache that stores call results by key, and makes the call on a miss.
 ///
-/// It is configured with a [`CacheConfig`]. See the [module documentation](super) for details.
+/// It is configured with a [`CacheConfig`]. See `docs/resilience/cache.md` in the repository for
+/// details.
 pub struct Cache<K, T, E> {
     ttl: Duration,
     stale_if_error: Duration,

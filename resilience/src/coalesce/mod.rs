@@ -1,7 +1,23 @@
 //! Single flight (request coalescing): concurrent calls for the same key share one call and its
 //! result.
 //!
-#![doc = include_str!("../../../docs/resilience/coalesce.md")]
+//! The first caller for a key makes its call through a [`SingleFlight`]. Callers that arrive before
+//! it completes wait, and each receives a clone of its result. Results are not stored.
+//! [`SingleFlightConfig`] bounds the number of keys. The name comes from Go's `singleflight`
+//! package.
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom_resilience::coalesce::SingleFlight;
+//!
+//! # async fn fetch_stock(_: &str) -> u32 { 7 }
+//! async fn stock(flights: &SingleFlight<String, u32>, item: &str) -> u32 {
+//!     flights.call(item, || fetch_stock(item)).await
+//! }
+//! ```
+//!
+//! The guide is `docs/resilience/coalesce.md` in the repository.
 
 mod config;
 mod flight_table;

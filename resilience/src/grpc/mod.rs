@@ -1,6 +1,25 @@
 //! Layers for gRPC clients and servers built with tonic (feature `tonic`).
 //!
-#![doc = include_str!("../../../docs/resilience/grpc.md")]
+//! [`GrpcServerLayer`] applies a pipeline to every call that a server receives. It turns the
+//! client's `grpc-timeout` into a [`Deadline`](crate::Deadline), and a rejection into a status that
+//! says when to retry, as in gRPC's proposal A6. [`classify_code`] decides which status codes count
+//! as failures. For clients, see the [`client`] module.
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom_resilience::{BulkheadConfig, Pipeline};
+//!
+//! let pipeline = Pipeline::builder("shop")
+//!     .bulkhead(BulkheadConfig::max_concurrent_calls(200))
+//!     .build()?;
+//!
+//! // Pass this layer to tonic's `Server::layer`.
+//! let layer = pipeline.grpc_server_layer();
+//! # Ok::<(), greenroom_resilience::ConfigError>(())
+//! ```
+//!
+//! The guide is `docs/resilience/grpc.md` in the repository.
 
 pub mod client;
 mod pushback;

@@ -1,6 +1,24 @@
 //! Classification of HTTP responses, and conversion of rejections to responses (feature `http`).
 //!
-#![doc = include_str!("../../../docs/resilience/http.md")]
+//! For clients, [`StatusClassifier`] passes the status code and the `Retry-After` header (RFC 9110)
+//! of a response to the policies of a pipeline. For servers, [`rejection_response`] does the
+//! reverse: it converts a rejection to a response that tells the client whether it can retry.
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom_resilience::http::StatusClassifier;
+//! use greenroom_resilience::pipeline::{CallError, Pipeline};
+//! use greenroom_resilience::reexports::http::Response;
+//!
+//! # async fn fetch() -> std::io::Result<Response<String>> { Ok(Response::default()) }
+//! async fn get(shop: &Pipeline) -> Result<Response<String>, CallError<std::io::Error>> {
+//!     // A 429 or a 5xx counts as a failure, although `fetch` returns it as `Ok`.
+//!     shop.call_builder().classify(StatusClassifier).call(fetch).await
+//! }
+//! ```
+//!
+//! The guide is `docs/resilience/http.md` in the repository.
 
 mod classifier;
 mod rejection;

@@ -39,7 +39,7 @@ impl Pipeline {
     ///
     /// A timeout ends the attempt immediately, but cannot stop its thread. Until `operation`
     /// returns, the thread counts against the bulkhead, the adaptive concurrency limit and the load
-    /// shedder. See the [guide](crate::blocking) for retries and hedging.
+    /// shedder. See `docs/resilience/blocking.md` in the repository for retries and hedging.
     ///
     /// # Errors
     ///

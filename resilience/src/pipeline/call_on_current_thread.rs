@@ -28,8 +28,8 @@ impl Pipeline {
     /// attempt starts only after it has failed. `operation` can read [`Deadline::current`] to limit
     /// its own waits.
     ///
-    /// In async code, use [`call_blocking`](Self::call_blocking) instead. See the
-    /// [guide](crate::blocking).
+    /// In async code, use [`call_blocking`](Self::call_blocking) instead. See
+    /// `docs/resilience/blocking.md` in the repository.
     ///
     /// # Errors
     ///

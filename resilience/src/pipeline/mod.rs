@@ -1,6 +1,34 @@
 //! Pipelines, which compose several resilience policies around any async call.
 //!
-#![doc = include_str!("../../../docs/resilience/pipeline.md")]
+//! Build one [`Pipeline`] for each service that you call, and share it: its clones share all state.
+//! Policies apply in the order in which they are added to the [`PipelineBuilder`], outermost first,
+//! and `build` returns an error for an invalid order.
+//!
+//! A [`CallBuilder`] sets the options of a single call. A failed call returns a [`CallError`],
+//! which reports whether the service may have executed it. A [`KeyedPipeline`] keeps separate state
+//! for each host or tenant.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use greenroom_resilience::{CircuitBreakerConfig, Pipeline};
+//!
+//! # async fn fetch_stock(_: &str) -> std::io::Result<u32> { Ok(7) }
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let inventory = Pipeline::builder("inventory")
+//!     .timeout(Duration::from_secs(2))
+//!     .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
+//!     .build()?;
+//!
+//! let stock = inventory.call(|| fetch_stock("sku-1")).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The guide is `docs/resilience/pipeline.md` in the repository.
 
 mod attempt;
 mod builder;

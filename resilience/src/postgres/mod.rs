@@ -1,7 +1,32 @@
 //! Error classification and retried transactions for PostgreSQL (features `tokio-postgres`,
 //! `deadpool-postgres` and `sqlx`).
 //!
-#![doc = include_str!("../../../docs/resilience/postgres.md")]
+//! [`Pipeline::transaction`](crate::Pipeline::transaction) returns a [`TransactionBuilder`], which
+//! runs a transaction and retries it as a whole whenever that cannot commit it twice. [`classify`]
+//! classifies the result of a single statement by its SQLSTATE.
+//!
+//! # Examples
+//!
+//! ```
+//! # #[cfg(feature = "sqlx")]
+//! # mod example {
+//! use greenroom_resilience::pipeline::{CallError, Pipeline};
+//! use greenroom_resilience::postgres::IsolationLevel;
+//! use greenroom_resilience::reexports::sqlx::{self, PgPool};
+//!
+//! async fn restock(db: &Pipeline, pool: &PgPool) -> Result<(), CallError<sqlx::Error>> {
+//!     // After a serialization failure, a pipeline that retries runs the closure again.
+//!     db.transaction(IsolationLevel::Serializable)
+//!         .run_sqlx(pool, async |tx| {
+//!             sqlx::query("UPDATE stock SET quantity = quantity + 1").execute(tx).await?;
+//!             Ok(())
+//!         })
+//!         .await
+//! }
+//! # }
+//! ```
+//!
+//! The guide is `docs/resilience/postgres.md` in the repository.
 
 mod attempt;
 #[cfg(feature = "deadpool-postgres")]

@@ -35,7 +35,8 @@ impl TransactionBuilder<'_> {
     /// # Cancel safety
     ///
     /// Dropping the future closes the connection, so the server rolls back unless `COMMIT` has been
-    /// sent. sqlx cannot cancel the running statement; see [Timeouts](super#timeouts).
+    /// sent. sqlx cannot cancel the running statement; see "Timeouts" in
+    /// `docs/resilience/postgres.md` in the repository.
     ///
     /// # Examples
     ///

@@ -32,8 +32,8 @@ impl TransactionBuilder<'_> {
     /// # Cancel safety
     ///
     /// Dropping the future rolls back, unless `COMMIT` has been sent. The running statement is not
-    /// canceled; see [Timeouts](super#timeouts). Later statements on `client` wait for it, and run
-    /// outside the transaction.
+    /// canceled; see "Timeouts" in `docs/resilience/postgres.md` in the repository. Later
+    /// statements on `client` wait for it, and run outside the transaction.
     ///
     /// # Examples
     ///

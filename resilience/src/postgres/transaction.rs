@@ -19,7 +19,8 @@ pub enum IsolationLevel {
 /// A builder for a transaction that a pipeline retries as a whole. Created by
 /// [`Pipeline::transaction`].
 ///
-/// The [module documentation](super) describes which failures are retried.
+/// The guide, `docs/resilience/postgres.md` in the repository, describes which failures are
+/// retried.
 #[derive(Debug, Clone)]
 #[must_use = "a transaction builder does nothing until one of its `run` methods is called"]
 pub struct TransactionBuilder<'p> {
@@ -32,7 +33,7 @@ pub struct TransactionBuilder<'p> {
 
 impl Pipeline {
     /// Returns a builder for a PostgreSQL transaction at `isolation_level`, which this pipeline
-    /// retries as a whole. See the [`postgres`](crate::postgres) module for examples.
+    /// retries as a whole. See the [`postgres`](crate::postgres) module for an example.
     pub fn transaction(&self, isolation_level: IsolationLevel) -> TransactionBuilder<'_> {
         TransactionBuilder {
             pipeline: self,

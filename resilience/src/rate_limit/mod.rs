@@ -1,7 +1,25 @@
 //! Rate limiting: limits how many calls may start per period, with a token bucket or a sliding
 //! window.
 //!
-#![doc = include_str!("../../../docs/resilience/rate_limit.md")]
+//! [`RateLimiterConfig`] sets the rate and the algorithm. A token bucket allows bursts, so it can
+//! admit almost twice its rate in one period. A sliding window enforces an exact quota. A
+//! [`RateLimiter`] applies one limit, a [`KeyedRateLimiter`] one for each client, and a
+//! [`LeasedRateLimiter`] a limit that several processes share.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use greenroom_resilience::{Pipeline, RateLimiterConfig};
+//!
+//! // Start 10 calls per second. A call over the limit waits for up to 250 ms.
+//! let limit = RateLimiterConfig::per_second(10).max_wait(Duration::from_millis(250));
+//! let geocoder = Pipeline::builder("geocoder").rate_limit(limit).build()?;
+//! # Ok::<(), greenroom_resilience::ConfigError>(())
+//! ```
+//!
+//! The guide is `docs/resilience/rate_limit.md` in the repository.
 
 mod algorithm_interface;
 mod config;

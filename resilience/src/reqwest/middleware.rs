@@ -19,8 +19,8 @@ use crate::pipeline::{CallError, CallFuture, CallOptions, KeyedPipeline, Pipelin
 /// [`Pipeline::middleware`] or [`KeyedPipeline::middleware`]. Clones share the state of the
 /// policies.
 ///
-/// See the [module documentation](super) for what is retried, what the timeouts cover and which
-/// errors are returned.
+/// See `docs/resilience/reqwest.md` in the repository for what is retried, what the timeouts cover
+/// and which errors are returned.
 ///
 /// # Cancel safety
 ///
@@ -63,8 +63,8 @@ impl Pipeline {
 }
 
 impl KeyedPipeline<String> {
-    /// Returns [reqwest middleware](crate::reqwest#one-pipeline-per-host) with one pipeline per
-    /// host. To keep access to the pipelines, use [`PipelineMiddleware::per_host`].
+    /// Returns [reqwest middleware](crate::reqwest) with one pipeline per host. To keep access to
+    /// the pipelines, use [`PipelineMiddleware::per_host`].
     pub fn middleware(self) -> PipelineMiddleware {
         PipelineMiddleware::per_host(Arc::new(self))
     }
@@ -83,8 +83,9 @@ impl PipelineMiddleware {
         }
     }
 
-    /// Sets a closure that replaces the [default classification](super#classification) of the
-    /// results for which it returns `Some`. It may be called more than once per result.
+    /// Sets a closure that replaces the default classification of the results for which it returns
+    /// `Some`. It may be called more than once per result. The defaults are listed in
+    /// `docs/resilience/reqwest.md` in the repository.
     ///
     /// A [`Refused`](Classification::Refused) result or a [`Conflict`](Classification::Conflict) is
     /// retried even if the request is not idempotent. That is safe only if the client does not

@@ -1,6 +1,21 @@
 //! Load shedding: rejecting the least critical calls early when demand exceeds capacity.
 //!
-#![doc = include_str!("../../../docs/resilience/shed.md")]
+//! A [`LoadShedder`] starts with the calls of the lowest [`Criticality`]. [`LoadShedderConfig`]
+//! selects how it detects overload: by utilization, or by queue delay with the CoDel algorithm of
+//! Nichols and Jacobson, "Controlling Queue Delay" (2012).
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom_resilience::{LoadShedderConfig, Pipeline};
+//!
+//! // Allow 200 calls in flight, and reserve the last permits for the most critical calls.
+//! let shedder = LoadShedderConfig::in_flight(200);
+//! let search = Pipeline::builder("search").load_shed(shedder).build()?;
+//! # Ok::<(), greenroom_resilience::ConfigError>(())
+//! ```
+//!
+//! The guide is `docs/resilience/shed.md` in the repository.
 
 pub(crate) mod codel;
 mod config;

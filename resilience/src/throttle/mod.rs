@@ -1,6 +1,22 @@
 //! Client-side adaptive throttling: locally rejecting calls that the service would probably reject.
 //!
-#![doc = include_str!("../../../docs/resilience/throttle.md")]
+//! A [`Throttle`] counts how many recent calls the service has accepted, and sends only a multiple
+//! of that number, which [`ThrottleConfig`] sets. Unlike a [circuit breaker](crate::breaker), it
+//! rejects only a part of the calls. The algorithm comes from Google's *Site Reliability
+//! Engineering*, chapter 21.
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom_resilience::{Pipeline, ThrottleConfig};
+//!
+//! // Send about twice as many calls as the service accepts.
+//! let throttle = ThrottleConfig::default();
+//! let search = Pipeline::builder("search").throttle(throttle).build()?;
+//! # Ok::<(), greenroom_resilience::ConfigError>(())
+//! ```
+//!
+//! The guide is `docs/resilience/throttle.md` in the repository.
 
 mod config;
 mod state_machine;

@@ -1,6 +1,25 @@
 //! Pipelines and policies as tower layers (feature `tower`).
 //!
-#![doc = include_str!("../../../docs/resilience/tower.md")]
+//! [`Pipeline::layer`](crate::Pipeline::layer) turns a pipeline into a [`PipelineLayer`] for
+//! clients and servers. Its [`PipelineService`] is always ready: all waiting happens in the
+//! response future, where the timeouts apply. [`DeadlineLayer`] sets a deadline, and [`DedupLayer`]
+//! adds single flight or a cache.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use greenroom_resilience::Pipeline;
+//!
+//! let inventory = Pipeline::builder("inventory").timeout(Duration::from_secs(2)).build()?;
+//!
+//! // Pass this layer to tower's `ServiceBuilder::layer`.
+//! let layer = inventory.layer();
+//! # Ok::<(), greenroom_resilience::ConfigError>(())
+//! ```
+//!
+//! The guide is `docs/resilience/tower.md` in the repository.
 
 mod attempt;
 mod deadline;

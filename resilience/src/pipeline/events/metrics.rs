@@ -124,8 +124,8 @@ impl Counters {
 
 impl Pipeline {
     /// Reports this pipeline's counters and gauges to the installed `metrics` recorder. Call it on
-    /// each scrape, or every few seconds. See the [`events`](super) module for metric names and
-    /// labels.
+    /// each scrape, or every few seconds. See `docs/resilience/events.md` in the repository for
+    /// metric names and labels.
     ///
     /// Gauges reflect the state at the time of the report. Counters start at the first report and
     /// include every event after it.

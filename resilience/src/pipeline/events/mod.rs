@@ -1,6 +1,26 @@
 //! Observability for pipelines: events, metrics and logging.
 //!
-#![doc = include_str!("../../../../docs/resilience/events.md")]
+//! A pipeline reports what its policies do, such as opening a breaker or retrying a call.
+//! [`Pipeline::subscribe`](crate::Pipeline::subscribe) returns a [`PipelineEvents`] subscription,
+//! which receives a [`PipelineEvent`] for each such action. A subscriber that lags loses the oldest
+//! events.
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom_resilience::pipeline::{EventKind, Pipeline};
+//!
+//! async fn report_outages(pipeline: &Pipeline) {
+//!     let mut events = pipeline.subscribe();
+//!     while let Some(event) = events.recv().await {
+//!         if matches!(event.kind, EventKind::BreakerOpened { .. }) {
+//!             eprintln!("{event}");
+//!         }
+//!     }
+//! }
+//! ```
+//!
+//! The guide is `docs/resilience/events.md` in the repository.
 
 mod bus;
 mod event;

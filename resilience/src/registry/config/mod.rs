@@ -1,6 +1,6 @@
 //! Loading, validation and hot reloading of configuration files.
 //!
-//! See the [`registry`](super) module for the file format.
+//! The file format is described in `docs/resilience/registry.md` in the repository.
 //!
 //! # Design
 //!
