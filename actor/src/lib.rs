@@ -16,7 +16,6 @@ mod environment;
 mod erased_key;
 mod failure;
 mod fibonacci_hash;
-pub mod guide;
 mod id;
 mod inspect;
 mod keyed;

@@ -39,7 +39,6 @@ pub(crate) const LAYERS: &[&str] = &[
     "codec",
     "remote",
     "testkit",
-    "guide",
 ];
 
 /// The layers of `actor/src/remote`, lowest first. `remote/mod.rs` is above all of them.

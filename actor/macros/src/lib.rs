@@ -19,8 +19,55 @@ mod parse;
 mod stored_as;
 mod task;
 
-// The links are relative to the page of `greenroom`, because this crate cannot name its items.
-#[doc = include_str!("../../../docs/actors/macro.md")]
+/// Generates an actor from an inherent `impl` block.
+///
+/// For `impl Counter`, it implements `Actor`, and generates the enum `CounterMsg`, with a variant
+/// for each `#[message]` method. It also generates the trait `CounterCalls`, whose *call methods*
+/// send those variants through a reference or a pool. Import it to use them from another module.
+///
+/// # Arguments
+///
+/// | Argument | Meaning |
+/// | --- | --- |
+/// | `pub`, `pub(crate)` | The visibility of the enum and the trait. Default: private. |
+/// | `derive(Trait, ..)` | The traits to derive for the enum. |
+/// | `msg = Name`, `calls = Name` | Other names for the enum and the trait. |
+/// | `remote = "shop/counter@1"` | The name of the message type on the wire (feature `remote`). |
+/// | `upgrade_from(Old, ..)` | Other versions of the message type that this node can receive. |
+/// | `downgrade_to(Old, ..)` | Other versions of the message type that this node can send. |
+/// | `untraced` | The messages get no spans, even if the system traces messages. |
+///
+/// With `remote`, all arguments and replies must implement `Serialize` and `DeserializeOwned`, and
+/// the names of methods and arguments are part of the wire format. `upgrade_from` and
+/// `downgrade_to` require `remote`, and list the newest version first.
+///
+/// # Messages
+///
+/// A `#[message]` method takes `&mut self` or `&self`, and can be async. Its arguments must be
+/// owned and `Send`, except for an optional `&mut Context<Self>`. The signature determines how the
+/// message is sent:
+///
+/// | Signature | Sent as | Result |
+/// | --- | --- | --- |
+/// | No return type | tell | |
+/// | Returns `ActorResult`, spelled with that name | tell | An `Err` fails the actor. |
+/// | Returns `Result<(), E>`, with `#[message(tell)]` | tell | An `Err` fails the actor. |
+/// | Returns any other type | ask | The caller receives the value, even an `Err`. |
+/// | Takes a `Reply<R>` | ask | The caller receives what is sent through the `Reply`. |
+///
+/// `#[message(idempotent)]` declares that handling the message twice is harmless, so that a guarded
+/// reference can retry it. Its arguments must implement `Clone`.
+///
+/// # Hooks
+///
+/// `#[started]`, `#[signal]`, `#[stopped]` and `#[supervision]` mark the methods that implement the
+/// corresponding hooks of `Actor`. Such a method can have any name, need not be async, and can omit
+/// the arguments that it does not use.
+///
+// This crate cannot run doctests, so the example is in a file that `tests/guides` also includes.
+#[doc = include_str!("actor_example.md")]
+///
+/// The guide is `docs/actors/macro.md` in the repository.
 #[proc_macro_attribute]
 pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::actor(arguments.into(), item.into()).into()
@@ -44,13 +91,13 @@ pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// A handler takes `&self` or `&mut self`, owned arguments and optionally the `EntityContext`, and
 /// can be async. It returns its reply. If the return type is spelled `ActorResult`,
 /// `Result<T, Failure>` or `anyhow::Result<T>`, an error fails the command instead of being the
-/// reply. The guide of the `durable` module has examples.
+/// reply. The guide, `docs/protocols/durable.md` in the repository, has examples.
 ///
 /// A `#[task]` method is an `async fn` that takes `&self`, owned arguments and optionally a final
 /// `Task`, and returns `Result<T, StepError>`. It runs outside the mailbox and is retried.
 /// `CartTasks` has a method that starts each task, and `CartOutcomes` has one for each handler with
 /// an argument of the type `Result<T, TaskError>`: `ctx.run("payment").charge(5).then().charged()`.
-/// The [guide](../durable/index.html#tasks) lists the arguments of `#[task]`.
+/// The guide lists the arguments of `#[task]`.
 ///
 /// # Renames
 ///

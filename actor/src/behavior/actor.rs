@@ -159,8 +159,8 @@ pub trait Actor: Sized + Send + 'static {
         type_name::<Self::Msg>()
     }
 
-    /// Returns whether `message` gets a [span](crate::trace::guide) if the actor traces messages.
-    /// Default: `true`. Override it for messages that belong to no request, such as heartbeats.
+    /// Returns whether `message` gets a [span](crate::trace) if the actor traces messages. Default:
+    /// `true`. Override it for messages that belong to no request, such as heartbeats.
     /// `#[actor(untraced)]` generates an implementation that returns `false`.
     fn is_traced(message: &Self::Msg) -> bool {
         let _ = message;

@@ -270,9 +270,9 @@ impl<A: Actor> Context<A> {
     /// terminates, or right away if it already has. The signal is delivered after all the messages
     /// that `other` put in this actor's mailbox.
     ///
-    /// A watch survives restarts of either actor, unless this actor's restart
-    /// [terminates `other`](crate::guide::supervision#death-watch), as it does a child. Watching
-    /// the same actor again replaces the watch, so it is safe to call this from `started`.
+    /// A watch survives restarts of either actor, unless this actor's restart terminates `other`,
+    /// as it does a child. Watching the same actor again replaces the watch, so it is safe to call
+    /// this from `started`.
     ///
     /// A parent receives [`Signal::ChildStopped`](crate::Signal::ChildStopped) without watching its
     /// children, but that signal is not ordered with the child's messages.

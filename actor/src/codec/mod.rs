@@ -1,4 +1,6 @@
 //! Serialization of user values that are stored, replicated or sent to another node.
+//!
+//! The guide is `docs/actors/codec.md` in the repository.
 
 mod de;
 mod error;
@@ -27,11 +29,6 @@ pub use raw_value::RawValue;
 #[doc(hidden)]
 pub use repeat::is_repeat;
 use ser::{Mode, Serializer};
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/actors/codec.md")]
-pub mod guide {}
 
 /// The maximum nesting of a value. Each collection, struct, enum variant, newtype and `Some` is one
 /// level. The limit bounds the stack that a recursive type needs.

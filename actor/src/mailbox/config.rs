@@ -197,8 +197,8 @@ impl<M> MailboxConfig<M> {
     /// lane is monitored separately.
     ///
     /// Use this when requests can arrive faster than the actor handles them. Without shedding, an
-    /// overloaded actor handles each request just as its caller times out. See the
-    /// [guide](crate::guide::guarded#shedding) for details.
+    /// overloaded actor handles each request just as its caller times out. See
+    /// `docs/actors/guarded.md` in the repository for details.
     ///
     /// With shedding enabled, the actor dequeues messages one at a time, and each message costs two
     /// clock reads.

@@ -26,7 +26,8 @@ use crate::signal::StopReason;
 ///
 /// Messages from one sender are handled in send order (per lane, if the mailbox has lanes),
 /// provided that each send is awaited before the next. Concurrent sends that wait for a full
-/// mailbox can be reordered. The [guide](crate::guide::messages) describes errors and outcomes.
+/// mailbox can be reordered. Errors and outcomes are described in `docs/actors/messages.md` in the
+/// repository.
 #[doc(alias = "Pid", alias = "GrainReference", alias = "Addr")]
 pub struct ActorRef<M> {
     inner: Arc<dyn Deliver<M>>,

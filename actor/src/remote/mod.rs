@@ -1,4 +1,6 @@
 //! References to actors on other nodes (feature `remote`).
+//!
+//! The guide is `docs/actors/remote.md` in the repository.
 
 mod association;
 mod connection;
@@ -43,11 +45,6 @@ pub use warning_limiter::WarningLimiter;
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
 pub use {messages::reflection::DetachedPeer, node::NodeExt, transport::memory::MemoryNetwork};
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/actors/remote.md")]
-pub mod guide {}
 
 #[cfg(all(test, not(greenroom_loom)))]
 mod tests;

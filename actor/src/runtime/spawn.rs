@@ -176,7 +176,7 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         self
     }
 
-    /// Creates a [span](crate::trace::guide) for each message of this actor. Default: only if the
+    /// Creates a [span](crate::trace) for each message of this actor. Default: only if the
     /// [system](crate::SystemBuilder::trace_messages) does so for all actors.
     pub fn trace_messages(mut self) -> Self {
         self.options.spec.traced = true;

@@ -87,17 +87,16 @@ impl SystemBuilder {
         self
     }
 
-    /// Sets how long an actor may block a thread of the runtime before it is
-    /// [reported](crate::guide::observing#slow-and-blocked-handlers). Default: 1 s. The minimum is
-    /// 1 ms, and `Duration::MAX` disables the report.
+    /// Sets how long an actor may block a thread of the runtime before it is reported in the log.
+    /// Default: 1 s. The minimum is 1 ms, and `Duration::MAX` disables the report.
     pub fn blocked_thread_threshold(mut self, threshold: Duration) -> Self {
         self.thresholds.blocked = threshold;
         self
     }
 
-    /// Sets how long a handler may run, including its awaits, before it is
-    /// [reported](crate::guide::observing#slow-and-blocked-handlers). Default: 10 s, twice the
-    /// default timeout of an ask. The minimum is 1 ms, and `Duration::MAX` disables the report.
+    /// Sets how long a handler may run, including its awaits, before it is reported in the log.
+    /// Default: 10 s, twice the default timeout of an ask. The minimum is 1 ms, and `Duration::MAX`
+    /// disables the report.
     pub fn slow_handler_threshold(mut self, threshold: Duration) -> Self {
         self.thresholds.slow = threshold;
         self
@@ -117,8 +116,8 @@ impl SystemBuilder {
         self
     }
 
-    /// Creates a [span](crate::trace::guide) for each message of all actors, entities and sagas.
-    /// Default: disabled, because a span costs more than most handlers.
+    /// Creates a [span](crate::trace) for each message of all actors, entities and sagas. Default:
+    /// disabled, because a span costs more than most handlers.
     pub fn trace_messages(mut self) -> Self {
         self.tracer.enable();
         self

@@ -374,7 +374,7 @@ impl System {
         self.environment().random()
     }
 
-    /// Returns the system's [tracing](crate::trace::guide) settings.
+    /// Returns the system's [tracing](crate::trace) settings.
     #[must_use]
     pub fn tracer(&self) -> &Tracer {
         &self.environment().tracer

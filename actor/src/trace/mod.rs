@@ -1,11 +1,6 @@
 //! Distributed tracing: a span for each message, connected to the span that caused it.
 //!
-//! Start with the [guide].
-
-/// The guide to this module.
-///
-#[doc = include_str!("../../../docs/actors/trace.md")]
-pub mod guide {}
+//! The guide is `docs/actors/trace.md` in the repository.
 
 #[cfg(feature = "opentelemetry")]
 mod opentelemetry;

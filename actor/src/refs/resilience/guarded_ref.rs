@@ -19,7 +19,7 @@ use crate::refs::reply::Reply;
 ///
 /// It supports `tell`, `try_tell`, `ask` and the call methods that [`actor`](macro@crate::actor)
 /// generates. It is cheap to clone. All clones, and all other users of the same pipeline, share the
-/// pipeline's state. See the [guide](crate::guide::guarded).
+/// pipeline's state. The guide is `docs/actors/guarded.md` in the repository.
 pub struct GuardedRef<M> {
     target: GuardedTarget<M>,
     pipeline: Pipeline,

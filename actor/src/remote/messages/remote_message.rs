@@ -11,7 +11,7 @@ use super::versions::Versions;
 ///
 /// `#[actor(remote = "shop/counter@1")]` implements this trait and the serde traits for an actor's
 /// messages. To implement it by hand, derive the serde traits and provide a name. A message can
-/// contain any type that the [codec](crate::codec::guide) supports.
+/// contain any type that the [codec](crate::codec) supports.
 ///
 /// ```
 /// use greenroom::Reply;

@@ -39,7 +39,32 @@ const DEFAULT_SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A [`Stream`] that can be sent to another node in a message or a reply.
 ///
-#[doc = include_str!("../../../../docs/actors/remote_stream.md")]
+/// The source stays on its node, and the receiver of the message gets a stream of
+/// `Result<T, StreamError>`. It receives a prefix of the source's items, each once and in order.
+/// The stream ends without an error only if it has received all of them.
+///
+/// The source is polled only while the consumer's node has buffer space, so a slow consumer applies
+/// backpressure. Dropping the stream drops its source.
+///
+/// # Examples
+///
+/// ```
+/// use futures::{StreamExt, stream};
+/// use greenroom::prelude::*;
+/// use greenroom::remote::RemoteStream;
+///
+/// struct Squares;
+///
+/// #[actor(remote = "math/squares@1")]
+/// impl Squares {
+///     #[message]
+///     fn all(&mut self) -> RemoteStream<u64> {
+///         RemoteStream::new(stream::iter(1_u64..).map(|n| n * n))
+///     }
+/// }
+/// ```
+///
+/// The guide is `docs/actors/remote_stream.md` in the repository.
 #[must_use = "dropping a `RemoteStream` cancels it"]
 #[doc(alias = "SourceRef", alias = "StreamRef")]
 pub struct RemoteStream<T> {
