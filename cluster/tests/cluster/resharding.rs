@@ -242,7 +242,7 @@ impl Stored {
         export
             .run(&mut [source], &mut file, &|_| {})
             .expect("the export succeeds");
-        self.cluster_id = self.cluster_id + 1;
+        self.cluster_id += 1;
         self.shard_count = shard_count;
 
         let import = Import {

@@ -106,7 +106,7 @@ impl Testbed {
 
     /// Deletes the data of the only node, which has stopped, and configures it for an import.
     pub fn replace_cluster(&mut self, shards: usize) -> Result<(), BoxError> {
-        self.cluster_id = self.cluster_id + 1;
+        self.cluster_id += 1;
         self.shards = shards;
 
         for server in &self.servers {
