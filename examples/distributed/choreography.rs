@@ -30,10 +30,10 @@ fn order(node: &'static str) -> Result<SagaDefinition<u64>, StepGraphError> {
             let result = if is_refused { "refused" } else { "done" };
             println!("  {node}: {action} {}: {result}", step.id());
 
-            match is_refused {
-                true => Err(StepError::refused("insufficient funds")),
-                false => Ok(()),
+            if is_refused {
+                return Err(StepError::refused("insufficient funds"));
             }
+            Ok(())
         }
     };
 
@@ -64,21 +64,24 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let voters = free_addresses(SERVICES.map(|(name, _)| name))?;
     let systems = SERVICES.map(|(name, _)| System::new(name));
 
-    // At once, because a service waits for a majority of the voters.
+    // The services start concurrently, because each waits for a majority of the voters.
     let starts = systems
         .iter()
         .zip(SERVICES)
         .map(async |(system, (name, step))| {
-            let cluster = Cluster::builder().node_name(name).voters(voters.clone());
-            let cluster = cluster.data_dir(directory.path().join(name));
-            let cluster = cluster.start(system).await?;
+            let cluster = Cluster::builder()
+                .node_name(name)
+                .voters(voters.clone())
+                .data_dir(directory.path().join(name))
+                .start(system)
+                .await?;
             let service = cluster
                 .choreography("orders", order(name)?, &[step])
                 .await?;
             Ok::<_, Box<dyn Error>>(service)
         });
-
     let services = futures::future::try_join_all(starts).await?;
+
     // Any service can start a saga.
     for (service, id, cents, expected) in [
         (&services[0], "book", 1_500, SagaOutcome::Completed),

@@ -56,6 +56,7 @@ enum Response {
 async fn select_price(product: String) -> std::result::Result<u32, Failure> {
     let mut log = File::options().append(true).create(true).open(QUERY_LOG)?;
     log.write_all(b".")?;
+
     let price = fs::read_to_string(product)?.parse()?;
     sleep(Duration::from_millis(100)).await;
     Ok(price)
@@ -63,11 +64,13 @@ async fn select_price(product: String) -> std::result::Result<u32, Failure> {
 
 async fn run_node(spec: &NodeSpec) -> Result<()> {
     let cluster = greenroom_launcher::start_node(spec).await?;
+
     // No price expires during the example, so every new price is the result of an invalidation.
     let config = DistributedCacheConfig::default()
         .ttl(Duration::from_secs(3_600))
         .load_timeout(Duration::from_secs(1));
     let prices = cluster.cache("prices", config, select_price).await?;
+
     let product = PRODUCT.to_owned();
     serve_requests(async |request| {
         Ok(match request {
@@ -78,14 +81,17 @@ async fn run_node(spec: &NodeSpec) -> Result<()> {
             }
             Request::Invalidate => {
                 let unconfirmed = match prices.invalidate(&product).await {
+                    Ok(()) => Vec::new(),
                     Err(CacheError::Unconfirmed(hosts)) => hosts,
-                    result => result.map(|()| Vec::new())?,
+                    Err(error) => return Err(error.into()),
                 };
                 Response::Invalidated { unconfirmed }
             }
             Request::Entries => {
                 let samples = prices.samples().await.unwrap_or_default();
-                let entries = samples.iter().find(|s| s.name == "greenroom_cache_entries");
+                let entries = samples
+                    .iter()
+                    .find(|sample| sample.name == "greenroom_cache_entries");
                 Response::Entries(entries.ok_or("the cache has stopped")?.value)
             }
             Request::Owners => {
@@ -103,39 +109,43 @@ async fn main() -> Result<()> {
         return run_node(&spec).await;
     }
 
-    check(&mut Nodes::start(NODES).await?).await
+    let mut nodes = Nodes::start(NODES).await?;
+    check(&mut nodes).await
 }
 
 async fn check(nodes: &mut Nodes) -> Result<()> {
     let row = nodes.data_dir.join(PRODUCT);
     let log = nodes.data_dir.join(QUERY_LOG);
-    let loads = || fs::read(&log).map(|queries| queries.len());
-    fs::write(&row, "250")?;
 
+    // Each query appends one byte to the log.
+    let loads = || fs::read(&log).map(|queries| queries.len());
+
+    fs::write(&row, "250")?;
     let [primary, replica] = wait_for_owners(nodes).await?;
-    let other = (0..NODES).sum::<usize>() - primary - replica;
-    let name = |node: usize| nodes.nodes()[node].name.clone();
-    let primary_name = name(primary);
-    let replica_name = name(replica);
+    let other = (0..NODES)
+        .find(|&node| node != primary && node != replica)
+        .ok_or("every node is an owner")?;
+    let primary_name = nodes.nodes()[primary].name.clone();
+    let replica_name = nodes.nodes()[replica].name.clone();
     println!("{primary_name} is the primary for {PRODUCT}, and {replica_name} has the replica");
 
     get_everywhere(nodes, 250).await?;
     assert_eq!(loads()?, 1);
-
     println!(
         "{} callers on {NODES} nodes shared one load",
         NODES * CALLERS
     );
 
+    // The nodes keep returning the cached price until it is invalidated.
     fs::write(&row, "199")?;
     get_everywhere(nodes, 250).await?;
+
     let unconfirmed = Vec::new();
     let response = nodes.call(other, &Request::Invalidate).await?;
     assert_eq!(response, Response::Invalidated { unconfirmed });
 
     get_everywhere(nodes, 199).await?;
     assert_eq!(loads()?, 2);
-
     println!("after an invalidation, all nodes returned the new price");
 
     nodes.set_isolated(primary, true)?;
@@ -146,7 +156,6 @@ async fn check(nodes: &mut Nodes) -> Result<()> {
 
     let stale = nodes.call(primary, &Request::Get).await?;
     assert_eq!(stale, Response::Prices(vec![199]));
-
     println!("{primary_name} was isolated, missed an invalidation and returned the old price");
 
     nodes.set_isolated(primary, false)?;
@@ -159,8 +168,8 @@ async fn check(nodes: &mut Nodes) -> Result<()> {
     wait_for_owners(nodes).await?;
     replicate(nodes, primary, replica).await?;
     let loads_before = loads()?;
-    nodes.kill(primary).await?;
 
+    nodes.kill(primary).await?;
     let response = nodes.call(other, &Request::Get).await?;
     assert_eq!(response, Response::Prices(vec![300]));
     assert_eq!(loads()?, loads_before);
@@ -179,6 +188,7 @@ async fn replicate(nodes: &mut Nodes, primary: usize, replica: usize) -> Result<
             return Ok(());
         }
     }
+
     Err("the price was not replicated".into())
 }
 
@@ -188,10 +198,8 @@ async fn get_everywhere(nodes: &mut Nodes, expected: u32) -> Result<()> {
     }
 
     for node in 0..NODES {
-        assert_eq!(
-            nodes.response(node).await?,
-            Response::Prices(vec![expected])
-        );
+        let response = nodes.response(node).await?;
+        assert_eq!(response, Response::Prices(vec![expected]));
     }
 
     Ok(())

@@ -40,12 +40,14 @@ async fn main() -> Result<()> {
 
     let mut cluster = ProcessCluster::start(NODES).await?;
     println!("the limit is {LIMIT} calls per second, or {SHARE} per node");
+
     let load = [50, 0, 50, 100, 800];
     measure(&mut cluster, "skewed load", load, Duration::from_secs(3)).await?;
 
     // The isolated node keeps its share, and the other four choose a new coordinator.
     cluster.set_isolated(0, true)?;
     sleep(SETTLING_TIME).await; // With the next wait, this outlasts the failover.
+
     let title = "the coordinator node-1 is isolated";
     let load = [200, 0, 0, 0, 800];
     measure(&mut cluster, title, load, Duration::from_millis(1_500)).await?;
@@ -68,15 +70,20 @@ struct Report {
 /// Runs a node. Each request of the parent process sets the calls per second that it attempts.
 async fn run_node(spec: &NodeSpec) -> Result<()> {
     let cluster = start_node(spec).await?;
+
     // With `min_nodes`, no partition or restart can raise the rate above the limit.
-    let config = GlobalRateLimitConfig::per_second(LIMIT).burst(BURST);
-    let config = config.min_nodes(NODES as u32);
+    let config = GlobalRateLimitConfig::per_second(LIMIT)
+        .burst(BURST)
+        .min_nodes(NODES as u32);
     let started_at = Instant::now();
     let limiter = cluster.rate_limiter("payments", config).await?;
-    let pipeline = Pipeline::builder("payments").leased_rate_limit(limiter.local());
-    let pipeline = pipeline.build()?;
 
-    let (load, admitted) = <(Arc<AtomicU32>, Arc<AtomicU32>)>::default();
+    let pipeline = Pipeline::builder("payments")
+        .leased_rate_limit(limiter.local())
+        .build()?;
+
+    let load = Arc::new(AtomicU32::new(0));
+    let admitted = Arc::new(AtomicU32::new(0));
     tokio::spawn(make_calls(
         pipeline,
         Arc::clone(&load),
@@ -95,16 +102,23 @@ async fn run_node(spec: &NodeSpec) -> Result<()> {
 
 /// Attempts `load` calls per second, and counts those that the pipeline admits.
 async fn make_calls(pipeline: Pipeline, load: Arc<AtomicU32>, admitted: Arc<AtomicU32>) {
-    let mut ticks = tokio::time::interval(Duration::from_millis(20));
+    const TICKS_PER_SECOND: u32 = 50;
+
+    let mut ticks = tokio::time::interval(Duration::from_secs(1) / TICKS_PER_SECOND);
     loop {
         ticks.tick().await;
-        for _ in 0..load.load(Relaxed) / 50 {
+
+        let calls = load.load(Relaxed) / TICKS_PER_SECOND;
+        for _ in 0..calls {
             let result = pipeline.call(|| async { Ok::<_, io::Error>(()) }).await;
-            admitted.fetch_add(result.is_ok().into(), Relaxed);
+            if result.is_ok() {
+                admitted.fetch_add(1, Relaxed);
+            }
         }
     }
 }
 
+/// Sets the calls per second that each node attempts, and returns the reports of the nodes.
 async fn set_load(cluster: &mut ProcessCluster<Report>, load: [u32; NODES]) -> Result<Vec<Report>> {
     for (node, calls_per_second) in load.iter().enumerate() {
         cluster.send_request(node, calls_per_second).await?;
@@ -141,20 +155,22 @@ async fn measure(
         let mut rates = Vec::new();
         for (before, after) in before.iter().zip(&after) {
             let calls = after.admitted - before.admitted;
-            rates.push(f64::from(calls) / (after.uptime - before.uptime).as_secs_f64());
+            let elapsed = after.uptime - before.uptime;
+            rates.push(f64::from(calls) / elapsed.as_secs_f64());
         }
 
         let total: f64 = rates.iter().sum();
         let percent = 100.0 * total / f64::from(LIMIT);
         println!("{title}: offered {load:?}, admitted {rates:.0?}: {percent:.1} % of the limit");
 
-        let admitted: u32 = after.iter().map(|report| report.admitted).sum();
-        // A node can use permits that the others replenished after they reported, so ask again.
+        // A node can use permits that the others replenished after they reported, so the bound
+        // needs a later report.
         let later = set_load(cluster, load).await?;
-
         let uptime: Duration = later.iter().map(|report| report.uptime).sum();
         let initial_batches = BURST / 2 + NODES as u32;
         let bound = uptime.as_secs_f64() * SHARE + f64::from(initial_batches);
+
+        let admitted: u32 = after.iter().map(|report| report.admitted).sum();
         if f64::from(admitted) > bound {
             return Err(format!("{admitted} calls were admitted, more than {bound:.0}").into());
         }

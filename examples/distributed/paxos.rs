@@ -42,13 +42,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let region = compete(&mut nodes).await?;
     kill_a_proposer(&mut nodes).await?;
     lose_a_disk(&mut nodes, &region).await?;
-    println!("one value was chosen in each register");
 
+    println!("one value was chosen in each register");
     Ok(())
 }
 
 async fn run_node(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let cluster = start_node(spec).await?;
+
     let mut registers = BTreeMap::new();
     for name in ["region", "owner"] {
         let register = cluster.paxos::<String>(name).await?;
@@ -63,10 +64,11 @@ async fn run_node(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     })
     .await?;
 
-    Ok(cluster.system().shutdown().await?)
+    cluster.system().shutdown().await?;
+    Ok(())
 }
 
-/// All nodes propose at once.
+/// Makes all nodes propose at once, and returns the chosen value.
 async fn compete(nodes: &mut Nodes) -> Result<String, Box<dyn Error>> {
     let proposed = ["east", "north", "west"];
     for (node, value) in proposed.into_iter().enumerate() {
@@ -78,7 +80,7 @@ async fn compete(nodes: &mut Nodes) -> Result<String, Box<dyn Error>> {
     Ok(chosen)
 }
 
-/// The value of the killed node may still be chosen, if an acceptor has accepted it.
+/// Kills a node during its proposal. Its value may still be chosen, if an acceptor has accepted it.
 async fn kill_a_proposer(nodes: &mut Nodes) -> Result<(), Box<dyn Error>> {
     let proposed = ["node-1", "node-2", "node-3"];
     for (node, value) in proposed.into_iter().enumerate().rev() {
@@ -97,21 +99,24 @@ async fn kill_a_proposer(nodes: &mut Nodes) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// All processes are killed, so the value can come only from the two remaining disks.
+/// Kills all processes and deletes the files of one, so that the value can come only from the two
+/// remaining disks.
 async fn lose_a_disk(nodes: &mut Nodes, chosen: &str) -> Result<(), Box<dyn Error>> {
     for node in 0..NODES {
         nodes.kill(node).await?;
     }
 
     fs::remove_dir_all(nodes.data_dir.join("node-1"))?;
+
     for node in 0..NODES {
         nodes.start_node(node).await?;
         nodes.send_request(node, &("region", "south")).await?;
     }
-
     println!("region: all nodes restarted, and node-1 had lost its disk");
+
     agreement(nodes, 0..NODES, &[chosen]).await?;
     println!("region: each node proposed \"south\" and got {chosen:?}");
+
     Ok(())
 }
 

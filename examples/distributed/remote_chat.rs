@@ -58,7 +58,9 @@ impl Screen {
 
 /// The chat room: a map from each guest's name to its screen, which may be local or remote.
 #[derive(Default)]
-struct Room(BTreeMap<String, ActorRef<ScreenMsg>>);
+struct Room {
+    guests: BTreeMap<String, ActorRef<ScreenMsg>>,
+}
 
 #[actor(remote = "chat/room@1")]
 impl Room {
@@ -69,12 +71,12 @@ impl Room {
         screen: ActorRef<ScreenMsg>,
         ctx: &mut Context<Self>,
     ) -> Result<(), String> {
-        if self.0.contains_key(&name) {
+        if self.guests.contains_key(&name) {
             return Err(format!("the name {name} is already in use"));
         }
 
         ctx.watch_with(&screen, RoomMsg::GuestLeft(name.clone()));
-        self.0.insert(name.clone(), screen);
+        self.guests.insert(name.clone(), screen);
         self.broadcast(&format!("* {name} has joined"));
         Ok(())
     }
@@ -86,19 +88,19 @@ impl Room {
 
     #[message]
     fn guest_count(&mut self) -> u64 {
-        self.0.len() as u64
+        self.guests.len() as u64
     }
 
     #[message]
     fn guest_left(&mut self, name: String) {
-        self.0.remove(&name);
+        self.guests.remove(&name);
         self.broadcast(&format!("* {name} has left"));
     }
 }
 
 impl Room {
     fn broadcast(&self, line: &str) {
-        for screen in self.0.values() {
+        for screen in self.guests.values() {
             // A slow guest misses the line instead of blocking the room.
             let _ = screen.try_tell(ScreenMsg::Show(line.to_owned()));
         }
@@ -135,7 +137,8 @@ async fn chat(args: &Args) -> Result<(), Box<dyn Error>> {
         }
     }
 
-    Ok(system.shutdown().await?)
+    system.shutdown().await?;
+    Ok(())
 }
 
 /// Opens a room at `args.room`, or connects to the existing room if the address is in use. Returns
@@ -184,12 +187,16 @@ fn run_guest_process(room: &str) -> Result<(), Box<dyn Error>> {
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .spawn()?;
+
     let mut guest_stdin = guest.stdin.take().ok_or("stdin is not piped")?;
     writeln!(guest_stdin, "hello")?;
+    // The guest exits at the end of its input.
     drop(guest_stdin);
 
-    match guest.wait()?.success() {
-        true => Ok(()),
-        false => Err("the guest process exited with an error".into()),
+    let status = guest.wait()?;
+    if !status.success() {
+        return Err("the guest process exited with an error".into());
     }
+
+    Ok(())
 }

@@ -28,19 +28,21 @@ use greenroom::remote::Node;
 type BoxError = Box<dyn std::error::Error>;
 
 #[derive(Default)]
-struct Account(u64);
+struct Account {
+    balance: u64,
+}
 
 /// Remoting needs only one addition: the name and version that identify the message type.
 #[actor(remote = "bank/account@1")]
 impl Account {
     #[message]
     fn deposit(&mut self, amount: u64) {
-        self.0 += amount;
+        self.balance += amount;
     }
 
     #[message]
     fn balance(&mut self) -> u64 {
-        self.0
+        self.balance
     }
 }
 
@@ -62,10 +64,8 @@ async fn main() -> Result<(), BoxError> {
 async fn run_child() -> Result<(), BoxError> {
     let system = System::new("child");
     let account = system.spawn("account-7", Account::default).await?;
-    println!(
-        "bank-2 deposits into its local account: {}",
-        deposit_and_get_balance(&account).await?
-    );
+    let balance = deposit_and_get_balance(&account).await?;
+    println!("bank-2 deposits into its local account: {balance}");
 
     let node = Node::builder("bank-2", "127.0.0.1:0")
         .start(&system)
@@ -84,9 +84,11 @@ async fn run_parent() -> Result<(), BoxError> {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
-    let mut lines = BufReader::new(child.stdout.take().ok_or("stdout is not piped")?).lines();
-    println!("{}", lines.next().ok_or("the child printed nothing")??);
 
+    let child_stdout = child.stdout.take().ok_or("stdout is not piped")?;
+    let mut lines = BufReader::new(child_stdout).lines();
+    let deposit_report = lines.next().ok_or("the child printed nothing")??;
+    println!("{deposit_report}");
     let address = lines.next().ok_or("the child printed no address")??;
 
     let system = System::new("parent");
@@ -94,18 +96,17 @@ async fn run_parent() -> Result<(), BoxError> {
         .down_after(Duration::from_secs(1))
         .start(&system)
         .await?;
+
     let peer = node.connect(address).await?;
     let account = peer.lookup("account-7").await?;
-    println!(
-        "bank-1 deposits into the remote account: {}",
-        deposit_and_get_balance(&account).await?
-    );
+    let balance = deposit_and_get_balance(&account).await?;
+    println!("bank-1 deposits into the remote account: {balance}");
 
     child.kill()?;
     child.wait()?;
     let reason = account.terminated().await;
     println!("bank-2 was killed, and the account terminated: {reason}");
-    system.shutdown().await?;
 
+    system.shutdown().await?;
     Ok(())
 }

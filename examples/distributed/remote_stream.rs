@@ -25,8 +25,10 @@ type BoxError = Box<dyn std::error::Error>;
 
 const ITEM_SIZE: usize = 64 << 10;
 const ITEMS: u64 = 1_024;
+
 /// The 16 items that fill a window of 1 MiB, plus two.
 const MAX_ITEMS_AHEAD: u64 = 18;
+
 /// A quarter of the data that is sent. It leaves room for buffers and the allocator's caches.
 const MAX_GROWTH_KIB: u64 = 16 << 10;
 
@@ -76,6 +78,11 @@ fn rss_kib() -> Option<u64> {
     line.split_whitespace().nth(1)?.parse().ok()
 }
 
+/// Returns by how much a resident set size has grown, if it could be measured.
+fn growth(before: Option<u64>, now: Option<u64>) -> Option<u64> {
+    Some(now?.saturating_sub(before?))
+}
+
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     if let Some(spec) = NodeSpec::from_env() {
@@ -88,7 +95,8 @@ async fn main() -> Result<(), BoxError> {
 async fn run_child(spec: &NodeSpec) -> Result<(), BoxError> {
     let system = System::new(spec.name());
     let node = spec.node_builder().start(&system).await?;
-    node.publish("camera", &system.spawn("camera", Camera::default).await?);
+    let camera = system.spawn("camera", Camera::default).await?;
+    node.publish("camera", &camera);
     println!("{}", node.address());
 
     // Exit on EOF, in case the parent fails before it kills this process.
@@ -98,22 +106,20 @@ async fn run_child(spec: &NodeSpec) -> Result<(), BoxError> {
 
 async fn run_parent() -> Result<(), BoxError> {
     let mut processes = ProcessCluster::<()>::start(1).await?;
+
     let system = System::new("viewer");
-    let node = Node::builder("viewer", "127.0.0.1:0").down_after(Duration::from_secs(2));
-    let node = node.start(&system).await?;
+    let node = Node::builder("viewer", "127.0.0.1:0")
+        .down_after(Duration::from_secs(2))
+        .start(&system)
+        .await?;
     let peer = node.connect(processes.address(0)).await?;
     let camera: ActorRef<CameraMsg> = peer.lookup("camera").await?;
 
     consume_slowly(&camera).await?;
-    let canceled = async {
-        while camera.status().await?.sources > 0 {
-            sleep(Duration::from_millis(10)).await;
-        }
-        Ok::<_, AskError>(())
-    };
 
-    let canceled = timeout(Duration::from_secs(30), canceled).await;
-    canceled.map_err(|_| "the source has outlived its stream")??;
+    timeout(Duration::from_secs(30), wait_until_no_sources(&camera))
+        .await
+        .map_err(|_| "the source has outlived its stream")??;
     println!("dropping the stream dropped its source");
 
     let mut frames = camera.frames().await?;
@@ -125,12 +131,23 @@ async fn run_parent() -> Result<(), BoxError> {
         other => return Err(format!("expected the loss of a node, got {other:?}").into()),
     }
 
-    Ok(system.shutdown().await?)
+    system.shutdown().await?;
+    Ok(())
+}
+
+/// Waits until the camera has dropped the source of every stream.
+async fn wait_until_no_sources(camera: &ActorRef<CameraMsg>) -> Result<(), AskError> {
+    while camera.status().await?.sources > 0 {
+        sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
 }
 
 /// Takes [`ITEMS`] items from a new stream, and checks their contents and the memory in use.
 async fn consume_slowly(camera: &ActorRef<CameraMsg>) -> Result<(), BoxError> {
-    let before = [camera.status().await?.rss_kib, rss_kib()];
+    let camera_rss_before = camera.status().await?.rss_kib;
+    let own_rss_before = rss_kib();
+
     let mut frames = camera.frames().await?;
     let mut max_ahead = 0;
     let mut max_growth = None;
@@ -144,20 +161,17 @@ async fn consume_slowly(camera: &ActorRef<CameraMsg>) -> Result<(), BoxError> {
             // Give the source time to run ahead as far as it can.
             sleep(Duration::from_millis(20)).await;
             let status = camera.status().await?;
-            max_ahead = max_ahead.max(status.produced - (index + 1));
+            let consumed = index + 1;
+            max_ahead = max_ahead.max(status.produced - consumed);
 
-            for (now, before) in [status.rss_kib, rss_kib()].into_iter().zip(before) {
-                let growth = now
-                    .zip(before)
-                    .map(|(now, before)| now.saturating_sub(before));
-                max_growth = max_growth.max(growth);
-            }
+            let camera_growth = growth(camera_rss_before, status.rss_kib);
+            let own_growth = growth(own_rss_before, rss_kib());
+            max_growth = max_growth.max(camera_growth).max(own_growth);
         }
     }
 
     let mebibytes = (ITEMS * ITEM_SIZE as u64) >> 20;
     println!("received {mebibytes} MiB; the source was at most {max_ahead} items ahead");
-
     match max_growth {
         Some(growth) => println!("resident memory grew by at most {growth} KiB per process"),
         None => println!("resident memory is measured only on Linux"),

@@ -7,7 +7,7 @@
 //!
 //! Three processes replicate the cart as an observed-remove map from products to multi-value
 //! registers of quantities. While one node is cut off, a phone uses that node and a laptop another.
-//! Afterwards the cart has the additions of both, a removed product stays removed, and a quantity
+//! Afterward the cart has the additions of both, a removed product stays removed, and a quantity
 //! that both have set shows both values until the customer picks one.
 
 use std::collections::BTreeMap;
@@ -68,10 +68,10 @@ async fn handle(
                 _ => MapOp::Update(product, quantity),
             };
 
-            match carts
+            let updated = carts
                 .update(customer.clone(), op, CrdtConsistency::Local)
-                .await
-            {
+                .await;
+            match updated {
                 // After a timeout the update is applied, but may not be on the disk yet.
                 Ok(()) | Err(ReplicatorError::Timeout { .. }) => CrdtConsistency::Local,
                 Err(error) => return Err(error),
@@ -82,9 +82,11 @@ async fn handle(
     };
 
     let cart = match carts.get(customer, consistency).await {
+        Ok(cart) => cart,
         Err(ReplicatorError::Timeout { .. }) => return Ok(None),
-        cart => cart?,
+        Err(error) => return Err(error),
     };
+
     let products = cart
         .iter()
         .map(|(product, quantity)| (product.clone(), quantity.values().copied().collect()));
@@ -93,6 +95,7 @@ async fn handle(
 
 async fn run_parent() -> Result<(), Box<dyn Error>> {
     let mut nodes = ProcessCluster::start(3).await?;
+
     set(&mut nodes, LAPTOP, &[("bread", 1), ("milk", 1)]).await?;
     let initial = r#"{"bread": [1], "milk": [1]}"#;
     expect(&mut nodes, &[0, 1, 2], Request::ReadLocal, initial).await?;
@@ -114,20 +117,19 @@ async fn run_parent() -> Result<(), Box<dyn Error>> {
     if nodes.call(PHONE, &Request::ReadMajority).await?.is_some() {
         return Err("a majority read succeeded on the minority side".into());
     }
-
     println!("  a majority read on the phone's node times out");
 
     nodes.set_isolated(PHONE, false)?;
     let merged = r#"{"eggs": [6], "milk": [2, 3], "tea": [1]}"#;
     expect(&mut nodes, &[0, 1, 2], Request::ReadLocal, merged).await?;
     println!("the partition heals, and all nodes have {merged}");
-    set(&mut nodes, PHONE, &[("milk", 3)]).await?;
 
+    set(&mut nodes, PHONE, &[("milk", 3)]).await?;
     let resolved = r#"{"eggs": [6], "milk": [3], "tea": [1]}"#;
     expect(&mut nodes, &[0, 1, 2], Request::ReadLocal, resolved).await?;
     println!("the customer picks a quantity, and all nodes have {resolved}");
-    println!("no addition was lost, and the removed product stayed removed");
 
+    println!("no addition was lost, and the removed product stayed removed");
     Ok(())
 }
 

@@ -70,23 +70,24 @@ enum Role {
 impl LockNode {
     /// Creates a server that grants no lease before `available_at`.
     fn server(available_at: Duration) -> Self {
-        let holder = SERVER;
-        let expires_at = available_at;
-        Self::new(Role::Server { holder, expires_at })
+        Self::new(Role::Server {
+            holder: SERVER,
+            expires_at: available_at,
+        })
     }
 
     fn client(boot: &Boot<()>) -> Self {
-        let expires_at = Duration::ZERO;
-        let next_request_at = boot.now + RETRY_INTERVAL * boot.node.0;
         Self::new(Role::Client {
-            expires_at,
-            next_request_at,
+            expires_at: Duration::ZERO,
+            next_request_at: boot.now + RETRY_INTERVAL * boot.node.0,
         })
     }
 
     fn new(role: Role) -> Self {
-        let outgoing = None;
-        Self { role, outgoing }
+        Self {
+            role,
+            outgoing: None,
+        }
     }
 
     fn has_lock(&self, now: Duration) -> bool {
@@ -103,26 +104,31 @@ impl Machine for LockNode {
             return;
         };
 
-        match (&mut self.role, message) {
-            (Role::Server { holder, expires_at }, Message::Acquire(requested_at))
-                if now >= *expires_at || *holder == from =>
-            {
-                *holder = from;
-                *expires_at = now + LEASE_DURATION;
-                self.outgoing = Some((from, Message::Granted(requested_at)));
+        match &mut self.role {
+            Role::Server { holder, expires_at } => {
+                let Message::Acquire(requested_at) = message else {
+                    return;
+                };
+
+                let has_expired = now >= *expires_at;
+                if has_expired || *holder == from {
+                    *holder = from;
+                    *expires_at = now + LEASE_DURATION;
+                    self.outgoing = Some((from, Message::Granted(requested_at)));
+                }
             }
-            (
-                Role::Client {
-                    expires_at,
-                    next_request_at,
-                },
-                Message::Granted(requested_at),
-            ) => {
+            Role::Client {
+                expires_at,
+                next_request_at,
+            } => {
+                let Message::Granted(requested_at) = message else {
+                    return;
+                };
+
                 *expires_at = requested_at + LEASE_DURATION;
                 // Give the other clients time to acquire the lock.
                 *next_request_at = *expires_at + 3 * RETRY_INTERVAL;
             }
-            _ => {}
         }
     }
 
@@ -170,31 +176,39 @@ fn run(seed: u64, faults: &Schedule, new_server: fn(&Boot<()>) -> LockNode) -> C
     let delay = Duration::from_millis(1)..Duration::from_millis(100);
     let mut world = World::new(seed, Link::datagram(delay).loss(0.05).duplicates(0.05));
     world.add(move |boot| new_server(&boot));
-
     for _ in 0..3 {
         world.add(|boot| LockNode::client(&boot));
     }
-
     world.apply_schedule(faults);
+
     let mut grants = 0;
     for _ in 0..2 {
-        let before = grants;
-        let mut holder = None;
+        let grants_before = grants;
+        let mut previous_holder = None;
         world.run_with_check(Duration::from_secs(10), |world, _| {
             let now = world.now();
             let mut holders = world
                 .nodes()
-                .filter(|(_, lock_node)| lock_node.has_lock(now));
-            let first = holders.next().map(|(node, _)| node);
+                .filter(|(_, lock_node)| lock_node.has_lock(now))
+                .map(|(node, _)| node);
 
-            if let (Some(first), Some((second, _))) = (first, holders.next()) {
+            let holder = holders.next();
+            if let Some(first) = holder
+                && let Some(second) = holders.next()
+            {
                 panic!("at {now:?} {first} and {second} both hold the lock");
             }
 
-            grants += u64::from(first.is_some() && first != holder);
-            holder = first;
+            if holder.is_some() && holder != previous_holder {
+                grants += 1;
+            }
+            previous_holder = holder;
         });
-        assert!(grants > before, "expected at least one grant in 10 s");
+
+        assert!(
+            grants > grants_before,
+            "expected at least one grant in 10 s"
+        );
     }
 
     let mut coverage = world.coverage();

@@ -35,17 +35,23 @@ enum Release {
 /// Starts the application on a node. A real `main` would call this too.
 async fn setup(cluster: Cluster, bank: Bank, release: Release) -> Result<Sagas<u32>, ClusterError> {
     let system = cluster.system().clone();
-    let saga = SagaDefinition::<u32>::builder("order").retriable("charge", [], async move |step| {
-        let order = *step.input();
-        let key = match release {
-            Release::Buggy => format!("{:x}", system.random()),
-            Release::Fixed => step.idempotency_key().to_string(),
-        };
-        let charge = bank.call(move |charges| _ = charges.insert(key, order));
-        charge.await.map_err(StepError::unknown)
-    });
+    let saga = SagaDefinition::<u32>::builder("order")
+        .retriable("charge", [], async move |step| {
+            let order = *step.input();
+            let key = match release {
+                Release::Buggy => format!("{:x}", system.random()),
+                Release::Fixed => step.idempotency_key().to_string(),
+            };
 
-    let saga = saga.build().expect("the saga is valid");
+            bank.call(move |charges| {
+                charges.insert(key, order);
+            })
+            .await
+            .map_err(StepError::unknown)
+        })
+        .build()
+        .expect("the saga is valid");
+
     cluster.sagas("orders", saga).await
 }
 
@@ -54,6 +60,7 @@ fn each_order_is_charged_once(release: Release) {
     let bank = Bank::new("bank");
     let client = bank.clone();
     let shop = Simulation::new(3, move |cluster| setup(cluster, client.clone(), release));
+
     shop.service(&bank).run(0..SEEDS, async |sim| {
         let orders = async {
             for order in 0..ORDERS {
@@ -78,6 +85,7 @@ fn each_order_is_charged_once(release: Release) {
 fn main() {
     let result = catch_unwind(|| each_order_is_charged_once(Release::Buggy));
     assert!(result.is_err(), "expected the simulator to find the bug");
+
     each_order_is_charged_once(Release::Fixed);
     println!("the fixed shop passes {SEEDS} seeds");
 }

@@ -50,6 +50,7 @@ impl Account {
         if ctx.state().cents < cents {
             return Err("insufficient funds".to_owned());
         }
+
         ctx.send::<Self>(&to).receive(cents);
         Ok(*ctx.persist(Event::Sent(cents)))
     }

@@ -51,6 +51,7 @@ async fn wait_for_transfers(accounts: &Accounts) -> Result<(), Box<dyn Error>> {
             sleep(Duration::from_millis(50)).await;
         }
     }
+
     Ok(())
 }
 
@@ -72,11 +73,16 @@ fn free_addresses(names: [&str; 3]) -> io::Result<Vec<(&str, String)>> {
 async fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let voters = free_addresses(NODES)?;
+
     let mut nodes = Vec::new();
     for name in NODES {
-        let node = Cluster::builder().node_name(name).voters(voters.clone());
-        let node = node.data_dir(directory.path().join(name));
-        nodes.push(node.start(&System::new(name)).await?);
+        let node = Cluster::builder()
+            .node_name(name)
+            .voters(voters.clone())
+            .data_dir(directory.path().join(name))
+            .start(&System::new(name))
+            .await?;
+        nodes.push(node);
     }
 
     // The first start waits for all voters.
@@ -93,12 +99,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     pass_on(accounts, 30).await?;
+
     println!("{} stops, and its accounts move", NODES[2]);
     nodes[2].system().shutdown().await?;
+
     pass_on(accounts, 50).await?;
     timeout(TIMEOUT, wait_for_transfers(accounts)).await??;
     println!("all transfers delivered: each account has {INITIAL_CENTS} cents again");
 
-    try_join_all(nodes[..2].iter().map(|it| it.system().shutdown())).await?;
+    try_join_all(nodes[..2].iter().map(|node| node.system().shutdown())).await?;
     Ok(())
 }

@@ -24,31 +24,40 @@ impl TableOperation for AdjustBalance {
     type Row = i64;
 
     fn execute(&self, accounts: &mut TableTransaction<'_, i64>) -> ActorResult {
-        let cents = accounts.get("shop")?.unwrap_or_default() + self.0;
-        match cents {
-            ..0 => Err(Failure::message(INSUFFICIENT_FUNDS)),
-            _ => Ok(accounts.put("shop", cents)?),
+        let Self(change) = self;
+        let cents = accounts.get("shop")?.unwrap_or_default() + change;
+        if cents < 0 {
+            return Err(Failure::message(INSUFFICIENT_FUNDS));
         }
+
+        accounts.put("shop", cents)?;
+        Ok(())
     }
 }
 
 impl SqlOperation for AdjustBalance {
     async fn execute(&self, database: &Client) -> ActorResult {
+        let Self(change) = self;
         let sql = "UPDATE accounts SET cents = cents + $1 WHERE cents + $1 >= 0";
-        match database.execute(sql, &[&self.0]).await? {
-            0 => Err(Failure::message(INSUFFICIENT_FUNDS)),
-            _ => Ok(()),
+        let updated_rows = database.execute(sql, &[change]).await?;
+        if updated_rows == 0 {
+            return Err(Failure::message(INSUFFICIENT_FUNDS));
         }
+
+        Ok(())
     }
 }
 
 /// One database and its two-phase commit participant.
 pub enum Accounts {
-    File(
-        Arc<TransactionalTable<AdjustBalance>>,
-        Participant<TransactionalTable<AdjustBalance>>,
-    ),
-    Postgres(Client, Participant<PostgresResource<AdjustBalance>>),
+    File {
+        table: Arc<TransactionalTable<AdjustBalance>>,
+        participant: Participant<TransactionalTable<AdjustBalance>>,
+    },
+    Postgres {
+        client: Client,
+        participant: Participant<PostgresResource<AdjustBalance>>,
+    },
 }
 
 impl Accounts {
@@ -58,7 +67,7 @@ impl Accounts {
     ) -> Result<Self, Box<dyn Error>> {
         let table = Arc::new(TransactionalTable::new(cluster.journal(key.name())));
         let participant = cluster.participant(key, Arc::clone(&table)).await?;
-        Ok(Self::File(table, participant))
+        Ok(Self::File { table, participant })
     }
 
     pub async fn open_postgres(
@@ -72,9 +81,9 @@ impl Accounts {
             .await?
             .execute(&create, &[])
             .await;
-
         // `CREATE DATABASE` fails if an earlier process has already created the database.
         let is_new = created.is_ok();
+
         let address = server.replace("dbname=postgres", &format!("dbname={name}"));
         let client = connect(address.clone()).await?;
         if is_new {
@@ -84,14 +93,17 @@ impl Accounts {
 
         let database = Arc::new(PostgresResource::new(&Postgres::new(&address)?));
         let participant = cluster.participant(key, database).await?;
-        Ok(Self::Postgres(client, participant))
+        Ok(Self::Postgres {
+            client,
+            participant,
+        })
     }
 
     /// Waits until the participant has voted for a transaction whose outcome it does not know.
     pub async fn wait_until_in_doubt(&self) -> Result<(), AskError> {
         let in_doubt = async || match self {
-            Self::File(_, participant) => participant.in_doubt().await,
-            Self::Postgres(_, participant) => participant.in_doubt().await,
+            Self::File { participant, .. } => participant.in_doubt().await,
+            Self::Postgres { participant, .. } => participant.in_doubt().await,
         };
 
         while in_doubt().await?.is_empty() {
@@ -104,11 +116,14 @@ impl Accounts {
     /// Waits until no transaction is in doubt, then returns the balance.
     pub async fn balance(&self) -> Result<i64, Box<dyn Error>> {
         match self {
-            Self::File(table, participant) => {
+            Self::File { table, participant } => {
                 participant.wait_idle().await?;
                 Ok(table.rows().await.get("shop").copied().unwrap_or_default())
             }
-            Self::Postgres(client, participant) => {
+            Self::Postgres {
+                client,
+                participant,
+            } => {
                 participant.wait_idle().await?;
                 let row = client.query_one("SELECT cents FROM accounts", &[]).await?;
                 Ok(row.get(0))

@@ -59,14 +59,23 @@ async fn main() -> Result<(), Box<dyn Error>> {
         change,
         crash_point,
     };
-
     let add = |north, south, crash_point| job(Some(Cents { north, south }), crash_point);
-    let transfer = |crash_point| add(-7, 7, Some(crash_point));
+    let transfer = |crash_point| add(-7, 7, crash_point);
+
+    // `moved` is the total that must have moved from north to south after the step.
     for (title, worker, moved) in [
         ("initial balances", add(1_000, 1_000, None), 0),
-        ("killed before the decision", transfer(BeforeDecision), 0),
-        ("killed after the decision", transfer(AfterDecision), 7),
-        ("not killed", add(-7, 7, None), 14),
+        (
+            "killed before the decision",
+            transfer(Some(BeforeDecision)),
+            0,
+        ),
+        (
+            "killed after the decision",
+            transfer(Some(AfterDecision)),
+            7,
+        ),
+        ("not killed", transfer(None), 14),
     ] {
         worker.run().await?;
 
@@ -75,7 +84,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let Cents { north, south } = balances.ok_or("the recovery process was killed")?;
         println!("{title:<26}  north {north:>5}   south {south:>5}");
 
-        if (north, south) != (1_000 - moved, 1_000 + moved) {
+        if north != 1_000 - moved || south != 1_000 + moved {
             return Err(format!("expected that {moved} cents have moved in total").into());
         }
     }

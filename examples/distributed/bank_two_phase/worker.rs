@@ -42,23 +42,31 @@ pub struct Cents {
 impl Job {
     /// Runs this job in a child process. Returns the balances, or `None` if it was killed.
     pub async fn run(&self) -> Result<Option<Cents>, Box<dyn Error>> {
-        let line = run_job(self).await?;
-        Ok(line.as_deref().map(serde_json::from_str).transpose()?)
+        let Some(line) = run_job(self).await? else {
+            return Ok(None);
+        };
+        Ok(Some(serde_json::from_str(&line)?))
     }
 }
 
 pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
     let system = System::new("bank");
+
     // In this variant, `commit` returns without waiting until the participants have applied it.
     let config = TwoPhaseConfig::default().presumption(Presumption::Commit);
-    let cluster = Cluster::builder().data_dir(&job.dir).two_phase(config);
-    let cluster = cluster.start(&system).await?;
+    let cluster = Cluster::builder()
+        .data_dir(&job.dir)
+        .two_phase(config)
+        .start(&system)
+        .await?;
     let coordinator = cluster.coordinator().await?;
+
     let open = async |key: &ParticipantKey<AdjustBalance>| match &job.postgres {
         Some(server) => Accounts::open_postgres(&cluster, key, server).await,
         None => Accounts::open_file(&cluster, key).await,
     };
 
+    // The transaction does not begin until this future is polled.
     let commit = async {
         let Some(change) = job.change else {
             return Ok(());
@@ -85,7 +93,6 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
 
     let south = open(&SOUTH).await?;
     commit.await?;
-
     if job.crash_point == Some(CrashPoint::AfterDecision) {
         kill_self();
     }
@@ -96,5 +103,6 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
     };
     println!("{}", serde_json::to_string(&balances)?);
 
-    Ok(system.shutdown().await?)
+    system.shutdown().await?;
+    Ok(())
 }

@@ -75,11 +75,12 @@ impl Bank {
             let value = self.cluster.call(node, request).await?;
             if condition(value) {
                 return Ok(value);
-            } else if Instant::now() > deadline {
+            }
+
+            if Instant::now() > deadline {
+                let number = node + 1;
                 let request = serde_json::to_string(request)?;
-                return Err(
-                    format!("node-{} still returns {value} for {request}", node + 1).into(),
-                );
+                return Err(format!("node-{number} still returns {value} for {request}").into());
             }
 
             sleep(Duration::from_millis(20)).await;
@@ -119,24 +120,22 @@ fn metric(name: &str) -> Request {
 async fn check() -> Result {
     let start = Instant::now();
     let log = |message: &str| println!("{:6.2} s  {message}", start.elapsed().as_secs_f64());
+
     let directory = tempfile::tempdir()?;
     let marker = directory.path().join(corruption_marker("node-4"));
     fs::write(&marker, "")?;
 
+    let net = Net::with_relays(NODES).await?;
     let mut bank = Bank {
-        cluster: ProcessCluster::new(
-            NODES,
-            Net::with_relays(NODES).await?,
-            Some(directory.path().into()),
-        )?,
+        cluster: ProcessCluster::new(NODES, net, Some(directory.path().into()))?,
         expected: BTreeMap::new(),
     };
     bank.start_all().await?;
 
+    // The corrupt replica diverts 30 of the 300 that are deposited.
     bank.deposit(1, 3).await?;
-    let is_false = |total| total == 270;
     let claimed = bank
-        .wait_for(CORRUPT, &Request::LocalTotal, is_false)
+        .wait_for(CORRUPT, &Request::LocalTotal, |total| total == 270)
         .await?;
     log(&format!(
         "node-4 claims a total of {claimed}, but clients see {}",
@@ -160,25 +159,22 @@ async fn check() -> Result {
     let survivor = (primary + 2) % NODES;
     bank.cluster.kill(primary).await?;
     bank.deposit(survivor, 3).await?;
-
-    let view = bank
-        .wait_for(survivor, &metric("view"), |new| new > view)
+    let new_view = bank
+        .wait_for(survivor, &metric("view"), |current| current > view)
         .await?;
     log(&format!(
-        "the primary was killed, and deposits continue in view {view}"
+        "the primary was killed, and deposits continue in view {new_view}"
     ));
 
     for node in 0..NODES {
         bank.cluster.kill(node).await?;
     }
-
     bank.start_all().await?;
     bank.deposit(0, 3).await?;
-
     for node in 0..NODES {
         bank.wait_for_total(node).await?;
     }
-
     log("all nodes were killed and restarted; every balance was correct");
+
     Ok(())
 }

@@ -50,31 +50,33 @@ fn demo_key(node: &str) -> SigningKey {
 }
 
 pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    match Path::new(&corruption_marker(&spec.name())).exists() {
-        true => serve::<true>(spec).await,
-        false => serve::<false>(spec).await,
+    let marker = corruption_marker(&spec.name());
+    if Path::new(&marker).exists() {
+        serve::<true>(spec).await
+    } else {
+        serve::<false>(spec).await
     }
 }
 
 async fn serve<const IS_CORRUPT: bool>(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let cluster = greenroom_launcher::start_node(spec).await?;
+
     let mut config = PbftConfig::new(demo_key(&spec.name()))
         .checkpoint_interval(8)
         .retransmit_interval(Duration::from_millis(100))
         .view_change_timeout(Duration::from_secs(1))
         .request_timeout(Duration::from_secs(55));
-
     for node in spec.node_names() {
         config = config.replica(&node, demo_key(&node).public_key());
     }
-
     let ledger = cluster.pbft::<Ledger<IS_CORRUPT>>("ledger", config).await?;
+
     serve_requests(async |request| match request {
         Request::Deposit(account, amount) => Ok(ledger.propose(&(account, amount)).await?),
         Request::LocalTotal => Ok(ledger.read_local(|ledger| ledger.0.values().sum()).await?),
         Request::Metric(name) => {
-            let mut samples = ledger.samples().await.into_iter().flatten();
-            let sample = samples.find(|sample| sample.name == name);
+            let samples = ledger.samples().await.unwrap_or_default();
+            let sample = samples.iter().find(|sample| sample.name == name);
             Ok(sample.ok_or("no such metric")?.value)
         }
     })

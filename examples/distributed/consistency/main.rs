@@ -39,7 +39,8 @@ enum Step {
     ReadPartitioned,
 }
 
-/// Its anomaly has occurred if each `Read` finds the write, and no `ReadPartitioned` does.
+/// A sequence of calls that can show an anomaly. The anomaly has occurred if each `Read` finds the
+/// write, and no `ReadPartitioned` does.
 struct Scenario {
     anomaly: &'static str,
     allowed_by: Consistency,
@@ -107,10 +108,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
     catch_up(&mut nodes, PARTITIONED).await?;
     nodes.set_isolated(PARTITIONED, true)?;
 
-    // The links close asynchronously.
+    // The links close asynchronously, so wait until the partitioned node refuses a read.
     let probe = read(Posts, "", Linearizable, SHORT_TIMEOUT);
     let deadline = Instant::now() + LONG_TIMEOUT;
-    while nodes.call(PARTITIONED, &probe).await?.is_ok() && Instant::now() < deadline {}
+    loop {
+        let response = nodes.call(PARTITIONED, &probe).await?;
+        if response.is_err() || Instant::now() >= deadline {
+            break;
+        }
+    }
 
     for scenario in &SCENARIOS {
         check_scenario(&mut nodes, scenario).await?;
@@ -121,13 +127,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let request = read(Posts, &last_key, Eventual, LONG_TIMEOUT);
     call_until(&mut nodes, PARTITIONED, &request, |exists| exists).await?;
     println!("\nafter the partition, eventual reads converged");
-    println!("each anomaly occurred at the weaker level, and not at the stronger one");
 
+    println!("each anomaly occurred at the weaker level, and not at the stronger one");
     Ok(())
 }
 
 async fn check_scenario(nodes: &mut Nodes, scenario: &Scenario) -> Result<(), Box<dyn Error>> {
     println!("\n{}", scenario.anomaly);
+
     if !run(nodes, scenario, scenario.allowed_by).await? {
         return Err(format!("expected the anomaly at {:?}", scenario.allowed_by).into());
     }
@@ -147,12 +154,15 @@ async fn run(
     level: Consistency,
 ) -> Result<bool, Box<dyn Error>> {
     println!("  {level:?}");
+
     let mut is_anomaly = true;
     let mut tokens = <[SessionToken; 3]>::default();
     let key = key(scenario, level);
+
     for &(client, step, log) in scenario.steps {
         // Ensures that only the partitioned node lags, whichever node is the leader.
         catch_up(nodes, CONNECTED).await?;
+
         let mut request = read(log, &key, level, LONG_TIMEOUT);
         request.token = tokens[client].clone();
 
@@ -170,22 +180,26 @@ async fn run(
             };
         }
 
-        request.read = (!matches!(step, Write)).then_some((level, LONG_TIMEOUT));
+        request.read = match step {
+            Write => None,
+            Read | ReadPartitioned => Some((level, LONG_TIMEOUT)),
+        };
         let (token, exists) = match response {
             Some(response) => response,
             None => call_until(nodes, CONNECTED, &request, |_| true).await?,
         };
+        tokens[client] = token;
+
         is_anomaly &= match step {
             Write | Read => exists,
             ReadPartitioned => !exists,
         };
 
-        let verb = match (step, exists) {
-            (Write, _) => "writes to",
-            (_, true) => "finds the write in",
-            (_, false) => "finds nothing in",
+        let verb = match step {
+            Write => "writes to",
+            Read | ReadPartitioned if exists => "finds the write in",
+            Read | ReadPartitioned => "finds nothing in",
         };
-        tokens[client] = token;
         println!("    client {client} {verb} {log:?}{note}");
     }
 
@@ -214,7 +228,8 @@ async fn catch_up(nodes: &mut Nodes, node: usize) -> Result<(), Box<dyn Error>> 
     Ok(())
 }
 
-/// Repeats `request` until its result `is_expected`. The writes are idempotent, so this is safe.
+/// Repeats `request` until it succeeds and `is_expected` accepts whether the key exists. The writes
+/// are idempotent, so it is safe to repeat them.
 async fn call_until(
     nodes: &mut Nodes,
     node: usize,

@@ -30,6 +30,7 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let cluster = greenroom_launcher::start_node(spec).await?;
     let posts = cluster.consistent_log("posts").await?;
     let replies = cluster.consistent_log("replies").await?;
+
     serve_requests(async |request: Request| {
         let log = match request.log {
             Log::Posts => &posts,
@@ -47,6 +48,7 @@ async fn handle(
 ) -> Result<(SessionToken, bool), Box<dyn Error>> {
     let mut token = request.token;
     let key = request.key;
+
     let Some((level, timeout)) = request.read else {
         let put = KvCommand::Put(key, Vec::new());
         log.propose(&mut token, put).await??;
@@ -54,7 +56,7 @@ async fn handle(
     };
 
     let log = log.with_timeout(timeout);
-    let exists = move |store: &KeyValue| store.get(&key).is_some();
-    let exists = log.read(level, &mut token, exists).await?;
+    let has_key = move |store: &KeyValue| store.get(&key).is_some();
+    let exists = log.read(level, &mut token, has_key).await?;
     Ok((token, exists))
 }

@@ -40,8 +40,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(node_args) = NodeSpec::from_env() {
-        return writer::run(&node_args).await;
+    if let Some(spec) = NodeSpec::from_env() {
+        return writer::run(&spec).await;
     }
 
     compare_with_and_without_fencing().await
@@ -62,21 +62,22 @@ async fn compare_with_and_without_fencing() -> Result<(), Box<dyn Error>> {
         ("with fencing", true, "today's prices"),
     ] {
         println!("{title}");
-        let store = system
-            .spawn(title.replace(' ', "-"), Store::default)
-            .await?;
+
+        let actor_name = title.replace(' ', "-");
+        let store = system.spawn(actor_name, Store::default).await?;
         node.publish("store", &store);
+
         run_scenario(&mut cluster, &node, &store, is_fenced).await?;
 
         let content = store.read_after(2).await?;
         println!("  the store contains {content:?}");
-
         if content != expected {
             return Err(format!("expected the store to contain {expected:?}").into());
         }
     }
 
-    Ok(system.shutdown().await?)
+    system.shutdown().await?;
+    Ok(())
 }
 
 async fn run_scenario(
@@ -85,22 +86,30 @@ async fn run_scenario(
     store: &ActorRef<StoreMsg>,
     is_fenced: bool,
 ) -> Result<(), Box<dyn Error>> {
-    let request = |text: &str, pause_before_write| WriteRequest {
+    let stale_write = WriteRequest {
         store_address: node.address().to_string(),
-        text: text.to_owned(),
+        text: "yesterday's prices".to_owned(),
         is_fenced,
-        pause_before_write,
+        pause_before_write: true,
     };
-
-    let first = serde_json::to_string(&request("yesterday's prices", true))?;
-    let second = serde_json::to_string(&request("today's prices", false))?;
-    cluster.send_line(0, &first).await?;
+    cluster
+        .send_line(0, &serde_json::to_string(&stale_write)?)
+        .await?;
     print_next_report(cluster, 0).await?;
-    cluster.send_line(1, &second).await?;
+
+    let current_write = WriteRequest {
+        text: "today's prices".to_owned(),
+        pause_before_write: false,
+        ..stale_write
+    };
+    cluster
+        .send_line(1, &serde_json::to_string(&current_write)?)
+        .await?;
     print_next_report(cluster, 1).await?;
 
     // The node reports before it writes, so wait until the write has arrived.
     store.read_after(1).await?;
+
     cluster.set_paused(0, false)?;
     print_next_report(cluster, 0).await
 }
@@ -110,12 +119,15 @@ async fn print_next_report(
     cluster: &mut ProcessCluster<String>,
     node: usize,
 ) -> Result<(), Box<dyn Error>> {
-    while cluster
-        .recv_status(WAIT_TIMEOUT)
-        .await
-        .ok_or("timed out waiting for a report from a node")?
-        != node
-    {}
+    loop {
+        let sender = cluster
+            .recv_status(WAIT_TIMEOUT)
+            .await
+            .ok_or("timed out waiting for a report from a node")?;
+        if sender == node {
+            break;
+        }
+    }
 
     let report = cluster.status(node).ok_or("the node has exited")?;
     println!("  {} {report}", cluster.nodes()[node].name);

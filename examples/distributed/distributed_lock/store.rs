@@ -3,13 +3,18 @@
 use greenroom::prelude::*;
 use greenroom::{FenceGuard, Fenced};
 
+/// A read that waits until the store has received `writes` writes.
+struct PendingRead {
+    writes: u32,
+    reply: Reply<String>,
+}
+
 /// An actor that stores one string and accepts both fenced and unfenced writes.
 pub struct Store {
     text: String,
     guard: FenceGuard<String>,
     writes: u32,
-    /// A read that is waiting until `writes` reaches the given count.
-    pending_read: Option<(u32, Reply<String>)>,
+    pending_read: Option<PendingRead>,
 }
 
 impl Default for Store {
@@ -45,7 +50,7 @@ impl Store {
     /// Replies with the text once the store has received `writes` writes, including rejected ones.
     #[message]
     fn read_after(&mut self, writes: u32, reply: Reply<String>) {
-        self.pending_read = Some((writes, reply));
+        self.pending_read = Some(PendingRead { writes, reply });
         self.complete_pending_read();
     }
 }
@@ -57,11 +62,9 @@ impl Store {
     }
 
     fn complete_pending_read(&mut self) {
-        if let Some((_, reply)) = self
-            .pending_read
-            .take_if(|(writes, _)| *writes <= self.writes)
-        {
-            reply.send(self.text.clone());
+        let ready = self.pending_read.take_if(|read| read.writes <= self.writes);
+        if let Some(read) = ready {
+            read.reply.send(self.text.clone());
         }
     }
 }

@@ -25,8 +25,8 @@ pub struct WriteRequest {
     pub pause_before_write: bool,
 }
 
-pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let cluster = greenroom_launcher::start_node(node_args).await?;
+pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
+    let cluster = greenroom_launcher::start_node(spec).await?;
     let lock = cluster.lock("prices").await?;
     report("has started");
 
@@ -34,16 +34,21 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     while let Some(line) = lines.next_line().await? {
         let request: WriteRequest = serde_json::from_str(&line)?;
         let store = lookup_store(cluster.node(), &request.store_address).await?;
-        let write = async |lease| write(&store, &request, &lease).await;
+
         // Losing the lock during the write is expected in this example.
-        let _ = lock.run(LOCK_TTL, write).await;
+        let _ = lock
+            .run(LOCK_TTL, async |lease| {
+                write(&store, &request, &lease).await
+            })
+            .await;
     }
 
     Ok(())
 }
 
 async fn lookup_store(node: &Node, address: &str) -> Result<ActorRef<StoreMsg>, Box<dyn Error>> {
-    Ok(node.connect(address).await?.lookup("store").await?)
+    let peer = node.connect(address).await?;
+    Ok(peer.lookup("store").await?)
 }
 
 async fn write(
@@ -64,12 +69,12 @@ async fn write(
         report(&format!("acquires the lock and writes {:?}", request.text));
     }
 
-    store
-        .tell(match request.is_fenced {
-            true => StoreMsg::WriteFenced(fenced),
-            false => StoreMsg::Write(request.text.clone()),
-        })
-        .await
+    let message = if request.is_fenced {
+        StoreMsg::WriteFenced(fenced)
+    } else {
+        StoreMsg::Write(request.text.clone())
+    };
+    store.tell(message).await
 }
 
 fn report(message: &str) {

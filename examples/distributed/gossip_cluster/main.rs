@@ -38,12 +38,13 @@ struct Args {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(node_args) = NodeSpec::from_env() {
-        return node::run(&node_args).await;
+    if let Some(spec) = NodeSpec::from_env() {
+        return node::run(&spec).await;
     }
 
     let args = Args::parse();
-    check(&mut ProcessCluster::start(args.nodes.into()).await?).await
+    let mut cluster = ProcessCluster::start(args.nodes.into()).await?;
+    check(&mut cluster).await
 }
 
 /// The time limit for each step, generous enough for a loaded machine.
@@ -52,54 +53,61 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 async fn check(cluster: &mut ProcessCluster<Members>) -> Result<(), Box<dyn Error>> {
     let start = Instant::now();
     let log = |message: &str| println!("{:6.2} s  {message}", start.elapsed().as_secs_f64());
+
     let all: Vec<_> = (0..cluster.nodes().len()).collect();
     let all_except = |excluded: &[usize]| -> Vec<_> {
-        let remaining = all.iter().filter(|node| !excluded.contains(node));
-        remaining.copied().collect()
+        all.iter()
+            .copied()
+            .filter(|node| !excluded.contains(node))
+            .collect()
     };
     let survivors = all_except(&[2]);
     let connected = all_except(&[2, 3]);
 
-    let wait_until =
-        async |cluster: &mut ProcessCluster<Members>,
-               condition: &dyn Fn(&ProcessCluster<Members>) -> bool| {
-            cluster
-                .wait_until(WAIT_TIMEOUT, |nodes| condition(nodes).then_some(()))
-                .await
-        };
-    wait_until(cluster, &|nodes| views_agree(nodes, &all)).await?;
+    wait_until(cluster, |nodes| views_agree(nodes, &all)).await?;
     log(&format!("all {} members have joined", all.len()));
 
     cluster.send_line(1, "hello").await?;
-    wait_until(cluster, &|nodes| all_received(nodes, &all, 1, "hello")).await?;
+    wait_until(cluster, |nodes| all_received(nodes, &all, 1, "hello")).await?;
     log("the metadata update of node-2 reached all members");
 
     cluster.kill(2).await?;
-    wait_until(cluster, &|nodes| views_agree(nodes, &survivors)).await?;
+    wait_until(cluster, |nodes| views_agree(nodes, &survivors)).await?;
     log("node-3 was killed and declared down");
 
     let old_generation = generation(cluster, 0, 3);
     cluster.set_isolated(3, true)?;
-    wait_until(cluster, &|nodes| views_agree(nodes, &connected)).await?;
+    wait_until(cluster, |nodes| views_agree(nodes, &connected)).await?;
     log("node-4 was isolated and declared down");
+
     cluster.set_isolated(3, false)?;
-    wait_until(cluster, &|nodes| {
+    wait_until(cluster, |nodes| {
         views_agree(nodes, &survivors) && generation(nodes, 0, 3) > old_generation
     })
     .await?;
-
     log("the partition healed, and node-4 rejoined with a new generation");
 
     let old_generation = generation(cluster, 0, 3);
     cluster.set_paused(3, true)?;
-    wait_until(cluster, &|nodes| views_agree(nodes, &connected)).await?;
+    wait_until(cluster, |nodes| views_agree(nodes, &connected)).await?;
     log("node-4 was paused and declared down");
+
     cluster.set_paused(3, false)?;
-    wait_until(cluster, &|nodes| {
+    wait_until(cluster, |nodes| {
         views_agree(nodes, &survivors) && generation(nodes, 0, 3) > old_generation
     })
     .await?;
-
     log("node-4 resumed and rejoined with a new generation");
+
     Ok(())
+}
+
+/// Receives the reports of the nodes until `condition` holds.
+async fn wait_until(
+    cluster: &mut ProcessCluster<Members>,
+    condition: impl Fn(&ProcessCluster<Members>) -> bool,
+) -> Result<(), Box<dyn Error>> {
+    cluster
+        .wait_until(WAIT_TIMEOUT, |nodes| condition(nodes).then_some(()))
+        .await
 }

@@ -31,14 +31,23 @@ fn gossip_config() -> GossipConfig {
         .reconnect_interval(Duration::from_secs(2))
 }
 
-pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let system = System::new(node_args.name());
+pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
+    let system = System::new(spec.name());
+
     // Disable the transport's own timeout, so that only gossip declares nodes down.
-    let node = node_args.node_builder().down_after(Duration::MAX);
-    let node = node.start(&system).await?;
-    let membership = Membership::builder(&node).advertise_address(node_args.name());
-    let membership = membership.seeds(node_args.node_names().next());
-    let membership = membership.config(gossip_config()).start(&system).await?;
+    let node = spec
+        .node_builder()
+        .down_after(Duration::MAX)
+        .start(&system)
+        .await?;
+    let membership = Membership::builder(&node)
+        .advertise_address(spec.name())
+        .seeds(spec.node_names().next())
+        .config(gossip_config())
+        .start(&system)
+        .await?;
+
+    // The parent process reads the address from the first line.
     println!("{}", node.address());
 
     let mut lines = BufReader::new(stdin()).lines();
@@ -50,7 +59,8 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
             biased;
             line = lines.next_line() => match line? {
                 Some(message) => {
-                    membership.set_metadata(Metadata::default().set("message", message)?).await?;
+                    let metadata = Metadata::default().set("message", message)?;
+                    membership.set_metadata(metadata).await?;
                 }
                 // EOF: the parent process has closed stdin.
                 None => return Ok(system.shutdown().await?),
@@ -64,13 +74,15 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
 }
 
 async fn member_views(membership: &Membership) -> Result<Members, Box<dyn Error>> {
-    let views = membership.members().await?.into_iter().map(|member| {
+    let mut views = Members::new();
+    for member in membership.members().await? {
         let message = member.metadata.get("message").unwrap_or_default();
         let view = MemberView {
             generation: member.id.generation.number(),
             message: message.to_owned(),
         };
-        (member.id.name.to_string(), view)
-    });
-    Ok(views.collect())
+        views.insert(member.id.name.to_string(), view);
+    }
+
+    Ok(views)
 }

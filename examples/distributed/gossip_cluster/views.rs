@@ -11,9 +11,8 @@ fn member_view(
     observer: usize,
     subject: usize,
 ) -> Option<&MemberView> {
-    cluster
-        .status(observer)?
-        .get(&cluster.nodes()[subject].name)
+    let name = &cluster.nodes()[subject].name;
+    cluster.status(observer)?.get(name)
 }
 
 /// Returns whether all `nodes` see `message` in the metadata of `subject`.
@@ -40,20 +39,23 @@ pub fn generation(
 
 /// Returns whether all `nodes` see exactly `nodes` as members, with the same generations.
 pub fn views_agree(cluster: &ProcessCluster<Members>, nodes: &[usize]) -> bool {
-    let names = nodes.iter().map(|node| &cluster.nodes()[*node].name);
-    let names: BTreeSet<_> = names.collect();
+    let mut distinct_views = BTreeSet::new();
+    for &node in nodes {
+        let members = cluster.status(node).into_iter().flatten();
+        let generations: Vec<_> = members
+            .map(|(name, view)| (name, view.generation))
+            .collect();
+        distinct_views.insert(generations);
+    }
 
-    let reports = nodes.iter().map(|node| cluster.status(*node));
-    let views: BTreeSet<Vec<_>> = reports
-        .map(|members| {
-            members
-                .into_iter()
-                .flatten()
-                .map(|(name, view)| (name, view.generation))
-                .collect()
-        })
+    let expected: BTreeSet<_> = nodes
+        .iter()
+        .map(|&node| &cluster.nodes()[node].name)
         .collect();
-
-    let seen: BTreeSet<_> = views.iter().flatten().map(|(name, _)| *name).collect();
-    views.len() == 1 && seen == names
+    let seen: BTreeSet<_> = distinct_views
+        .iter()
+        .flatten()
+        .map(|(name, _)| *name)
+        .collect();
+    distinct_views.len() == 1 && seen == expected
 }

@@ -36,11 +36,12 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(node_args) = NodeSpec::from_env() {
-        return node::run(&node_args).await;
+    if let Some(spec) = NodeSpec::from_env() {
+        return node::run(&spec).await;
     }
 
-    check(&mut ProcessCluster::start(NODES).await?).await
+    let mut cluster = ProcessCluster::start(NODES).await?;
+    check(&mut cluster).await
 }
 
 /// Returns the epoch and index of the current leader. A paused node may still claim leadership, so
@@ -54,8 +55,8 @@ fn leader(cluster: &ProcessCluster<NodeStatus>) -> Option<(u64, usize)> {
 }
 
 fn max_count(cluster: &ProcessCluster<NodeStatus>) -> u64 {
-    let statuses = (0..NODES).filter_map(|node| cluster.status(node));
-    statuses
+    (0..NODES)
+        .filter_map(|node| cluster.status(node))
         .map(|status| status.count)
         .max()
         .unwrap_or_default()
@@ -65,29 +66,43 @@ async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn E
     let (_, first_leader) = cluster.wait_until(WAIT_TIMEOUT, leader).await?;
     println!("node-{} is the leader", first_leader + 1);
 
+    let acknowledged = inject_faults(cluster).await?;
+    check_fencing(cluster).await?;
+    check_counter(cluster, acknowledged).await
+}
+
+/// Kills, pauses and isolates the leader in turn. Returns the number of acknowledged increments
+/// that the killed process had reported.
+async fn inject_faults(cluster: &mut ProcessCluster<NodeStatus>) -> Result<u64, Box<dyn Error>> {
     let mut acknowledged = 0;
     for (key, fault) in [('k', "killed"), ('p', "paused"), ('c', "isolated")] {
         let (epoch, old_leader) = wait_for_progress(cluster).await?;
-        // A kill resets the node's counter, so add its last reported value to the total now.
-        acknowledged += cluster
-            .status(old_leader)
-            .filter(|_| key == 'k')
-            .map_or(0, |status| status.acknowledged);
-        cluster.toggle_fault(old_leader, key).await?;
 
+        // A kill resets the node's counter, so add its last reported value to the total now.
+        if fault == "killed"
+            && let Some(status) = cluster.status(old_leader)
+        {
+            acknowledged += status.acknowledged;
+        }
+
+        cluster.toggle_fault(old_leader, key).await?;
         let (new_leader, elapsed) = wait_for_new_leader(cluster, epoch).await?;
         println!(
             "node-{} was {fault}: node-{} elected after {elapsed:.2} s",
             old_leader + 1,
             new_leader + 1
         );
+
         cluster.toggle_fault(old_leader, key).await?;
     }
 
-    // This process acts as the fenced resource: it tracks the highest epoch that it has seen.
+    Ok(acknowledged)
+}
+
+/// Checks that the fencing token of a paused leader is rejected once there is a new leader.
+async fn check_fencing(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
     let (epoch, stale_leader) = wait_for_progress(cluster).await?;
     cluster.send_line(stale_leader, "pause").await?;
-
     let (new_leader, elapsed) = wait_for_new_leader(cluster, epoch).await?;
     println!(
         "node-{} paused while holding a fencing token: node-{} elected after {elapsed:.2} s",
@@ -95,36 +110,46 @@ async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn E
         new_leader + 1
     );
 
+    // This process acts as the fenced resource: it tracks the highest epoch that it has seen.
     let token_of =
         |cluster: &ProcessCluster<NodeStatus>, node| cluster.status(node)?.fencing_token.clone();
     let new_token = token_of(cluster, new_leader).ok_or("the new leader has stepped down")?;
     let mut guard = FenceGuard::new(*new_token.epoch().scope(), 0);
     guard.admit(new_token)?;
+
     cluster.set_paused(stale_leader, false)?;
+    let report = async { while cluster.recv_status(WAIT_TIMEOUT).await != Some(stale_leader) {} };
+    timeout(WAIT_TIMEOUT, report)
+        .await
+        .map_err(|_| format!("node-{} did not report after resuming", stale_leader + 1))?;
 
-    let resume = async { while cluster.recv_status(WAIT_TIMEOUT).await != Some(stale_leader) {} };
-    let resumed = timeout(WAIT_TIMEOUT, resume).await;
-    resumed.map_err(|_| format!("node-{} did not report after resuming", stale_leader + 1))?;
-
-    let admission = token_of(cluster, stale_leader).map(|token| guard.admit(token));
-    let error = admission
-        .and_then(Result::err)
-        .ok_or("expected the stale leader's fencing token to be rejected")?;
+    let not_rejected = "expected the stale leader's fencing token to be rejected";
+    let stale_token = token_of(cluster, stale_leader).ok_or(not_rejected)?;
+    let Err(error) = guard.admit(stale_token) else {
+        return Err(not_rejected.into());
+    };
     println!(
         "node-{} resumed, and its request was rejected:\n  {error}",
         stale_leader + 1
     );
 
+    Ok(())
+}
+
+/// Checks that the counter includes the increments that the running processes report as
+/// acknowledged, and the `acknowledged` ones of earlier processes.
+async fn check_counter(
+    cluster: &mut ProcessCluster<NodeStatus>,
+    mut acknowledged: u64,
+) -> Result<(), Box<dyn Error>> {
     // Stop the load first, because further increments would mask lost ones.
     for node in 0..NODES {
         cluster.send_line(node, "stop counting").await?;
     }
 
     let all_done = |nodes: &ProcessCluster<NodeStatus>| {
-        let mut statuses = (0..NODES).map(|node| nodes.status(node));
-        statuses
-            .all(|entry| entry.is_some_and(|node_status| node_status.is_done))
-            .then_some(())
+        let is_done = |node| nodes.status(node).is_some_and(|status| status.is_done);
+        (0..NODES).all(is_done).then_some(())
     };
     cluster.wait_until(WAIT_TIMEOUT, all_done).await?;
 

@@ -3,11 +3,10 @@
 use std::cell::Cell;
 use std::error::Error;
 use std::future::pending;
-use std::mem::take;
 use std::time::Duration;
 
 use greenroom::Fenced;
-use greenroom::replicated_log::{GroupId, ReplicatedLog, StateMachine};
+use greenroom::replicated_log::{GroupId, StateMachine};
 use greenroom_launcher::{NodeSpec, pause_self};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
@@ -40,14 +39,15 @@ pub struct NodeStatus {
     pub fencing_token: Option<Fenced<(), GroupId>>,
 }
 
-pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let cluster = greenroom_launcher::start_node(node_args).await?;
+pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
+    let cluster = greenroom_launcher::start_node(spec).await?;
     let log = cluster.log::<Counter>("counter").await?;
-    let count = Cell::new(0);
 
+    let count = Cell::new(0);
     let acknowledged = Cell::new(0);
     let is_done = Cell::new(false);
     let should_stop = Cell::new(false);
+
     let proposer = async {
         while !should_stop.get() {
             if let Ok(value) = log.propose(&()).await {
@@ -58,6 +58,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         }
 
         is_done.set(true);
+        // If this future completed, the `select!` below would drop the reporter.
         pending().await
     };
 
@@ -77,12 +78,19 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
                     None => return Ok(()),
                 },
                 _ = ticks.tick() => {
-                    let mut status = node_status(&log, count.get(), acknowledged.get());
-                    status.is_done = is_done.get();
+                    let status = NodeStatus {
+                        count: count.get(),
+                        acknowledged: acknowledged.get(),
+                        is_done: is_done.get(),
+                        fencing_token: log.leadership().and_then(|leadership| leadership.fence(())),
+                    };
+
                     // Pause between obtaining the token and using it, so that it becomes stale.
-                    if status.fencing_token.is_some() && take(&mut should_pause) {
+                    if should_pause && status.fencing_token.is_some() {
+                        should_pause = false;
                         pause_self()?;
                     }
+
                     println!("{}", serde_json::to_string(&status)?);
                 }
             }
@@ -93,14 +101,5 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         biased;
         result = reporter => result,
         () = proposer => Ok(()),
-    }
-}
-
-fn node_status(log: &ReplicatedLog<Counter>, count: u64, acknowledged: u64) -> NodeStatus {
-    NodeStatus {
-        count,
-        acknowledged,
-        is_done: false,
-        fencing_token: log.leadership().and_then(|leadership| leadership.fence(())),
     }
 }

@@ -65,9 +65,12 @@ impl Account {
 #[tokio::main]
 async fn main() -> ActorResult {
     let Args { nats } = Args::parse();
+
     // The projection logs why it retries.
-    let logs = tracing_subscriber::fmt().with_max_level(LevelFilter::ERROR);
-    logs.with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_max_level(LevelFilter::ERROR)
+        .with_writer(std::io::stderr)
+        .init();
 
     let client = async_nats::connect(nats).await.map_err(|error| {
         format!("cannot connect to NATS: {error}; start `nats-server --jetstream`, or set --nats")
@@ -82,13 +85,18 @@ async fn run_node(jetstream: &Context) -> ActorResult {
 
     // A service has a fixed source, but each of these nodes starts with an empty store.
     let source = format!("bank-{:x}", system.random());
-    let stream = publisher::create_stream(jetstream, &source).await;
-    let stream = stream.map_err(|error| {
-        format!("cannot create the stream: {error}; does the server run with --jetstream?")
-    })?;
-    let builder = Cluster::builder().data_dir(data.path());
-    let cluster = builder.start(&system).await?;
+    let stream = publisher::create_stream(jetstream, &source)
+        .await
+        .map_err(|error| {
+            format!("cannot create the stream: {error}; does the server run with --jetstream?")
+        })?;
+
+    let cluster = Cluster::builder()
+        .data_dir(data.path())
+        .start(&system)
+        .await?;
     let result = run_scenario(&cluster, jetstream, &stream).await;
+
     system.shutdown().await?;
 
     // After a failure, the stream stays for inspection.
@@ -100,8 +108,9 @@ async fn run_node(jetstream: &Context) -> ActorResult {
 async fn run_scenario(cluster: &Cluster, jetstream: &Context, stream: &Stream) -> ActorResult {
     let accounts = cluster.durable(|_| Account).await?;
     let source = &stream.cached_info().config.name;
-    let projection = publisher::projection::<Account>(jetstream, source);
-    let projection = cluster.project(projection).await?;
+    let projection = cluster
+        .project(publisher::projection::<Account>(jetstream, source))
+        .await?;
 
     let account = accounts.get(CUSTOMER);
     account.deposit(500).timeout(WAIT_TIMEOUT).await?;
@@ -113,8 +122,9 @@ async fn run_scenario(cluster: &Cluster, jetstream: &Context, stream: &Stream) -
     account.close().timeout(WAIT_TIMEOUT).await?;
     projection.wait_for(CUSTOMER, WAIT_TIMEOUT).await?;
 
+    let last_sequence = stream.get_info().await?.state.last_sequence;
     let mut payloads = Vec::new();
-    for sequence in 1..=stream.get_info().await?.state.last_sequence {
+    for sequence in 1..=last_sequence {
         let message = stream.get_raw_message(sequence).await?;
         let payload: Value = serde_json::from_slice(&message.payload)?;
         println!("{sequence}  {}  {payload}", message.subject);

@@ -85,7 +85,8 @@ async fn publish<E: DurableEntity>(
     let message = PublishMessage::build()
         .message_id(format!("{subject}.{number}"))
         .payload(payload.to_string().into());
-    let acknowledgment = jetstream.send_publish(subject, message).await?.await?;
+    let in_flight = jetstream.send_publish(subject, message).await?;
+    let acknowledgment = in_flight.await?;
 
     // A replicated stream can report a duplicate of a message that it has not stored.
     if acknowledgment.sequence == 0 {

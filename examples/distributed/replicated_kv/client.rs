@@ -26,25 +26,27 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Client {
     pub async fn connect(addresses: Vec<String>) -> Result<Self, Box<dyn Error>> {
-        let node = Node::builder("client", "127.0.0.1:0").down_after(Duration::from_secs(1));
+        let node = Node::builder("client", "127.0.0.1:0")
+            .down_after(Duration::from_secs(1))
+            .start(&System::new("client"))
+            .await?;
         let mut client = Self {
-            node: node.start(&System::new("client")).await?,
+            node,
             addresses,
             store: None,
             client_id: 0,
             last_seq: 0,
         };
 
-        match client
+        let response = client
             .ask_with_retry(async |store| store.propose(SessionRequest::Open).await)
-            .await?
-        {
-            SessionResponse::Opened(client_id) => Ok(Self {
-                client_id,
-                ..client
-            }),
-            response => Err(format!("failed to register the client: {response:?}").into()),
-        }
+            .await?;
+        let SessionResponse::Opened(client_id) = response else {
+            return Err(format!("failed to register the client: {response:?}").into());
+        };
+
+        client.client_id = client_id;
+        Ok(client)
     }
 
     /// Applies `command` exactly once.
@@ -53,18 +55,16 @@ impl Client {
         command: KvCommand,
     ) -> Result<Result<u64, VersionConflict>, Box<dyn Error>> {
         self.last_seq += 1;
-        let client = self.client_id;
-        let seq = self.last_seq;
         let request = SessionRequest::Command {
-            client,
-            seq,
+            client: self.client_id,
+            seq: self.last_seq,
             command,
         };
 
-        match self
+        let response = self
             .ask_with_retry(async |store| store.propose(request.clone()).await)
-            .await?
-        {
+            .await?;
+        match response {
             SessionResponse::Applied(version) => Ok(version),
             response => Err(format!("the command was not applied: {response:?}").into()),
         }
@@ -86,7 +86,7 @@ impl Client {
         &mut self,
         request: impl AsyncFn(&ActorRef<KvActorMsg>) -> Result<Result<R, ProposeError>, AskError>,
     ) -> Result<R, Box<dyn Error>> {
-        for address in self.addresses.clone().iter().cycle().take(MAX_ATTEMPTS) {
+        for address in self.addresses.iter().cycle().take(MAX_ATTEMPTS) {
             if self.store.is_none() {
                 self.store = self.lookup_store(address).await;
             }

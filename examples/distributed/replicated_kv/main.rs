@@ -41,14 +41,15 @@ struct Args {
 /// Starts three nodes and connects a client to them.
 async fn start() -> Result<(ProcessCluster<()>, Client), Box<dyn Error>> {
     let cluster = ProcessCluster::start(3).await?;
-    let client = Client::connect((0..3).map(|node| cluster.address(node)).collect()).await?;
+    let addresses = (0..3).map(|node| cluster.address(node)).collect();
+    let client = Client::connect(addresses).await?;
     Ok((cluster, client))
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(node_args) = NodeSpec::from_env() {
-        return run_node(&node_args).await;
+    if let Some(spec) = NodeSpec::from_env() {
+        return run_node(&spec).await;
     }
 
     let args = Args::parse();
@@ -64,25 +65,31 @@ async fn main() -> Result<(), Box<dyn Error>> {
         print!("> ");
         std::io::stdout().flush()?;
 
-        match lines.next_line().await?.as_deref() {
-            None | Some("quit") => return Ok(()),
-            Some(line) => match run_command(&mut cluster, &mut client, line).await {
-                Ok(output) => println!("{output}"),
-                Err(error) => println!("{error}"),
-            },
+        let Some(line) = lines.next_line().await? else {
+            return Ok(());
+        };
+        if line == "quit" {
+            return Ok(());
+        }
+
+        match run_command(&mut cluster, &mut client, &line).await {
+            Ok(output) => println!("{output}"),
+            Err(error) => println!("{error}"),
         }
     }
 }
 
 /// Runs one replica of the store.
-async fn run_node(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let cluster = greenroom_launcher::start_node(node_args).await?;
+async fn run_node(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
+    let cluster = greenroom_launcher::start_node(spec).await?;
     let system = cluster.system();
     let log = cluster.log("store").await?;
-    let store = system.spawn("store", move || KvActor::new(log.clone()));
-    cluster.node().publish("store", &store.await?);
-    system.terminated().await;
+    let store = system
+        .spawn("store", move || KvActor::new(log.clone()))
+        .await?;
+    cluster.node().publish("store", &store);
 
+    system.terminated().await;
     Ok(())
 }
 
@@ -93,7 +100,7 @@ async fn run_command(
     line: &str,
 ) -> Result<String, Box<dyn Error>> {
     let words: Vec<_> = line.split_whitespace().collect();
-    let node = |number: &str| match number.parse() {
+    let node_index = |number: &str| match number.parse() {
         Ok(number @ 1..=3) => Ok(number - 1),
         _ => Err("NODE must be 1, 2 or 3"),
     };
@@ -101,7 +108,8 @@ async fn run_command(
     Ok(match words[..] {
         ["put", key, value] => {
             let put = KvCommand::Put(key.to_owned(), value.into());
-            format!("version {}", client.execute(put).await??)
+            let version = client.execute(put).await??;
+            format!("version {version}")
         }
         ["delete", key] => {
             client.execute(KvCommand::Delete(key.to_owned())).await??;
@@ -117,41 +125,43 @@ async fn run_command(
         ["list"] => client.list("").await?.join("\n"),
         ["list", prefix] => client.list(prefix).await?.join("\n"),
         ["kill", number] => {
-            cluster.kill(node(number)?).await?;
+            cluster.kill(node_index(number)?).await?;
             String::new()
         }
         ["start", number] => {
-            cluster.start_node(node(number)?).await?;
+            cluster.start_node(node_index(number)?).await?;
             String::new()
         }
         _ => HELP.to_owned(),
     })
 }
 
+/// The commands that `--headless` runs, and the output that each must have.
+const SCRIPT: &[(&str, &str)] = &[
+    ("put apple 3", "version 1"),
+    ("kill 1", ""),
+    ("get apple", "3, version 1"),
+    ("put apple 4", "version 2"),
+    ("start 1", ""),
+    ("kill 2", ""),
+    ("get apple", "4, version 2"),
+    ("put apple 5", "version 3"),
+    ("start 2", ""),
+    ("kill 3", ""),
+    ("get apple", "5, version 3"),
+    ("put apple 6", "version 4"),
+    ("start 3", ""),
+    ("list a", "apple"),
+];
+
 async fn check(
     cluster: &mut ProcessCluster<()>,
     client: &mut Client,
 ) -> Result<(), Box<dyn Error>> {
-    let mut lines = vec![("put apple 3".to_owned(), "version 1".to_owned())];
-    for (node, version) in (1..=3).zip(2..) {
-        lines.extend([
-            (format!("kill {node}"), String::new()),
-            (
-                "get apple".to_owned(),
-                format!("{}, version {}", version + 1, version - 1),
-            ),
-            (
-                format!("put apple {}", version + 2),
-                format!("version {version}"),
-            ),
-            (format!("start {node}"), String::new()),
-        ]);
-    }
-
-    lines.push(("list a".to_owned(), "apple".to_owned()));
-    for (line, expected) in lines {
-        let output = run_command(cluster, client, &line).await?;
+    for &(line, expected) in SCRIPT {
+        let output = run_command(cluster, client, line).await?;
         println!("> {line}\n{output}");
+
         if output != expected {
             return Err(format!("expected {expected:?} in response to {line:?}").into());
         }

@@ -23,51 +23,54 @@ impl Timeline {
     /// Checks that the service reserved exactly once if `is_booked`, and otherwise holds no
     /// reservation.
     pub fn check(&self, is_booked: bool) -> Result<(), String> {
-        let actions: Vec<_> = self.spans.iter().map(|entry| entry.action).collect();
-        let is_valid = match is_booked {
-            true => actions == ["reserved"],
-            false => [&[][..], &["refused"], &["reserved", "canceled"]].contains(&&actions[..]),
+        let actions = self.actions();
+        let is_valid = if is_booked {
+            actions == ["reserved"]
+        } else {
+            matches!(actions[..], [] | ["refused"] | ["reserved", "canceled"])
         };
 
-        match is_valid {
-            true => Ok(()),
-            false => Err(format!("unexpected actions by {}: {actions:?}", self.name)),
+        if !is_valid {
+            return Err(format!("unexpected actions by {}: {actions:?}", self.name));
         }
+        Ok(())
+    }
+
+    fn actions(&self) -> Vec<&'static str> {
+        self.spans.iter().map(|span| span.action).collect()
     }
 }
 
 pub fn print(timelines: &[Timeline]) {
-    let spans = || timelines.iter().flat_map(|entry| &entry.spans);
-    let (Some(start), Some(end)) = (
-        spans().map(|entry| entry.start).min(),
-        spans().map(|entry| entry.end).max(),
-    ) else {
+    let spans = || timelines.iter().flat_map(|timeline| &timeline.spans);
+    let Some(start) = spans().map(|span| span.start).min() else {
         return;
     };
+    let end = spans().map(|span| span.end).max().unwrap_or(start);
 
     let column = |time: Instant| {
         let fraction = (time - start).as_secs_f64() / (end - start).as_secs_f64();
         (fraction * COLUMNS).round() as usize
     };
 
-    for Timeline { name, spans } in timelines {
+    for timeline in timelines {
         let mut bar = String::new();
-        for span in spans {
+        for span in &timeline.spans {
             let symbol = if span.action == "canceled" {
                 "░"
             } else {
                 "█"
             };
             let gap = column(span.start).saturating_sub(bar.chars().count());
+            let length = (column(span.end) - column(span.start)).max(1);
+
             bar += &" ".repeat(gap);
-            bar += &symbol.repeat((column(span.end) - column(span.start)).max(1));
+            bar += &symbol.repeat(length);
         }
 
-        let actions: Vec<_> = spans.iter().map(|entry| entry.action).collect();
-        println!(
-            "  {name:<8} {bar:<width$}  {}",
-            actions.join(", "),
-            width = COLUMNS as usize
-        );
+        let name = timeline.name;
+        let actions = timeline.actions().join(", ");
+        let width = COLUMNS as usize;
+        println!("  {name:<8} {bar:<width$}  {actions}");
     }
 }

@@ -63,12 +63,17 @@ async fn book(
         services: nodes.iter().map(ServiceNode::name_and_address).collect(),
         crash_point: crash_point.map(str::to_owned),
     };
-    if crash_point.is_some() && run_job(&job(crash_point)).await?.is_some() {
-        return Err(format!("{title}: the crash point was not reached").into());
+
+    if crash_point.is_some() {
+        let outcome = run_job(&job(crash_point)).await?;
+        if outcome.is_some() {
+            return Err(format!("{title}: the crash point was not reached").into());
+        }
     }
 
-    let outcome = run_job(&job(None)).await?;
-    let outcome = outcome.ok_or("the orchestrator was killed unexpectedly")?;
+    let outcome = run_job(&job(None))
+        .await?
+        .ok_or("the orchestrator was killed unexpectedly")?;
     println!("{title}: {outcome}");
 
     let timelines: Vec<_> = nodes.iter().map(ServiceNode::timeline).collect();
@@ -76,8 +81,9 @@ async fn book(
         chart::print(&timelines);
     }
 
+    let is_booked = outcome == "completed";
     for timeline in &timelines {
-        timeline.check(outcome == "completed")?;
+        timeline.check(is_booked)?;
     }
 
     Ok(())
@@ -96,6 +102,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     book("trip", &Faults::new(), None).await?;
+
     let refused = Faults::from([("payment".to_owned(), Fault::Refuse)]);
     book("trip with refused payment", &refused, None).await?;
 

@@ -37,16 +37,18 @@ impl Client {
         action: &str,
         request: impl IntoFuture<Output = Result<Result<T, ReceiverError>, AskError>>,
     ) -> Result<T, StepError> {
-        let pass = |when: &str| {
-            if self.crash_point == Some(format!("{when} {}.{action}", self.name)) {
-                kill_self();
-            }
-        };
-        pass("before");
-
+        self.crash_if_at("before", action);
         let reply = request.await;
-        pass("after");
+        self.crash_if_at("after", action);
+
         Ok(reply??)
+    }
+
+    fn crash_if_at(&self, when: &str, action: &str) {
+        let point = format!("{when} {}.{action}", self.name);
+        if self.crash_point == Some(point) {
+            kill_self();
+        }
     }
 }
 
@@ -55,9 +57,10 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
     let cluster = Cluster::builder()
         .data_dir(&job.dir)
         // After a crash, the next process waits until the lease of this one has expired.
-        .toml("sharding = { shard_count = 1, lease_duration = '500ms' }");
+        .toml("sharding = { shard_count = 1, lease_duration = '500ms' }")
+        .start(&system)
+        .await?;
 
-    let cluster = cluster.start(&system).await?;
     let lookup = async |name: &'static str| -> Result<Client, Box<dyn Error>> {
         let peer = cluster.node().connect(&job.services[name]).await?;
         Ok(Client {
@@ -109,7 +112,7 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
         .build()?;
 
     let trips = cluster.sagas("trips", trip).await?;
-    // Returns once all partitions have started.
+    // This returns once all partitions have started.
     trips.in_flight().await?;
 
     match trips.run("ann's trip", ()).await? {

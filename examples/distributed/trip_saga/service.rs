@@ -69,13 +69,12 @@ impl Service {
             simulate_work(fault, timeline, "reserved").await;
             Ok("reservation 7".to_owned())
         };
-
         let reserved = self.idempotency.execute_once(&key, reserve).await;
-        if self
-            .fault
-            .take_if(|injected| *injected == Fault::DropReply)
-            .is_none()
-        {
+
+        if fault == Some(Fault::DropReply) {
+            // Only the first reply is lost.
+            self.fault = None;
+        } else {
             reply.send(reserved);
         }
     }
@@ -116,13 +115,16 @@ impl ServiceNode {
         }));
 
         let actor_timeline = Arc::clone(&timeline);
-        let service = system.spawn("service", move || Service {
-            fault,
-            idempotency: IdempotencyTable::default(),
-            timeline: Arc::clone(&actor_timeline),
-        });
+        let service = system
+            .spawn("service", move || Service {
+                fault,
+                idempotency: IdempotencyTable::default(),
+                timeline: Arc::clone(&actor_timeline),
+            })
+            .await?;
+
         let node = Node::builder(name, "127.0.0.1:0").start(&system).await?;
-        node.publish("service", &service.await?);
+        node.publish("service", &service);
 
         Ok(Self {
             name,
