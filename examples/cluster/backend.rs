@@ -12,6 +12,13 @@ pub const CONFIG_FILE: &str = "cluster.toml";
 /// The key in [`CONFIG_FILE`] that selects etcd.
 pub const ETCD_KEY: &str = "etcd.endpoints";
 
+/// The configuration that all nodes share.
+pub struct SharedConfig {
+    pub cluster_name: String,
+    /// The contents of [`CONFIG_FILE`].
+    pub toml: String,
+}
+
 #[derive(Args)]
 pub struct Backend {
     /// Run elections and shard ownership on the etcd server at this URL instead of on embedded
@@ -26,12 +33,11 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// Returns the name of the cluster and the contents of [`CONFIG_FILE`].
-    pub fn config(&self) -> Result<(String, String), Box<dyn Error>> {
+    /// Returns the configuration that selects this backend.
+    pub fn config(&self) -> Result<SharedConfig, Box<dyn Error>> {
         if self.etcd.is_some() {
             require_feature("etcd", cfg!(feature = "etcd"))?;
         }
-
         if self.postgres.is_some() {
             require_feature("postgres", cfg!(feature = "postgres"))?;
         }
@@ -46,26 +52,29 @@ impl Backend {
         }
 
         // A JSON string is also a TOML string.
-        let mut config = format!("cluster.name = {}\n", json!(name));
+        let mut toml = format!("cluster.name = {}\n", json!(name));
         if let Some(url) = &self.etcd {
-            config += &format!("{ETCD_KEY} = {}\n", json!(url));
+            toml += &format!("{ETCD_KEY} = {}\n", json!(url));
         }
-
         if let Some(url) = &self.postgres {
-            config += &format!("postgres.url = {}\n", json!(url));
+            toml += &format!("postgres.url = {}\n", json!(url));
         }
 
-        Ok((name, config))
+        Ok(SharedConfig {
+            cluster_name: name,
+            toml,
+        })
     }
 }
 
 /// Refuses the option `name`, unless the cargo feature of that name is enabled.
 pub fn require_feature(name: &str, is_enabled: bool) -> Result<(), String> {
-    match is_enabled {
-        true => Ok(()),
-        false => Err(format!(
-            "--{name} needs the `{name}` feature: cargo run --profile demo \
-             -p greenroom-cluster-example --features {name} --example cluster -- OPTIONS"
-        )),
+    if is_enabled {
+        return Ok(());
     }
+
+    Err(format!(
+        "--{name} needs the `{name}` feature: cargo run --profile demo \
+         -p greenroom-cluster-example --features {name} --example cluster -- OPTIONS"
+    ))
 }

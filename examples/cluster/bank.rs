@@ -69,12 +69,13 @@ impl Bank {
 impl Bank {
     async fn respond<R: Send + 'static>(&self, reply: Reply<R>, response: R) {
         let mode = *self.mode.borrow();
-        if mode == BankMode::Slow {
-            sleep(Duration::from_millis(700)).await;
-        }
-
-        if mode != BankMode::Failing {
-            reply.send(response);
+        match mode {
+            BankMode::Healthy => reply.send(response),
+            BankMode::Slow => {
+                sleep(Duration::from_millis(700)).await;
+                reply.send(response);
+            }
+            BankMode::Failing => {}
         }
     }
 }

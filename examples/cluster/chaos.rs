@@ -46,18 +46,23 @@ impl FaultSchedule {
         Self::Random(Box::new(ChaCha8Rng::seed_from_u64(seed)))
     }
 
-    /// Parses a script with one `FAULT [NODE] SECONDS` per line, such as `kill 3 10` or `bank-down
-    /// 5`. Skips blank lines and lines that start with `#`.
+    /// Parses a script with one `FAULT [NODE] SECONDS` per line, such as `kill 3 10` or
+    /// `bank-down 5`. Skips blank lines and lines that start with `#`.
     pub fn from_script(text: &str, node_count: usize) -> Result<Self, Box<dyn Error>> {
-        let lines = (1..).zip(text.lines().map(str::trim));
-        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-        let parse_line = |(line_number, line): (u32, &str)| {
-            parse(line, node_count)
-                .map_err(|error| format!("invalid script line {line_number} ({line:?}): {error}"))
-        };
-        let mut faults: Vec<_> = lines.map(parse_line).collect::<Result<_, _>>()?;
-        faults.reverse();
+        let mut faults = Vec::new();
+        for (line_number, line) in (1..).zip(text.lines()) {
+            let line = line.trim();
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
 
+            let fault = parse(line, node_count).map_err(|error| {
+                format!("invalid script line {line_number} ({line:?}): {error}")
+            })?;
+            faults.push(fault);
+        }
+
+        faults.reverse();
         Ok(Self::Scripted(faults))
     }
 
@@ -91,13 +96,15 @@ fn parse(line: &str, node_count: usize) -> Result<ScheduledFault, Box<dyn Error>
         [name, node, seconds] => (name, Some(node.parse()?), seconds),
         _ => return Err("expected `FAULT [NODE] SECONDS`".into()),
     };
-    let kind = FaultKind::deserialize(name.into_deserializer());
-    let kind = kind.map_err(|error: DeError| error.to_string())?;
 
-    let duration = seconds.parse().ok();
-    let duration = duration.and_then(|secs| Duration::try_from_secs_f64(secs).ok());
-    Ok(ScheduledFault {
-        fault: Fault::new(kind, node, node_count)?,
-        duration: duration.ok_or("the duration must be a non-negative number of seconds")?,
-    })
+    let kind = FaultKind::deserialize(name.into_deserializer())
+        .map_err(|error: DeError| error.to_string())?;
+    let fault = Fault::new(kind, node, node_count)?;
+    let duration = seconds
+        .parse()
+        .ok()
+        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
+        .ok_or("the duration must be a non-negative number of seconds")?;
+
+    Ok(ScheduledFault { fault, duration })
 }

@@ -8,50 +8,75 @@ const HEIGHT: f64 = 220.0;
 const LEFT: f64 = 60.0;
 const TOP: f64 = 60.0;
 
+/// The horizontal distance between the origins of the two plots, in pixels.
+const PANEL_WIDTH: f64 = 410.0;
+
+/// The horizontal distance between two entries of a legend, in pixels.
+const LEGEND_SPACING: f64 = 90.0;
+
 const COLORS: [&str; 2] = ["#0072b2", "#d55e00"];
 
-/// The name of a line, and its value in a measurement.
-type Series = (&'static str, fn(&Measurement) -> f64);
+/// One line of a plot.
+struct Series {
+    name: &'static str,
+    value: fn(&Measurement) -> f64,
+}
 
 /// Returns the chart of `measurements`, which are sorted by rate.
 pub fn render(measurements: &[Measurement]) -> String {
-    let rates: [Series; 2] = [
-        ("goodput", Measurement::goodput),
-        ("refused", Measurement::refusal_rate),
+    let rates = [
+        Series {
+            name: "goodput",
+            value: Measurement::goodput,
+        },
+        Series {
+            name: "refused",
+            value: Measurement::refusal_rate,
+        },
     ];
-    let latencies: [Series; 2] = [
-        ("p50", |it| it.latency_ms(0.5)),
-        ("p99", |it| it.latency_ms(0.99)),
+    let latencies = [
+        Series {
+            name: "p50",
+            value: |measurement| measurement.latency_ms(0.5),
+        },
+        Series {
+            name: "p99",
+            value: |measurement| measurement.latency_ms(0.99),
+        },
     ];
-    let rates = panel("Orders per second", rates, measurements);
 
-    let latencies = panel("Latency of finished orders, ms", latencies, measurements);
+    let rate_panel = panel("Orders per second", &rates, measurements);
+    let latency_panel = panel("Latency of finished orders, ms", &latencies, measurements);
+
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 820 330" width="820" height="330"
 font-family="sans-serif" font-size="12">
 <title>Goodput and latency against the offered load</title>
 <rect width="820" height="330" fill="white"/>
 <g transform="translate({LEFT} {TOP})">
-{rates}</g>
+{rate_panel}</g>
 <g transform="translate({} {TOP})">
-{latencies}</g>
+{latency_panel}</g>
 </svg>
 "#,
-        LEFT + 410.0
+        LEFT + PANEL_WIDTH
     )
 }
 
-fn panel(title: &str, series: [Series; 2], measurements: &[Measurement]) -> String {
-    let values = |(_, value): Series| measurements.iter().map(value);
-    let x_ticks = ticks(
-        measurements
-            .iter()
-            .map(|measurement| f64::from(measurement.rate)),
-    );
+/// Returns the SVG elements of one plot, relative to its top left corner.
+fn panel(title: &str, series: &[Series; 2], measurements: &[Measurement]) -> String {
+    let rates = measurements
+        .iter()
+        .map(|measurement| f64::from(measurement.rate));
+    let values = series
+        .iter()
+        .flat_map(|line| measurements.iter().map(line.value));
+    let x_ticks = ticks(rates);
+    let y_ticks = ticks(values);
 
-    let y_ticks = ticks(series.into_iter().flat_map(values));
     let x = |rate: f64| rate / x_ticks[x_ticks.len() - 1] * WIDTH;
     let y = |value: f64| HEIGHT - value / y_ticks[y_ticks.len() - 1] * HEIGHT;
+
     let text = |x: f64, y: f64, attributes: &str, text: &str| {
         format!("<text x=\"{x:.1}\" y=\"{y:.1}\" {attributes}>{text}</text>\n")
     };
@@ -70,8 +95,10 @@ fn panel(title: &str, series: [Series; 2], measurements: &[Measurement]) -> Stri
         svg += &text(-8.0, y(tick) + 4.0, end, &tick.to_string());
     }
 
-    for (((name, value), color), legend_x) in series.into_iter().zip(COLORS).zip([0.0, 90.0]) {
+    for (index, Series { name, value }) in series.iter().enumerate() {
+        let color = COLORS[index];
         let fill = format!("fill=\"{color}\"");
+        let legend_x = index as f64 * LEGEND_SPACING;
         svg += &text(legend_x, -16.0, &fill, &format!("● {name}"));
 
         let mut points = String::new();
@@ -93,9 +120,12 @@ fn panel(title: &str, series: [Series; 2], measurements: &[Measurement]) -> Stri
 fn ticks(values: impl Iterator<Item = f64>) -> Vec<f64> {
     let max = values.fold(5.0, f64::max);
     let magnitude = 10_f64.powf((max / 5.0).log10().floor());
-    let mut steps = [1.0, 2.0, 5.0].map(|factor| factor * magnitude).into_iter();
-    let step = steps.find(|step| step * 5.0 >= max);
-    let step = step.unwrap_or(10.0 * magnitude);
-    let indices = 0..=(max / step).ceil() as u32;
-    indices.map(|index| f64::from(index) * step).collect()
+    let step = [1.0, 2.0, 5.0]
+        .into_iter()
+        .map(|factor| factor * magnitude)
+        .find(|step| step * 5.0 >= max)
+        .unwrap_or(10.0 * magnitude);
+
+    let last = (max / step).ceil() as u32;
+    (0..=last).map(|index| f64::from(index) * step).collect()
 }

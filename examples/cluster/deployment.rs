@@ -6,17 +6,16 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use greenroom::remote::TestCa;
-use greenroom::remote::{Node, ReconnectingRef};
+use greenroom::remote::{Node, ReconnectingRef, TestCa};
 use greenroom::saga::IdempotencyTable;
 use greenroom::{ActorRef, System};
 use greenroom_launcher::{Net, ProcessCluster};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::backend::CONFIG_FILE;
+use crate::backend::{CONFIG_FILE, SharedConfig};
 use crate::bank::{Bank, BankMode, BankMsg};
-use crate::fault::{Fault, FaultKind};
+use crate::fault::{Fault, FaultAction, FaultKind};
 use crate::gateway::{GATEWAY, GatewayCalls as _, GatewayMsg};
 use crate::node::{BANK, UPGRADED};
 use crate::status::NodeStatus;
@@ -42,12 +41,13 @@ impl Deployment {
         count: usize,
         net: Net,
         data_dir: Option<PathBuf>,
-        (cluster_name, config): (String, String),
+        config: SharedConfig,
     ) -> Result<Self, Box<dyn Error>> {
         let mut nodes: ProcessCluster<NodeStatus> = ProcessCluster::new(count, net, data_dir)?;
         let count_file = nodes.data_dir.join("nodes");
-        let stored_count = fs::read_to_string(&count_file).ok();
-        if let Some(stored_count) = stored_count.filter(|stored| *stored != count.to_string()) {
+        if let Ok(stored_count) = fs::read_to_string(&count_file)
+            && stored_count != count.to_string()
+        {
             return Err(format!(
                 "the data directory belongs to a cluster of {stored_count} nodes: \
                  pass --nodes {stored_count} or use a different --data directory"
@@ -56,15 +56,19 @@ impl Deployment {
         }
 
         fs::write(count_file, count.to_string())?;
-        write_secret(&nodes.data_dir.join(CONFIG_FILE), &config)?;
+        write_secret(&nodes.data_dir.join(CONFIG_FILE), &config.toml)?;
+
         let ca = TestCa::new()?;
         let (bank_mode, bank_mode_rx) = watch::channel(BankMode::Healthy);
-        let (external_node, bank) =
-            start_external_node(&ca, &cluster_name, nodes.external_address(), bank_mode_rx).await?;
-        fs::write(
-            nodes.data_dir.join(BANK),
-            external_node.address().to_string(),
-        )?;
+        let (external_node, bank) = start_external_node(
+            &ca,
+            &config.cluster_name,
+            nodes.external_address(),
+            bank_mode_rx,
+        )
+        .await?;
+        let bank_address = external_node.address().to_string();
+        fs::write(nodes.data_dir.join(BANK), bank_address)?;
 
         for node in 0..count {
             let name = &nodes.nodes()[node].name;
@@ -73,6 +77,7 @@ impl Deployment {
             fs::write(file("certificate"), issued.certificate)?;
             write_secret(&file("key"), &issued.key)?;
             fs::write(file("authority"), issued.ca_certificate)?;
+
             nodes.start_node(node).await?;
         }
 
@@ -97,8 +102,10 @@ impl Deployment {
 
     /// Returns the latest status of each running node.
     pub fn statuses(&self) -> impl Iterator<Item = &NodeStatus> {
-        let nodes = self.nodes.nodes().iter();
-        nodes.filter_map(|process| process.status.as_ref())
+        self.nodes
+            .nodes()
+            .iter()
+            .filter_map(|process| process.status.as_ref())
     }
 
     /// Returns whether every node sees all members, all log leaders and all shard owners.
@@ -106,20 +113,27 @@ impl Deployment {
         all_converged(&self.nodes)
     }
 
-    /// Injects `fault` if `active` is true, and clears it otherwise.
-    pub async fn set_fault(&mut self, fault: Fault, active: bool) -> Result<(), Box<dyn Error>> {
+    /// Injects or clears `fault`.
+    pub async fn set_fault(
+        &mut self,
+        fault: Fault,
+        action: FaultAction,
+    ) -> Result<(), Box<dyn Error>> {
+        let is_active = action == FaultAction::Inject;
         self.active_faults.retain(|other| *other != fault);
-        if active {
+        if is_active {
             self.active_faults.push(fault);
         }
 
-        if let (FaultKind::Flood, Some(node)) = (fault.kind, fault.node) {
+        if fault.kind == FaultKind::Flood
+            && let Some(node) = fault.node
+        {
             let flood = async {
                 let gateway = self.gateways[node]
                     .resolve()
                     .await
                     .map_err(io::Error::other)?;
-                gateway.flood(active).await.map_err(io::Error::other)
+                gateway.flood(is_active).await.map_err(io::Error::other)
             };
             // Ignore failures: an unresponsive node is not flooding the article either.
             let _ = timeout(Duration::from_secs(1), flood).await;
@@ -131,7 +145,7 @@ impl Deployment {
     /// Clears all active faults.
     pub async fn clear_faults(&mut self) -> Result<(), Box<dyn Error>> {
         while let Some(fault) = self.active_faults.last().copied() {
-            self.set_fault(fault, false).await?;
+            self.set_fault(fault, FaultAction::Clear).await?;
         }
         Ok(())
     }
@@ -152,41 +166,44 @@ impl Deployment {
                 nodes.start_node(node).await?;
             }
 
-            nodes
-                .set_slow(
-                    node,
-                    has_fault(FaultKind::Slow) && !has_fault(FaultKind::Pause),
-                )
-                .await;
-
+            // Throttling resumes the process repeatedly, which would end a pause.
+            let is_slow = has_fault(FaultKind::Slow) && !has_fault(FaultKind::Pause);
+            nodes.set_slow(node, is_slow).await;
             nodes.set_paused(node, has_fault(FaultKind::Pause))?;
             nodes.set_isolated(node, has_fault(FaultKind::Isolate))?;
             nodes.set_partitioned_from_next(node, has_fault(FaultKind::Partition))?;
         }
 
-        self.bank_mode.send_replace(match () {
-            () if is_active(FaultKind::BankDown, None) => BankMode::Failing,
-            () if is_active(FaultKind::SlowBank, None) => BankMode::Slow,
-            () => BankMode::Healthy,
-        });
+        let bank_mode = if is_active(FaultKind::BankDown, None) {
+            BankMode::Failing
+        } else if is_active(FaultKind::SlowBank, None) {
+            BankMode::Slow
+        } else {
+            BankMode::Healthy
+        };
+        self.bank_mode.send_replace(bank_mode);
 
         Ok(())
     }
 }
 
 /// Writes `text` to a file that, on Unix, only its owner can read.
-fn write_secret(file: &Path, text: &str) -> io::Result<()> {
+fn write_secret(path: &Path, text: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.write(true).create(true).truncate(true).open(file)?;
-    file.write_all(text.as_bytes())
+
+    options.open(path)?.write_all(text.as_bytes())
 }
 
 fn all_converged(nodes: &ProcessCluster<NodeStatus>) -> bool {
     let count = nodes.nodes().len();
-    let mut statuses = (0..count).map(|node| nodes.status(node));
-    statuses.all(|entry| entry.is_some_and(|status| status.is_converged(count)))
+    (0..count).all(|node| {
+        nodes
+            .status(node)
+            .is_some_and(|status| status.is_converged(count))
+    })
 }
 
 /// Starts a node that is not a cluster member. It hosts the bank and submits the orders.
@@ -197,18 +214,20 @@ async fn start_external_node(
     mode: watch::Receiver<BankMode>,
 ) -> Result<(Node, ActorRef<BankMsg>), Box<dyn Error>> {
     let system = System::new("external");
-    let node = Node::builder("external", address).down_after(Duration::from_secs(1));
-    let node = node
+    let node = Node::builder("external", address)
+        .down_after(Duration::from_secs(1))
         .cluster_name(cluster_name)
-        .tls(ca.issue("external")?.identity());
-    let node = node.start(&system).await?;
+        .tls(ca.issue("external")?.identity())
+        .start(&system)
+        .await?;
 
-    let bank = system.spawn("bank", move || Bank {
-        mode: mode.clone(),
-        idempotency: IdempotencyTable::default(),
-        paid_cents: 0,
-    });
-    let bank = bank.await?;
+    let bank = system
+        .spawn("bank", move || Bank {
+            mode: mode.clone(),
+            idempotency: IdempotencyTable::default(),
+            paid_cents: 0,
+        })
+        .await?;
     node.publish(BANK, &bank);
 
     Ok((node, bank))

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use crate::chaos::ScheduledFault;
 use crate::dashboard::{Dashboard, DashboardState, NodeView, Sample};
 use crate::deployment::{Deployment, WAIT_TIMEOUT};
-use crate::fault::Fault;
+use crate::fault::{Fault, FaultAction};
 use crate::load::LoadGenerator;
-use crate::recovery::{MILESTONES, MilestoneTimes, RecoveryTimes};
+use crate::recovery::{Milestone, MilestoneTimes, RecoveryTimes};
 use crate::status::NodeStatus;
 use crate::totals::Totals;
 
@@ -27,6 +27,15 @@ const LONG_FAULT_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// Interval between dashboard updates.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The number of recent events that the dashboard shows.
+const MAX_EVENTS: usize = 100;
+
+/// The time from the start of a wait for quiescence until each of its two stages.
+pub struct Quiescence {
+    converged_after: Duration,
+    drained_after: Duration,
+}
 
 pub struct Experiment {
     deployment: Deployment,
@@ -70,13 +79,16 @@ impl Experiment {
         }
 
         experiment.initial_totals = experiment.deployment.totals().await?;
+
         let totals_file = experiment.deployment.nodes.data_dir.join(TOTALS_FILE);
         if let Ok(bytes) = fs::read(&totals_file) {
             // The saved totals become stale with the first new order.
             fs::remove_file(totals_file)?;
+
             let saved: Totals = serde_json::from_slice(&bytes)?;
             let current = experiment.initial_totals;
-            if (saved.reserved, saved.shipments) != (current.reserved, current.shipments) {
+            // The bank's state is not persisted, so its payments are not compared.
+            if saved.reserved != current.reserved || saved.shipments != current.shipments {
                 return Err(format!(
                     "totals changed across restart: saved {saved:?}, got {current:?}"
                 )
@@ -100,12 +112,12 @@ impl Experiment {
             return Err("no order completed during the run".into());
         }
 
-        let totals = serde_json::to_vec(&self.verify_totals().await?)?;
-        fs::write(self.deployment.nodes.data_dir.join(TOTALS_FILE), totals)?;
-        self.deployment
-            .nodes
-            .shutdown_nodes(0..self.deployment.gateways.len())
-            .await
+        let totals = self.verify_totals().await?;
+        let totals_file = self.deployment.nodes.data_dir.join(TOTALS_FILE);
+        fs::write(totals_file, serde_json::to_vec(&totals)?)?;
+
+        let all_nodes = 0..self.node_count();
+        self.deployment.nodes.shutdown_nodes(all_nodes).await
     }
 
     /// Returns the number of nodes in the deployment.
@@ -123,8 +135,8 @@ impl Experiment {
 
     /// Returns the resident set size of each running node, in MB.
     pub fn rss_mb(&self) -> Vec<u64> {
-        let statuses = self.deployment.statuses();
-        statuses
+        self.deployment
+            .statuses()
             .filter_map(|status| Some(status.rss_kb? / 1024))
             .collect()
     }
@@ -134,24 +146,33 @@ impl Experiment {
         let deadline = Instant::now() + duration;
         while Instant::now() < deadline {
             self.poll_status(deadline - Instant::now()).await?;
-            let request = self
-                .dashboard
-                .as_mut()
-                .and_then(Dashboard::try_recv_fault_request);
 
-            if let Some((fault, active)) = request {
-                self.log_event(&match active {
-                    true => format!("fault injected: {fault}"),
-                    false => format!("fault cleared: {fault}"),
-                });
-                self.state.invariants_hold = None;
-                self.deployment.set_fault(fault, active).await?;
-
-                if self.deployment.active_faults.is_empty() {
-                    self.log_event("checking the invariants; further faults wait for the result");
-                    self.verify_and_resume().await?;
-                }
+            if let Some(dashboard) = &mut self.dashboard
+                && let Some((fault, action)) = dashboard.try_recv_fault_request()
+            {
+                self.handle_fault_request(fault, action).await?;
             }
+        }
+
+        Ok(())
+    }
+
+    /// Injects or clears `fault`, and checks the invariants if no fault remains.
+    async fn handle_fault_request(
+        &mut self,
+        fault: Fault,
+        action: FaultAction,
+    ) -> Result<(), Box<dyn Error>> {
+        match action {
+            FaultAction::Inject => self.log_event(&format!("fault injected: {fault}")),
+            FaultAction::Clear => self.log_event(&format!("fault cleared: {fault}")),
+        }
+        self.state.invariants_hold = None;
+        self.deployment.set_fault(fault, action).await?;
+
+        if self.deployment.active_faults.is_empty() {
+            self.log_event("checking the invariants; further faults wait for the result");
+            self.verify_and_resume().await?;
         }
 
         Ok(())
@@ -173,8 +194,10 @@ impl Experiment {
                 continue;
             };
 
-            let entry = self.leaders.entry((log.clone(), *term));
-            let recorded = entry.or_insert_with(|| node.clone());
+            let recorded = self
+                .leaders
+                .entry((log.clone(), *term))
+                .or_insert_with(|| node.clone());
             if recorded != node {
                 return Err(format!(
                     "two leaders of log {log:?} in term {term}: {recorded} and {node}"
@@ -192,18 +215,17 @@ impl Experiment {
 
     /// Prints an event and adds it to the dashboard.
     pub fn log_event(&mut self, message: &str) {
-        println!("{}", self.record_event(message));
+        let line = self.record_event(message);
+        println!("{line}");
     }
 
     /// Adds an event to the dashboard and returns the timestamped line.
     fn record_event(&mut self, message: &str) -> String {
-        let line = format!(
-            "{:6.1} s  {message}",
-            self.started_at.elapsed().as_secs_f64()
-        );
-        self.state.events.insert(0, line.clone());
-        self.state.events.truncate(100);
+        let uptime_secs = self.started_at.elapsed().as_secs_f64();
+        let line = format!("{uptime_secs:6.1} s  {message}");
 
+        self.state.events.insert(0, line.clone());
+        self.state.events.truncate(MAX_EVENTS);
         line
     }
 
@@ -214,141 +236,179 @@ impl Experiment {
             return;
         };
 
-        let leader = self.leader();
-        let processes = self.deployment.nodes.nodes().iter().enumerate();
-        let nodes = processes.map(|(node, process)| {
-            let others = self.deployment.nodes.nodes().iter().enumerate();
-            let others = others.filter(|(other, _)| *other != node);
-
-            let others = others.filter_map(|(_, other)| other.status.as_ref());
-            let states = others.filter_map(|status| status.cluster.members.get(&process.name));
-            let (seen_by, suspected_by): (Vec<_>, Vec<_>) =
-                states.partition(|member_state| *member_state == "alive");
-            NodeView {
-                name: process.name.clone(),
-                fault: process.fault_label().to_owned(),
-                seen_by: seen_by.len(),
-                suspected_by: suspected_by.len(),
-                is_leader: leader == Some(node),
-                status: process.status.clone(),
-            }
-        });
-
-        self.state.nodes = nodes.collect();
+        self.state.nodes = (0..self.node_count())
+            .map(|node| self.node_view(node))
+            .collect();
         self.state.faults.clone_from(&self.deployment.active_faults);
+
         let mut stats = self.load.stats();
         self.state.completed = stats.completed;
         self.state.compensated = stats.compensated;
-        [self.state.p50_ms, self.state.p99_ms] = stats.take_recent_percentiles();
+        let [p50_ms, p99_ms] = stats.take_recent_percentiles();
+        self.state.p50_ms = p50_ms;
+        self.state.p99_ms = p99_ms;
 
         self.state.history.push(Sample {
             uptime_secs: self.started_at.elapsed().as_secs_f64(),
             finished: stats.completed + stats.compensated,
-            p50_ms: self.state.p50_ms,
-            p99_ms: self.state.p99_ms,
+            p50_ms,
+            p99_ms,
         });
 
         dashboard.state.send_replace(self.state.clone());
+    }
+
+    /// Returns what the dashboard shows about `node`.
+    fn node_view(&self, node: usize) -> NodeView {
+        let process = &self.deployment.nodes.nodes()[node];
+
+        let mut seen_by = 0;
+        let mut suspected_by = 0;
+        for status in self.statuses_except(node) {
+            match status.cluster.members.get(&process.name) {
+                Some(member_state) if member_state == "alive" => seen_by += 1,
+                Some(_) => suspected_by += 1,
+                None => {}
+            }
+        }
+
+        NodeView {
+            name: process.name.clone(),
+            fault: process.fault_label().to_owned(),
+            seen_by,
+            suspected_by,
+            is_leader: self.leader() == Some(node),
+            status: process.status.clone(),
+        }
+    }
+
+    /// Returns the latest status of each running node other than `excluded`.
+    fn statuses_except(&self, excluded: usize) -> impl Iterator<Item = &NodeStatus> {
+        (0..self.node_count())
+            .filter(move |&node| node != excluded)
+            .filter_map(|node| self.deployment.nodes.status(node))
     }
 
     /// Injects one fault, clears it after its duration, checks the invariants and logs the recovery
     /// times.
     pub async fn run_fault(&mut self, scheduled: ScheduledFault) -> Result<(), Box<dyn Error>> {
         let ScheduledFault { fault, duration } = scheduled;
+
         // Drain the status reports that predate the fault.
         while self.poll_status(Duration::ZERO).await? {}
+
+        let mut times = self.inject_and_observe(fault, duration).await?;
+
+        self.deployment.set_fault(fault, FaultAction::Clear).await?;
+        let quiescence = self
+            .verify_and_resume()
+            .await
+            .map_err(|error| format!("recovery from {fault} failed: {error}"))?;
+        times.insert(Milestone::ClusterConverged, quiescence.converged_after);
+        times.insert(Milestone::OrdersDrained, quiescence.drained_after);
+
+        let summary = times
+            .iter()
+            .map(|(milestone, time)| {
+                format!("{} after {:.1} s", milestone.name(), time.as_secs_f64())
+            })
+            .collect::<Vec<_>>()
+            .join(", ");
+        let seconds = duration.as_secs_f64();
+        self.log_event(&format!("{fault} for {seconds:.1} s: {summary}"));
+
+        self.recovery_times.record(fault.kind, times);
+        Ok(())
+    }
+
+    /// Injects `fault` and waits until it is due to be cleared. Returns the milestones that were
+    /// reached in the meantime.
+    async fn inject_and_observe(
+        &mut self,
+        fault: Fault,
+        duration: Duration,
+    ) -> Result<MilestoneTimes, Box<dyn Error>> {
+        use Milestone::{FailureDetected, LeaderElected, OrdersResumed};
+
         let start = Instant::now();
         let leader = self.leader();
         let targets_leader = fault.node.is_some() && fault.node == leader;
-        let is_node_loss = fault.kind.is_node_loss();
-        let required = [is_node_loss, is_node_loss && targets_leader, is_node_loss];
-        let mut times = MilestoneTimes::default();
+        let required: &[Milestone] = if !fault.kind.is_node_loss() {
+            &[]
+        } else if targets_leader {
+            &[FailureDetected, LeaderElected, OrdersResumed]
+        } else {
+            &[FailureDetected, OrdersResumed]
+        };
+
         self.state.invariants_hold = None;
-
         self.record_event(&format!("fault injected: {fault}"));
-        self.deployment.set_fault(fault, true).await?;
+        self.deployment
+            .set_fault(fault, FaultAction::Inject)
+            .await?;
 
-        while start.elapsed() < duration
-            || duration >= LONG_FAULT_THRESHOLD
-                && first_missing_milestone(&required, &times).is_some()
-        {
+        let mut times = MilestoneTimes::new();
+        loop {
+            let missing = required
+                .iter()
+                .find(|milestone| !times.contains_key(milestone));
+            let is_extended = duration >= LONG_FAULT_THRESHOLD && missing.is_some();
+            if start.elapsed() >= duration && !is_extended {
+                return Ok(times);
+            }
+
             if start.elapsed() > duration + WAIT_TIMEOUT {
-                let missing = first_missing_milestone(&required, &times).unwrap_or_default();
-                return Err(format!("{fault}: timed out waiting for milestone {missing:?}").into());
+                let name = missing.map_or("", |milestone| milestone.name());
+                return Err(format!("{fault}: timed out waiting for milestone {name:?}").into());
             }
 
             self.poll_status(REFRESH_INTERVAL / 5).await?;
-            let reached = [
-                self.is_detected_down(fault),
-                targets_leader && self.leader() != leader,
-                self.load.has_progressed(start, fault.node),
-            ];
 
-            for (time, is_reached) in times.iter_mut().zip(reached) {
-                if is_reached && time.is_none() {
-                    *time = Some(start.elapsed().as_secs_f64());
+            for (milestone, is_reached) in [
+                (FailureDetected, self.is_detected_down(fault)),
+                (LeaderElected, targets_leader && self.leader() != leader),
+                (OrdersResumed, self.load.has_progressed(start, fault.node)),
+            ] {
+                if is_reached {
+                    times.entry(milestone).or_insert_with(|| start.elapsed());
                 }
             }
         }
-
-        self.deployment.set_fault(fault, false).await?;
-        let recovery = self.verify_and_resume().await;
-        let recovery =
-            recovery.map_err(|error| format!("recovery from {fault} failed: {error}"))?;
-        for (time, elapsed) in times.iter_mut().rev().zip(recovery.iter().rev()) {
-            *time = Some(elapsed.as_secs_f64());
-        }
-
-        self.recovery_times.record(fault.kind, times);
-        let parts = MILESTONES
-            .iter()
-            .zip(times)
-            .filter_map(|(milestone, elapsed)| {
-                let elapsed = elapsed?;
-                Some(format!("{milestone} after {elapsed:.1} s"))
-            });
-
-        let summary = parts.collect::<Vec<_>>().join(", ");
-        let seconds = duration.as_secs_f64();
-        self.log_event(&format!("{fault} for {seconds:.1} s: {summary}"));
-        Ok(())
     }
 
     /// Returns the index of the most recently observed leader of the shard log.
     fn leader(&self) -> Option<usize> {
-        let log = |term| ("greenroom.shards".to_owned(), term);
-        let (_, leader) = self.leaders.range(log(0)..=log(u64::MAX)).next_back()?;
-        let mut processes = self.deployment.nodes.nodes().iter();
-        processes.position(|process| process.name == *leader)
+        let key = |term| ("greenroom.shards".to_owned(), term);
+        let (_, leader) = self.leaders.range(key(0)..=key(u64::MAX)).next_back()?;
+
+        let processes = self.deployment.nodes.nodes();
+        processes.iter().position(|process| process.name == *leader)
     }
 
     /// Returns whether all other nodes have removed the target of `fault` from their membership.
     fn is_detected_down(&self, fault: Fault) -> bool {
-        let processes = self.deployment.nodes.nodes();
-        let lost_node = fault.node.filter(|_| fault.kind.is_node_loss());
-        let Some(lost_node) = lost_node.map(|lost_node| &processes[lost_node].name) else {
+        let Some(target) = fault.node else {
             return false;
         };
+        if !fault.kind.is_node_loss() {
+            return false;
+        }
 
-        let others = processes
-            .iter()
-            .filter(|process| process.name != *lost_node);
-        let mut others = others.filter_map(|process| process.status.as_ref());
-        others.all(|status| !status.cluster.members.contains_key(lost_node))
+        let name = &self.deployment.nodes.nodes()[target].name;
+        self.statuses_except(target)
+            .all(|status| !status.cluster.members.contains_key(name))
     }
 
-    /// Waits for quiescence, checks the invariants and resumes the load. Returns the time until the
-    /// cluster converged and the time until the orders were drained.
-    pub async fn verify_and_resume(&mut self) -> Result<[Duration; 2], Box<dyn Error>> {
-        let elapsed = self.wait_quiescent().await?;
+    /// Waits for quiescence, checks the invariants and resumes the load.
+    pub async fn verify_and_resume(&mut self) -> Result<Quiescence, Box<dyn Error>> {
+        let quiescence = self.wait_quiescent().await?;
         self.verify_totals().await?;
         self.load.set_enabled(true);
-        Ok(elapsed)
+        Ok(quiescence)
     }
 
     /// Waits for the cluster to converge, then stops the load and drains the in-flight orders.
-    /// Returns the time from the call until each of the two.
-    async fn wait_quiescent(&mut self) -> Result<[Duration; 2], Box<dyn Error>> {
+    async fn wait_quiescent(&mut self) -> Result<Quiescence, Box<dyn Error>> {
         let start = Instant::now();
         self.state.invariants_hold = None;
 
@@ -356,17 +416,31 @@ impl Experiment {
         loop {
             let is_converged = self.deployment.is_converged();
             self.load.set_enabled(!is_converged);
-            converged_after =
-                is_converged.then(|| converged_after.unwrap_or_else(|| start.elapsed()));
-
-            match converged_after {
-                Some(elapsed) if self.load.is_idle() => return Ok([elapsed, start.elapsed()]),
-                _ if start.elapsed() < WAIT_TIMEOUT => {
-                    self.poll_status(REFRESH_INTERVAL / 5).await?;
-                }
-                Some(_) => return Err("timed out waiting for in-flight orders to finish".into()),
-                None => return Err("timed out waiting for the cluster to converge".into()),
+            if !is_converged {
+                converged_after = None;
+            } else if converged_after.is_none() {
+                converged_after = Some(start.elapsed());
             }
+
+            if let Some(converged_after) = converged_after
+                && self.load.is_idle()
+            {
+                return Ok(Quiescence {
+                    converged_after,
+                    drained_after: start.elapsed(),
+                });
+            }
+
+            if start.elapsed() >= WAIT_TIMEOUT {
+                let message = if is_converged {
+                    "timed out waiting for in-flight orders to finish"
+                } else {
+                    "timed out waiting for the cluster to converge"
+                };
+                return Err(message.into());
+            }
+
+            self.poll_status(REFRESH_INTERVAL / 5).await?;
         }
     }
 
@@ -386,12 +460,4 @@ impl Experiment {
         self.deployment.check_wallets().await?;
         Ok(totals)
     }
-}
-
-/// Returns the first required milestone that has not been reached.
-fn first_missing_milestone(required: &[bool], times: &MilestoneTimes) -> Option<&'static str> {
-    let mut milestones = required.iter().zip(times).zip(MILESTONES);
-    milestones.find_map(|((is_required, time), milestone)| {
-        (*is_required && time.is_none()).then_some(milestone)
-    })
 }

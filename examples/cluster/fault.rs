@@ -50,6 +50,13 @@ impl FaultKind {
     }
 }
 
+/// What to do with a fault.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FaultAction {
+    Inject,
+    Clear,
+}
+
 /// A fault kind and the zero-based index of its target node, if it has one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Fault {
@@ -65,18 +72,22 @@ impl Fault {
             return Err("this fault needs the signals of Linux or macOS".to_owned());
         }
 
-        let node = number.filter(|n| (1..=node_count).contains(n));
-        if kind.targets_node() != number.is_some() || node != number {
-            return Err(match kind.targets_node() {
-                true => format!("this fault requires a node number from 1 to {node_count}"),
-                false => "this fault does not take a node number".to_owned(),
-            });
+        if !kind.targets_node() {
+            if number.is_some() {
+                return Err("this fault does not take a node number".to_owned());
+            }
+            return Ok(Self { kind, node: None });
         }
 
-        Ok(Self {
-            kind,
-            node: node.map(|n| n - 1),
-        })
+        match number {
+            Some(number) if (1..=node_count).contains(&number) => Ok(Self {
+                kind,
+                node: Some(number - 1),
+            }),
+            _ => Err(format!(
+                "this fault requires a node number from 1 to {node_count}"
+            )),
+        }
     }
 }
 

@@ -87,10 +87,13 @@ impl Gateway {
     ) -> ActorResult {
         let coordinator = self.coordinator.clone();
         let source = wallet::participant_key(&self.name);
+        let target = wallet::participant_key(&to);
+
         ctx.spawn_task(async move {
-            let transfer = coordinator.begin().enlist(&source, &AdjustBalance(-cents));
-            let result = transfer
-                .enlist(&wallet::participant_key(&to), &AdjustBalance(cents))
+            let result = coordinator
+                .begin()
+                .enlist(&source, &AdjustBalance(-cents))
+                .enlist(&target, &AdjustBalance(cents))
                 .commit()
                 .await;
             reply.send(result.is_ok());
@@ -102,13 +105,9 @@ impl Gateway {
     /// Returns the balance of this node's wallet, in cents.
     #[message]
     async fn wallet_balance(&mut self) -> i64 {
-        self.wallet
-            .rows()
-            .await
-            .values()
-            .next()
-            .copied()
-            .unwrap_or(INITIAL_CENTS)
+        // The table has no row before the first transfer, and one afterward.
+        let rows = self.wallet.rows().await;
+        rows.values().next().copied().unwrap_or(INITIAL_CENTS)
     }
 
     /// Starts or stops flooding the most popular article with requests.
@@ -116,12 +115,15 @@ impl Gateway {
     fn flood(&mut self, enable: bool, ctx: &mut Context<Self>) -> ActorResult {
         let popular = self.inventories.get(&article(1));
         let mut is_flooding = self.is_flooding.subscribe();
-        if !self.is_flooding.send_replace(enable) && enable {
+
+        let was_flooding = self.is_flooding.send_replace(enable);
+        if enable && !was_flooding {
             ctx.spawn_task(async move {
                 // Each loop sends its next request immediately, which keeps the mailbox full.
                 let ask = async || while popular.slow_ping().await.is_ok() {};
                 let asks = join_all((0..FLOOD_CONCURRENCY).map(|_| ask()));
-                select(pin!(asks), pin!(is_flooding.wait_for(|active| !active))).await;
+                let stopped = is_flooding.wait_for(|active| !active);
+                select(pin!(asks), pin!(stopped)).await;
             })?;
         }
 
@@ -131,7 +133,8 @@ impl Gateway {
     /// Replies with the number of shipment records in the cluster.
     #[message]
     async fn shipment_count(&mut self, reply: Reply<u64>) -> ActorResult {
-        reply.send(self.orders.records(SHIPMENTS_KEYSPACE).await?.len() as u64);
+        let shipments = self.orders.records(SHIPMENTS_KEYSPACE).await?;
+        reply.send(shipments.len() as u64);
         Ok(())
     }
 
@@ -145,7 +148,11 @@ impl Gateway {
         let cents = ask_all(customer, CUSTOMERS);
 
         ctx.spawn_task(async move {
-            if let (Ok(quantities), Ok(cents)) = (quantities.await, cents.await) {
+            let quantities = quantities.await;
+            let cents = cents.await;
+
+            // After a failure, the caller gets no reply and asks again.
+            if let (Ok(quantities), Ok(cents)) = (quantities, cents) {
                 reply.send(Reserved {
                     quantity: quantities.iter().sum(),
                     cents: cents.iter().sum(),

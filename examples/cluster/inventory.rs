@@ -54,9 +54,10 @@ pub struct Inventory {
 
 impl Inventory {
     pub fn new(key: &str) -> Self {
-        let initial_amount = match key.starts_with(ARTICLE_PREFIX) {
-            true => INITIAL_STOCK,
-            false => INITIAL_CUSTOMER_CENTS,
+        let initial_amount = if key.starts_with(ARTICLE_PREFIX) {
+            INITIAL_STOCK
+        } else {
+            INITIAL_CUSTOMER_CENTS
         };
         Self { initial_amount }
     }
@@ -73,7 +74,7 @@ impl Inventory {
 
         // The idempotency table ignores duplicates. These futures are always ready when first
         // polled.
-        let applied = match event {
+        let is_applied = match event {
             Event::Reserved(key, result) => {
                 let reserve = async {
                     match result {
@@ -82,11 +83,10 @@ impl Inventory {
                     }
                     result.clone()
                 };
-
                 idempotency
                     .execute_once(key, reserve)
                     .now_or_never()
-                    .map(drop)
+                    .is_some()
             }
             Event::Released(key) => {
                 let release = async |delta: Option<u64>| {
@@ -96,10 +96,10 @@ impl Inventory {
                 idempotency
                     .compensate(key, release)
                     .now_or_never()
-                    .map(drop)
+                    .is_some()
             }
         };
-        debug_assert!(applied.is_some(), "applying an event must not suspend");
+        debug_assert!(is_applied, "applying an event must not suspend");
     }
 
     /// Reserves `amount`. Idempotent per `key`, because the saga retries if the reply is lost.
@@ -111,11 +111,13 @@ impl Inventory {
         ctx: &mut EntityContext<Self>,
     ) -> Reservation {
         let state = ctx.state();
-        let is_available = state.reserved + amount <= self.initial_amount * (1 + state.restocks);
-        let result = match is_available {
-            true => Ok(amount),
-            false => Err("insufficient stock or funds".to_owned()),
+        let capacity = self.initial_amount * (1 + state.restocks);
+        let result = if state.reserved + amount <= capacity {
+            Ok(amount)
+        } else {
+            Err("insufficient stock or funds".to_owned())
         };
+
         let state = ctx.persist(Event::Reserved(key.clone(), result));
         Reservation(state.idempotency.outcome(&key))
     }

@@ -69,7 +69,7 @@ impl LoadGenerator {
     /// transfers money between wallets. The load is initially disabled.
     pub fn start(orders: Vec<Order>, deployment: &Deployment, concurrency: usize) -> Arc<Self> {
         let gateways = deployment.gateways.clone();
-        let mut queues: Vec<VecDeque<_>> = gateways.iter().map(|_| VecDeque::new()).collect();
+        let mut queues = vec![VecDeque::new(); gateways.len()];
         for (index, order) in orders.into_iter().enumerate() {
             queues[index % gateways.len()].push_back(order);
         }
@@ -115,8 +115,12 @@ impl LoadGenerator {
     /// `since`.
     pub fn has_progressed(&self, since: Instant, except: Option<usize>) -> bool {
         let stats = self.stats();
-        let mut others = stats.last_finished_submit_time.iter().enumerate();
-        others.all(|(node, submitted_at)| Some(node) == except || *submitted_at > Some(since))
+        stats
+            .last_finished_submit_time
+            .iter()
+            .enumerate()
+            .filter(|&(node, _)| Some(node) != except)
+            .all(|(_, submitted_at)| submitted_at.is_some_and(|time| time > since))
     }
 
     /// Resumes or pauses the submission of new orders and transfers.
@@ -138,11 +142,17 @@ impl LoadGenerator {
                 return;
             }
 
-            let to = format!("node-{}", (index + 2) % gateways.len() + 1);
-            if let Ok(actor) = gateways[index % gateways.len()].resolve().await {
+            let from = index % gateways.len();
+            let to = (index + 2) % gateways.len();
+            let cents = 1 + index as i64 % 9;
+
+            if let Ok(gateway) = gateways[from].resolve().await {
                 // No retry is needed: the sum of the wallets is the same whatever the outcome.
-                let committed = actor.transfer(to, 1 + index as i64 % 9).await;
-                self.stats().transfers += u64::from(committed.unwrap_or_default());
+                let reply = gateway.transfer(format!("node-{}", to + 1), cents).await;
+                let is_committed = reply.unwrap_or(false);
+                if is_committed {
+                    self.stats().transfers += 1;
+                }
             }
 
             sleep(Duration::from_millis(100)).await;
@@ -154,6 +164,7 @@ impl LoadGenerator {
         let mut queue = self.queues[node].lock().ok()?;
         let mut order = queue.pop_front()?;
         queue.push_back(order.clone());
+
         order.id = self.next_id.fetch_add(1, Ordering::Relaxed);
         Some(order)
     }
@@ -164,10 +175,15 @@ impl LoadGenerator {
             // Increment before checking `enabled` again. A task that disables the load then either
             // sees this order in flight, or this client sees that the load is disabled.
             self.in_flight.fetch_add(1, Ordering::SeqCst);
-            let order = enabled.borrow().then(|| self.next_order(node)).flatten();
+            let order = if *enabled.borrow() {
+                self.next_order(node)
+            } else {
+                None
+            };
             let Some(order) = order else {
                 self.in_flight.fetch_sub(1, Ordering::SeqCst);
                 if *enabled.borrow() {
+                    // The queue of this node is empty.
                     return;
                 }
                 continue;
@@ -187,6 +203,7 @@ impl LoadGenerator {
     /// the result. Its latency counts from `start`.
     pub async fn submit(&self, node: usize, order: &Order, start: Instant) -> OrderReply {
         let reply = submit_with_retry(order, &self.gateways[node]).await;
+
         let mut stats = self.stats();
         match reply {
             OrderReply::RetryAfter(_) => {
@@ -201,8 +218,9 @@ impl LoadGenerator {
             OrderReply::Finished(SagaOutcome::Compensated) => stats.compensated += 1,
         }
 
-        stats.last_finished_submit_time[node] =
-            stats.last_finished_submit_time[node].max(Some(start));
+        let latest_submit_time = &mut stats.last_finished_submit_time[node];
+        *latest_submit_time = (*latest_submit_time).max(Some(start));
+
         let latency_us = start.elapsed().as_micros() as u64;
         stats.latency.saturating_record(latency_us);
         stats.recent_latency.saturating_record(latency_us);

@@ -83,9 +83,10 @@ use order::Order;
 use tokio::time::Instant;
 
 fn parse_node_count(text: &str) -> Result<u8, &'static str> {
-    let number = text.parse().ok();
-    let number = number.filter(|count| matches!(count, 3 | 5 | 7 | 9));
-    number.ok_or("the node count must be 3, 5, 7 or 9")
+    match text.parse() {
+        Ok(count @ (3 | 5 | 7 | 9)) => Ok(count),
+        _ => Err("the node count must be 3, 5, 7 or 9"),
+    }
 }
 
 #[derive(Parser)]
@@ -150,66 +151,74 @@ struct Args {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(node_args) = NodeSpec::from_env() {
-        return node::run(&node_args).await;
+    if let Some(spec) = NodeSpec::from_env() {
+        return node::run(&spec).await;
     }
 
     let args = Args::parse();
     if args.generate {
-        return Ok(order::generate(stdout().lock())?);
+        order::generate(stdout().lock())?;
+        return Ok(());
     }
 
     let nodes = args.nodes.into();
     let config = args.backend.config()?;
     let orders = load_orders(args.orders)?;
 
-    let mut schedule = match (args.script, args.chaos) {
-        (Some(file), _) => Some(FaultSchedule::from_script(
-            &fs::read_to_string(file)?,
-            nodes,
-        )?),
-        (None, seed) => seed.map(FaultSchedule::from_seed),
+    let mut schedule = match args.script {
+        Some(file) => {
+            let script = fs::read_to_string(file)?;
+            Some(FaultSchedule::from_script(&script, nodes)?)
+        }
+        None => args.chaos.map(FaultSchedule::from_seed),
     };
 
     let access = Access::new(args.token, schedule.is_some())?;
-    let dashboard = match args.headless {
-        true => None,
-        false => Some(Dashboard::start(args.port, access).await?),
+    let dashboard = if args.headless {
+        None
+    } else {
+        Some(Dashboard::start(args.port, access).await?)
     };
 
     let boot_start = Instant::now();
-    let net = match args.netns {
-        true => Net::with_namespaces(nodes)?,
-        false => Net::with_relays(nodes).await?,
+    let net = if args.netns {
+        Net::with_namespaces(nodes)?
+    } else {
+        Net::with_relays(nodes).await?
     };
     let deployment = Deployment::start(nodes, net, args.data, config).await?;
     let boot_secs = boot_start.elapsed().as_secs_f64();
     println!("cluster of {nodes} nodes converged after {boot_secs:.1} s");
 
+    // With `--rate`, the open-loop generator sends all orders.
     let clients = if args.rate.is_empty() { args.load } else { 0 };
     let load = LoadGenerator::start(orders, &deployment, clients.into());
     let mut experiment = Experiment::start(deployment, load, dashboard).await?;
     let start = Instant::now();
 
-    let default_seconds = match (args.headless, &schedule) {
-        (false, _) => u64::from(u32::MAX),
-        (true, Some(FaultSchedule::Scripted(_))) => 0,
-        (true, _) => 10,
+    let default_seconds = if !args.headless {
+        // In effect, until the user presses Ctrl-C.
+        u64::from(u32::MAX)
+    } else if let Some(FaultSchedule::Scripted(_)) = schedule {
+        // The run ends with the script.
+        0
+    } else {
+        10
     };
-
     let duration = Duration::from_secs(args.seconds.unwrap_or(default_seconds));
+
     let run = async {
         match &args.rate[..] {
             [] => run_schedule(&mut experiment, schedule.as_mut(), duration).await,
             rates => open_loop::sweep(&mut experiment, rates, duration, args.chart).await,
         }
     };
-
     let result = tokio::select! {
         biased;
         signal = wait_for_shutdown_signal() => Ok(signal?),
         result = run => result,
     };
+
     finish(&mut experiment, result, start.elapsed(), args.headless).await
 }
 
@@ -232,6 +241,7 @@ async fn finish(
     }
 
     report(experiment, elapsed.as_secs_f64());
+
     if let Err(error) = &result {
         experiment.log_event(&format!("✗ {error}"));
         experiment.refresh_dashboard();
@@ -257,32 +267,37 @@ fn load_orders(file: Option<PathBuf>) -> Result<Vec<Order>, Box<dyn Error>> {
             order::read(csv.as_slice())?
         }
     };
-    errors.iter().for_each(|error| eprintln!("{error}"));
 
-    match orders.is_empty() {
-        true => Err("the orders file contains no valid orders".into()),
-        false => Ok(orders),
+    for error in errors {
+        eprintln!("{error}");
     }
+
+    if orders.is_empty() {
+        return Err("the orders file contains no valid orders".into());
+    }
+    Ok(orders)
 }
 
 /// Injects the faults of `schedule`, then keeps the load running until `duration` has elapsed.
 async fn run_schedule(
     experiment: &mut Experiment,
-    mut schedule: Option<&mut FaultSchedule>,
+    schedule: Option<&mut FaultSchedule>,
     duration: Duration,
 ) -> Result<(), Box<dyn Error>> {
     let start = Instant::now();
-    // A script runs to completion even if it takes longer than `duration`.
-    while let Some(schedule) = &mut schedule
-        && (start.elapsed() < duration || matches!(schedule, FaultSchedule::Scripted(_)))
-        && let Some(fault) = schedule.next(experiment.node_count())
-    {
-        experiment.run_fault(fault).await?;
+    if let Some(schedule) = schedule {
+        // A script runs to completion even if it takes longer than `duration`.
+        let is_script = matches!(schedule, FaultSchedule::Scripted(_));
+        while is_script || start.elapsed() < duration {
+            let Some(fault) = schedule.next(experiment.node_count()) else {
+                break;
+            };
+            experiment.run_fault(fault).await?;
+        }
     }
 
-    experiment
-        .run_for(duration.saturating_sub(start.elapsed()))
-        .await
+    let remaining = duration.saturating_sub(start.elapsed());
+    experiment.run_for(remaining).await
 }
 
 /// Prints recovery times, memory use, throughput and latency for a run that took `seconds`.

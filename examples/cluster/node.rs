@@ -37,8 +37,9 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
 
     let pipeline = bank_pipeline()?;
     cluster.register_pipeline(&pipeline);
-    let bank = ReconnectingRef::new(cluster.node(), "external", BANK);
-    let bank = bank.address(&fs::read_to_string(BANK)?);
+    let bank_address = fs::read_to_string(BANK)?;
+    let bank = ReconnectingRef::new(cluster.node(), "external", BANK).address(&bank_address);
+
     let is_upgraded = fs::exists(format!("{name}.{UPGRADED}"))?;
     let saga = order_saga(is_upgraded, &inventories, &bank, &pipeline)?;
     let orders = cluster.sagas("orders", saga).await?;
@@ -56,7 +57,6 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
         wallet,
         is_flooding: watch::Sender::new(false),
     };
-
     let gateway = system.spawn("gateway", move || gateway.clone()).await?;
     cluster.node().publish(GATEWAY, &gateway);
 
@@ -68,7 +68,8 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     reporter.run().await?;
 
     // A graceful shutdown hands off this node's shards and leaves the cluster.
-    Ok(system.shutdown().await?)
+    system.shutdown().await?;
+    Ok(())
 }
 
 fn configure(spec: &NodeSpec) -> io::Result<ClusterBuilder> {
@@ -89,22 +90,28 @@ fn configure(spec: &NodeSpec) -> io::Result<ClusterBuilder> {
     );
 
     let shared = fs::read_to_string(CONFIG_FILE)?;
-    let mut cluster = Cluster::builder().toml(&shared).toml(&config);
+    let mut builder = Cluster::builder().toml(&shared).toml(&config);
     if !shared.contains(ETCD_KEY) {
-        let voters = spec.node_names().map(|name| (name.clone(), name + ":7000"));
-        cluster = cluster.voters(voters).data_dir(name);
+        let voters = spec.node_names().map(|voter| {
+            let address = format!("{voter}:7000");
+            (voter, address)
+        });
+        builder = builder.voters(voters).data_dir(name);
     }
 
     // To inject network faults, each node's address is mapped to a link that can be blocked.
     let links = spec.address_map();
-    Ok(cluster.configure_node(|node| node.map_address(links)))
+    Ok(builder.configure_node(|node| node.map_address(links)))
 }
 
 /// Serves the cluster's routes, its dashboard and Prometheus `/metrics` on a free port. Returns the
 /// server's address.
 async fn serve_http(cluster: &Cluster) -> Result<String, Box<dyn Error>> {
-    let routes = cluster.routes().nest("/admin", cluster.dashboard());
-    let routes = routes.merge(prometheus::install(cluster)?);
+    let routes = cluster
+        .routes()
+        .nest("/admin", cluster.dashboard())
+        .merge(prometheus::install(cluster)?);
+
     let listener = TcpListener::bind((cluster.node().address().ip(), 0)).await?;
     let address = listener.local_addr()?.to_string();
     tokio::spawn(async move { axum::serve(listener, routes).await });

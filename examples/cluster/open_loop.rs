@@ -24,6 +24,14 @@ const MAX_OUTSTANDING: usize = 10_000;
 
 const TICK: Duration = Duration::from_millis(1);
 
+/// The reply to one order, and its timing.
+struct TimedReply {
+    reply: OrderReply,
+    /// The time from the start of the measurement until the order was due.
+    scheduled: Duration,
+    latency: Duration,
+}
+
 /// The results at one rate.
 pub struct Measurement {
     /// Orders per second in the schedule.
@@ -55,16 +63,20 @@ impl Measurement {
         count as f64 / self.duration.as_secs_f64()
     }
 
-    /// Records the reply to the order that was `scheduled` at this time since the start.
-    fn record(&mut self, (reply, scheduled, latency): (OrderReply, Duration, Duration)) {
-        let latency_us = latency.as_micros() as u64;
-        if let OrderReply::RetryAfter(_) = reply {
-            self.refused += 1;
-            self.refusal_latency.saturating_record(latency_us);
-        } else {
-            let is_in_time = latency <= REQUEST_TIMEOUT && scheduled + latency <= self.duration;
-            self.good += u64::from(is_in_time);
-            self.latency.saturating_record(latency_us);
+    fn record(&mut self, timed: &TimedReply) {
+        let latency_us = timed.latency.as_micros() as u64;
+        match timed.reply {
+            OrderReply::RetryAfter(_) => {
+                self.refused += 1;
+                self.refusal_latency.saturating_record(latency_us);
+            }
+            OrderReply::Finished(_) => {
+                let finished_after = timed.scheduled + timed.latency;
+                if timed.latency <= REQUEST_TIMEOUT && finished_after <= self.duration {
+                    self.good += 1;
+                }
+                self.latency.saturating_record(latency_us);
+            }
         }
     }
 }
@@ -82,12 +94,13 @@ pub async fn sweep(
     }
 
     println!("offered/s  goodput/s  refused/s   unsent/s     p50 ms     p99 ms  refusal p99 ms");
+
     let mut measurements = Vec::new();
     let nodes = experiment.node_count();
     for &rate in rates {
         let load = Arc::clone(&experiment.load);
         let limit = duration.saturating_add(WAIT_TIMEOUT);
-        let result = tokio::select! {
+        let measurement = tokio::select! {
             biased;
             result = offer(&load, nodes, rate, duration) => result?,
             result = experiment.run_for(limit) => {
@@ -98,22 +111,22 @@ pub async fn sweep(
 
         println!(
             "{rate:9} {:10.0} {:10.0} {:10.0} {:10.0} {:10.0} {:15.0}",
-            result.goodput(),
-            result.refusal_rate(),
-            result.per_second(result.unsent),
-            result.latency_ms(0.5),
-            result.latency_ms(0.99),
-            result.refusal_latency.value_at_quantile(0.99) as f64 / 1e3,
+            measurement.goodput(),
+            measurement.refusal_rate(),
+            measurement.per_second(measurement.unsent),
+            measurement.latency_ms(0.5),
+            measurement.latency_ms(0.99),
+            measurement.refusal_latency.value_at_quantile(0.99) as f64 / 1e3,
         );
 
-        measurements.push(result);
+        measurements.push(measurement);
         experiment.verify_and_resume().await?;
     }
 
     if let Some(file) = chart_file {
         measurements.sort_by_key(|measurement| measurement.rate);
-        let written = fs::write(&file, chart::render(&measurements));
-        written.map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+        fs::write(&file, chart::render(&measurements))
+            .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
     }
 
     Ok(())
@@ -126,7 +139,7 @@ async fn offer(
     rate: u32,
     duration: Duration,
 ) -> Result<Measurement, Box<dyn Error>> {
-    let mut result = Measurement {
+    let mut measurement = Measurement {
         rate,
         duration,
         good: 0,
@@ -141,7 +154,7 @@ async fn offer(
     let mut outstanding = JoinSet::new();
     loop {
         while let Some(reply) = outstanding.try_join_next() {
-            result.record(reply?);
+            measurement.record(&reply?);
         }
 
         let elapsed = start.elapsed().min(duration);
@@ -152,16 +165,25 @@ async fn offer(
             let node = next as usize % nodes;
 
             // With fewer orders in the file than nodes, some nodes have none of their own.
-            let order = load.next_order(node).or_else(|| load.next_order(0));
-            let order = order.ok_or("there are no orders")?;
+            let order = load
+                .next_order(node)
+                .or_else(|| load.next_order(0))
+                .ok_or("there are no orders")?;
+
             outstanding.spawn(async move {
-                let reply = load.submit(node, &order, start + scheduled).await;
-                (reply, scheduled, (start + scheduled).elapsed())
+                let due_at = start + scheduled;
+                let reply = load.submit(node, &order, due_at).await;
+                TimedReply {
+                    reply,
+                    scheduled,
+                    latency: due_at.elapsed(),
+                }
             });
             next += 1;
         }
 
-        result.unsent += due - next;
+        // Skip the orders that were due while too many were outstanding.
+        measurement.unsent += due - next;
         next = due;
 
         if elapsed == duration {
@@ -172,8 +194,8 @@ async fn offer(
     }
 
     while let Some(reply) = outstanding.join_next().await {
-        result.record(reply?);
+        measurement.record(&reply?);
     }
 
-    Ok(result)
+    Ok(measurement)
 }

@@ -35,6 +35,7 @@ pub fn read(file: impl BufRead) -> io::Result<(Vec<Order>, Vec<String>)> {
     let mut orders = Vec::new();
     let mut errors = Vec::new();
     let mut seen_ids = BTreeSet::new();
+
     for (line_number, line) in (1..).zip(file.split(b'\n')) {
         let line = line?;
         // Lossy decoding is enough: a row with invalid UTF-8 fails to parse below.
@@ -44,13 +45,22 @@ pub fn read(file: impl BufRead) -> io::Result<(Vec<Order>, Vec<String>)> {
             continue;
         }
 
-        match parse(line) {
-            Ok(order) if seen_ids.insert(order.id) => orders.push(order),
-            Ok(order) => errors.push(format!(
-                "skipping line {line_number}: duplicate order ID {}",
-                order.id
-            )),
-            Err(error) => errors.push(format!("skipping line {line_number}: {error}")),
+        let order = match parse(line) {
+            Ok(order) => order,
+            Err(error) => {
+                errors.push(format!("skipping line {line_number}: {error}"));
+                continue;
+            }
+        };
+
+        let id = order.id;
+        let is_new = seen_ids.insert(id);
+        if is_new {
+            orders.push(order);
+        } else {
+            errors.push(format!(
+                "skipping line {line_number}: duplicate order ID {id}"
+            ));
         }
     }
 
@@ -63,12 +73,11 @@ fn parse(line: &str) -> Result<Order, Box<dyn Error>> {
         return Err(format!("expected 5 fields ({HEADER}), got {}", fields.len()).into());
     };
 
-    let parse_field = |name: &str, text: &str, max: u64| {
-        let value = text
-            .parse()
-            .ok()
-            .filter(|parsed| (1..=max).contains(parsed));
-        value.ok_or_else(|| format!("{name} must be a number from 1 to {max}, got {text:?}"))
+    let parse_field = |name: &str, text: &str, max: u64| match text.parse() {
+        Ok(value) if (1..=max).contains(&value) => Ok(value),
+        _ => Err(format!(
+            "{name} must be a number from 1 to {max}, got {text:?}"
+        )),
     };
 
     Ok(Order {
@@ -85,8 +94,8 @@ pub fn generate(mut file: impl Write) -> io::Result<()> {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let customers = zipf_cdf(CUSTOMERS);
     let articles = zipf_cdf(ARTICLES);
-    writeln!(file, "{HEADER}")?;
 
+    writeln!(file, "{HEADER}")?;
     for id in 1..=ORDERS {
         let customer = sample(&customers, &mut rng);
         let article = sample(&articles, &mut rng);
@@ -101,14 +110,17 @@ pub fn generate(mut file: impl Write) -> io::Result<()> {
 
 /// Returns the unnormalized cumulative Zipf distribution over `count` ranks.
 fn zipf_cdf(count: u32) -> Vec<f64> {
-    let weights = (1..=count).map(|rank| 1.0 / f64::from(rank));
-    let cumulative = weights.scan(0.0, |sum, weight| {
-        *sum += weight;
-        Some(*sum)
-    });
-    cumulative.collect()
+    let mut cdf = Vec::new();
+    let mut sum = 0.0;
+    for rank in 1..=count {
+        sum += 1.0 / f64::from(rank);
+        cdf.push(sum);
+    }
+
+    cdf
 }
 
+/// Draws a rank, starting at 1, from the cumulative distribution `cdf`.
 fn sample(cdf: &[f64], rng: &mut impl Rng) -> usize {
     let total = cdf.last().copied().unwrap_or_default();
     let target = f64::from(rng.next_u32()) / f64::from(u32::MAX) * total;

@@ -2,21 +2,44 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use crate::fault::FaultKind;
 
-/// The stages of recovery. The first three are measured from the injection of a fault, the last two
-/// from when it is cleared. A leader election is recorded only if the fault targets the leader.
-pub const MILESTONES: [&str; 5] = [
-    "failure detected",
-    "leader elected",
-    "orders resumed",
-    "cluster converged",
-    "orders drained",
-];
+/// A stage of recovery. The first three are measured from the injection of a fault, the last two
+/// from when it is cleared.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Milestone {
+    FailureDetected,
+    /// Recorded only if the fault targets the leader.
+    LeaderElected,
+    OrdersResumed,
+    ClusterConverged,
+    OrdersDrained,
+}
 
-/// Seconds until each milestone, or `None` if it was not reached before the fault was cleared.
-pub type MilestoneTimes = [Option<f64>; MILESTONES.len()];
+impl Milestone {
+    const ALL: [Self; 5] = [
+        Self::FailureDetected,
+        Self::LeaderElected,
+        Self::OrdersResumed,
+        Self::ClusterConverged,
+        Self::OrdersDrained,
+    ];
+
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::FailureDetected => "failure detected",
+            Self::LeaderElected => "leader elected",
+            Self::OrdersResumed => "orders resumed",
+            Self::ClusterConverged => "cluster converged",
+            Self::OrdersDrained => "orders drained",
+        }
+    }
+}
+
+/// The time until each milestone that was reached.
+pub type MilestoneTimes = BTreeMap<Milestone, Duration>;
 
 /// The milestone times of every injected fault, grouped by kind.
 #[derive(Default)]
@@ -34,40 +57,48 @@ impl RecoveryTimes {
 }
 
 impl fmt::Display for RecoveryTimes {
-    /// Formats a table with the median and maximum time of each milestone. If only some runs
-    /// reached a milestone, the cell starts with their number.
+    /// Formats a table with a row for each kind of fault and a column for each milestone.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
             "recovery time in seconds, p50 / max (Nx: reached in only N of the runs)"
         )?;
-        write!(f, "\n{:13}", "  n fault")?;
 
-        for milestone in MILESTONES {
-            write!(f, "  {milestone:>18}")?;
+        write!(f, "\n{:13}", "  n fault")?;
+        for milestone in Milestone::ALL {
+            write!(f, "  {:>18}", milestone.name())?;
         }
 
         for (kind, runs) in &self.0 {
             write!(f, "\n{:>3} {:9}", runs.len(), format!("{kind:?}"))?;
-            for index in 0..MILESTONES.len() {
-                let mut samples: Vec<_> = runs.iter().filter_map(|times| times[index]).collect();
-                samples.sort_by(f64::total_cmp);
-
-                let cell = match samples[..] {
-                    [] => "-".to_owned(),
-                    [.., max] => {
-                        let count_prefix = match samples.len() < runs.len() {
-                            true => format!("{}x ", samples.len()),
-                            false => String::new(),
-                        };
-                        format!("{count_prefix}{:.1} / {max:.1}", samples[samples.len() / 2])
-                    }
-                };
-
-                write!(f, "  {cell:>18}")?;
+            for milestone in Milestone::ALL {
+                write!(f, "  {:>18}", cell(runs, milestone))?;
             }
         }
 
         Ok(())
+    }
+}
+
+/// Formats the median and maximum time of `milestone`. If only some of the `runs` reached it, the
+/// cell starts with their number.
+fn cell(runs: &[MilestoneTimes], milestone: Milestone) -> String {
+    let mut seconds: Vec<_> = runs
+        .iter()
+        .filter_map(|times| times.get(&milestone))
+        .map(Duration::as_secs_f64)
+        .collect();
+    seconds.sort_by(f64::total_cmp);
+
+    let Some(max) = seconds.last() else {
+        return "-".to_owned();
+    };
+    let count = seconds.len();
+    let median = seconds[count / 2];
+
+    if count < runs.len() {
+        format!("{count}x {median:.1} / {max:.1}")
+    } else {
+        format!("{median:.1} / {max:.1}")
     }
 }

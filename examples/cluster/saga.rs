@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use greenroom::durable::DurableEntities;
 use greenroom::remote::ReconnectingRef;
-use greenroom::resilience::ConfigError;
-use greenroom::resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
+use greenroom::resilience::{CircuitBreakerConfig, ConfigError, Pipeline, RetryConfig};
 use greenroom::saga::{
     SagaConfig, SagaDefinition, StepConfig, StepContext, StepError, StepGraphError,
 };
 
 use crate::bank::{BankCalls as _, BankMsg};
-use crate::inventory::{Inventory, InventoryCalls as _, article, customer};
+use crate::inventory::{Inventory, InventoryCalls as _, Reservation, article, customer};
 use crate::order::Order;
 
 /// The journal keyspace that holds one shipment record per completed order.
@@ -30,11 +29,11 @@ pub fn bank_pipeline() -> Result<Pipeline, ConfigError> {
     // By default, the open duration doubles until 10 trial calls succeed. A node has too few orders
     // for that between two faults, so each outage of the bank would take longer to recover from.
     let breaker = CircuitBreakerConfig::failure_rate(0.5).open_duration(Duration::from_secs(2));
+    let backoff = Duration::from_millis(50)..=Duration::from_millis(500);
+
     Pipeline::builder("bank")
         .timeout(Duration::from_secs(2))
-        .retry(RetryConfig::exponential(
-            Duration::from_millis(50)..=Duration::from_millis(500),
-        ))
+        .retry(RetryConfig::exponential(backoff))
         .circuit_breaker(breaker)
         .attempt_timeout(Duration::from_millis(500))
         .idempotent()
@@ -52,8 +51,9 @@ pub fn order_saga(
     bank: &ReconnectingRef<BankMsg>,
     pipeline: &Pipeline,
 ) -> Result<SagaDefinition<Order>, StepGraphError> {
-    let release = |is_upgraded| definition(is_upgraded, inventories, bank, pipeline);
-    Ok(release(is_upgraded)?.with_previous_version(release(!is_upgraded)?))
+    let own_release = definition(is_upgraded, inventories, bank, pipeline)?;
+    let other_release = definition(!is_upgraded, inventories, bank, pipeline)?;
+    Ok(own_release.with_previous_version(other_release))
 }
 
 fn definition(
@@ -62,13 +62,13 @@ fn definition(
     bank: &ReconnectingRef<BankMsg>,
     pipeline: &Pipeline,
 ) -> Result<SagaDefinition<Order>, StepGraphError> {
-    let funds_dependency = is_upgraded.then_some("stock");
     // A short backoff lets orders resume soon after the bank recovers.
     let config = SagaConfig::default().steps(
         StepConfig::default()
             .initial_backoff(Duration::from_millis(10))
             .max_attempts(15),
     );
+
     let stock = |order: &Order| (article(order.article), order.quantity);
     let funds = |order: &Order| (customer(order.customer), order.cents);
 
@@ -77,7 +77,8 @@ fn definition(
         async move |ctx: Step| {
             let (key, amount) = select(ctx.input());
             let step = ctx.idempotency_key().clone();
-            Ok(inventories.get(&key).reserve(step, amount).await?.0?)
+            let Reservation(outcome) = inventories.get(&key).reserve(step, amount).await?;
+            Ok(outcome?)
         }
     };
 
@@ -92,25 +93,32 @@ fn definition(
 
     let bank = bank.clone();
     let pipeline = pipeline.clone();
-    let guarded_bank = async move || {
+    let connect = async move || {
         let bank = bank.resolve().await.map_err(StepError::unknown)?;
         Ok::<_, StepError>(bank.guarded(&pipeline))
     };
 
-    let bank = guarded_bank.clone();
-    let pay = async move |ctx: Step| {
-        let bank = bank().await?;
-        let key = ctx.idempotency_key().clone();
-        let paid = bank.pay(key, ctx.input().cents).await;
-        Ok(paid.map_err(StepError::unknown)??)
+    let pay = {
+        let connect = connect.clone();
+        async move |ctx: Step| {
+            let bank = connect().await?;
+            let key = ctx.idempotency_key().clone();
+            let outcome = bank
+                .pay(key, ctx.input().cents)
+                .await
+                .map_err(StepError::unknown)?;
+            Ok(outcome?)
+        }
     };
 
     let resolve = async move |ctx: Step| {
-        let bank = guarded_bank().await?;
+        let bank = connect().await?;
         let key = ctx.idempotency_key().clone();
-        Ok(bank.resolve(key).await.map_err(StepError::unknown)??)
+        let outcome = bank.resolve(key).await.map_err(StepError::unknown)?;
+        Ok(outcome?)
     };
 
+    let funds_dependency = is_upgraded.then_some("stock");
     SagaDefinition::builder("order")
         .config(config)
         .compensatable("stock", [], reserve(stock), release(stock))

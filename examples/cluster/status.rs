@@ -46,16 +46,19 @@ impl NodeStatus {
     /// Returns whether the node sees `member_count` members, a leader for every log and an owner
     /// for every shard.
     pub fn is_converged(&self, member_count: usize) -> bool {
-        let mut owners = self.cluster.shards.values().flatten();
-        let has_leaders = self.cluster.logs.values().all(Option::is_some);
-        self.cluster.members.len() == member_count && owners.all(Option::is_some) && has_leaders
+        let cluster = &self.cluster;
+        let has_members = cluster.members.len() == member_count;
+        let has_leaders = cluster.logs.values().all(Option::is_some);
+        let has_owners = cluster.shards.values().flatten().all(Option::is_some);
+        has_members && has_leaders && has_owners
     }
 
     /// Returns whether the node has no sagas in flight and no transactions in doubt.
     pub fn is_idle(&self) -> bool {
-        let mut orders = self.cluster.sagas.values();
-        let mut in_doubt = self.cluster.in_doubt.values();
-        orders.all(|sagas| sagas.in_flight == 0) && in_doubt.all(|count| *count == 0)
+        let cluster = &self.cluster;
+        let has_sagas = cluster.sagas.values().any(|sagas| sagas.in_flight > 0);
+        let has_transactions = cluster.in_doubt.values().any(|&count| count > 0);
+        !has_sagas && !has_transactions
     }
 }
 
@@ -69,9 +72,6 @@ pub struct StatusReporter {
 impl StatusReporter {
     /// Writes the status to stdout as one JSON line every 250 ms, until stdin or stdout is closed.
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
-        let mut input = stdin();
-        let mut discarded = Vec::new();
-
         let mut output = stdout();
         let mut ticks = interval(Duration::from_millis(250));
         let report = async {
@@ -85,29 +85,36 @@ impl StatusReporter {
                 }
 
                 let line = serde_json::to_string(&status)? + "\n";
-                let written = async {
+                let write = async {
                     output.write_all(line.as_bytes()).await?;
                     output.flush().await
                 };
-                if written.await.is_err() {
+                if write.await.is_err() {
                     // The parent process has closed the pipe.
                     return Ok(());
                 }
             }
         };
 
+        let mut input = stdin();
+        let mut discarded = Vec::new();
         tokio::select! {
             biased;
-            eof = input.read_to_end(&mut discarded) => Ok(eof.map(drop)?),
+            eof = input.read_to_end(&mut discarded) => {
+                eof?;
+                Ok(())
+            }
             result = report => result,
         }
     }
 
     async fn snapshot(&self) -> Result<NodeStatus, Box<dyn Error>> {
         let request = Request::get("/cluster").body(Body::empty())?;
-        let body = self.routes.clone().oneshot(request).await?.into_body();
+        let response = self.routes.clone().oneshot(request).await?;
+        let body = to_bytes(response.into_body(), usize::MAX).await?;
+
         Ok(NodeStatus {
-            cluster: serde_json::from_slice(&to_bytes(body, usize::MAX).await?)?,
+            cluster: serde_json::from_slice(&body)?,
             rss_kb: rss_kb(),
             is_upgraded: self.is_upgraded,
             http_address: self.http_address.clone(),
@@ -118,8 +125,8 @@ impl StatusReporter {
 /// Returns the resident set size of this process in kB, or `None` if `/proc` is unavailable.
 fn rss_kb() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status
+    let size = status
         .lines()
-        .find_map(|entry| entry.strip_prefix("VmRSS:"))?;
-    line.split_whitespace().next()?.parse().ok()
+        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+    size.split_whitespace().next()?.parse().ok()
 }

@@ -17,10 +17,14 @@ impl TableOperation for AdjustBalance {
     type Row = i64;
 
     fn execute(&self, wallet: &mut TableTransaction<'_, i64>) -> ActorResult {
-        match wallet.get(BALANCE_KEY)?.unwrap_or(INITIAL_CENTS) + self.0 {
-            ..0 => Err(Failure::message("insufficient wallet balance")),
-            cents => Ok(wallet.put(BALANCE_KEY, cents)?),
+        let Self(change) = self;
+        let cents = wallet.get(BALANCE_KEY)?.unwrap_or(INITIAL_CENTS) + change;
+        if cents < 0 {
+            return Err(Failure::message("insufficient wallet balance"));
         }
+
+        wallet.put(BALANCE_KEY, cents)?;
+        Ok(())
     }
 }
 

@@ -13,18 +13,20 @@ pub enum Access {
 impl Access {
     /// Generates a token if the user gave none, unless the program injects the faults itself.
     pub fn new(token: Option<String>, has_schedule: bool) -> Result<Self, String> {
-        Ok(match token {
-            _ if has_schedule => Self::ReadOnly,
-            Some(token) => Self::Given(token),
-            None => {
-                let mut bytes = [0; 16];
-                #[expect(clippy::disallowed_methods, reason = "the token is a secret")]
-                getrandom::fill(&mut bytes).map_err(|error| {
-                    format!("failed to generate a token (see --token): {error}")
-                })?;
-                Self::Generated(format!("{:032x}", u128::from_le_bytes(bytes)))
-            }
-        })
+        if has_schedule {
+            return Ok(Self::ReadOnly);
+        }
+        if let Some(token) = token {
+            return Ok(Self::Given(token));
+        }
+
+        let mut bytes = [0; 16];
+        #[expect(clippy::disallowed_methods, reason = "the token is a secret")]
+        getrandom::fill(&mut bytes)
+            .map_err(|error| format!("failed to generate a token (see --token): {error}"))?;
+
+        let token = format!("{:032x}", u128::from_le_bytes(bytes));
+        Ok(Self::Generated(token))
     }
 
     /// Returns the link to the dashboard at `address`. A generated token is in the fragment, which

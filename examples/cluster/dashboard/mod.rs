@@ -28,12 +28,12 @@ pub use state::{DashboardState, NodeView};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
-use crate::fault::{Fault, FaultKind};
+use crate::fault::{Fault, FaultAction, FaultKind};
 
 /// A handle to the dashboard's HTTP server.
 pub struct Dashboard {
     pub state: watch::Sender<DashboardState>,
-    fault_requests: mpsc::Receiver<(Fault, bool)>,
+    fault_requests: mpsc::Receiver<(Fault, FaultAction)>,
 }
 
 /// The body of `POST /faults`.
@@ -49,20 +49,21 @@ struct FaultRequest {
 #[derive(Clone)]
 struct AppState {
     state: watch::Receiver<DashboardState>,
-    fault_requests: mpsc::Sender<(Fault, bool)>,
+    fault_requests: mpsc::Sender<(Fault, FaultAction)>,
     access: Arc<Access>,
 }
 
 impl Dashboard {
     /// Starts the server on `127.0.0.1:port`.
     pub async fn start(port: u16, access: Access) -> Result<Self, Box<dyn Error>> {
-        let listener = TcpListener::bind(("127.0.0.1", port)).await;
-        let listener = listener.map_err(|error| {
-            format!("failed to bind dashboard port {port} (see --port): {error}")
-        })?;
+        let listener = TcpListener::bind(("127.0.0.1", port))
+            .await
+            .map_err(|error| {
+                format!("failed to bind dashboard port {port} (see --port): {error}")
+            })?;
+
         let link = access.link(listener.local_addr()?);
         println!("dashboard listening on {link}");
-
         if let Access::ReadOnly = access {
             println!("the dashboard is read-only, because --chaos or --script injects the faults");
         }
@@ -74,11 +75,11 @@ impl Dashboard {
             fault_requests: request_tx,
             access: Arc::new(access),
         };
+
         let script = (
             [(header::CONTENT_TYPE, "text/javascript")],
             include_str!("uplot.js"),
         );
-
         let style = (
             [(header::CONTENT_TYPE, "text/css")],
             concat!(
@@ -103,9 +104,8 @@ impl Dashboard {
         })
     }
 
-    /// Returns the next pending request, if any: a fault and whether to inject (`true`) or clear
-    /// it.
-    pub fn try_recv_fault_request(&mut self) -> Option<(Fault, bool)> {
+    /// Returns the next pending request, if any.
+    pub fn try_recv_fault_request(&mut self) -> Option<(Fault, FaultAction)> {
         self.fault_requests.try_recv().ok()
     }
 }
@@ -125,8 +125,12 @@ async fn state_events(
 /// Lists the nodes' metrics endpoints in the format of Prometheus's `http_sd_configs`.
 async fn targets(State(app): State<AppState>) -> Json<Value> {
     let state = app.state.borrow();
-    let statuses = state.nodes.iter().filter_map(|view| view.status.as_ref());
-    let targets: Vec<_> = statuses.map(|status| &status.http_address).collect();
+    let targets: Vec<_> = state
+        .nodes
+        .iter()
+        .filter_map(|view| view.status.as_ref())
+        .map(|status| &status.http_address)
+        .collect();
     Json(json!([{ "targets": targets }]))
 }
 
@@ -142,14 +146,21 @@ async fn set_fault(
     }
 
     let node_count = app.state.borrow().nodes.len();
-    match Fault::new(request.fault, request.node, node_count) {
-        Ok(fault) => match app.fault_requests.try_send((fault, request.active)) {
-            Ok(()) => (StatusCode::OK, fault.to_string()),
-            Err(_) => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "too many pending fault requests; try again later".to_owned(),
-            ),
-        },
-        Err(error) => (StatusCode::BAD_REQUEST, error),
+    let fault = match Fault::new(request.fault, request.node, node_count) {
+        Ok(fault) => fault,
+        Err(error) => return (StatusCode::BAD_REQUEST, error),
+    };
+    let action = if request.active {
+        FaultAction::Inject
+    } else {
+        FaultAction::Clear
+    };
+
+    match app.fault_requests.try_send((fault, action)) {
+        Ok(()) => (StatusCode::OK, fault.to_string()),
+        Err(_) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "too many pending fault requests; try again later".to_owned(),
+        ),
     }
 }
