@@ -3,5 +3,6 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=proto");
     let descriptors = protox::compile(["inventory.proto"], ["proto"])?;
-    Ok(tonic_prost_build::compile_fds(descriptors)?)
+    tonic_prost_build::compile_fds(descriptors)?;
+    Ok(())
 }

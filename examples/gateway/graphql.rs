@@ -47,19 +47,21 @@ async fn execute(
     Json(request): Json<async_graphql::Request>,
 ) -> Response {
     // The schema checks its own limits only after it has parsed the query and followed fragments.
-    if request.query.matches(['{', '[']).count() > MAX_BRACKETS
-        || request.query.matches("...").count() > MAX_SPREADS
-    {
+    let brackets = request.query.matches(['{', '[']).count();
+    let spreads = request.query.matches("...").count();
+    if brackets > MAX_BRACKETS || spreads > MAX_SPREADS {
         let message = format!("query exceeds {MAX_BRACKETS} brackets or {MAX_SPREADS} spreads");
         return (StatusCode::BAD_REQUEST, message).into_response();
     }
 
     let response = schema.execute(request.data(Reservations::default())).await;
+
     // An error in a field is never a 503, because other fields may have had an effect.
     let is_late = response.is_err() && Deadline::current().is_some_and(Deadline::is_expired);
-    let status = match is_late {
-        true => StatusCode::GATEWAY_TIMEOUT,
-        false => StatusCode::OK,
+    let status = if is_late {
+        StatusCode::GATEWAY_TIMEOUT
+    } else {
+        StatusCode::OK
     };
     (status, Json(response)).into_response()
 }

@@ -22,16 +22,21 @@ type StockResult = Result<Response<proto::Stock>, Status>;
 #[tonic::async_trait]
 impl proto::inventory_server::Inventory for InventoryService {
     async fn get(&self, request: Request<ItemRequest>) -> StockResult {
-        Ok(self.0.get(&request.get_ref().sku).await?.into())
+        let ItemRequest { sku } = request.into_inner();
+        let stock = self.0.get(&sku).await?;
+        Ok(stock.into())
     }
 
     async fn reserve(&self, request: Request<ReserveRequest>) -> StockResult {
         let ReserveRequest { sku, quantity } = request.into_inner();
-        Ok(self.0.reserve(&sku, quantity).await?.into())
+        let stock = self.0.reserve(&sku, quantity).await?;
+        Ok(stock.into())
     }
 
     async fn recount(&self, request: Request<ItemRequest>) -> StockResult {
-        Ok(self.0.recount(&request.get_ref().sku).await?.into())
+        let ItemRequest { sku } = request.into_inner();
+        let stock = self.0.recount(&sku).await?;
+        Ok(stock.into())
     }
 }
 

@@ -58,11 +58,13 @@ impl Inventory {
                 available,
                 scanner: Arc::clone(&scanner),
             };
-            items.insert(sku, system.spawn(sku, new_item).await?);
+            let item = system.spawn(sku, new_item).await?;
+            items.insert(sku, item);
         }
 
-        let items = Arc::new(items);
-        Ok(Self { items })
+        Ok(Self {
+            items: Arc::new(items),
+        })
     }
 
     pub async fn get(&self, sku: &str) -> Result<Stock, Error> {
@@ -104,8 +106,11 @@ impl Item {
     #[message]
     fn reserve(&mut self, quantity: u32) -> Result<Stock, Error> {
         let available = self.available;
-        let remaining = available.checked_sub(quantity);
-        self.available = remaining.ok_or(Error::OutOfStock { available })?;
+        if quantity > available {
+            return Err(Error::OutOfStock { available });
+        }
+
+        self.available -= quantity;
         Ok(self.stock())
     }
 
@@ -118,8 +123,10 @@ impl Item {
 
         // A deadline does not cancel a running handler. Without this timeout, the item's other
         // messages would wait for a result that nobody needs.
-        let scanned = timeout(time_left(), scan).await;
-        scanned.map_err(|_| Error::DeadlineExceeded)?;
+        timeout(time_left(), scan)
+            .await
+            .map_err(|_| Error::DeadlineExceeded)?;
+
         Ok(self.stock())
     }
 }

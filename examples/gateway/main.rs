@@ -98,13 +98,15 @@ async fn main() -> anyhow::Result<()> {
     let system = System::new("gateway");
     let inventory = Inventory::start(&system, &Scanner::default()).await?;
     let admission = server::admission(args.max_concurrent).context("invalid --max-concurrent")?;
+
     let listener = TcpListener::bind(args.listen)
         .await
         .with_context(|| format!("cannot listen on {}; change --listen", args.listen))?;
     print_commands(listener.local_addr()?);
     server::spawn(&system, listener, server::routes(inventory, &admission));
 
-    Ok(system.shutdown_on_signal().await?)
+    system.shutdown_on_signal().await?;
+    Ok(())
 }
 
 fn print_commands(address: SocketAddr) {

@@ -9,9 +9,8 @@ use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::serve::ListenerExt;
-use greenroom::resilience::ConfigError;
 use greenroom::resilience::http::{StatusClassifier, rejection_response};
-use greenroom::resilience::{BulkheadConfig, Deadline, Pipeline};
+use greenroom::resilience::{BulkheadConfig, ConfigError, Deadline, Pipeline};
 use greenroom::{ShutdownPhase, System};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -42,16 +41,21 @@ pub fn admission(max_concurrent: usize) -> Result<Pipeline, ConfigError> {
 }
 
 pub fn routes(inventory: Inventory, admission: &Pipeline) -> Router {
-    // `once` because axum requests cannot be cloned.
-    let admit = admission.layer().once().classify(StatusClassifier);
+    // An axum request cannot be cloned, so the layer must make only one attempt.
+    let admit = admission
+        .layer()
+        .once()
+        .classify(StatusClassifier)
+        .on_rejection(rejection_response);
     let http = rest::routes(inventory.clone())
         .merge(graphql::routes(inventory.clone()))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
-        .layer(admit.on_rejection(rejection_response))
+        .layer(admit)
         .layer(from_fn(with_client_deadline));
 
-    let service = InventoryServer::new(InventoryService(inventory));
-    let grpc = Routes::new(service.max_decoding_message_size(MAX_BODY_BYTES))
+    let service =
+        InventoryServer::new(InventoryService(inventory)).max_decoding_message_size(MAX_BODY_BYTES);
+    let grpc = Routes::new(service)
         .into_axum_router()
         // tonic's fallback would answer an unknown REST path with status 200.
         .reset_fallback()
@@ -78,12 +82,18 @@ async fn with_client_deadline(request: Request, next: Next) -> Response {
 /// Serves `routes` until `system` shuts down. Running requests finish before the actors stop.
 pub fn spawn(system: &System, listener: TcpListener, routes: Router) {
     // Nagle's algorithm would delay gRPC responses, which consist of several small frames.
-    let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
+    let listener = listener.tap_io(|stream| {
+        let _ = stream.set_nodelay(true);
+    });
+
     let (close, closing) = oneshot::channel::<()>();
-    let server = axum::serve(listener, routes).with_graceful_shutdown(async { _ = closing.await });
-    let server = tokio::spawn(server.into_future());
+    let server = axum::serve(listener, routes).with_graceful_shutdown(async {
+        let _ = closing.await;
+    });
+    let server_task = tokio::spawn(server.into_future());
+
     system.on_shutdown(ShutdownPhase::Drain, "server", 2 * MAX_TIMEOUT, || async {
         drop(close);
-        _ = server.await;
+        let _ = server_task.await;
     });
 }

@@ -46,9 +46,11 @@ impl Client {
         let http = reqwest::Client::builder().no_proxy().build()?;
 
         // A tonic `Channel` would enforce the timeout itself, and hide the server's response.
-        let mut transport = legacy::Client::builder(TokioExecutor::new());
-        let transport = transport.http2_only(true).build_http();
+        let transport = legacy::Client::builder(TokioExecutor::new())
+            .http2_only(true)
+            .build_http();
         let grpc = InventoryClient::with_origin(transport, url.parse()?);
+
         Ok(Self { url, http, grpc })
     }
 
@@ -63,8 +65,12 @@ impl Client {
             Protocol::GraphQl => self.graphql_request(&graphql_query(call)),
             Protocol::Grpc => return Ok(self.call_grpc(call, timeout).await),
         };
-        let request = request.header(TIMEOUT_HEADER, timeout.as_millis().to_string());
-        read_reply(request.send().await?).await
+
+        let response = request
+            .header(TIMEOUT_HEADER, timeout.as_millis().to_string())
+            .send()
+            .await?;
+        read_reply(response).await
     }
 
     pub fn rest_request(&self, call: Call<'_>) -> RequestBuilder {
@@ -72,16 +78,17 @@ impl Client {
         match call {
             Call::Get(sku) => self.http.get(format!("{items}/{sku}")),
             Call::Recount(sku) => self.http.post(format!("{items}/{sku}/recounts")),
-            Call::Reserve(sku, quantity) => {
-                let request = self.http.post(format!("{items}/{sku}/reservations"));
-                request.json(&json!({ "quantity": quantity }))
-            }
+            Call::Reserve(sku, quantity) => self
+                .http
+                .post(format!("{items}/{sku}/reservations"))
+                .json(&json!({ "quantity": quantity })),
         }
     }
 
     pub fn graphql_request(&self, query: &str) -> RequestBuilder {
-        let request = self.http.post(format!("{}/graphql", self.url));
-        request.json(&json!({ "query": query }))
+        self.http
+            .post(format!("{}/graphql", self.url))
+            .json(&json!({ "query": query }))
     }
 
     async fn call_grpc(&self, call: Call<'_>, timeout: Duration) -> Reply {
@@ -97,8 +104,10 @@ impl Client {
             }
         };
 
-        let response = response.map_err(|status| format!("{:?}", status.code()))?;
-        Ok(response.into_inner())
+        match response {
+            Ok(response) => Ok(response.into_inner()),
+            Err(status) => Err(format!("{:?}", status.code())),
+        }
     }
 }
 
@@ -112,7 +121,10 @@ pub fn graphql_query(call: Call<'_>) -> String {
     let (operation, field) = match call {
         Call::Get(sku) => ("query", format!("stock(sku: {sku:?})")),
         Call::Recount(sku) => ("mutation", format!("recount(sku: {sku:?})")),
-        Call::Reserve(sku, n) => ("mutation", format!("reserve(sku: {sku:?}, quantity: {n})")),
+        Call::Reserve(sku, quantity) => (
+            "mutation",
+            format!("reserve(sku: {sku:?}, quantity: {quantity})"),
+        ),
     };
     format!("{operation} {{ stock: {field} {{ available time_left_ms: timeLeftMs }} }}")
 }
@@ -124,19 +136,19 @@ pub async fn read_reply(response: Response) -> Result<Reply> {
         return Ok(Err(format!("{status} Retry-After: {}", delay.to_str()?)));
     }
 
+    // The body of a refusal may not be JSON, and then counts as `null`.
     let body: Value = serde_json::from_slice(&response.bytes().await?).unwrap_or_default();
     let error = &body["errors"][0];
-    if let Some(code) = error["extensions"]["code"]
-        .as_str()
-        .or_else(|| error["message"].as_str())
-    {
-        return Ok(Err(format!("{status} {code}")));
+    let code = error["extensions"]["code"].as_str();
+    if let Some(reason) = code.or_else(|| error["message"].as_str()) {
+        return Ok(Err(format!("{status} {reason}")));
     }
 
     if status != 200 {
         return Ok(Err(status.to_string()));
     }
 
+    // GraphQL nests the stock, while REST returns it as the whole body.
     let stock = body.pointer("/data/stock").unwrap_or(&body);
     let field = |name: &str| {
         serde_json::from_value(stock[name].clone()).with_context(|| format!("no {name} in {body}"))

@@ -33,6 +33,7 @@ pub async fn get(
     let http = ClientBuilder::new(plain.http.clone())
         .with(pipeline.middleware())
         .build();
+
     let request = match protocol {
         Protocol::Rest => http.get(format!("{url}/items/{sku}")),
         // A POST is retried only if the caller states that it is idempotent, as a query is.
@@ -44,12 +45,11 @@ pub async fn get(
         Protocol::Grpc => {
             let channel = Endpoint::new(url.clone())?.connect_lazy();
             let mut grpc = InventoryClient::new(pipeline.grpc_client_layer().service(channel));
-            return Ok(grpc
-                .get(ItemRequest { sku: sku.into() })
-                .await?
-                .into_inner());
+            let response = grpc.get(ItemRequest { sku: sku.into() }).await?;
+            return Ok(response.into_inner());
         }
     };
 
-    read_reply(request.send().await?).await?.map_err(Error::msg)
+    let response = request.send().await?;
+    read_reply(response).await?.map_err(Error::msg)
 }

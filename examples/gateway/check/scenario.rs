@@ -25,6 +25,7 @@ pub async fn run() -> Result<()> {
     let backend = System::new("backend");
     let scanner = Scanner::default();
     let inventory = Inventory::start(&backend, &scanner).await?;
+
     let admission = server::admission(PROTOCOLS.len())?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let client = Client::new(listener.local_addr()?)?;
@@ -35,11 +36,11 @@ pub async fn run() -> Result<()> {
         scanner,
         admission,
     };
+
     checks.writes_are_shared().await?;
     checks.repeated_field_reserves_once().await?;
     checks.domain_errors_have_codes().await?;
     checks.input_is_bounded().await?;
-
     checks.deadline_reaches_the_handler().await?;
     checks.expired_deadline_frees_the_actor().await?;
     checks.overload_is_refused().await?;
@@ -89,8 +90,8 @@ impl Checks {
     async fn repeated_field_reserves_once(&self) -> Result<()> {
         let field = r#"reserve(sku: "plum", quantity: 1) { available time_left_ms: timeLeftMs }"#;
         let query = format!("mutation {{ stock: {field} stock: {field} other: {field} }}");
-        let reply = read_reply(self.client.graphql_request(&query).send().await?).await?;
-        reply.map_err(Error::msg)?;
+        let response = self.client.graphql_request(&query).send().await?;
+        read_reply(response).await?.map_err(Error::msg)?;
 
         let get = Call::Get("plum");
         let stock = self.succeeds(Protocol::Rest, get, MAX_TIMEOUT).await?;
@@ -99,41 +100,36 @@ impl Checks {
     }
 
     async fn domain_errors_have_codes(&self) -> Result<()> {
+        let call = Call::Reserve("pear", 0);
         let codes = ["400", "InvalidArgument", "200 BAD_USER_INPUT"];
-        self.fails(
-            "quantity of 0",
-            Call::Reserve("pear", 0),
-            MAX_TIMEOUT,
-            codes,
-        )
-        .await?;
-
-        let codes = ["404", "NotFound", "200 NOT_FOUND"];
-        self.fails("unknown item", Call::Get("kiwi"), MAX_TIMEOUT, codes)
+        self.fails("quantity of 0", call, MAX_TIMEOUT, codes)
             .await?;
 
+        let call = Call::Get("kiwi");
+        let codes = ["404", "NotFound", "200 NOT_FOUND"];
+        self.fails("unknown item", call, MAX_TIMEOUT, codes).await?;
+
+        let call = Call::Reserve("pear", 101);
         let codes = ["409", "FailedPrecondition", "200 OUT_OF_STOCK"];
-        self.fails(
-            "out of stock",
-            Call::Reserve("pear", 101),
-            MAX_TIMEOUT,
-            codes,
-        )
-        .await
+        self.fails("out of stock", call, MAX_TIMEOUT, codes).await
     }
 
     async fn input_is_bounded(&self) -> Result<()> {
         let client = &self.client;
         let get = Call::Get("pear");
         let query = |query: &str| client.graphql_request(query);
-        let huge = "x".repeat(MAX_BODY_BYTES);
         let reserve = client.rest_request(Call::Reserve("pear", 1));
-        let asks = (0..20).map(|n| format!(r#"a{n}: stock(sku: "pear") {{ available }} "#));
-        let wide = format!("{{ {} }}", asks.collect::<String>());
+        let huge = "x".repeat(MAX_BODY_BYTES);
+
+        let asks: String = (0..20)
+            .map(|index| format!(r#"a{index}: stock(sku: "pear") {{ available }} "#))
+            .collect();
+        let wide = format!("{{ {asks} }}");
 
         let open = "ofType { ".repeat(15);
         let close = "}".repeat(15);
         let deep = format!(r#"{{ __type(name: "Stock") {{ {open} name {close} }} }}"#);
+
         let lists = format!("{{ stock(sku: {}) }}", "[".repeat(100));
         let spreads = format!(
             "{{ {} }} fragment f on Query {{ __typename }}",
@@ -173,8 +169,8 @@ impl Checks {
             reply == Err("OutOfRange".into()),
             "large message: {reply:?}"
         );
-        println!("malformed timeouts, large requests and costly queries are refused");
 
+        println!("malformed timeouts, large requests and costly queries are refused");
         Ok(())
     }
 
@@ -201,6 +197,7 @@ impl Checks {
     async fn expired_deadline_frees_the_actor(&self) -> Result<()> {
         // No recount can finish while the scanner is in use.
         let _scanner = self.scanner.lock().await;
+
         let codes = ["504", "DeadlineExceeded", "504 DEADLINE_EXCEEDED"];
         let timeout = Duration::from_millis(300);
         self.fails("deadline expired", Call::Recount("pear"), timeout, codes)
@@ -262,25 +259,23 @@ impl Checks {
             is_unchanged,
             "a refused reservation took effect: {stocks:?}"
         );
-        println!("clients with a pipeline retry, and succeed once the overload ends");
 
+        println!("clients with a pipeline retry, and succeed once the overload ends");
         Ok(())
     }
 
     async fn wait_for_requests(&self, count: usize) -> Result<()> {
         let in_use = || {
-            self.admission
-                .snapshot()
-                .bulkhead
-                .map(|permits| permits.in_use)
+            let bulkhead = self.admission.snapshot().bulkhead?;
+            Some(bulkhead.in_use)
         };
-
-        let reached = timeout(MAX_TIMEOUT, async {
+        let wait = async {
             while in_use() != Some(count) {
                 sleep(Duration::from_millis(1)).await;
             }
-        });
-        reached
+        };
+
+        timeout(MAX_TIMEOUT, wait)
             .await
             .with_context(|| format!("expected {count} requests, got {:?}", in_use()))
     }
