@@ -21,9 +21,11 @@ use super::shop::Shop;
 /// cannot handle would hold up those behind it.
 const MAX_NAME_LEN: usize = 64;
 
-/// Event streams end when the sender of `closing` is dropped, or they would hold up a shutdown.
+/// Returns the routes of the API. Event streams end when the sender of `closing` is dropped,
+/// because they would otherwise hold up a shutdown.
 pub fn routes(shop: Shop, closing: watch::Receiver<()>) -> Router {
     let events = move |shop, cart, headers| events(shop, cart, headers, closing);
+
     Router::new()
         .route("/carts/{cart}", get(summary))
         .route("/carts/{cart}/events", get(events))
@@ -36,11 +38,11 @@ pub fn routes(shop: Shop, closing: watch::Receiver<()>) -> Router {
 }
 
 fn check_name(name: &str) -> Result<(), (StatusCode, String)> {
-    if (1..=MAX_NAME_LEN).contains(&name.len()) {
-        return Ok(());
+    if !(1..=MAX_NAME_LEN).contains(&name.len()) {
+        let text = format!("names need 1 to {MAX_NAME_LEN} bytes");
+        return Err((StatusCode::BAD_REQUEST, text));
     }
-    let text = format!("names need 1 to {MAX_NAME_LEN} bytes");
-    Err((StatusCode::BAD_REQUEST, text))
+    Ok(())
 }
 
 #[derive(Deserialize)]
@@ -60,27 +62,34 @@ async fn add(
     if quantity == 0 {
         return Err((StatusCode::BAD_REQUEST, "the quantity must be at least 1").into());
     }
+
     let mut add = shop.carts.get(&cart).add(item, quantity);
     if let Some(key) = headers.get("idempotency-key") {
         add = add.request_id(String::from_utf8_lossy(key.as_bytes()));
     }
-    Ok(respond(add.await?)?)
+
+    let answer = add.await?;
+    Ok(respond(answer)?)
 }
 
 async fn checkout(State(shop): State<Shop>, Path(cart): Path<String>) -> Result<Json<Summary>> {
-    Ok(respond(shop.carts.get(&cart).checkout().await?)?)
+    let answer = shop.carts.get(&cart).checkout().await?;
+    Ok(respond(answer)?)
 }
 
 fn respond(answer: Answer) -> Result<Json<Summary>, (StatusCode, String)> {
-    let conflict = |rejected| (StatusCode::CONFLICT, format!("{rejected:?}"));
-    answer.map(Json).map_err(conflict)
+    match answer {
+        Ok(summary) => Ok(Json(summary)),
+        Err(rejected) => Err((StatusCode::CONFLICT, format!("{rejected:?}"))),
+    }
 }
 
 async fn summary(State(shop): State<Shop>, Path(cart): Path<String>) -> Result<Json<Summary>> {
-    Ok(Json(shop.carts.get(&cart).summary().await?))
+    let summary = shop.carts.get(&cart).summary().await?;
+    Ok(Json(summary))
 }
 
-/// Streams the cart and then its events. A client that reconnects continues where it has left off.
+/// Streams the cart and then its events. A client that reconnects continues where it left off.
 async fn events(
     State(shop): State<Shop>,
     Path(cart): Path<String>,
@@ -88,21 +97,31 @@ async fn events(
     mut closing: watch::Receiver<()>,
 ) -> Result<impl IntoResponse> {
     check_name(&cart)?;
+
     let mut updates = shop.carts.get(&cart).subscribe();
-    let last = headers.get("last-event-id");
-    if let Some(revision) = last.and_then(|id| id.to_str().ok()?.parse().ok()) {
+    let last_id = headers.get("last-event-id");
+    if let Some(revision) = last_id.and_then(|id| id.to_str().ok()?.parse().ok()) {
         updates.resume_after(revision);
     }
+
     let events = stream::unfold(updates, |mut updates| async {
-        let log = |error| tracing::warn!(%error, "closing the event stream of a cart");
-        let update = updates.next().await.map_err(log).ok()?;
-        let message = sse::Event::default().id(updates.revision()?.to_string());
+        let update = match updates.next().await {
+            Ok(update) => update,
+            Err(error) => {
+                tracing::warn!(%error, "closing the event stream of a cart");
+                return None;
+            }
+        };
+
+        let revision = updates.revision()?;
+        let message = sse::Event::default().id(revision.to_string());
         let message = match update {
             Update::State(cart) => message.event("state").json_data(cart),
             Update::Event(event) => message.event("change").json_data(event),
         };
         Some((message, updates))
     });
+
     let events = events.take_until(async move { closing.changed().await });
     Ok(Sse::new(events).keep_alive(KeepAlive::default()))
 }
@@ -111,20 +130,23 @@ async fn status(State(shop): State<Shop>, Path(id): Path<String>) -> Result<Json
     if let Some(state) = shop.orders.status(&id).await? {
         return Ok(Json(state));
     }
+
     // The cart knows of an order whose start is still on its way, or whose saga has expired.
     let cart = shop.carts.get(&id).summary().await?;
-    Ok(Json(match cart.order {
-        Some(outcome) => SagaState::Finished(outcome),
-        None if cart.checked_out => SagaState::Active(ActiveSaga::new(id)),
-        None => return Err((StatusCode::NOT_FOUND, "there is no such order").into()),
-    }))
+    match cart.order {
+        Some(outcome) => Ok(Json(SagaState::Finished(outcome))),
+        None if cart.checked_out => Ok(Json(SagaState::Active(ActiveSaga::new(id)))),
+        None => Err((StatusCode::NOT_FOUND, "there is no such order").into()),
+    }
 }
 
 /// The payment provider's webhook. Verify its signature here before you take real payments.
 async fn paid(State(shop): State<Shop>, Path(order): Path<String>, payment: String) -> Result<()> {
-    Ok(shop.orders.signal(&order, PAID, payment).await?)
+    shop.orders.signal(&order, PAID, payment).await?;
+    Ok(())
 }
 
 async fn popularity(State(shop): State<Shop>, Path(item): Path<String>) -> Result<Json<u64>> {
-    Ok(Json(shop.items.get(&item).total().await?))
+    let total = shop.items.get(&item).total().await?;
+    Ok(Json(total))
 }

@@ -61,9 +61,12 @@ impl Cart {
         if ctx.state().checked_out {
             return Err(Rejected::CheckedOut);
         }
+
         let later = Schedule::after(ABANDON_AFTER);
         ctx.set_timer("abandon", later).abandon();
-        Ok(ctx.persist(Event::Added { item, quantity }).clone())
+
+        let cart = ctx.persist(Event::Added { item, quantity });
+        Ok(cart.clone())
     }
 
     /// Stores the event, cancels the timer and starts the order, in one atomic commit.
@@ -72,19 +75,25 @@ impl Cart {
         if ctx.state().items.is_empty() {
             return Err(Rejected::Empty);
         }
+
+        // A repeated checkout changes nothing, so a client can retry it.
         if !ctx.state().checked_out {
             ctx.persist(Event::CheckedOut);
             ctx.cancel_timer("abandon");
             let order = ctx.start_saga(ORDERS, ctx.key(), &ctx.state().items);
             order.then().order_finished();
         }
+
         Ok(ctx.state().clone())
     }
 
     /// Keeps the outcome, because a finished saga is forgotten after 24 hours.
     #[message]
     fn order_finished(&self, result: Result<(), TaskError>, ctx: &mut EntityContext<Self>) {
-        let outcome = result.map_or(SagaOutcome::Compensated, |()| SagaOutcome::Completed);
+        let outcome = match result {
+            Ok(()) => SagaOutcome::Completed,
+            Err(_) => SagaOutcome::Compensated,
+        };
         ctx.persist(Event::OrderFinished(outcome));
     }
 
@@ -103,12 +112,15 @@ impl Cart {
 fn checkout_starts_one_order_and_closes_the_cart() {
     let ctx = &mut EntityContext::<Cart>::for_test("ann");
     assert_eq!(Cart.checkout(ctx).unwrap_err(), Rejected::Empty);
+
     Cart.add("tea".into(), 2, ctx).unwrap();
     Cart.checkout(ctx).unwrap();
     Cart.checkout(ctx).unwrap();
+
     let order = ("ann".to_owned(), Items::from([("tea".to_owned(), 2)]));
     assert_eq!(ctx.take_sagas(ORDERS), [order]);
     assert!(!ctx.has_timer("abandon"));
+
     let late = Cart.add("tea".into(), 1, ctx);
     assert_eq!(late.unwrap_err(), Rejected::CheckedOut);
 }

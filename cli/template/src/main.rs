@@ -50,7 +50,9 @@ async fn main() -> Result<()> {
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .init();
+
     let system = System::new(env!("CARGO_CRATE_NAME"));
+
     // The first start waits for the other voters, and a signal must interrupt that too.
     tokio::select! {
         biased;
@@ -63,39 +65,50 @@ async fn main() -> Result<()> {
 }
 
 async fn start(system: &System, args: Args) -> Result<()> {
-    let (http, monitor) = (bind(&args.http).await?, bind(&args.monitor).await?);
+    let http = bind(&args.http).await?;
+    let monitor = bind(&args.monitor).await?;
+
     let mut builder = Cluster::builder();
-    let default = Some(Path::new("cluster.toml")).filter(|path| path.exists());
-    if let Some(path) = args.config.as_deref().or(default) {
-        builder = builder.file(path);
+    let default_config = Path::new("cluster.toml");
+    if let Some(path) = &args.config {
+        builder = builder.file(path.as_path());
+    } else if default_config.exists() {
+        builder = builder.file(default_config);
     }
     let cluster = builder.env(std::env::vars_os()).start(system).await?;
 
-    // These routes come first, so that they explain a start that waits.
-    let routes = cluster.health_routes().merge(cluster.dashboard());
-    let routes = routes.merge(prometheus::install(&cluster)?);
+    // These routes start before the shop, so that they can show why its start is waiting.
+    let routes = cluster
+        .health_routes()
+        .merge(cluster.dashboard())
+        .merge(prometheus::install(&cluster)?);
     println!("dashboard: http://{}/dashboard", monitor.local_addr()?);
     tokio::spawn(axum::serve(monitor, routes).into_future());
 
-    let warehouse = match args.warehouse {
+    let warehouse_url = match args.warehouse {
         Some(url) => url,
         None => warehouse::serve_stand_in().await?,
     };
-    let shop = shop::start(cluster, HttpWarehouse::new(&warehouse)?).await?;
+    let warehouse = HttpWarehouse::new(&warehouse_url)?;
+    let shop = shop::start(cluster, warehouse).await?;
+
     println!("API: http://{}", http.local_addr()?);
     let (close, mut closing) = watch::channel(());
-    let server = axum::serve(http, api::routes(shop, closing.clone()));
-    let server = server.with_graceful_shutdown(async move { _ = closing.changed().await });
-    let server = tokio::spawn(server.into_future());
+    let server = axum::serve(http, api::routes(shop, closing.clone()))
+        .with_graceful_shutdown(async move { _ = closing.changed().await });
+    let server_task = tokio::spawn(server.into_future());
+
     // Running requests finish before the actors stop.
     system.on_shutdown(ShutdownPhase::Drain, "http", DRAIN_TIMEOUT, || async {
         drop(close);
-        _ = server.await;
+        _ = server_task.await;
     });
+
     Ok(())
 }
 
 async fn bind(address: &str) -> Result<TcpListener> {
-    let listener = TcpListener::bind(address).await;
-    listener.with_context(|| format!("cannot bind {address}; change --http or --monitor"))
+    TcpListener::bind(address)
+        .await
+        .with_context(|| format!("cannot bind {address}; change --http or --monitor"))
 }

@@ -13,8 +13,10 @@ const PAY_WITHIN: Duration = Duration::from_secs(15 * 60);
 
 pub type Step = StepContext<Items>;
 
-/// Another service. A call can be repeated or late, so each action must take effect once for each
-/// order. A release undoes a reservation if there is one, and refuses one that arrives after it.
+/// The external service that reserves and ships the items.
+///
+/// A call can be repeated or arrive late, so each action must take effect once for each order. A
+/// release undoes the reservation if there is one, and refuses a reservation that arrives later.
 pub trait Warehouse: Clone + Send + Sync + 'static {
     fn call(&self, action: &str, step: Step) -> impl Future<Output = Result<(), StepError>> + Send;
 }
@@ -24,6 +26,7 @@ pub fn definition(warehouse: impl Warehouse) -> Result<SagaDefinition<Items>, St
         let warehouse = warehouse.clone();
         async move |step| warehouse.call(action, step).await
     };
+
     SagaDefinition::builder("order")
         .compensatable("reserve", [], call("reserve"), call("release"))
         .wait_for(PAID, ["reserve"], PAY_WITHIN)

@@ -22,8 +22,8 @@ impl Popularity {
 
 /// Each event is counted exactly once, because its message is stored with the progress.
 pub fn projection() -> Projection<Cart> {
-    Projection::to_entities("popularity", |it: FeedItem<Cart>, outbox| {
-        if let Change::Event(Event::Added { item, quantity }) = it.change {
+    Projection::to_entities("popularity", |entry: FeedItem<Cart>, outbox| {
+        if let Change::Event(Event::Added { item, quantity }) = entry.change {
             outbox.send::<Popularity>(&item).count(quantity);
         }
         Ok(())

@@ -14,6 +14,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub fn install(cluster: &Cluster) -> Result<Router, BuildError> {
     let recorder = PrometheusBuilder::new().install_recorder()?;
     tokio::spawn(cluster.report_metrics(PERIOD));
+
     let upkeep = recorder.clone();
     tokio::spawn(async move {
         loop {
@@ -22,5 +23,6 @@ pub fn install(cluster: &Cluster) -> Result<Router, BuildError> {
             sleep(PERIOD).await;
         }
     });
+
     Ok(Router::new().route("/metrics", get(async move || recorder.render())))
 }

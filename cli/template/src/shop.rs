@@ -21,6 +21,7 @@ pub async fn start(cluster: Cluster, warehouse: impl Warehouse) -> anyhow::Resul
         carts: cluster.durable(|_| Cart).await?,
         items: cluster.durable(|_| Popularity).await?,
     };
+
     cluster.project(popularity::projection()).await?;
     Ok(shop)
 }

@@ -16,8 +16,10 @@ pub type FakeWarehouse = ExternalService<BTreeSet<String>>;
 
 pub async fn record(warehouse: &FakeWarehouse, action: &str, order: &str) -> Result<(), StepError> {
     let call = format!("{action} {order}");
-    let recorded = warehouse.call(|calls| _ = calls.insert(call)).await;
-    recorded.map_err(StepError::unknown)
+    warehouse
+        .call(|calls| _ = calls.insert(call))
+        .await
+        .map_err(StepError::unknown)
 }
 
 impl Warehouse for FakeWarehouse {
@@ -38,34 +40,48 @@ fn paid_order_ships_and_unpaid_one_is_released_under_random_faults() {
     let warehouse = FakeWarehouse::new("warehouse");
     let client = warehouse.clone();
     let simulation = Simulation::new(3, move |cluster| shop::start(cluster, client.clone()));
+
     // For more seeds: GREENROOM_SEEDS=100 cargo test
     simulation.service(&warehouse).run(0..2, async |sim| {
         let customers = async {
             for cart in ["ann", "bob"] {
                 for request in ["1", "2", "3"] {
                     let add = async |shop: &shop::Shop| {
-                        let add = shop.carts.get(cart).add("tea".into(), 1);
-                        add.request_id(request).await
+                        shop.carts
+                            .get(cart)
+                            .add("tea".into(), 1)
+                            .request_id(request)
+                            .await
                     };
                     sim.retry(add).await.unwrap();
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
-                let checkout = sim.retry(async |shop| shop.carts.get(cart).checkout().await);
-                assert_eq!(checkout.await.unwrap().items["tea"], 3);
+
+                let summary = sim
+                    .retry(async |shop| shop.carts.get(cart).checkout().await)
+                    .await
+                    .unwrap();
+                assert_eq!(summary.items["tea"], 3);
             }
+
             let pay = async |shop: &shop::Shop| shop.orders.signal("ann", PAID, "1".into()).await;
             sim.retry(pay).await;
         };
+
         tokio::join!(biased; sim.inject_random_faults(Duration::from_secs(5)), customers);
         sim.settle().await;
 
         let shop = sim.node(0).await;
         assert_eq!(shop.orders.result("ann").await.unwrap(), Ok(()));
+
+        // Bob has not paid, and an order waits for 15 minutes.
         sim.fast_forward(Duration::from_secs(16 * 60)).await;
         let unpaid = shop.orders.result("bob").await.unwrap();
         assert_eq!(unpaid, Err(Aborted::TimedOut("paid".into())));
+
         let calls = ["release bob", "reserve ann", "reserve bob", "ship ann"];
-        assert_eq!(warehouse.inspect(|it| Vec::from_iter(it.clone())), calls);
+        let recorded = warehouse.inspect(BTreeSet::clone);
+        assert_eq!(Vec::from_iter(recorded), calls);
         assert_eq!(shop.items.get("tea").total().await.unwrap(), 6);
     });
 }

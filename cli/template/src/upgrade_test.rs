@@ -38,15 +38,21 @@ type Sim = SimulatedCluster<Router>;
 #[test]
 fn carts_timers_and_orders_survive_an_upgrade_and_its_rollback() {
     let warehouse = FakeWarehouse::new("warehouse");
-    let (old_client, new_client) = (warehouse.clone(), warehouse.clone());
+
+    let old_client = warehouse.clone();
     let old = async move |cluster| {
         let shop = previous::shop::start(cluster, old_client.clone()).await?;
-        Ok(previous::api::routes(shop, watch::channel(()).1))
+        let (_, closing) = watch::channel(());
+        Ok(previous::api::routes(shop, closing))
     };
+
+    let new_client = warehouse.clone();
     let new = async move |cluster| {
         let shop = shop::start(cluster, new_client.clone()).await?;
-        Ok(api::routes(shop, watch::channel(()).1))
+        let (_, closing) = watch::channel(());
+        Ok(api::routes(shop, closing))
     };
+
     let simulation = Simulation::new(3, old.clone()).service(&warehouse);
     simulation.repeat_every(0).run(0..1, async |sim| {
         shop_during(sim, "upgrade", sim.rolling_restart(new.clone())).await;
@@ -54,7 +60,7 @@ fn carts_timers_and_orders_survive_an_upgrade_and_its_rollback() {
     });
 }
 
-/// Leaves work unfinished before and during `deployment`, and checks that it finishes afterwards.
+/// Leaves work unfinished before and during `deployment`, and checks that it finishes afterward.
 async fn shop_during(sim: &Sim, name: &str, deployment: impl Future<Output = ()>) {
     let [open, early, late] = ["open", "early", "late"].map(|cart| format!("{name}-{cart}"));
     let add = async |cart: &str, key: u32| {
@@ -65,13 +71,15 @@ async fn shop_during(sim: &Sim, name: &str, deployment: impl Future<Output = ()>
         add(cart, 0).await;
         http(sim, &format!("POST /carts/{cart}/checkout"), "").await;
     };
+
     order(&early).await;
     // The state of a cart is stored only after 100 events.
     for key in 0..101 {
         add(&open, key).await;
     }
+
     let customers = async {
-        // The first one is a repeat.
+        // The first key repeats an earlier one, so that request must have no effect.
         for key in 100..105 {
             tokio::time::sleep(Duration::from_secs(1)).await;
             add(&open, key).await;
@@ -79,12 +87,16 @@ async fn shop_during(sim: &Sim, name: &str, deployment: impl Future<Output = ()>
         order(&late).await;
     };
     tokio::join!(biased; deployment, sim.inject_random_faults(Duration::from_secs(5)), customers);
-    for order in [&early, &late] {
-        http(sim, &format!("POST /orders/{order}/paid 1"), "").await;
+
+    for cart in [&early, &late] {
+        http(sim, &format!("POST /orders/{cart}/paid 1"), "").await;
     }
     sim.settle().await;
+
+    // The open cart is abandoned after an hour.
     sim.fast_forward(Duration::from_secs(61 * 60)).await;
     sim.settle().await;
+
     for (request, expected) in [
         (format!("GET /carts/{early}"), "Completed"),
         (format!("GET /carts/{late}"), "Completed"),
@@ -96,20 +108,31 @@ async fn shop_during(sim: &Sim, name: &str, deployment: impl Future<Output = ()>
     }
 }
 
-/// Sends `METHOD PATH [BODY [IDEMPOTENCY-KEY]]`, again after 503 or 504, and checks the response.
+/// Sends the request in `line`, which is `METHOD PATH [BODY [IDEMPOTENCY-KEY]]`, and checks that
+/// the response contains `expected`. Repeats the request after a 503 or 504.
 async fn http(sim: &Sim, line: &str, expected: &str) {
     let mut parts = line.split(' ');
-    let [method, path, body, key] = [(); 4].map(|()| parts.next().unwrap_or_default());
+    let method = parts.next().unwrap_or_default();
+    let path = parts.next().unwrap_or_default();
+    let body = parts.next().unwrap_or_default();
+    let key = parts.next().unwrap_or_default();
+
     let attempt = async |api: &Router| {
-        let request = Request::builder().method(method).uri(path);
-        let request = request.header("content-type", "application/json");
-        let request = request.header("idempotency-key", key);
-        let response = api.clone().oneshot(request.body(body.to_owned())?).await?;
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header("content-type", "application/json")
+            .header("idempotency-key", key)
+            .body(body.to_owned())?;
+        let response = api.clone().oneshot(request).await?;
+
         let status = response.status().as_u16();
-        let text = String::from_utf8(to_bytes(response.into_body(), usize::MAX).await?.into())?;
+        let bytes = to_bytes(response.into_body(), usize::MAX).await?;
+        let text = String::from_utf8(bytes.into())?;
         ensure!(!matches!(status, 503 | 504), "{line}: {text}");
         Ok((status, text))
     };
+
     let (status, text) = sim.retry(attempt).await;
     assert_eq!(status, 200, "{line}: {text}");
     assert!(text.contains(expected), "{line}: no {expected} in {text}");

@@ -23,16 +23,21 @@ pub struct HttpWarehouse {
 
 impl HttpWarehouse {
     pub fn new(url: &Url) -> anyhow::Result<Self> {
-        // It needs no retries, because the saga repeats a step that fails.
+        // The pipeline needs no retries, because the saga repeats a step that fails.
         let pipeline = Pipeline::builder("warehouse")
             .timeout(Duration::from_secs(2))
             .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
             .build()?;
+
         // After a redirect, the 200 of a login page would count as a reservation.
-        let client = Client::builder().redirect(Policy::none());
+        let client = Client::builder()
+            .redirect(Policy::none())
+            .no_proxy()
+            .build()?;
+
         Ok(Self {
             url: url.as_str().trim_end_matches('/').to_owned(),
-            client: client.no_proxy().build()?,
+            client,
             pipeline,
         })
     }
@@ -46,20 +51,36 @@ struct Body<'a> {
 
 impl Warehouse for HttpWarehouse {
     async fn call(&self, action: &str, step: Step) -> Result<(), StepError> {
-        let (order, items) = (step.id(), step.input());
+        let body = Body {
+            order: step.id(),
+            items: step.input(),
+        };
+
         // A release has the key of the reservation that it undoes.
         let key = step.idempotency_key().to_string();
         let post = || async {
-            let request = self.client.post(format!("{}/{action}", self.url));
-            let request = request.header("idempotency-key", &key);
-            let response = request.json(&Body { order, items }).send().await?;
-            response.error_for_status()
+            self.client
+                .post(format!("{}/{action}", self.url))
+                .header("idempotency-key", &key)
+                .json(&body)
+                .send()
+                .await?
+                .error_for_status()
         };
-        let pipeline = self.pipeline.call_builder().classify(classify);
-        match pipeline.call(post).await?.status() {
-            status if status.is_success() => Ok(()),
-            status => Err(StepError::unknown(status)),
+
+        let response = self
+            .pipeline
+            .call_builder()
+            .classify(classify)
+            .call(post)
+            .await?;
+
+        // `error_for_status` accepts a redirect.
+        let status = response.status();
+        if !status.is_success() {
+            return Err(StepError::unknown(status));
         }
+        Ok(())
     }
 }
 
@@ -76,7 +97,9 @@ fn classify(result: &reqwest::Result<Response>) -> Classification {
 pub async fn serve_stand_in() -> anyhow::Result<Url> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?).parse()?;
+
     let log = async |path: Uri, body: String| tracing::info!(%path, %body, "stand-in warehouse");
     tokio::spawn(axum::serve(listener, Router::new().fallback(log)).into_future());
+
     Ok(url)
 }
