@@ -79,7 +79,7 @@ impl Encoder {
     }
 
     pub(super) fn push(&mut self, op: &WriteOp) -> Result<(), BackupError> {
-        self.push_frame(&match op {
+        let frame = match op {
             WriteOp::Put(key, record) if record.len() > MAX_RECORD_BYTES => {
                 return Err(BackupError::RecordTooLarge(*key));
             }
@@ -89,8 +89,9 @@ impl Encoder {
                 let last = keys.end();
                 Frame::Delete(first.journal, first.keyspace, first.index, last.index)
             }
-        });
+        };
 
+        self.push_frame(&frame);
         Ok(())
     }
 
@@ -133,6 +134,7 @@ impl<'a> Decoder<'a> {
     pub(super) fn next_op(&mut self) -> Result<Option<WriteOp>, BackupError> {
         let offset = self.frames.offset;
         let corrupt = |reason| BackupError::Corrupt { offset, reason };
+
         let body = self.frames.next_body()?;
         self.summary.info.bytes = self.frames.offset;
         self.summary.info.checksum = self.frames.checksum;

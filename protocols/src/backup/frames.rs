@@ -22,6 +22,7 @@ pub(super) fn encode_frame(frame: &impl Serialize, checksum: &mut u32, buffer: &
     let body = postcard::to_allocvec(frame).expect("frames are serializable");
     let length = (body.len() as u32).to_le_bytes();
     *checksum = crc32c_append(*checksum, &body);
+
     buffer.extend_from_slice(&length);
     buffer.extend(crc32c(&length).to_le_bytes());
     buffer.extend_from_slice(&body);
@@ -48,6 +49,7 @@ impl<'a> FrameReader<'a> {
             offset: 0,
             checksum: 0,
         };
+
         if this.read(magic.len())? != magic {
             return Err(BackupError::NotABackup);
         }
@@ -64,11 +66,13 @@ impl<'a> FrameReader<'a> {
         let mut reader = self.reader.by_ref().take(length as u64);
         self.offset += reader.read_to_end(&mut bytes)? as u64;
 
-        let offset = self.offset;
-        match bytes.len() == length {
-            true => Ok(bytes),
-            false => Err(BackupError::Truncated { offset }),
+        if bytes.len() != length {
+            return Err(BackupError::Truncated {
+                offset: self.offset,
+            });
         }
+
+        Ok(bytes)
     }
 
     fn read_u32(&mut self) -> Result<u32, BackupError> {
@@ -79,18 +83,17 @@ impl<'a> FrameReader<'a> {
     pub(super) fn next_body(&mut self) -> Result<Vec<u8>, BackupError> {
         let offset = self.offset;
         let corrupt = |reason| BackupError::Corrupt { offset, reason };
+
         let length = self.read_u32()?;
         if self.read_u32()? != crc32c(&length.to_le_bytes()) {
             return Err(corrupt("the checksum of its length does not match"));
         }
-
         if length as usize > MAX_FRAME_BYTES {
             return Err(corrupt("it is longer than the limit of 1 GiB"));
         }
 
         let body = self.read(length as usize)?;
         self.checksum = crc32c_append(self.checksum, &body);
-
         if self.read_u32()? != self.checksum {
             return Err(corrupt("its checksum does not match"));
         }

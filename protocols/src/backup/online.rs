@@ -51,27 +51,34 @@ impl<'a> Chunks<'a> {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Vec<u8>>, BackupError>> {
         Box::pin(async move {
             if let Some(ops) = self.next_ops().await? {
-                ops.iter().try_for_each(|op| self.encoder.push(op))?;
+                for op in &ops {
+                    self.encoder.push(op)?;
+                }
             } else if let Some(current_logs) = self.current_logs.take() {
                 self.encoder.push_end(current_logs);
             } else {
                 return Ok(None);
             }
+
             Ok(Some(self.encoder.take()))
         })
     }
 
     async fn next_ops(&mut self) -> Result<Option<Vec<WriteOp>>, BackupError> {
         if let Some(scan) = self.scan.take() {
-            let ops;
-            (ops, self.scan) = match self.journals.scan(&scan).await? {
-                Page::More(ops) => (ops, Some(scan)),
-                Page::Last(ops) => (ops, None),
+            let ops = match self.journals.scan(&scan).await? {
+                Page::More(ops) => {
+                    self.scan = Some(scan);
+                    ops
+                }
+                Page::Last(ops) => ops,
                 Page::Overrun => return Err(BackupError::TooSlow),
             };
 
             if let Some(snapshots) = &mut self.snapshots {
-                ops.iter().for_each(|op| snapshots.observe(op));
+                for op in &ops {
+                    snapshots.observe(op);
+                }
             }
 
             return Ok(Some(ops));
@@ -81,11 +88,14 @@ impl<'a> Chunks<'a> {
             return Ok(None);
         };
 
-        let read = spawn_blocking(move || snapshots.next_page().map(|ops| (ops, snapshots))).await;
-        let read = read.unwrap_or_else(|error| Err(io::Error::other(error)));
-        let (ops, snapshots) =
-            read.map_err(|error| JournalError::from(StorageError::from_error(error)))?;
-        self.snapshots = (!ops.is_empty()).then_some(snapshots);
+        let read_page = move || snapshots.next_page().map(|ops| (ops, snapshots));
+        let (ops, snapshots) = spawn_blocking(read_page)
+            .await
+            .unwrap_or_else(|error| Err(io::Error::other(error)))
+            .map_err(|error| JournalError::from(StorageError::from_error(error)))?;
+        if !ops.is_empty() {
+            self.snapshots = Some(snapshots);
+        }
 
         Ok(Some(ops))
     }
@@ -148,19 +158,21 @@ pub async fn save(
     let path = path.into();
     let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     let dir = parent.unwrap_or_else(|| Path::new(".")).to_owned();
-    let temp_dir = dir.clone();
-    let target = path.clone();
-    let create = move || {
-        let mut builder = tempfile::Builder::new();
-        builder.suffix(".partial").tempfile_in(temp_dir)
-    };
 
+    let temp_dir = dir.clone();
+    let create = move || {
+        tempfile::Builder::new()
+            .suffix(".partial")
+            .tempfile_in(temp_dir)
+    };
     let mut file = file_io(&path, create).await?;
+
     let mut chunks = Chunks::begin(journals).await?;
     while let Some(chunk) = chunks.next().await? {
         file = file_io(&path, move || file.write_all(&chunk).map(|()| file)).await?;
     }
 
+    let target = path.clone();
     let commit = move || {
         file.as_file().sync_all()?;
         file.persist(target).map_err(|error| error.error)?;
@@ -171,8 +183,8 @@ pub async fn save(
         }
         Ok(())
     };
-
     file_io(&path, commit).await?;
+
     Ok(chunks.finish())
 }
 
@@ -181,10 +193,11 @@ async fn file_io<T: Send + 'static>(
     path: &Path,
     operation: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, BackupError> {
-    let result = spawn_blocking(operation).await;
-    let result = result.unwrap_or_else(|error| Err(io::Error::other(error)));
-    result.map_err(|source| BackupError::Save {
-        path: path.to_owned(),
-        source,
-    })
+    spawn_blocking(operation)
+        .await
+        .unwrap_or_else(|error| Err(io::Error::other(error)))
+        .map_err(|source| BackupError::Save {
+            path: path.to_owned(),
+            source,
+        })
 }

@@ -57,10 +57,11 @@ pub const fn token_floor(cluster_id: u8) -> u64 {
 }
 
 fn check_cluster_id(requested: u8, current: u8) -> Result<(), BackupError> {
-    match requested > current {
-        true => Ok(()),
-        false => Err(BackupError::StaleClusterId { requested, current }),
+    if requested <= current {
+        return Err(BackupError::StaleClusterId { requested, current });
     }
+
+    Ok(())
 }
 
 impl Restore {
@@ -116,17 +117,17 @@ impl Restore {
         }
 
         let mut decoder = Decoder::new(&mut backup)?;
-        // Until the last commit, the storage is a copy of a node of the old cluster.
-        store.stage_restoring(true);
 
+        // Until the last commit, the storage is a copy of a node of the old cluster.
+        store.stage_restore_marker();
         while let Some(op) = decoder.next_op()? {
             store.stage(op);
             store.commit_if_large()?;
         }
-
         store.commit()?;
+
         let logs = self.convert(&mut store, &members)?;
-        store.stage_restoring(false);
+        store.stage_restore_marker_removal();
         store.commit()?;
 
         Ok(report(self.cluster_id, logs))
@@ -134,6 +135,7 @@ impl Restore {
 
     fn validate(&self) -> Result<BTreeMap<NodeName, MemberKind>, BackupError> {
         check_cluster_id(self.cluster_id, 0)?;
+
         if self.members.is_empty() {
             return Ok(BTreeMap::from([(self.node.clone(), MemberKind::Voter)]));
         }
@@ -163,6 +165,7 @@ impl Restore {
         let mut id = 0;
         while let Some(journal) = store.next_journal(id)? {
             id = journal.id;
+
             match (self.contents, journal.is_replica, &journal.claim) {
                 (Contents::Logs, false, _) | (Contents::LocalJournals, true, _) => {
                     store.stage_deletion(id)?;
@@ -184,7 +187,8 @@ impl Restore {
                 (_, _, Some((name, _))) => {
                     let records = store.read_all(name, OWNER_KEYSPACE)?;
                     if let Some((CLUSTER_ID_INDEX, current)) = records.last() {
-                        check_cluster_id(self.cluster_id, current.first().map_or(0, |id| *id))?;
+                        let current = current.first().copied().unwrap_or(0);
+                        check_cluster_id(self.cluster_id, current)?;
                     }
 
                     let mut batch = WriteBatch::default();
@@ -231,11 +235,14 @@ pub fn force_new_cluster(
     storage: &mut impl Storage,
 ) -> Result<Vec<RecoveredLog>, BackupError> {
     let mut store = OfflineStore::open(storage)?;
+
     let mut logs = Vec::new();
     let mut id = 0;
     while let Some(journal) = store.next_journal(id)? {
         id = journal.id;
-        if let Some((name, _)) = journal.claim.filter(|_| journal.is_replica)
+
+        if journal.is_replica
+            && let Some((name, _)) = journal.claim
             && let Some(replica) = read_replica(&mut store, &name, cluster_id)?
         {
             let node = replica.node().clone();

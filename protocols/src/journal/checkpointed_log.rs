@@ -63,6 +63,7 @@ impl<S: Default + Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>
     /// Applies `event` to the state, and adds the writes that persist it to `batch`.
     pub(crate) fn append(&mut self, event: &E, batch: &mut WriteBatch) {
         (self.apply)(&mut self.state, event);
+
         let record = postcard::to_allocvec(event).expect("journal events are serializable");
         self.bytes_since_checkpoint += record.len();
 
@@ -76,6 +77,7 @@ impl<S: Default + Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>
         self.checkpoint_bytes = state.len();
         self.bytes_since_checkpoint = 0;
         self.next_index = 1;
+
         batch.delete_range(self.keyspace, ..);
         batch.put(self.keyspace, 0, state);
     }

@@ -65,7 +65,6 @@ fn write(storage: &mut impl Storage, ops: &[WriteOp]) {
 fn writes_are_applied_in_order(storage: &mut impl Storage) {
     let key_at = |index| record_key(7, 1, index);
     write(storage, &[]);
-
     write(
         storage,
         &[
@@ -74,7 +73,6 @@ fn writes_are_applied_in_order(storage: &mut impl Storage) {
             put(key_at(3), "c"),
         ],
     );
-
     write(
         storage,
         &[
@@ -117,6 +115,7 @@ fn reads_and_deletes_follow_key_order(storage: &mut impl Storage) {
         .iter()
         .rev()
         .map(|key| WriteOp::Put(*key, vec![0; usize::from(key.keyspace)]));
+
     write(storage, &ops.collect::<Vec<_>>());
 
     let found: Vec<_> = read_all(storage).into_iter().map(|(key, _)| key).collect();
@@ -181,8 +180,9 @@ fn single_records_are_read_and_deleted(storage: &mut impl Storage) {
     let lost = put(key_at(4), "lost");
     write(storage, &[delete(1), delete(2), restored, lost, delete(4)]);
 
-    let records = storage.read(key_at(1)..=key_at(4), 1 << 20);
-    let records = records.expect("reading the storage must succeed");
+    let records = storage
+        .read(key_at(1)..=key_at(4), 1 << 20)
+        .expect("reading the storage must succeed");
     assert_eq!(
         records,
         [(key_at(2), b"new".into()), (key_at(3), b"old".into())],

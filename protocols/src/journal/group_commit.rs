@@ -100,12 +100,13 @@ impl<S: Storage> GroupCommitWriter<S> {
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         self.pending_bytes += ops.iter().map(WriteOp::size).sum::<usize>();
-        match self.pending_ops.is_empty() {
-            true => self.pending_ops = ops,
-            false => self.pending_ops.extend(ops),
+        if self.pending_ops.is_empty() {
+            self.pending_ops = ops;
+        } else {
+            self.pending_ops.extend(ops);
         }
-
         self.waiters.push(waiter);
+
         let is_deferred = self.next_flush.defer(ctx, || WriterMsg::Flush);
         if !is_deferred || self.pending_bytes > MAX_BATCH_BYTES {
             self.flush(ctx).await?;
@@ -140,15 +141,20 @@ impl<S: Storage> GroupCommitWriter<S> {
 
         if self.failure.is_none() && !ops.is_empty() {
             self.scans.observe(&ops);
+
             let delay = self.storage.simulated_latency() / 2;
-            let start = *self.timing.lock().started_at.insert(Instant::now());
+            let start = Instant::now();
+            self.timing.lock().started_at = Some(start);
+
             wait(delay).await;
             self.commit(ops, ctx);
             wait(delay).await;
 
             let last = start.elapsed();
-            let started_at = None;
-            *self.timing.lock() = WriteTiming { last, started_at };
+            *self.timing.lock() = WriteTiming {
+                last,
+                started_at: None,
+            };
         }
 
         let result = self.failure.clone().map_or(Ok(()), Err);
@@ -160,9 +166,10 @@ impl<S: Storage> GroupCommitWriter<S> {
                 WriteWaiter::Actor(waiter, seq) => {
                     let sent = waiter.try_tell(WriteCompleted { seq, result });
                     if let Some(completed) = sent.err().and_then(TrySendError::into_message) {
-                        let sent =
+                        // The mailbox is full. A task waits for room, so that the writer does not.
+                        let send =
                             async move { waiter.tell(completed).timeout(Duration::MAX).await };
-                        ctx.spawn_task(sent.map(drop))?;
+                        ctx.spawn_task(send.map(drop))?;
                     }
                 }
             }
@@ -193,10 +200,12 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
             WriterMsg::Scan(scan, reply) => {
                 self.flush(ctx).await?;
                 self.scans.register(&scan);
-                reply.send(match self.failure.clone() {
+
+                let page = match self.failure.clone() {
                     Some(failure) => Err(failure),
                     None => scan.next_page(|keys, max_bytes| self.read(keys, max_bytes, ctx)),
-                });
+                };
+                reply.send(page);
             }
             WriterMsg::Flush => {
                 self.next_flush = DeferredFlush::None;
@@ -222,10 +231,10 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
     }
 
     async fn stopped(&mut self, reason: StopReason, ctx: &mut Context<Self>) -> ActorResult {
-        match self.next_flush.is_due_at_stop(&reason) {
-            true => self.flush(ctx).await,
-            false => Ok(()),
+        if self.next_flush.is_due_at_stop(&reason) {
+            self.flush(ctx).await?;
         }
+        Ok(())
     }
 
     fn is_traced(_: &Self::Msg) -> bool {

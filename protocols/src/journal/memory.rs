@@ -66,10 +66,12 @@ impl MemoryDisk {
     ///
     /// ```
     /// # use greenroom::unstable::journal::MemoryDisk;
-    /// let (disk, backup) = (MemoryDisk::default(), MemoryDisk::default());
+    /// let disk = MemoryDisk::default();
+    /// let backup = MemoryDisk::default();
     /// backup.copy_from(&disk);
     /// ```
     pub fn copy_from(&self, source: &Self) {
+        // Only one lock is held at a time, because `source` may be the same disk.
         let records = source.0.lock().records.clone();
         self.0.lock().records = records;
     }
@@ -80,8 +82,12 @@ impl MemoryDisk {
     pub fn flip_bit(&self, from: RecordKey) -> bool {
         let mut state = self.0.lock();
         let record = state.records.range_mut(from..).next();
-        let first_byte = record.and_then(|(_, record)| record.first_mut());
-        first_byte.map(|byte| *byte ^= 1).is_some()
+        let Some(first_byte) = record.and_then(|(_, record)| record.first_mut()) else {
+            return false;
+        };
+
+        *first_byte ^= 1;
+        true
     }
 
     /// Moves the record at `from` to `to`, to simulate a misdirected write. Returns `false` if
@@ -89,9 +95,12 @@ impl MemoryDisk {
     #[must_use = "nothing is moved if there is no such record"]
     pub fn misdirect(&self, from: RecordKey, to: RecordKey) -> bool {
         let mut state = self.0.lock();
-        let record = state.records.remove(&from);
-        let record = record.map(|record| state.records.insert(to, record));
-        record.is_some()
+        let Some(record) = state.records.remove(&from) else {
+            return false;
+        };
+
+        state.records.insert(to, record);
+        true
     }
 }
 
@@ -128,16 +137,19 @@ impl Storage for MemoryStorage {
                     state.records.insert(key, record);
                 }
                 WriteOp::DeleteRange(keys) => {
-                    let deleted = state.records.range(keys);
-                    let deleted: Vec<_> = deleted.map(|(key, _)| *key).collect();
-                    deleted
-                        .iter()
-                        .for_each(|key| drop(state.records.remove(key)));
+                    let deleted: Vec<_> = state.records.range(keys).map(|(key, _)| *key).collect();
+                    for key in deleted {
+                        state.records.remove(&key);
+                    }
                 }
             }
         }
 
-        fault.map_or(Ok(()), |_| Err(StorageError::new("injected disk failure")))
+        if fault.is_some() {
+            return Err(StorageError::new("injected disk failure"));
+        }
+
+        Ok(())
     }
 
     fn read(

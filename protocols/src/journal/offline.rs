@@ -78,8 +78,11 @@ const fn keyspace_range(journal: u64, keyspace: u8) -> RangeInclusive<RecordKey>
         keyspace,
         index: 0,
     };
-    let index = u64::MAX;
-    first..=RecordKey { index, ..first }
+    let last = RecordKey {
+        index: u64::MAX,
+        ..first
+    };
+    first..=last
 }
 
 impl<'a> OfflineStore<'a> {
@@ -116,7 +119,8 @@ impl<'a> OfflineStore<'a> {
         &mut self,
         after: u64,
     ) -> Result<Option<StoredJournal>, JournalError> {
-        let Some(key) = self.first_key(keyspace_range(after, u8::MAX).end().next())? else {
+        let from = keyspace_range(after, u8::MAX).end().next();
+        let Some(key) = self.first_key(from)? else {
             return Ok(None);
         };
 
@@ -125,9 +129,11 @@ impl<'a> OfflineStore<'a> {
         let mut is_replica = false;
         for (key, record) in self.storage.read_page(keys, READ_PAGE_BYTES)? {
             is_replica |= key.index == REPLICA_INDEX;
-            texts.push(String::from_utf8_lossy(&verify_unnamed(key, record)?).into_owned());
+            let text = verify_unnamed(key, record)?;
+            texts.push(String::from_utf8_lossy(&text).into_owned());
         }
 
+        // The first two records are the name of the journal and that of its owner.
         let mut texts = texts.into_iter();
         Ok(Some(StoredJournal {
             id: key.journal,
@@ -203,7 +209,9 @@ impl<'a> OfflineStore<'a> {
 
     /// Stages `batch` for the journal with ID `journal`.
     pub(crate) fn stage_batch(&mut self, journal: u64, batch: WriteBatch) {
-        (batch.into_ops(journal).into_iter()).for_each(|op| self.push(op));
+        for op in batch.into_ops(journal) {
+            self.push(op);
+        }
     }
 
     /// Stages the deletion of the journal with ID `journal`.
@@ -218,22 +226,25 @@ impl<'a> OfflineStore<'a> {
         Ok(())
     }
 
-    /// Stages the creation or removal of the record that keeps the storage from being opened.
-    pub(crate) fn stage_restoring(&mut self, is_restoring: bool) {
-        self.stage(match is_restoring {
-            true => WriteOp::Put(RESTORE_MARKER, Vec::new()),
-            false => WriteOp::DeleteRange(RESTORE_MARKER..=RESTORE_MARKER),
-        });
+    /// Stages the record that keeps the storage from being opened during a restore.
+    pub(crate) fn stage_restore_marker(&mut self) {
+        self.stage(WriteOp::Put(RESTORE_MARKER, Vec::new()));
+    }
+
+    /// Stages the removal of the [`RESTORE_MARKER`], which completes a restore.
+    pub(crate) fn stage_restore_marker_removal(&mut self) {
+        self.stage(WriteOp::DeleteRange(RESTORE_MARKER..=RESTORE_MARKER));
     }
 
     /// Commits the staged changes if they are large enough to be worth an fsync.
     pub(crate) fn commit_if_large(&mut self) -> Result<(), JournalError> {
         /// The same size as that of the largest group commit.
         const COMMIT_BYTES: usize = 8 << 20;
-        match self.staged_bytes >= COMMIT_BYTES {
-            true => self.commit(),
-            false => Ok(()),
+
+        if self.staged_bytes >= COMMIT_BYTES {
+            self.commit()?;
         }
+        Ok(())
     }
 
     /// Writes the staged changes atomically.

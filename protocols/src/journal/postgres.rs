@@ -92,6 +92,15 @@ pub struct PostgresStorage {
     unwritten: BTreeSet<String>,
 }
 
+/// The row of a journal in `greenroom_owners`. Both fields are 0 if the journal has no owner.
+#[derive(Debug, Clone, Copy, Default)]
+struct Owner {
+    /// The epoch (fencing token) of the owner.
+    epoch: i64,
+    /// The write sequence number of the journal.
+    sequence: i64,
+}
+
 impl From<PostgresError> for StorageError {
     fn from(error: PostgresError) -> Self {
         let mut converted = Self::new(error.to_string());
@@ -118,7 +127,8 @@ impl PostgresStorage {
 
     fn open_boxed(postgres: &Postgres) -> BoxFuture<'_, Result<Self, PostgresError>> {
         Box::pin(async move {
-            let mut storage = Self::new(postgres, PostgresPool::open(postgres, 1, "10s").await?);
+            let pool = PostgresPool::open(postgres, 1, "10s").await?;
+            let mut storage = Self::new(postgres, pool);
             storage.create_tables().await?;
             Ok(storage)
         })
@@ -141,6 +151,7 @@ impl PostgresStorage {
             self.pool
                 .create_table("greenroom_journal", SCHEMA_SQL)
                 .await?;
+
             // Only the claim of a shared journal raises the epoch to the cluster ID. That cannot be
             // undone, and a node with a wrong ID opens the database before it is refused.
             self.epoch = self.pool.new_epoch(0).await?;
@@ -149,9 +160,7 @@ impl PostgresStorage {
         Ok(())
     }
 
-    /// Returns the epoch (fencing token) of the owner of `journal`, and the journal's write
-    /// sequence number. Both are 0 if it has no owner.
-    async fn read_owner(&self, journal: &str) -> Result<(i64, i64), PostgresError> {
+    async fn read_owner(&self, journal: &str) -> Result<Owner, PostgresError> {
         let transaction = self.pool.begin().await?;
         let row = transaction
             .query_typed_opt(SELECT_OWNER, &[(&journal, Type::TEXT)])
@@ -160,7 +169,14 @@ impl PostgresStorage {
         // The observed write may have lost its connection before it reached the synchronous
         // standbys. Committing the row lock waits for them.
         transaction.finish("COMMIT").await?;
-        row.map_or(Ok((0, 0)), |row| Ok((row.try_get(0)?, row.try_get(1)?)))
+
+        let Some(row) = row else {
+            return Ok(Owner::default());
+        };
+        Ok(Owner {
+            epoch: row.try_get(0)?,
+            sequence: row.try_get(1)?,
+        })
     }
 
     /// Takes ownership of `journal`, so that further writes by its current owner fail, even if that
@@ -209,6 +225,7 @@ impl PostgresStorage {
         let journal = to_signed(journal);
         let shard = 0_i64;
         let transaction = self.pool.begin().await?;
+
         self.check_shard(&transaction, true).await?;
         transaction
             .execute_typed(REGISTER, &[(&journal, Type::INT8), (&shard, Type::INT8)])
@@ -245,15 +262,16 @@ impl PostgresStorage {
         }
 
         let records = retry(self.reconnect_timeout, || self.read_range(keys, max_bytes)).await?;
+
         // Ordinary writes do not change the recorded owner, so they must not defeat a claim.
         let is_claim = start.keyspace == OWNER_KEYSPACE && !records.is_empty();
         if is_claim {
             if self.unwritten.remove(&name) {
                 self.sequences.remove(&name);
             }
-        } else if let Some((_, sequence)) = observed {
+        } else if let Some(owner) = observed {
             self.unwritten.insert(name.clone());
-            self.sequences.insert(name, sequence);
+            self.sequences.insert(name, owner.sequence);
         }
 
         Ok(records)
@@ -265,6 +283,7 @@ impl PostgresStorage {
         }
 
         let mut journals = Vec::new();
+
         // Sorted, so that competing owners lock in the same order.
         for journal in ops.iter().map(WriteOp::journal).collect::<BTreeSet<_>>() {
             let name = owner_key(journal);
@@ -274,7 +293,8 @@ impl PostgresStorage {
                 self.sequences.insert(name.clone(), sequence);
             }
 
-            if self.unwritten.remove(&name) || is_new {
+            let was_only_read = self.unwritten.remove(&name);
+            if was_only_read || is_new {
                 retry(self.reconnect_timeout, || self.register(journal)).await?;
             }
 
@@ -301,18 +321,20 @@ impl PostgresStorage {
         ops: &[WriteOp],
     ) -> Result<Result<(), StorageError>, PostgresError> {
         let transaction = self.pool.begin().await?;
-        for row in transaction
+        let owners = transaction
             .query_typed(
                 ADVANCE_SEQUENCE,
                 &[(&journals, Type::TEXT_ARRAY), (&self.epoch, Type::INT8)],
             )
-            .await?
-        {
+            .await?;
+
+        for row in owners {
             let journal: &str = row.try_get(0)?;
             let sequence: i64 = row.try_get(1)?;
             if sequence != self.sequences[journal] + 1 {
                 self.check_shard(&transaction, false).await?;
                 transaction.finish("ROLLBACK").await?;
+
                 let observed = self.read_owner(journal).await?;
                 let label = self.label(journal, ops).await?;
                 return Ok(self.resolve_conflict(journal, &label, observed));
@@ -349,11 +371,13 @@ impl PostgresStorage {
     /// Returns the name of a journal for error messages. Only a claimed journal has a recorded
     /// name; others are identified by `key`.
     async fn label(&self, key: &str, ops: &[WriteOp]) -> Result<String, PostgresError> {
-        let mut journals = ops.iter().map(WriteOp::journal);
+        let journal = ops
+            .iter()
+            .map(WriteOp::journal)
+            .find(|journal| owner_key(*journal) == key)
+            .unwrap_or_default();
         let name_key = RecordKey {
-            journal: journals
-                .find(|journal| owner_key(*journal) == key)
-                .unwrap_or_default(),
+            journal,
             keyspace: OWNER_KEYSPACE,
             index: 0,
         };
@@ -361,17 +385,18 @@ impl PostgresStorage {
         let record = self.read_range(&(name_key..=name_key), 0).await?.pop();
         let name =
             record.and_then(|(_, record)| verify_and_strip_trailer(key, name_key, record).ok());
-        Ok(name.map_or_else(
-            || key.to_owned(),
-            |name| format!("journal {:?}", String::from_utf8_lossy(&name)),
-        ))
+
+        Ok(match name {
+            Some(name) => format!("journal {:?}", String::from_utf8_lossy(&name)),
+            None => key.to_owned(),
+        })
     }
 
     fn resolve_conflict(
         &self,
         journal: &str,
         label: &str,
-        (epoch, sequence): (i64, i64),
+        Owner { epoch, sequence }: Owner,
     ) -> Result<(), StorageError> {
         match sequence - self.sequences[journal] {
             // An earlier attempt committed, but its response was lost.
@@ -412,16 +437,21 @@ fn owner_key(journal: u64) -> String {
     format!("journal {journal:x}")
 }
 
-type Columns = (i64, i16, i64);
+/// A [`RecordKey`] as the values of its columns.
+struct Columns {
+    journal: i64,
+    keyspace: i16,
+    index: i64,
+}
 
 fn range_parameters<'a>(from: &'a Columns, to: &'a Columns) -> [(&'a (dyn ToSql + Sync), Type); 6] {
     [
-        (&from.0, Type::INT8),
-        (&from.1, Type::INT2),
-        (&from.2, Type::INT8),
-        (&to.0, Type::INT8),
-        (&to.1, Type::INT2),
-        (&to.2, Type::INT8),
+        (&from.journal, Type::INT8),
+        (&from.keyspace, Type::INT2),
+        (&from.index, Type::INT8),
+        (&to.journal, Type::INT8),
+        (&to.keyspace, Type::INT2),
+        (&to.index, Type::INT8),
     ]
 }
 
@@ -441,15 +471,18 @@ async fn apply(
 ) -> Result<(), tokio_postgres::Error> {
     let values: Vec<_> = records.values().flatten().collect();
     for (statement, is_put) in [(DELETE, false), (PUT, true)] {
-        let keys = records.iter().filter(|(_, it)| it.is_some() == is_put);
-        let (journals, keyspaces, indices): (Vec<_>, Vec<_>, Vec<_>) =
-            keys.map(|(key, _)| columns(key)).collect();
+        let (journals, keyspaces, indices): (Vec<_>, Vec<_>, Vec<_>) = records
+            .iter()
+            .filter(|(_, record)| record.is_some() == is_put)
+            .map(|(key, _)| columns(key))
+            .map(|key| (key.journal, key.keyspace, key.index))
+            .collect();
+
         let mut parameters: Vec<(&(dyn ToSql + Sync), _)> = vec![
             (&journals, Type::INT8_ARRAY),
             (&keyspaces, Type::INT2_ARRAY),
             (&indices, Type::INT8_ARRAY),
         ];
-
         if is_put {
             parameters.push((&values, Type::BYTEA_ARRAY));
         }
@@ -473,11 +506,11 @@ const fn to_unsigned(number: i64) -> u64 {
 }
 
 const fn columns(key: &RecordKey) -> Columns {
-    (
-        to_signed(key.journal),
-        key.keyspace as i16,
-        to_signed(key.index),
-    )
+    Columns {
+        journal: to_signed(key.journal),
+        keyspace: key.keyspace as i16,
+        index: to_signed(key.index),
+    }
 }
 
 /// Blocks the calling thread until the database `operation` completes, or fails if the Tokio
@@ -514,6 +547,7 @@ impl Storage for PostgresStorage {
         if self.pool.is_lazy() && keys == RecordKey::ALL && max_bytes == 0 {
             return Ok(Vec::new());
         }
+
         Ok(block_on(self.read_tracked(&keys, max_bytes))??)
     }
 

@@ -69,6 +69,7 @@ pub(super) fn verify_and_strip_trailer(
         key,
         kind,
     };
+
     let Some(length) = record.len().checked_sub(TRAILER_LEN) else {
         return Err(corrupt(CorruptionKind::Truncated(record.len())));
     };
@@ -78,7 +79,6 @@ pub(super) fn verify_and_strip_trailer(
         .expect("the trailer contains a checksum");
     let checksum = u32::from_le_bytes(*checksum);
     let computed = crc32c_append(CHECKSUM_SEED, body);
-
     if checksum != computed {
         return Err(corrupt(CorruptionKind::ChecksumMismatch {
             stored: checksum,
@@ -86,8 +86,8 @@ pub(super) fn verify_and_strip_trailer(
         }));
     }
 
-    let stored_key = body.last_chunk().expect("the trailer contains a key");
-    let stored_key = RecordKey::from_bytes(*stored_key);
+    let key_bytes = body.last_chunk().expect("the trailer contains a key");
+    let stored_key = RecordKey::from_bytes(*key_bytes);
     if stored_key != key {
         return Err(corrupt(CorruptionKind::MisdirectedWrite(stored_key)));
     }

@@ -79,7 +79,7 @@ impl Scans {
 
                 if state.written > MAX_SCAN_BACKLOG {
                     state.changes = Vec::new();
-                } else if Some(first) < state.next {
+                } else if state.next.is_some_and(|next| first < next) {
                     state.changes.push(op.clone());
                 }
             }
@@ -101,6 +101,7 @@ impl Scan {
             mut changes,
             written,
         } = take(&mut *self.0.lock());
+
         if written > MAX_SCAN_BACKLOG {
             return Ok(Page::Overrun);
         }
@@ -109,8 +110,11 @@ impl Scan {
         // Reading more than was written keeps appends from outrunning the scan.
         let records = read(next.unwrap_or(first)..=last, PAGE_BYTES + written)?;
         let next = records.last().and_then(|(key, _)| key.next());
-        let records = records.into_iter();
-        changes.extend(records.map(|(key, record)| WriteOp::Put(key, record)));
+        changes.extend(
+            records
+                .into_iter()
+                .map(|(key, record)| WriteOp::Put(key, record)),
+        );
 
         match next {
             Some(next) if !read(next..=last, 0)?.is_empty() => {

@@ -35,17 +35,16 @@ impl StateDirectory {
     pub(crate) fn retain(&self, path: &Path) -> Arc<Path> {
         let path = Arc::from(path);
         let mut retained = self.retained.lock();
-        retained.retain(|it| it.strong_count() > 0);
+        retained.retain(|path| path.strong_count() > 0);
         retained.push(Arc::downgrade(&path));
         path
     }
 
     /// Deletes the directory at `path` unless any of it is retained, and returns whether it did.
     pub(crate) fn remove(&self, path: &Path) -> io::Result<bool> {
-        let is_retained = |it: &Weak<Path>| {
-            it.upgrade()
-                .is_some_and(|it| path.starts_with(&it) || it.starts_with(path))
-        };
+        let overlaps =
+            |retained: Arc<Path>| path.starts_with(&retained) || retained.starts_with(path);
+        let is_retained = |retained: &Weak<Path>| retained.upgrade().is_some_and(overlaps);
         if self.retained.lock().iter().any(is_retained) {
             return Ok(false);
         }
@@ -53,8 +52,8 @@ impl StateDirectory {
         // Renamed first, so that a reader finds all of it or nothing.
         let mut name = std::ffi::OsString::from("deleted");
         name.extend(path.file_name());
-
         let renamed = path.with_file_name(name);
+
         let remove = |()| with_descriptor(|| fs::remove_dir_all(&renamed));
         match fs::rename(path, &renamed).and_then(remove) {
             // Windows cannot rename a directory while a reader has one of its files open.

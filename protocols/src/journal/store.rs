@@ -148,9 +148,10 @@ impl JournalStore {
         // whatever the storage contains.
         let timing = Arc::default();
         let factory = once(GroupCommitWriter::new(storage, Arc::clone(&timing)));
-        let spawn = match S::BLOCKING {
-            true => system.spawn_blocking_actor(name, factory),
-            false => system.spawn(name, factory),
+        let spawn = if S::BLOCKING {
+            system.spawn_blocking_actor(name, factory)
+        } else {
+            system.spawn(name, factory)
         };
         let writer = spawn.restart(RestartType::Temporary).await?;
         system.watch_critical(&writer);
@@ -202,16 +203,19 @@ impl JournalStore {
     /// Starts a write that changes no record, unless another is in progress. That keeps
     /// [`write_latency`](Self::write_latency) current while the journals are idle.
     pub fn probe(&self) {
-        if self.timing.lock().started_at.is_none() {
-            let key = RecordKey::new("greenroom/probe", 0, 0);
-            let waiter = WriteWaiter::Task(oneshot::channel().0);
-
-            // With a full mailbox, other writes follow anyway.
-            _ = (self.writer).try_tell(WriterMsg::Write(
-                vec![WriteOp::DeleteRange(key..=key)],
-                waiter,
-            ));
+        if self.timing.lock().started_at.is_some() {
+            return;
         }
+
+        let key = RecordKey::new("greenroom/probe", 0, 0);
+        let (sender, _) = oneshot::channel();
+        let write = WriterMsg::Write(
+            vec![WriteOp::DeleteRange(key..=key)],
+            WriteWaiter::Task(sender),
+        );
+
+        // With a full mailbox, other writes follow anyway.
+        _ = self.writer.try_tell(write);
     }
 
     /// Returns the barriers that a backup must pass, with the names of their journals.
@@ -245,7 +249,8 @@ impl WriteBatch {
     /// Stores `record` at `index` in `keyspace`, replacing any existing record. Keyspace 255 is
     /// reserved for the journal's [owner](JournalExt::claim).
     pub fn put(&mut self, keyspace: u8, index: u64, record: Vec<u8>) {
-        (self.0).push(WriteOp::Put(key_in_batch(keyspace, index), record));
+        let key = key_in_batch(keyspace, index);
+        self.0.push(WriteOp::Put(key, record));
     }
 
     /// Converts this batch to storage operations on the journal with ID `journal`.
@@ -270,8 +275,8 @@ impl WriteBatch {
     pub fn delete_range(&mut self, keyspace: u8, indices: impl RangeBounds<u64>) {
         let indices = to_inclusive(&indices);
         if !indices.is_empty() {
-            let [first, last] =
-                [indices.start(), indices.end()].map(|it| key_in_batch(keyspace, *it));
+            let first = key_in_batch(keyspace, *indices.start());
+            let last = key_in_batch(keyspace, *indices.end());
             self.0.push(WriteOp::DeleteRange(first..=last));
         }
     }
@@ -301,6 +306,7 @@ fn to_inclusive(indices: &impl RangeBounds<u64>) -> RangeInclusive<u64> {
         Bound::Excluded(after) => after - 1,
         Bound::Unbounded => u64::MAX,
     };
+
     first..=last
 }
 
@@ -328,7 +334,6 @@ impl Journal {
             {
                 let mut claims = self.claims.lock();
                 claims.retain(|_, claim| claim.strong_count() > 0);
-
                 if let Some(current) = claims.get(&self.id).and_then(Weak::upgrade) {
                     return Err(claimed_error(&current));
                 }
@@ -374,15 +379,22 @@ impl Journal {
         batch: WriteBatch,
     ) -> Option<BoxFuture<'_, Result<(), JournalError>>> {
         let write = WriterMsg::Write(batch.into_ops(self.id), WriteWaiter::Actor(notify, seq));
-        let write = self.writer.try_tell(write).err()?.into_message();
+        let refused = match self.writer.try_tell(write) {
+            Ok(()) => return None,
+            Err(error) => error.into_message(),
+        };
+
         Some(Box::pin(async {
-            self.enqueue(write.ok_or(JournalError::Closed)?).await
+            self.enqueue(refused.ok_or(JournalError::Closed)?).await
         }))
     }
 
     async fn enqueue(&self, write: WriterMsg) -> Result<(), JournalError> {
-        let sent = self.writer.tell(write).timeout(STORAGE_TIMEOUT).await;
-        sent.map_err(|_| JournalError::Closed)
+        self.writer
+            .tell(write)
+            .timeout(STORAGE_TIMEOUT)
+            .await
+            .map_err(|_| JournalError::Closed)
     }
 
     /// Returns the cluster ID under which this claimed journal was last restored, or 0.
@@ -544,13 +556,11 @@ impl JournalExt for Journal {
             reply,
         });
 
-        let records = read.await?.into_iter();
-        records
+        read.await?
+            .into_iter()
             .map(|(key, record)| {
-                Ok((
-                    key.index,
-                    verify_and_strip_trailer(&self.name, key, record)?,
-                ))
+                let record = verify_and_strip_trailer(&self.name, key, record)?;
+                Ok((key.index, record))
             })
             .collect()
     }
@@ -655,8 +665,8 @@ mod tests {
         testkit::run(1, async |system| {
             let disk = MemoryDisk::default();
             disk.set_latency(Duration::from_millis(10));
-            let store = JournalStore::open(&system, "store", MemoryStorage::with_disk(&disk));
 
+            let store = JournalStore::open(&system, "store", MemoryStorage::with_disk(&disk));
             let journal = store.await.unwrap().journal("full");
             let probe = Probe::<WriteCompleted>::start(&system, "probe").await;
             let mut waits = 0;

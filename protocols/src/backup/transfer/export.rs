@@ -61,8 +61,11 @@ impl Export {
         file: &mut dyn Write,
         progress: &Progress<'_>,
     ) -> Result<(), Failure> {
-        let stores: Result<Vec<_>, _> = voters.iter_mut().map(OfflineStore::open).collect();
-        self.export(&mut stores?, &mut Writer::new(file), progress)
+        let mut stores = voters
+            .iter_mut()
+            .map(OfflineStore::open)
+            .collect::<Result<Vec<_>, _>>()?;
+        self.export(&mut stores, &mut Writer::new(file), progress)
     }
 
     fn export(
@@ -75,18 +78,19 @@ impl Export {
         if let Some((_, last)) = self.databases.last() {
             let mut source =
                 BulkDatabases::export(&self.databases, last.end, self.store_id.clone())?;
+
             self.write_journals(voters, &source.other_data()?, writer)?;
             self.write_types(&mut source, writer, progress)?;
             source.check_unchanged(&self.databases)?;
             return writer.push(&Frame::End);
         }
 
-        let replica = most_recent(voters, self.entity_log)?;
-        let (voter, replica) = replica.ok_or("this node stores no entities; export on a voter")?;
+        let (voter, replica) = most_recent(voters, self.entity_log)?
+            .ok_or("this node stores no entities; export on a voter")?;
         let mut source: EntityStoreState = replica.load(&mut voters[voter], &self.scratch)?;
+
         self.write_journals(voters, &[], writer)?;
         self.write_types(&mut source, writer, progress)?;
-
         writer.push(&Frame::End)
     }
 
@@ -97,8 +101,6 @@ impl Export {
         left_behind: &mut Vec<String>,
     ) -> Result<BTreeMap<u64, Selected>, Failure> {
         let mut found = BTreeMap::new();
-        let mut selected = BTreeMap::new();
-
         for store in &mut *voters {
             let mut id = 0;
             while let Some(journal) = store.next_journal(id)? {
@@ -111,13 +113,18 @@ impl Export {
             found.remove(&RecordKey::new(name, 0, 0).journal);
         }
 
+        let mut selected = BTreeMap::new();
         for (id, journal) in found {
             let name = journal
                 .claim
                 .map_or_else(|| format!("{id:x}"), |(name, _)| name);
+
             if journal.is_replica {
-                let replica = most_recent(voters, &name)?.filter(|(_, it)| it.last_index() > 0);
-                selected.extend(replica.map(|(voter, _)| (id, Selected { name, voter })));
+                if let Some((voter, replica)) = most_recent(voters, &name)?
+                    && replica.last_index() > 0
+                {
+                    selected.insert(id, Selected { name, voter });
+                }
             } else if voters.len() == 1 {
                 selected.insert(id, Selected { name, voter: 0 });
             } else {
@@ -138,7 +145,11 @@ impl Export {
     ) -> Result<(), Failure> {
         let mut left_behind = [&self.left_behind, left_behind].concat();
         let selected = self.select_journals(voters, &mut left_behind)?;
-        let mut journals: Vec<_> = selected.values().map(|it| it.name.clone()).collect();
+
+        let mut journals: Vec<_> = selected
+            .values()
+            .map(|journal| journal.name.clone())
+            .collect();
         journals.sort();
 
         writer.push(&Frame::Start(Start {
@@ -186,11 +197,14 @@ impl Export {
                         if key == head && decode(value) != Ok(FORMAT) {
                             return Err(UNKNOWN_FORMAT.into());
                         }
+
                         tally.add(shard, key, value);
                         writer.push_record(shard, key, value)
                     };
-                    pass.iter()
-                        .try_for_each(|keys| source.scan(&name, shard, keys, &mut copy))?;
+
+                    for keys in pass.iter() {
+                        source.scan(&name, shard, keys, &mut copy)?;
+                    }
                 }
             }
 
@@ -207,10 +221,13 @@ fn most_recent(
     voters: &mut [OfflineStore<'_>],
     log: &str,
 ) -> Result<Option<(usize, StoppedReplica)>, Failure> {
-    let replicas = voters
+    let mut replicas = voters
         .iter_mut()
-        .map(|store| StoppedReplica::read(store, log));
-    let mut replicas = replicas.collect::<Result<Vec<_>, _>>()?;
-    let voter = StoppedReplica::most_recent(&replicas)?;
-    Ok(voter.and_then(|voter| Some((voter, replicas.swap_remove(voter)?))))
+        .map(|store| StoppedReplica::read(store, log))
+        .collect::<Result<Vec<_>, _>>()?;
+    let Some(voter) = StoppedReplica::most_recent(&replicas)? else {
+        return Ok(None);
+    };
+
+    Ok(replicas.swap_remove(voter).map(|replica| (voter, replica)))
 }

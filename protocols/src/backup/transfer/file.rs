@@ -113,7 +113,9 @@ impl<'a> Tally<'a> {
         let checksum = crc32c_append(crc32c_append(seed, key), value);
         total.checksum = total.checksum.wrapping_add(checksum.into());
         total.records += 1;
-        total.events += u64::from(is_event(key));
+        if is_event(key) {
+            total.events += 1;
+        }
     }
 
     pub(super) fn compare(&self, expected: &TransferredType) -> Result<(), Failure> {
@@ -124,10 +126,9 @@ impl<'a> Tally<'a> {
             return Ok(());
         }
 
-        Err(
-            format!("the records of {entity_type:?} differ: wrote {expected:?}, read {total:?}")
-                .into(),
-        )
+        let message =
+            format!("the records of {entity_type:?} differ: wrote {expected:?}, read {total:?}");
+        Err(message.into())
     }
 }
 
@@ -179,9 +180,11 @@ impl<'a> Writer<'a> {
 
     pub(super) fn push(&mut self, frame: &Frame) -> Result<(), Failure> {
         encode_frame(frame, &mut self.checksum, &mut self.buffer);
+
         if self.buffer.len() >= BLOCK_SIZE || matches!(frame, Frame::End) {
-            let written = self.file.write_all(&self.buffer);
-            written.map_err(|error| format!("cannot write the file: {error}"))?;
+            self.file
+                .write_all(&self.buffer)
+                .map_err(|error| format!("cannot write the file: {error}"))?;
             self.buffer.clear();
         }
 
@@ -216,7 +219,7 @@ pub(super) struct Reader<'a> {
     pub(super) summary: Transfer,
 }
 
-/// Words an error of the framing for an export.
+/// Converts an error of the framing to one whose message speaks of an export, not a backup.
 fn explain(error: BackupError) -> Failure {
     Failure::message(match error {
         BackupError::NotABackup => "the file is not from `greenroom export`".to_owned(),
@@ -242,6 +245,7 @@ impl<'a> Reader<'a> {
             id: 0,
             summary: Transfer::default(),
         };
+
         let Frame::Start(start) = this.next()? else {
             return Err(this.invalid());
         };
@@ -262,10 +266,11 @@ impl<'a> Reader<'a> {
         let offset = self.frames.offset;
         let body = self.frames.next_body().map_err(explain)?;
         let frame = postcard::from_bytes(&body).map_err(|_| self.invalid())?;
+
         if matches!(frame, Frame::End) {
             self.frames.check_end(offset).map_err(explain)?;
-            (self.summary.bytes, self.summary.checksum) =
-                (self.frames.offset, self.frames.checksum);
+            self.summary.bytes = self.frames.offset;
+            self.summary.checksum = self.frames.checksum;
         }
 
         Ok(frame)
@@ -286,9 +291,10 @@ impl<'a> Reader<'a> {
 
             let mut rest = &records[..];
             while !rest.is_empty() {
-                let (shard, key, value): (u32, &[u8], &[u8]);
-                ((shard, key, value), rest) =
-                    postcard::take_from_bytes(rest).map_err(|_| self.invalid())?;
+                let ((shard, key, value), tail) =
+                    postcard::take_from_bytes::<(u32, &[u8], &[u8])>(rest)
+                        .map_err(|_| self.invalid())?;
+                rest = tail;
 
                 if shard >= tally.total.shards {
                     return Err(self.invalid());

@@ -64,12 +64,9 @@ impl Import {
         storage: &mut impl Storage,
         progress: &Progress<'_>,
     ) -> Result<Transfer, Failure> {
-        self.import(
-            Reader::new(file)?,
-            node,
-            &mut OfflineStore::open(storage)?,
-            progress,
-        )
+        let reader = Reader::new(file)?;
+        let mut store = OfflineStore::open(storage)?;
+        self.import(reader, node, &mut store, progress)
     }
 
     fn import<'a>(
@@ -91,7 +88,7 @@ impl Import {
             )));
         }
 
-        store.stage_restoring(true);
+        store.stage_restore_marker();
         store.commit()?;
 
         let mut run = Run {
@@ -106,18 +103,17 @@ impl Import {
             stage_claim(store, journal, owner);
         }
 
-        store.stage_restoring(false);
+        store.stage_restore_marker_removal();
         store.commit()?;
+
         Ok(run.reader.summary)
     }
 }
 
 fn stage_claim(store: &mut OfflineStore<'_>, journal: &str, owner: &str) {
     for (index, text) in (0..).zip([journal, owner]) {
-        store.stage(WriteOp::Put(
-            RecordKey::new(journal, OWNER_KEYSPACE, index),
-            text.into(),
-        ));
+        let key = RecordKey::new(journal, OWNER_KEYSPACE, index);
+        store.stage(WriteOp::Put(key, text.into()));
     }
 }
 
@@ -134,14 +130,17 @@ impl Run<'_> {
     fn fill(&mut self, store: &mut OfflineStore<'_>) -> Result<(), Failure> {
         let settings = self.settings;
         let log = settings.entity_log;
+
         #[cfg(feature = "postgres")]
         if !settings.databases.is_empty() {
             let id = format!("{:016x}-{}", self.reader.id, settings.cluster_id);
             let mut databases =
                 BulkDatabases::import(&settings.databases, settings.shard_count, &id)?;
+
             self.copy(store, &mut databases)?;
             databases.build_index()?;
             self.read_back(&mut databases)?;
+
             self.create_log(store, log, None)?;
 
             let (journal, prefix) = settings.database_claim;
@@ -156,7 +155,8 @@ impl Run<'_> {
         self.create_log(store, log, Some(snapshot))?;
 
         let replica = StoppedReplica::read(store, log)?.ok_or("the new log is missing")?;
-        self.read_back(&mut replica.load::<EntityStoreState>(store, &settings.scratch)?)
+        let mut loaded: EntityStoreState = replica.load(store, &settings.scratch)?;
+        self.read_back(&mut loaded)
     }
 
     fn create_log(
@@ -165,19 +165,11 @@ impl Run<'_> {
         log: &str,
         snapshot: Option<SnapshotDigest>,
     ) -> Result<(), Failure> {
-        let group = GroupId(stable_hash(&format!(
-            "{}/{}/{log}",
-            self.reader.id, self.node
-        )));
+        let seed = format!("{}/{}/{log}", self.reader.id, self.node);
+        let group = GroupId(stable_hash(&seed));
+        let cluster_id = self.settings.cluster_id;
 
-        StoppedReplica::create(
-            store,
-            log,
-            group,
-            self.settings.cluster_id,
-            self.node,
-            snapshot,
-        )
+        StoppedReplica::create(store, log, group, cluster_id, self.node, snapshot)
     }
 
     /// Reads the whole file, and prepares all logs except that of the entities.
@@ -194,34 +186,32 @@ impl Run<'_> {
                     index,
                     record,
                 } => {
-                    store.stage(WriteOp::Put(
-                        RecordKey {
-                            journal,
-                            keyspace,
-                            index,
-                        },
-                        record,
-                    ));
-
+                    let key = RecordKey {
+                        journal,
+                        keyspace,
+                        index,
+                    };
+                    store.stage(WriteOp::Put(key, record));
                     store.commit_if_large()?;
                 }
                 Frame::Type { name, shards } if (1..=1 << SHARD_BITS).contains(&shards) => {
-                    let total = self.copy_type(&name, shards, entities);
-                    let total =
-                        total.map_err(|error| format!("entity type {name:?}: {error:#}"))?;
+                    let total = self
+                        .copy_type(&name, shards, entities)
+                        .map_err(|error| format!("entity type {name:?}: {error:#}"))?;
                     self.reader.summary.types.insert(name, total);
                 }
                 Frame::End => break,
                 _ => return Err(self.reader.invalid()),
             }
         }
-
         store.commit()?;
+
         let members = [(self.node.clone(), MemberKind::Voter)].into();
         let restored =
             Restore::new(self.settings.cluster_id, self.node.clone()).convert(store, &members)?;
+
         for log in &self.settings.logs {
-            if restored.iter().all(|it| it.name != *log) {
+            if restored.iter().all(|recovered| recovered.name != *log) {
                 self.create_log(store, log, None)?;
             }
         }
@@ -239,8 +229,8 @@ impl Run<'_> {
             CATALOG_TYPE => old_count,
             _ => self.settings.shard_count,
         };
-        let read = Tally::new(name, old_count, self.progress);
 
+        let tally = Tally::new(name, old_count, self.progress);
         let mut written = Tally::new(name, count, &|_| {});
         let mut has_records = vec![false; count as usize];
         let mut emit = |shard: u32, key: &[u8], value: &[u8]| {
@@ -250,10 +240,10 @@ impl Run<'_> {
         };
 
         let read = if count == old_count {
-            self.reader.read_type(read, emit)?
+            self.reader.read_type(tally, emit)?
         } else {
             let mut resharder = Resharder::new(old_count, count);
-            let read = self.reader.read_type(read, |shard, key, value| {
+            let read = self.reader.read_type(tally, |shard, key, value| {
                 resharder.push(shard, key, value, &mut emit)
             })?;
 
@@ -273,7 +263,9 @@ impl Run<'_> {
             .into());
         }
 
-        let shards: Vec<_> = (0..count).filter(|it| has_records[*it as usize]).collect();
+        let shards: Vec<_> = (0..count)
+            .filter(|shard| has_records[*shard as usize])
+            .collect();
         entities.finish_type(name, count, &shards)?;
         Ok(written.total)
     }

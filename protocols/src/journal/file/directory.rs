@@ -54,6 +54,13 @@ pub trait Directory: Debug + Send + 'static {
     fn sync(&mut self, file: &str) -> io::Result<()>;
 }
 
+/// Whether a storage may change its files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    ReadOnly,
+    ReadWrite,
+}
+
 /// A locked directory of the operating system.
 #[derive(Debug)]
 pub(super) struct OsDirectory {
@@ -67,8 +74,8 @@ pub(super) struct OsDirectory {
 }
 
 impl OsDirectory {
-    /// Locks the directory at `path`. If `is_writable`, it is created if necessary.
-    pub(super) fn open(path: &Path, is_writable: bool) -> io::Result<Self> {
+    /// Locks the directory at `path`. With write access, it is created if necessary.
+    pub(super) fn open(path: &Path, access: Access) -> io::Result<Self> {
         // Files are opened later, when the working directory may have changed.
         let path = absolute(path)?;
         if path.is_file() {
@@ -78,6 +85,7 @@ impl OsDirectory {
             ));
         }
 
+        let is_writable = access == Access::ReadWrite;
         if is_writable && !path.join(LOCK).exists() {
             create(&path)?;
         }
@@ -85,11 +93,12 @@ impl OsDirectory {
         let mut options = File::options();
         options.read(true).write(is_writable).create(is_writable);
         let lock = options.open(path.join(LOCK))?;
-        let locked = match is_writable {
-            true => lock.try_lock(),
-            false => lock.try_lock_shared(),
-        };
 
+        let locked = if is_writable {
+            lock.try_lock()
+        } else {
+            lock.try_lock_shared()
+        };
         locked.map_err(|error| match error {
             TryLockError::WouldBlock => {
                 io::Error::new(ErrorKind::ResourceBusy, "the storage is already open")
@@ -122,25 +131,29 @@ impl OsDirectory {
             self.reserve.refill();
         }
 
-        Ok(&self.files.push_mut(entry).1)
+        let (_, file) = self.files.push_mut(entry);
+        Ok(file)
     }
 }
 
 /// Durably creates the directory at `path`.
 fn create(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
-    // Any ancestor may be new. One that cannot be synced, such as a read-only root, is not.
+
+    // Any ancestor may be new. An error is ignored, because an ancestor that cannot be synced, such
+    // as a read-only root, existed before.
     for ancestor in path.ancestors().skip(1) {
         drop(sync_directory(ancestor));
     }
+
     Ok(())
 }
 
 fn sync_directory(path: &Path) -> io::Result<()> {
-    match cfg!(unix) {
-        true => File::open(path)?.sync_all(),
-        false => Ok(()),
+    if cfg!(unix) {
+        File::open(path)?.sync_all()?;
     }
+    Ok(())
 }
 
 /// The positional I/O of Unix, for other systems.
@@ -176,7 +189,8 @@ impl Directory for OsDirectory {
     }
 
     fn create(&mut self, file: &str) -> io::Result<()> {
-        (self.reserve).run(|| File::create_new(self.path.join(file)).map(drop))
+        self.reserve
+            .run(|| File::create_new(self.path.join(file)).map(drop))
     }
 
     fn remove(&mut self, file: &str) -> io::Result<()> {

@@ -20,10 +20,14 @@ use crate::journal::storage::{RecordKey, WriteOp};
 
 /// The largest unit that all disks write atomically, in bytes.
 pub(super) const SECTOR: usize = 512;
+
 /// The bytes of a frame in each sector.
 pub(super) const PAYLOAD: usize = SECTOR - 8;
+
 /// The bytes of a put other than its record.
 pub(super) const PUT_OVERHEAD: usize = 26;
+/// The bytes of a deletion: its kind and two keys.
+const DELETE_RANGE_SIZE: usize = 35;
 
 const HEADER: usize = 8;
 const PUT: u8 = 1;
@@ -54,7 +58,7 @@ pub(super) const fn sector_count(length: usize) -> u64 {
 pub(super) const fn op_size(op: &WriteOp) -> usize {
     match op {
         WriteOp::Put(_, record) => PUT_OVERHEAD + record.len(),
-        WriteOp::DeleteRange(_) => 35,
+        WriteOp::DeleteRange(_) => DELETE_RANGE_SIZE,
     }
 }
 
@@ -94,7 +98,7 @@ pub(super) fn decode(frame: &[u8]) -> Option<Vec<Op>> {
     let mut rest = frame.get(HEADER..)?;
     while let Some(kind) = rest.split_off_first() {
         let key = RecordKey::from_bytes(take(&mut rest)?);
-        ops.push(match *kind {
+        let op = match *kind {
             PUT => {
                 let length = usize::try_from(u64::from_le_bytes(take(&mut rest)?)).ok()?;
                 let start = frame.len() - rest.len();
@@ -103,7 +107,8 @@ pub(super) fn decode(frame: &[u8]) -> Option<Vec<Op>> {
             }
             DELETE_RANGE => Op::DeleteRange(key..=RecordKey::from_bytes(take(&mut rest)?)),
             _ => return None,
-        });
+        };
+        ops.push(op);
     }
 
     Some(ops)
@@ -115,6 +120,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 
 /// Returns the tag of the frame that starts at sector `first`.
 const fn tag(first: u64) -> [u8; 4] {
+    // The high byte keeps a written sector from being all zeros.
     (first as u32 | 0xff00_0000).to_le_bytes()
 }
 

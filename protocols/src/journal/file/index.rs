@@ -44,6 +44,7 @@ impl Usage {
     fn release(&mut self, location: Location) {
         let segment = self.segments.range_mut(..=location.anchor()).next_back();
         let (&segment, bytes) = segment.expect("each live record is counted");
+
         *bytes -= location.size();
         self.total -= location.size();
 
@@ -63,6 +64,7 @@ impl Index {
                         position: first * PAYLOAD as u64 + bytes.start as u64,
                         length: bytes.len(),
                     };
+
                     *self.usage.segments.entry(segment).or_default() += location.size();
                     self.usage.total += location.size();
 
@@ -87,6 +89,7 @@ impl Index {
         &self,
         keys: RangeInclusive<RecordKey>,
     ) -> impl Iterator<Item = (&RecordKey, &Location)> {
+        // `BTreeMap::range` panics if the start is after the end.
         let records = (!keys.is_empty()).then(|| self.records.range(keys));
         records.into_iter().flatten()
     }

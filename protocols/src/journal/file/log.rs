@@ -81,7 +81,8 @@ impl Log {
 
     /// Returns the sectors of the segment that contains `sector`, unless it is the newest.
     pub(super) fn sealed_segment(&self, sector: u64) -> Option<Range<u64>> {
-        Some(self.segment_of(sector)..*self.segments.range(sector + 1..).next()?)
+        let next = self.segments.range(sector + 1..).next()?;
+        Some(self.segment_of(sector)..*next)
     }
 
     pub(super) fn oldest_sealed(&self) -> Option<Range<u64>> {
@@ -108,11 +109,11 @@ impl Log {
         let mut buffer = self.read_sectors(sectors.clone())?;
         let count = buffer.len() / SECTOR;
 
-        for (i, number) in sectors.enumerate() {
-            if !frame::is_intact(number, &buffer[i * SECTOR..][..SECTOR]) {
+        for (slot, number) in sectors.enumerate() {
+            if !frame::is_intact(number, &buffer[slot * SECTOR..][..SECTOR]) {
                 return Ok(Err(number));
             }
-            buffer.copy_within(i * SECTOR..i * SECTOR + PAYLOAD, i * PAYLOAD);
+            buffer.copy_within(slot * SECTOR..slot * SECTOR + PAYLOAD, slot * PAYLOAD);
         }
 
         buffer.truncate(count * PAYLOAD);
@@ -127,8 +128,10 @@ impl Log {
         let first = location.position / PAYLOAD as u64;
         let skipped = (location.position % PAYLOAD as u64) as usize;
         let end = skipped + location.length;
-        let payloads = self.read_payloads(first..first + frame::sector_count(end))?;
-        let payloads = payloads.map_err(|at| self.corrupt(at, "the checksum does not match"))?;
+
+        let payloads = self
+            .read_payloads(first..first + frame::sector_count(end))?
+            .map_err(|sector| self.corrupt(sector, "the checksum does not match"))?;
 
         // A copy, so that a small record does not keep the memory of whole sectors.
         Ok(payloads[skipped..end].to_vec())
@@ -190,6 +193,7 @@ impl Log {
             directory.write(file, bytes(first - segment), &sectors)
         })?;
         self.sync(&file)?;
+
         self.end += count;
         self.write_manifest()?;
 
@@ -201,16 +205,20 @@ impl Log {
             directory.create(file)?;
             directory.sync_directory()
         })?;
+
         self.segments.insert(self.end);
         self.allocated = self.end;
-
         Ok(self.end)
     }
 
     /// Deletes the oldest segment, which must be sealed and have no live record.
     pub(super) fn remove_oldest(&mut self) -> Result<(), StorageError> {
+        debug_assert!(self.segments.len() > 1, "the oldest segment is not sealed");
+
         let oldest = self.first();
         self.segments.remove(&oldest);
+
+        // The manifest is synced first. Otherwise, recovery could take the segment for lost.
         self.write_manifest()?;
         self.sync(MANIFEST)?;
         self.remove(oldest)

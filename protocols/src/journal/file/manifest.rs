@@ -33,14 +33,17 @@ impl Manifest {
             return Err("the checksum does not match");
         }
 
-        match sector.strip_prefix(MAGIC).map(|it| it.as_chunks().0) {
-            Some(&[first, synced, ..]) => {
-                let [first, synced] = [first, synced].map(u64::from_le_bytes);
-                let is_valid = first <= synced && synced < MAX_SECTOR;
-                let manifest = is_valid.then_some(Self { first, synced });
-                manifest.ok_or("the bounds of the log are invalid")
-            }
-            _ => Err("the format is unknown, and may be that of a newer release"),
+        let fields = sector.strip_prefix(MAGIC).map(|rest| rest.as_chunks().0);
+        let Some(&[first, synced, ..]) = fields else {
+            return Err("the format is unknown, and may be that of a newer release");
+        };
+
+        let first = u64::from_le_bytes(first);
+        let synced = u64::from_le_bytes(synced);
+        if first > synced || synced >= MAX_SECTOR {
+            return Err("the bounds of the log are invalid");
         }
+
+        Ok(Self { first, synced })
     }
 }

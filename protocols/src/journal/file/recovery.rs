@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::directory::Directory;
+use super::directory::{Access, Directory};
 use super::frame::{self, SECTOR};
 use super::index::Index;
 use super::log::{Log, bytes, parse_segment_name, segment_name};
@@ -25,11 +25,11 @@ use crate::journal::storage::StorageError;
 /// The number of sectors (1 MiB) that are held in memory at once.
 const READ_SECTORS: u64 = 2048;
 
-/// Opens the log in `directory`. Unless `is_writable`, it changes no file.
+/// Opens the log in `directory`. With read-only access, it changes no file.
 pub(super) fn recover(
     directory: Box<dyn Directory>,
     segment_sectors: u64,
-    is_writable: bool,
+    access: Access,
 ) -> Result<(Log, Index), StorageError> {
     let mut log = Log {
         directory,
@@ -40,22 +40,30 @@ pub(super) fn recover(
     };
 
     let files = log.io("list", "", |directory, _| directory.list())?;
-    let manifest_length = files.iter().find(|(name, _)| name == MANIFEST);
-    let manifest_length = manifest_length.map(|(_, length)| *length);
-    let segments = files.iter().filter_map(|(name, length)| {
-        let first = parse_segment_name(name)?;
-        Some((first, first + length / SECTOR as u64))
-    });
+    let manifest_length = files
+        .iter()
+        .find(|(name, _)| name == MANIFEST)
+        .map(|(_, length)| *length);
+    let mut segments: BTreeMap<u64, u64> = files
+        .iter()
+        .filter_map(|(name, length)| {
+            let first = parse_segment_name(name)?;
+            Some((first, first + length / SECTOR as u64))
+        })
+        .collect();
 
-    let mut obsolete: BTreeMap<u64, u64> = segments.collect();
     let manifest = match read_manifest(&mut log, manifest_length)? {
         Some(manifest) => manifest,
-        None if obsolete.is_empty() => Manifest::default(),
+        None if segments.is_empty() => Manifest::default(),
         None => return Err(log.corrupt_file(MANIFEST, 0, "it is missing or empty")),
     };
-    let index = replay(&mut log, manifest, obsolete.split_off(&manifest.first))?;
 
-    if is_writable {
+    // A crash can leave segments behind that the manifest no longer includes.
+    let current = segments.split_off(&manifest.first);
+    let obsolete = segments;
+    let index = replay(&mut log, manifest, current)?;
+
+    if access == Access::ReadWrite {
         if manifest_length.is_none() {
             log.io("create", MANIFEST, |directory, file| directory.create(file))?;
         }
@@ -64,7 +72,10 @@ pub(super) fn recover(
         log.io("sync", "", |directory, _| directory.sync_directory())?;
         log.write_manifest()?;
         log.sync(MANIFEST)?;
-        obsolete.into_keys().try_for_each(|it| log.remove(it))?;
+
+        for segment in obsolete.into_keys() {
+            log.remove(segment)?;
+        }
     }
 
     Ok((log, index))
@@ -83,9 +94,13 @@ fn read_manifest(log: &mut Log, length: Option<u64>) -> Result<Option<Manifest>,
         })?,
     }
 
-    let manifest = (!frame::is_unwritten(&sector)).then(|| Manifest::decode(&sector));
-    let manifest = manifest.transpose();
-    manifest.map_err(|why| log.corrupt_file(MANIFEST, 0, why))
+    if frame::is_unwritten(&sector) {
+        return Ok(None);
+    }
+
+    Manifest::decode(&sector)
+        .map(Some)
+        .map_err(|why| log.corrupt_file(MANIFEST, 0, why))
 }
 
 /// Reads all frames. `segments` maps the first sector of each file to its end.
@@ -115,9 +130,10 @@ fn replay(
                     log.end = end;
                 }
                 Err(sector) if next.is_some() || log.end < manifest.synced => {
-                    let why = match sector == limit {
-                        true => "the file ends within an acknowledged commit",
-                        false => "the checksum of an acknowledged commit does not match",
+                    let why = if sector == limit {
+                        "the file ends within an acknowledged commit"
+                    } else {
+                        "the checksum of an acknowledged commit does not match"
                     };
                     return Err(log.corrupt(sector, why));
                 }
@@ -129,10 +145,11 @@ fn replay(
         }
     }
 
-    match log.end < manifest.synced {
-        true => Err(missing_data(log)),
-        false => Ok(index),
+    if log.end < manifest.synced {
+        return Err(missing_data(log));
     }
+
+    Ok(index)
 }
 
 /// Returns the error for a log that should continue at `log.end`.
@@ -156,11 +173,9 @@ fn check_torn(log: &mut Log, missing: u64) -> Result<(), StorageError> {
             if frame::is_unwritten(sector) {
                 continue;
             }
-
             if !frame::is_intact(number, sector) {
                 return Err(log.corrupt(number, "the checksum does not match"));
             }
-
             if !frame::belongs_to(log.end, sector) {
                 return Err(log.corrupt(missing, "an acknowledged commit is zeroed"));
             }
@@ -203,8 +218,10 @@ fn persist_tail(log: &mut Log, synced: u64) -> Result<(), StorageError> {
     log.sync(&file)
 }
 
+/// Splits `sectors` into ranges of at most [`READ_SECTORS`].
 fn parts(sectors: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let end = sectors.end;
-    let starts = sectors.step_by(READ_SECTORS as usize);
-    starts.map(move |start| start..end.min(start + READ_SECTORS))
+    sectors
+        .step_by(READ_SECTORS as usize)
+        .map(move |start| start..end.min(start + READ_SECTORS))
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use super::directory::{Directory, OsDirectory};
+use super::directory::{Access, Directory, OsDirectory};
 use super::frame::{self, Op, PUT_OVERHEAD, SECTOR};
 use super::index::Index;
 use super::log::{Log, bytes};
@@ -71,7 +71,7 @@ impl FileStorage {
     /// for a corrupt or missing file, and [`ResourceBusy`](std::io::ErrorKind::ResourceBusy) if the
     /// storage is already open.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, StorageError> {
-        Self::open_path(directory.as_ref(), true)
+        Self::open_path(directory.as_ref(), Access::ReadWrite)
     }
 
     /// Opens the storage in `directory` without changing any file. All writes fail. Several readers
@@ -81,7 +81,7 @@ impl FileStorage {
     ///
     /// As for [`open`](Self::open), and if `directory` holds no storage.
     pub fn open_read_only(directory: impl AsRef<Path>) -> Result<Self, StorageError> {
-        Self::open_path(directory.as_ref(), false)
+        Self::open_path(directory.as_ref(), Access::ReadOnly)
     }
 
     /// Opens or creates a storage in a custom `directory`, for example to simulate disk faults. A
@@ -94,19 +94,20 @@ impl FileStorage {
         directory: impl Directory,
         segment_bytes: u32,
     ) -> Result<Self, StorageError> {
-        Self::new(Box::new(directory), segment_bytes.into(), true)
+        Self::new(Box::new(directory), segment_bytes.into(), Access::ReadWrite)
     }
 
-    fn open_path(path: &Path, is_writable: bool) -> Result<Self, StorageError> {
-        let directory = OsDirectory::open(path, is_writable).map_err(|error| {
+    fn open_path(path: &Path, access: Access) -> Result<Self, StorageError> {
+        let directory = OsDirectory::open(path, access).map_err(|error| {
             StorageError::new(format!("cannot open {}: {error}", path.display())).with_source(error)
         })?;
         let state_directory = directory.path().join(STATE_DIRECTORY);
 
         // Some file systems report no size.
-        let capacity = fs4::total_space(path).ok().filter(|it| *it > 0);
+        let capacity = fs4::total_space(path).ok().filter(|bytes| *bytes > 0);
         let share = capacity.map_or(u64::MAX, |capacity| capacity / MIN_SEGMENTS_PER_DISK);
-        let mut this = Self::new(Box::new(directory), share.min(SEGMENT_BYTES), is_writable)?;
+
+        let mut this = Self::new(Box::new(directory), share.min(SEGMENT_BYTES), access)?;
         this.state_directory = Some(state_directory);
 
         Ok(this)
@@ -115,16 +116,21 @@ impl FileStorage {
     fn new(
         directory: Box<dyn Directory>,
         segment_bytes: u64,
-        is_writable: bool,
+        access: Access,
     ) -> Result<Self, StorageError> {
         let segment_sectors = (segment_bytes / SECTOR as u64).max(1);
-        let (log, index) = recover(directory, segment_sectors, is_writable)?;
+        let (log, index) = recover(directory, segment_sectors, access)?;
+        let refusal = match access {
+            Access::ReadOnly => Some(StorageError::new("the storage is read-only")),
+            Access::ReadWrite => None,
+        };
+
         Ok(Self {
             log,
             index,
             scanned: 0,
             candidates: BTreeSet::new(),
-            refusal: (!is_writable).then(|| StorageError::new("the storage is read-only")),
+            refusal,
             state_directory: None,
         })
     }
@@ -143,6 +149,7 @@ impl FileStorage {
             self.index.apply(segment, first, ops);
         }
 
+        // A large commit may delete several segments, as it may have copied from several.
         for _ in 0..=budget / segment_bytes {
             if self.is_oldest_dead() {
                 self.log.remove_oldest()?;
@@ -176,10 +183,12 @@ impl FileStorage {
         let mut copied = BTreeSet::new();
         while budget > 0 {
             if let Some(key) = self.candidates.pop_first() {
+                // The record may have been deleted or rewritten since the key was read.
                 if let Some(location) = self.index.get(key)
                     && location.anchor() < self.scanned
-                    && copied.insert(key)
+                    && !copied.contains(&key)
                 {
+                    copied.insert(key);
                     copies.push(WriteOp::Put(key, self.log.read_record(location)?));
                     budget = budget.saturating_sub((PUT_OVERHEAD + location.length) as u64);
                 }
@@ -189,9 +198,10 @@ impl FileStorage {
                     break;
                 }
 
-                let frame = self.log.read_frame(self.scanned..segment.end)?;
-                let (ops, end) =
-                    frame.map_err(|at| self.log.corrupt(at, "the checksum does not match"))?;
+                let (ops, end) = self
+                    .log
+                    .read_frame(self.scanned..segment.end)?
+                    .map_err(|sector| self.log.corrupt(sector, "the checksum does not match"))?;
                 self.candidates = ops.iter().filter_map(Op::put_key).collect();
                 budget = budget.saturating_sub(bytes(end - self.scanned));
                 self.scanned = end;
