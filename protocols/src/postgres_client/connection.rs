@@ -45,7 +45,10 @@ impl Connection {
                 match message {
                     Ok(AsyncMessage::Notice(notice)) => on_notice(&notice, &flag),
                     Ok(_) => {}
-                    Err(error) => return tracing::debug!(%error, "lost a PostgreSQL connection"),
+                    Err(error) => {
+                        tracing::debug!(%error, "lost a PostgreSQL connection");
+                        return;
+                    }
                 }
             }
         };
@@ -67,10 +70,10 @@ impl Connection {
 
     /// Fails if a commit on this connection was only local. Call it after each one.
     pub(crate) fn check_replicated(&self) -> Result<(), PostgresError> {
-        match self.has_skipped_standby.load(Ordering::Acquire) {
-            true => Err(PostgresError::Unreplicated),
-            false => Ok(()),
+        if self.has_skipped_standby.load(Ordering::Acquire) {
+            return Err(PostgresError::Unreplicated);
         }
+        Ok(())
     }
 
     pub(super) fn is_reusable(&self) -> bool {

@@ -54,7 +54,7 @@ impl CurrentHost {
         is_new
     }
 
-    /// Waits until it changes from `seen` to another host than `host`.
+    /// Waits until the current host changes from `seen` to one that is not `host`.
     async fn left(self: Arc<Self>, host: usize, mut seen: usize) {
         loop {
             let changed = self.changed.notified();
@@ -69,23 +69,25 @@ impl CurrentHost {
     }
 }
 
-pub(crate) struct Connector(pub(super) Postgres);
+pub(crate) struct Connector {
+    pub(super) postgres: Postgres,
+}
 
 impl Connector {
     /// Returns whether only one of the hosts can be the right one.
     fn follows_primary(&self) -> bool {
-        self.0.config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite
+        self.postgres.config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite
     }
 
     async fn connect(&self) -> Result<Connection, PostgresError> {
-        let count = self.0.config.get_hosts().len();
-        let first = self.0.current.get();
+        let count = self.postgres.config.get_hosts().len();
+        let first = self.postgres.current.get();
         let mut untried = (0..count).map(|offset| (first + offset) % count);
-        let mut attempts = FuturesUnordered::new();
+        let attempt = async |host| (host, self.connect_to(host).await);
 
+        let mut attempts = FuturesUnordered::new();
         let mut errors = BTreeMap::new();
         let mut failed = Vec::new();
-        let attempt = async |host| (host, self.connect_to(host).await);
         while errors.len() < count {
             attempts.extend(untried.next().map(attempt));
             tokio::select! {
@@ -115,7 +117,7 @@ impl Connector {
     }
 
     fn change_host(&self, from: usize, to: usize) {
-        if self.0.current.change(from, to) {
+        if self.postgres.current.change(from, to) {
             let from = self.describe(from);
             let to = self.describe(to);
             tracing::info!(from, to, "using another PostgreSQL host");
@@ -123,22 +125,27 @@ impl Connector {
     }
 
     async fn connect_to(&self, host: usize) -> Result<Connection, PostgresError> {
-        let mut config = with_one_host(&self.0.config, host);
+        let mut config = with_one_host(&self.postgres.config, host);
+
         // `connect_timeout` covers only TCP. This also bounds TLS and authentication.
-        let limit = config.get_connect_timeout().copied().unwrap_or_default();
-        let limit = limit.saturating_mul(2);
-        let abandoned = Arc::clone(&self.0.current).left(host, self.0.current.get());
+        let connect_timeout = config.get_connect_timeout().copied().unwrap_or_default();
+        let limit = connect_timeout.saturating_mul(2);
+        let abandoned = Arc::clone(&self.postgres.current).left(host, self.postgres.current.get());
 
         let connect = async {
-            if let Some(source) = &self.0.password {
-                let password = source(&host_name(&self.0.config, host)).await;
-                config.password(password.map_err(|error| {
-                    PostgresError::Unavailable(format!("cannot get the password: {error:#}"))
-                })?);
+            if let Some(source) = &self.postgres.password {
+                let password = source(&host_name(&self.postgres.config, host))
+                    .await
+                    .map_err(|error| {
+                        PostgresError::Unavailable(format!("cannot get the password: {error:#}"))
+                    })?;
+                config.password(password);
             }
 
-            let connected = config.connect(self.0.tls.clone()).await;
-            connected.map_err(|error| self.explain(error))
+            config
+                .connect(self.postgres.tls.clone())
+                .await
+                .map_err(|error| self.explain(error))
         };
 
         let late = |_| PostgresError::Unavailable(format!("no connection within {limit:?}"));
@@ -148,10 +155,14 @@ impl Connector {
 
     /// Makes a wrong password transient if it can change, because it may not have been updated yet.
     fn explain(&self, error: Error) -> PostgresError {
-        let refusal = error.as_db_error();
-        match refusal.filter(|it| self.0.password.is_some() && it.code().code().starts_with("28")) {
-            Some(refusal) => PostgresError::Unavailable(refusal.message().to_owned()),
-            None => error.into(),
+        // Class 28 of SQLSTATE is "invalid authorization specification".
+        match error.as_db_error() {
+            Some(refusal)
+                if self.postgres.password.is_some() && refusal.code().code().starts_with("28") =>
+            {
+                PostgresError::Unavailable(refusal.message().to_owned())
+            }
+            _ => error.into(),
         }
     }
 
@@ -164,12 +175,14 @@ impl Connector {
             return PostgresError::Unavailable(causes.join("; "));
         }
 
-        let no_host = || PostgresError::config("the URL has no host");
-        errors.pop_first().map_or_else(no_host, |(_, error)| error)
+        match errors.pop_first() {
+            Some((_, error)) => error,
+            None => PostgresError::config("the URL has no host"),
+        }
     }
 
     fn describe(&self, host: usize) -> String {
-        let config = &self.0.config;
+        let config = &self.postgres.config;
         format!("{}:{}", host_name(config, host), port(config, host))
     }
 }
@@ -208,23 +221,37 @@ fn with_one_host(all: &Config, host: usize) -> Config {
         .keepalives(all.get_keepalives())
         .keepalives_idle(all.get_keepalives_idle());
 
-    all.get_hostaddrs()
-        .get(host)
-        .map(|get_hostaddr| one.hostaddr(*get_hostaddr));
-    all.get_user().map(|it| one.user(it));
-    all.get_password().map(|it| one.password(it));
-    all.get_dbname().map(|it| one.dbname(it));
-    all.get_options().map(|it| one.options(it));
-    all.get_application_name()
-        .map(|it| one.application_name(it));
+    if let Some(address) = all.get_hostaddrs().get(host) {
+        one.hostaddr(*address);
+    }
+    if let Some(user) = all.get_user() {
+        one.user(user);
+    }
+    if let Some(password) = all.get_password() {
+        one.password(password);
+    }
+    if let Some(name) = all.get_dbname() {
+        one.dbname(name);
+    }
+    if let Some(options) = all.get_options() {
+        one.options(options);
+    }
+    if let Some(name) = all.get_application_name() {
+        one.application_name(name);
+    }
 
-    all.get_connect_timeout().map(|it| one.connect_timeout(*it));
-    all.get_tcp_user_timeout()
-        .map(|it| one.tcp_user_timeout(*it));
-    all.get_keepalives_interval()
-        .map(|it| one.keepalives_interval(it));
-    all.get_keepalives_retries()
-        .map(|retry| one.keepalives_retries(retry));
+    if let Some(timeout) = all.get_connect_timeout() {
+        one.connect_timeout(*timeout);
+    }
+    if let Some(timeout) = all.get_tcp_user_timeout() {
+        one.tcp_user_timeout(*timeout);
+    }
+    if let Some(interval) = all.get_keepalives_interval() {
+        one.keepalives_interval(interval);
+    }
+    if let Some(retries) = all.get_keepalives_retries() {
+        one.keepalives_retries(retries);
+    }
 
     one
 }
@@ -234,7 +261,7 @@ impl Manager for Connector {
     type Error = PostgresError;
 
     fn create(&self) -> impl Future<Output = Result<Connection, PostgresError>> + Send {
-        // Without its type, which would enlarge and deepen the future of every request.
+        // Boxed, because its type would otherwise enlarge and deepen the future of every request.
         self.connect().boxed()
     }
 
@@ -243,16 +270,16 @@ impl Manager for Connector {
         connection: &mut Connection,
         _: &Metrics,
     ) -> RecycleResult<Self::Error> {
-        match connection.is_reusable() {
-            true => Ok(()),
-            false => Err(RecycleError::message("the connection is closed")),
+        if !connection.is_reusable() {
+            return Err(RecycleError::message("the connection is closed"));
         }
+        Ok(())
     }
 }
 
 impl fmt::Debug for Connector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        self.postgres.fmt(f)
     }
 }
 

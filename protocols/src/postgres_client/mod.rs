@@ -201,15 +201,12 @@ impl Postgres {
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(Duration::from_secs(5));
         }
-
         if config.get_tcp_user_timeout().is_none() {
             config.tcp_user_timeout(Duration::from_secs(3));
         }
-
         if config.get_keepalives_idle() == Config::new().get_keepalives_idle() {
             config.keepalives_idle(Duration::from_secs(1));
         }
-
         if config.get_keepalives_interval().is_none() {
             config.keepalives_interval(Duration::from_secs(1));
         }
@@ -281,6 +278,7 @@ impl Postgres {
         if self.config.get_application_name().is_none() {
             self.config.application_name(name);
         }
+
         self.schema = Some(format!("\"{}\"", name.replace('"', "\"\"")));
         self
     }

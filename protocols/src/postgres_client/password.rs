@@ -19,6 +19,7 @@ pub(super) type PasswordSource =
 /// at the start.
 pub(super) fn from_file(path: PathBuf) -> Result<PasswordSource, PostgresError> {
     read(&path).map_err(|error| PostgresError::config(error.to_string()))?;
+
     Ok(Arc::new(move |_| {
         let path = path.clone();
         async move { spawn_blocking(move || read(&path)).await? }.boxed()

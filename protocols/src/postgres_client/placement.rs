@@ -56,10 +56,12 @@ impl Record {
     pub(crate) async fn find(client: &Client) -> Result<Option<Self>, PostgresError> {
         let query = "SELECT to_regclass('greenroom_database') IS NOT NULL";
         let exists: bool = client.query_typed_one(query, &[]).await?.try_get(0)?;
-        match exists {
-            true => Self::select(client, SELECT_RECORD).await,
-            false => check_schema_privilege(client).await.map(|()| None),
+        if !exists {
+            check_schema_privilege(client).await?;
+            return Ok(None);
         }
+
+        Self::select(client, SELECT_RECORD).await
     }
 
     /// Reads the record in one statement.
@@ -78,7 +80,7 @@ impl Record {
             return Ok(None);
         };
 
-        let number = |column: usize| row.try_get::<_, i64>(column).map(|it| it as u32);
+        let number = |column: usize| row.try_get::<_, i64>(column).map(|number| number as u32);
         Ok(Some(Self {
             store_id: row.try_get(0)?,
             database_id: row.try_get(1)?,
@@ -91,9 +93,10 @@ impl Record {
     }
 
     pub(crate) fn describe_shards(&self) -> String {
-        match self.shards.is_empty() {
-            true => "no shards, because they have moved".to_owned(),
-            false => format!("shards {}-{}", self.shards.start, self.shards.end - 1),
+        if self.shards.is_empty() {
+            "no shards, because they have moved".to_owned()
+        } else {
+            format!("shards {}-{}", self.shards.start, self.shards.end - 1)
         }
     }
 }
@@ -176,6 +179,7 @@ impl Placement {
     /// Fails unless `record` is that of this database, although its first start may be incomplete.
     pub(crate) fn compare(&self, record: &Record) -> Result<(), PostgresError> {
         self.compare_store(&record.store_id)?;
+
         let reason = if record.state == IMPORTING {
             "it holds an unfinished import; repeat `greenroom import`".to_owned()
         } else if record.shard_count != self.shard_count {

@@ -75,10 +75,17 @@ impl PostgresPool {
 
     /// Creates a pool without connecting.
     pub(crate) fn new(postgres: &Postgres, size: usize, lock_timeout: &str) -> Self {
-        let connections = deadpool::managed::Pool::builder(Connector(postgres.clone()));
-        let connections = connections.max_size(size.max(1)).runtime(Runtime::Tokio1);
+        let connector = Connector {
+            postgres: postgres.clone(),
+        };
+        let connections = deadpool::managed::Pool::builder(connector)
+            .max_size(size.max(1))
+            .runtime(Runtime::Tokio1)
+            .build()
+            .expect("the runtime is set");
+
         let mut pool = Self {
-            connections: connections.build().expect("the runtime is set"),
+            connections,
             is_detached: false,
             lock_timeout: lock_timeout.to_owned(),
             begin_sql: OnceCell::new(),
@@ -139,9 +146,12 @@ impl PostgresPool {
     }
 
     async fn verify(&self) -> Result<(), PostgresError> {
-        let Some(placement) = self.placement.as_ref().filter(|it| !it.is_verified()) else {
+        let Some(placement) = &self.placement else {
             return Ok(());
         };
+        if placement.is_verified() {
+            return Ok(());
+        }
 
         // Boxed, because it would otherwise enlarge the future of every request.
         Box::pin(async {
@@ -243,10 +253,13 @@ impl PostgresPool {
         parameters: &[(&(dyn ToSql + Sync), Type)],
         reconnect_timeout: Duration,
     ) -> Result<Row, PostgresError> {
-        let transaction = PostgresTransaction(Some(retry(reconnect_timeout, || self.get()).await?));
+        let connection = retry(reconnect_timeout, || self.get()).await?;
+        let transaction = PostgresTransaction(Some(connection));
+
         // The row arrives before the commit, whose result is at the end of the response.
         let mut rows = transaction.query_typed(sql, parameters).await?;
         transaction.release()?;
+
         let no_row = || PostgresError::Unavailable("a function has returned no row".to_owned());
         rows.pop().ok_or_else(no_row)
     }
@@ -267,9 +280,10 @@ impl PostgresPool {
             return Ok(0..u32::MAX);
         };
 
-        let record = match locks {
-            true => Record::lock(transaction).await?,
-            false => Record::read(transaction).await?,
+        let record = if locks {
+            Record::lock(transaction).await?
+        } else {
+            Record::read(transaction).await?
         };
         placement.verify(Some(&record))?;
 
@@ -297,15 +311,15 @@ impl PostgresPool {
         }
 
         let transaction = self.begin().await?;
-        let is_missing = transaction
-            .query_typed_one(
-                &format!("SELECT {lookup}($1) IS NULL"),
-                &[(&name, Type::TEXT)],
-            )
+        let query = format!("SELECT {lookup}($1) IS NULL");
+        let row = transaction
+            .query_typed_one(&query, &[(&name, Type::TEXT)])
             .await?;
+        let is_missing: bool = row.try_get(0)?;
 
-        if is_missing.try_get(0)? {
+        if is_missing {
             check_schema_privilege(&transaction).await?;
+
             // Concurrent `CREATE TABLE IF NOT EXISTS` statements can conflict.
             let lock = "SELECT pg_advisory_xact_lock(hashtext('greenroom'))";
             // The advisory lock does not refresh the session's catalog cache, which now says that
@@ -323,8 +337,10 @@ impl PostgresPool {
     pub(crate) async fn new_epoch(&self, floor: i64) -> Result<i64, PostgresError> {
         self.create_table("greenroom_owners", super::OWNERS_SCHEMA_SQL)
             .await?;
+
         let next = "INSERT INTO greenroom_owners AS it VALUES ('last epoch', $1 + 1, 0)
             ON CONFLICT (name) DO UPDATE SET epoch = greatest(it.epoch, $1) + 1 RETURNING epoch";
+
         let transaction = self.begin().await?;
         let row = transaction
             .query_typed_one(next, &[(&floor, Type::INT8)])
@@ -364,8 +380,9 @@ impl PostgresTransaction {
     }
 
     fn connection(&self) -> &Connection {
-        let connection = self.0.as_ref();
-        connection.expect("only `release` and `drop` take the connection")
+        self.0
+            .as_ref()
+            .expect("only `release` and `drop` take the connection")
     }
 }
 
@@ -379,7 +396,10 @@ impl Deref for PostgresTransaction {
 
 impl Drop for PostgresTransaction {
     fn drop(&mut self) {
-        drop(self.0.take().map(Object::take));
+        // The transaction is still open, so the connection must not return to the pool.
+        if let Some(connection) = self.0.take() {
+            drop(Object::take(connection));
+        }
     }
 }
 
@@ -394,12 +414,10 @@ where
     // TCP keepalive does not detect a server that is reachable but hung.
     let limit = timeout.clamp(Duration::from_secs(15), Duration::from_secs(60));
     let timed_out = |_| PostgresError::Unavailable(format!("no response within {limit:?}"));
-    let attempt = || {
-        let attempt = tokio::time::timeout(limit, operation());
-        attempt.map(move |result| result.map_err(timed_out)?)
-    };
-    let started = Instant::now();
+    let attempt =
+        || tokio::time::timeout(limit, operation()).map(move |result| result.map_err(timed_out)?);
 
+    let started = Instant::now();
     let mut warnings = WarningLimiter::default();
     let is_transient = |error: &PostgresError| {
         if error.is_transient()

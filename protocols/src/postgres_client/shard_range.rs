@@ -70,10 +70,11 @@ impl ShardRange {
             next = range.end;
         }
 
-        match next == shard_count && next > 0 {
-            true => Ok(()),
-            false => invalid(format!("the list has {next} shards")),
+        if next == 0 || next != shard_count {
+            return invalid(format!("the list has {next} shards"));
         }
+
+        Ok(())
     }
 }
 
@@ -83,6 +84,7 @@ impl FromStr for ShardRange {
     fn from_str(text: &str) -> Result<Self, ConfigError> {
         let (first, last) = text.split_once('-').unwrap_or((text, text));
         let parse = || Self::new(first.trim().parse().ok()?, last.trim().parse().ok()?);
+
         // The text is not quoted, because it could be a misplaced URL.
         let expected = "expected the first and the last shard, such as \"0-85\"";
         parse().ok_or_else(|| ConfigError::new("PostgreSQL", "shards", expected))

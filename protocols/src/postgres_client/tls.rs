@@ -119,18 +119,20 @@ fn load(parameter: &str, path: &str) -> Result<Vec<CertificateDer<'static>>, Pos
 }
 
 fn load_roots(source: &str) -> Result<RootCertStore, PostgresError> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match source {
+    let certificates = match source {
         "system" => rustls_native_certs::load_native_certs().certs,
         path => load("sslrootcert", path)?,
-    });
+    };
 
-    match roots.is_empty() {
-        true => Err(PostgresError::config(format!(
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certificates);
+    if roots.is_empty() {
+        return Err(PostgresError::config(format!(
             "sslrootcert {source:?} contains no usable PEM certificate"
-        ))),
-        false => Ok(roots),
+        )));
     }
+
+    Ok(roots)
 }
 
 /// Extracts the key of a certificate. The commands in the PostgreSQL manual can produce X.509

@@ -21,7 +21,8 @@ pub(super) struct Parsed {
 pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
     let trimmed = url.trim();
     let is_url = trimmed.starts_with("postgres://") || trimmed.starts_with("postgresql://");
-    if !is_url && url.split('=').next().is_some_and(|key| key.contains(':')) {
+    let has_scheme = url.split('=').next().is_some_and(|key| key.contains(':'));
+    if has_scheme && !is_url {
         return Err(PostgresError::config(
             "the URL must start with postgres:// or postgresql://",
         ));
@@ -52,12 +53,13 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
         }
     }
 
-    let rest = match is_url {
+    let remainder = if is_url {
         // tokio-postgres takes everything before an `@` for credentials, even in the query.
-        true => format!("{base}?{}", rest.join("&").replace('@', "%40")),
-        false => rest.join(" "),
+        format!("{base}?{}", rest.join("&").replace('@', "%40"))
+    } else {
+        rest.join(" ")
     };
-    let mut config = rest
+    let mut config = remainder
         .parse::<Config>()
         .map_err(|error| PostgresError::config_caused_by(format_chain(&error), error))?;
 
@@ -85,9 +87,11 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
 fn check_hosts(config: &Config) -> Result<(), PostgresError> {
     let hosts = config.get_hosts().len();
     let addresses = config.get_hostaddrs().len();
+    let ports = config.get_ports().len();
+
     let reason = if addresses > 0 && addresses != hosts {
         "give one `hostaddr` for each host"
-    } else if config.get_ports().len() > 1 && config.get_ports().len() != hosts {
+    } else if ports > 1 && ports != hosts {
         "give one port for all hosts, or one for each"
     } else {
         return Ok(());
@@ -128,9 +132,11 @@ fn query_parameters(query: &str) -> Vec<(&str, String)> {
 fn keyword_parameters(mut input: &str) -> Vec<(&str, String)> {
     let mut parameters = Vec::new();
     while !input.trim().is_empty() {
-        let rest = input.split_once('=').unwrap_or_default().1.trim_start();
+        let (_, rest) = input.split_once('=').unwrap_or_default();
+        let rest = rest.trim_start();
         let quoted = rest.strip_prefix('\'');
         let mut chars = quoted.unwrap_or(rest).chars();
+
         let mut value = String::new();
         while let Some(next) = chars.next() {
             match next {
@@ -141,8 +147,9 @@ fn keyword_parameters(mut input: &str) -> Vec<(&str, String)> {
             }
         }
 
-        parameters.push((&input[..input.len() - chars.as_str().len()], value));
-        input = chars.as_str();
+        let (text, unparsed) = input.split_at(input.len() - chars.as_str().len());
+        parameters.push((text, value));
+        input = unparsed;
     }
 
     parameters
