@@ -50,10 +50,11 @@ pub(super) trait AnyState: Any + Send {
 impl<A: StateMachine> AnyState for A {
     fn apply(&mut self, record: &[u8], is_awaited: bool) -> Result<Option<AnyValue>, CodecError> {
         let response = apply_command(self, record)?;
-        Ok(match is_awaited {
-            true => Some(Box::new(response)),
-            false => None,
-        })
+        if !is_awaited {
+            return Ok(None);
+        }
+
+        Ok(Some(Box::new(response)))
     }
 
     fn raise_tokens(&mut self, floor: u64) {
@@ -110,6 +111,7 @@ pub(super) fn downcast<T: 'static>(value: AnyValue) -> T {
 
 pub(super) fn downcast_state<A: StateMachine>(state: &dyn AnyState) -> &A {
     let state: &dyn Any = state;
-    let state = state.downcast_ref();
-    state.expect("a log has one type of state machine")
+    state
+        .downcast_ref()
+        .expect("a log has one type of state machine")
 }

@@ -81,27 +81,28 @@ pub(super) async fn bootstrap(
         .filter(|name| **name != local.node)
         .cloned()
         .collect();
-    let creator = members.iter().find(|(_, kind)| kind.is_voting());
+    let creator = members
+        .iter()
+        .find(|(_, kind)| kind.is_voting())
+        .map(|(name, _)| name);
 
-    let creator = creator.map(|(name, _)| name);
     let started_at = Instant::now();
     let mut warnings = WarningLimiter::default();
     loop {
-        let states = others
+        let queries = others
             .iter()
             .map(|name| query_bootstrap_state(resolver, name.clone()));
+        let states = join_all(queries).await;
 
-        let states = join_all(states).await;
         let mut missing = Vec::new();
         let mut uninitialized = BTreeMap::from([(local.clone(), members[&local.node])]);
         for (name, state) in others.iter().zip(states) {
             match state {
                 Err(error) => missing.push(format!("{name} ({error})")),
-                Ok(BootstrapState::Uninitialized(replica)) => {
-                    uninitialized.insert(replica.0, members[name]);
+                Ok(BootstrapState::Uninitialized(Opaque(replica))) => {
+                    uninitialized.insert(replica, members[name]);
                 }
-                Ok(BootstrapState::Initialized(info)) => {
-                    let (group, initial_members) = info.0;
+                Ok(BootstrapState::Initialized(Opaque((group, initial_members)))) => {
                     return Ok(match initial_members.kind_of(&local) {
                         Some(_) => PersistentState::bootstrap(group, local, initial_members),
                         None => PersistentState::join(group, local),
@@ -110,7 +111,8 @@ pub(super) async fn bootstrap(
             }
         }
 
-        let decides = creator == Some(&local.node) && uninitialized.len() == members.len();
+        let is_creator = creator == Some(&local.node);
+        let decides = is_creator && uninitialized.len() == members.len();
         if decides && if_missing == IfMissing::Fail {
             return Err(StartError::NotFound);
         }
@@ -133,10 +135,10 @@ pub(super) async fn bootstrap(
         if started_at.elapsed() >= FIRST_WARNING_DELAY && warnings.admit().is_some() {
             if if_missing == IfMissing::Wait {
                 missing.push("a member that has the log, such as a restored node".to_owned());
-            } else if missing.is_empty() {
-                missing.extend(
-                    creator.map(|name| format!("{name} (it creates the log; see its warnings)")),
-                );
+            } else if missing.is_empty()
+                && let Some(name) = creator
+            {
+                missing.push(format!("{name} (it creates the log; see its warnings)"));
             }
 
             tracing::warn!(

@@ -295,8 +295,11 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         system: &System,
         journal: Journal,
     ) -> Result<ReplicatedLog<A>, StartError> {
-        let backend = self.options.start(system, journal, StateType::of::<A>());
-        Ok(ReplicatedLog::new(backend.await?))
+        let backend = self
+            .options
+            .start(system, journal, StateType::of::<A>())
+            .await?;
+        Ok(ReplicatedLog::new(backend))
     }
 }
 
@@ -319,8 +322,9 @@ impl ReplicaOptions {
     ) -> Result<Arc<dyn AnyBackend>, StartError> {
         // Validate first, because bootstrapping can wait indefinitely for peers.
         self.config.validate().map_err(RaftOpenError::from)?;
-        let heartbeats = &mut self.transport.heartbeats;
-        if let Some(heartbeats) = heartbeats.take_if(|heartbeat| !heartbeat.suits(&self.config)) {
+
+        let is_unsuitable = |heartbeats: &mut SharedHeartbeats| !heartbeats.suits(&self.config);
+        if let Some(heartbeats) = self.transport.heartbeats.take_if(is_unsuitable) {
             tracing::warn!(
                 log = self.name,
                 ?heartbeats,
@@ -332,6 +336,7 @@ impl ReplicaOptions {
         let node = self.transport.local_name();
         let owner = describe_replica(&self.name, &node);
         let journal = journal.claim_for_replica(&owner).await?;
+
         let recovered = match ReplicaJournal::open(journal.clone(), &self.name, &node).await? {
             Some(recovered) => recovered,
             None => {
@@ -345,13 +350,17 @@ impl ReplicaOptions {
         };
 
         recovered.delete_unfinished_snapshots().await?;
+
         let store = SnapshotStore {
             journal: journal.clone(),
             scratch_directory: self.create_scratch_directory(&journal)?.into(),
             state_type,
         };
-        let raft = self.spawn_replica(system, recovered, store, resolver);
-        let raft = Arc::new(raft.await?);
+
+        let raft = Arc::new(
+            self.spawn_replica(system, recovered, store, resolver)
+                .await?,
+        );
         set_backup_barrier(&journal, Arc::clone(&raft));
 
         let log: Arc<dyn AnyBackend> = raft;
@@ -365,19 +374,25 @@ impl ReplicaOptions {
             (None, None) => return Ok(std::env::temp_dir()),
             (None, Some((directory, _))) => directory.path(),
         };
-        let created = std::fs::create_dir_all(path).map_err(at(path));
-        created.map(|()| path.to_owned()).map_err(file_error)
+
+        std::fs::create_dir_all(path)
+            .map_err(at(path))
+            .map_err(file_error)?;
+        Ok(path.to_owned())
     }
 
     /// Returns the function that looks up the replica on another node.
     fn resolver(&self) -> Resolver {
         let transport = self.transport.clone();
         let log_name = self.name.clone();
-        let addresses = self.initial_members.iter();
-
-        let addresses = addresses.map(|(name, _, address)| (name.clone(), address.clone()));
-        let shared = Arc::new((transport, log_name, addresses.collect::<BTreeMap<_, _>>()));
+        let addresses: BTreeMap<_, _> = self
+            .initial_members
+            .iter()
+            .map(|(name, _, address)| (name.clone(), address.clone()))
+            .collect();
+        let shared = Arc::new((transport, log_name, addresses));
         let lookup = Arc::clone(&self.address_lookup.0);
+
         Arc::new(move |target| {
             let shared = Arc::clone(&shared);
             let current = lookup(&target);
@@ -403,11 +418,11 @@ impl ReplicaOptions {
         local: ReplicaId,
         resolver: &Resolver,
     ) -> Result<PersistentState<Bytes>, StartError> {
-        if !self
+        let is_member = self
             .initial_members
             .iter()
-            .any(|(name, ..)| *name == local.node)
-        {
+            .any(|(name, ..)| *name == local.node);
+        if !is_member {
             return Err(StartError::NotAMember(local.node.to_string()));
         }
 
@@ -419,20 +434,19 @@ impl ReplicaOptions {
         let members = self.initial_members.iter();
         Configuration::new(members.map(|(node, kind, _)| (replica(node), *kind)))?;
 
-        let responder = local.clone();
         // The name is random because the responder of a cancelled attempt may still be stopping.
         let name = format!("{}-bootstrap-{:x}", self.actor_name(), system.random());
-        let responder = system.spawn(name, move || BootstrapResponder(responder.clone()));
-        let responder = KillOnDrop(responder.await?);
+        let id = local.clone();
+        let factory = move || BootstrapResponder(id.clone());
+        let responder = KillOnDrop(system.spawn(name, factory).await?);
         self.transport.publish(&self.name, &responder.0);
 
         let members = self
             .initial_members
             .iter()
-            .map(|(name, kind, _)| (name.clone(), *kind));
-
-        let members = members.collect();
-        let bootstrap_result = pin!(bootstrap(
+            .map(|(name, kind, _)| (name.clone(), *kind))
+            .collect();
+        let bootstrapping = pin!(bootstrap(
             &self.name,
             local,
             &members,
@@ -440,7 +454,7 @@ impl ReplicaOptions {
             resolver
         ));
 
-        let state = match select(pin!(system.failed()), bootstrap_result).await {
+        let state = match select(pin!(system.failed()), bootstrapping).await {
             Either::Left((failure, _)) => Err(StartError::SystemFailed(failure)),
             Either::Right((state, _)) => state,
         };
@@ -452,14 +466,19 @@ impl ReplicaOptions {
     /// Returns the role that this replica asks for, and the other initial members.
     fn join_as(&self, raft: &Raft<Bytes>) -> (MemberKind, Vec<NodeName>) {
         let local = self.transport.local_name();
-        let members = self.initial_members.iter();
-        let (own, others): (Vec<_>, Vec<_>) = members.partition(|member| member.0 == local);
+        let (own, others): (Vec<_>, Vec<_>) = self
+            .initial_members
+            .iter()
+            .partition(|(name, ..)| *name == local);
 
         // The persisted configuration takes precedence over the initial members.
-        let kind = raft.configuration().kind_of(raft.id());
-        let kind = kind.or_else(|| own.first().map(|(_, kind, _)| *kind));
-        let others = others.into_iter().map(|(name, ..)| name.clone());
-        (kind.unwrap_or(MemberKind::Voter), others.collect())
+        let kind = raft
+            .configuration()
+            .kind_of(raft.id())
+            .or_else(|| own.first().map(|(_, kind, _)| *kind))
+            .unwrap_or(MemberKind::Voter);
+        let others = others.into_iter().map(|(name, ..)| name.clone()).collect();
+        (kind, others)
     }
 
     /// Also returns whether the replica's election timeout is shorter than before its restart.
@@ -470,6 +489,7 @@ impl ReplicaOptions {
     ) -> Result<(Raft<Bytes>, bool), StartError> {
         let own_timeout = self.config.values().election_timeout_min;
         let recorded_timeout = journal.raise_election_timeout(own_timeout).await?;
+
         let state = journal.state().clone();
         let config = self.config.clone();
         let rng = ChaCha8Rng::seed_from_u64(system.random());
@@ -486,8 +506,8 @@ impl ReplicaOptions {
         raft: &Raft<Bytes>,
     ) -> Result<Repair, StartError> {
         match damage {
-            Some(it) if !has_other_voter(raft) => {
-                Err(StartError::JournalIncomplete(it.to_string()))
+            Some(damage) if !has_other_voter(raft) => {
+                Err(StartError::JournalIncomplete(damage.to_string()))
             }
             damage => Ok(Repair::new(self.verification, self.disk_reserve, damage)),
         }
@@ -506,15 +526,17 @@ impl ReplicaOptions {
 
         let (raft, has_lowered_timeout) = self.open_raft(system, &journal).await?;
         let repair = self.start_repair(damage, &raft)?;
+
         let started_at = Instant::now();
         let lease = LeaderLease::new(started_at);
         let halted = Arc::default();
+
         let group = journal.state().group;
         let events = system.topic(&self.actor_name())?;
         let actor_name = self.actor_name();
         let local = self.transport.local_name();
+        let (join_kind, initial_peers) = self.join_as(&raft);
 
-        let join_as = self.join_as(&raft);
         let transport = self.transport;
         let name = self.name;
         let heartbeats = transport.heartbeats.clone();
@@ -523,14 +545,14 @@ impl ReplicaOptions {
         let changed = Arc::default();
         let owner = describe_replica(&name, &local);
         let logger = ReplicaLogger::new(&name, local);
-
         let publish = Box::new(move |replica: &_| transport.publish(&name, replica));
         let peers = Peers::new(resolver, group, journal.initial_members().clone());
         let replica = ReplicaHost {
             journal,
             write_completions: None,
             publish,
-            join_as,
+            join_kind,
+            initial_peers,
             peers,
             state_type: store.state_type,
             state_machine: Some(loaded.state),
@@ -581,9 +603,11 @@ async fn spawn_driver(
     name: String,
     driver: Driver<ReplicaHost>,
 ) -> Result<ActorRef<DriverMsg<ReplicaHost>>, SpawnError> {
-    let spawn = system.spawn(name, once(driver));
-    let spawn = spawn.mailbox(|mailbox| mailbox.capacity(MAILBOX_CAPACITY));
-    let driver = spawn.restart(RestartType::Temporary).await?;
+    let driver = system
+        .spawn(name, once(driver))
+        .mailbox(|mailbox| mailbox.capacity(MAILBOX_CAPACITY))
+        .restart(RestartType::Temporary)
+        .await?;
     system.watch_critical(&driver);
     Ok(driver)
 }

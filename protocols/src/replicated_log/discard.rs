@@ -54,7 +54,9 @@ impl RaftHandle {
             journal.remove_barrier();
 
             let mut batch = WriteBatch::default();
-            (0..=u8::MAX).for_each(|keyspace| batch.delete_range(keyspace, ..));
+            for keyspace in 0..=u8::MAX {
+                batch.delete_range(keyspace, ..);
+            }
             journal.write(batch).await?;
 
             let Some((directory, snapshots)) = journal.directory() else {
@@ -65,9 +67,11 @@ impl RaftHandle {
             loop {
                 let directory = Arc::clone(directory);
                 let snapshots = snapshots.clone();
-                let removed = spawn_blocking(move || directory.remove(&snapshots)).await;
-                let removed = removed.map_err(|_| JournalError::Closed)?;
-                if removed.map_err(StorageError::from_error)? {
+                let is_removed = spawn_blocking(move || directory.remove(&snapshots))
+                    .await
+                    .map_err(|_| JournalError::Closed)?
+                    .map_err(StorageError::from_error)?;
+                if is_removed {
                     return Ok(());
                 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::error::StartError;
-use super::journal::StoredReplica;
+use super::journal::{Retention, StoredReplica};
 use super::snapshot_format::SnapshotReader;
 use crate::journal::{JournalError, OWNER_KEYSPACE, OfflineStore, REPLICA_INDEX, Storage};
 
@@ -80,12 +80,14 @@ pub enum DumpError {
 /// Returns [`DumpError::Journal`] if `storage` is unreadable.
 pub fn list_journals(storage: &mut impl Storage) -> Result<Vec<JournalInfo>, DumpError> {
     let mut store = OfflineStore::open(storage)?;
+
     let mut journals = Vec::new();
     let mut id = 0;
     while let Some(journal) = store.next_journal(id)? {
         id = journal.id;
-        let claim = journal.claim;
-        journals.extend(claim.map(|(name, owner)| JournalInfo { name, owner }));
+        if let Some((name, owner)) = journal.claim {
+            journals.push(JournalInfo { name, owner });
+        }
     }
 
     journals.sort_by(|a, b| a.name.cmp(&b.name));
@@ -130,10 +132,11 @@ pub fn dump_journal(
         })?;
     }
 
-    match exists {
-        true => Ok(()),
-        false => Err(DumpError::NotFound(name.to_owned())),
+    if !exists {
+        return Err(DumpError::NotFound(name.to_owned()));
     }
+
+    Ok(())
 }
 
 fn dump_replica(
@@ -141,7 +144,7 @@ fn dump_replica(
     name: &str,
     visit: &mut dyn FnMut(JournalItem<'_>),
 ) -> Result<(), DumpError> {
-    let Some(replica) = StoredReplica::read(store, name, true)? else {
+    let Some(replica) = StoredReplica::read(store, name, Retention::All)? else {
         return Ok(());
     };
 

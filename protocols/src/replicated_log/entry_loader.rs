@@ -28,10 +28,11 @@ pub(super) enum LoaderStep {
 impl EntryLoader {
     /// Returns whether `message` would overtake entries that wait for the same follower.
     pub(super) fn would_overtake(&self, message: &Message<Bytes>) -> bool {
-        matches!(
+        let is_append = matches!(
             message.body,
             Body::Immediate(ImmediateMessage::AppendEntries { .. })
-        ) && self.waiting.iter().any(|other| other.to == message.to)
+        );
+        is_append && self.waiting.iter().any(|other| other.to == message.to)
     }
 
     pub(super) fn push(&mut self, message: Message<Bytes>) {
@@ -57,13 +58,22 @@ impl EntryLoader {
     }
 
     pub(super) fn next_step(&mut self) -> Option<LoaderStep> {
-        let message = self.waiting.front_mut().filter(|_| !self.is_reading)?;
+        if self.is_reading {
+            return None;
+        }
+
+        let message = self.waiting.front_mut()?;
         if let Body::Immediate(ImmediateMessage::AppendEntries { entries, .. }) = &mut message.body
         {
-            let evicted = entries.iter_mut();
-            for entry in evicted.filter(|entry| matches!(entry.payload, Payload::Evicted)) {
+            let evicted = entries
+                .iter_mut()
+                .filter(|entry| matches!(entry.payload, Payload::Evicted));
+            for entry in evicted {
                 let index = entry.id.index;
-                match self.page.binary_search_by_key(&index, |it| it.id.index) {
+                match self
+                    .page
+                    .binary_search_by_key(&index, |loaded| loaded.id.index)
+                {
                     // The page can end with uncommitted entries that were replaced since.
                     Ok(position) if self.page[position].id == entry.id => {
                         *entry = Arc::clone(&self.page[position]);

@@ -45,8 +45,8 @@ impl ReplicaLogger {
             return;
         }
 
-        let members = configuration.members();
-        let members: Vec<_> = members
+        let members: Vec<_> = configuration
+            .members()
             .map(|(id, kind)| format!("{}:{kind:?}", id.node))
             .collect();
         tracing::info!(

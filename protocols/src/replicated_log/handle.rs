@@ -44,11 +44,11 @@ const MAX_ATTEMPTS: u32 = 5;
 
 /// A handle to the local replica of a log and its state machine `A`. Cheap to clone.
 #[doc(alias = "Raft", alias = "consensus")]
-pub struct ReplicatedLog<A: StateMachine>(
-    pub(super) Arc<dyn AnyBackend>,
-    Arc<OnceLock<Box<dyn Any + Send + Sync>>>,
-    PhantomData<fn() -> A>,
-);
+pub struct ReplicatedLog<A: StateMachine> {
+    pub(super) backend: Arc<dyn AnyBackend>,
+    observations: Arc<OnceLock<Box<dyn Any + Send + Sync>>>,
+    state_machine: PhantomData<fn() -> A>,
+}
 
 /// A query of the state machine.
 type AnyQuery = Box<dyn FnOnce(&dyn AnyState) -> AnyValue + Send>;
@@ -63,12 +63,16 @@ pub(crate) struct Retried<R> {
 impl<A: StateMachine> ReplicatedLog<A> {
     /// Creates a log on `backend`, whose state machine must be an `A`.
     pub(super) fn new(backend: Arc<dyn AnyBackend>) -> Self {
-        Self(backend, Arc::default(), PhantomData)
+        Self {
+            backend,
+            observations: Arc::default(),
+            state_machine: PhantomData,
+        }
     }
 
     /// Returns a new seed for the jitter of a retry loop.
     pub(crate) fn jitter_seed(&self) -> u64 {
-        self.0.jitter_seed()
+        self.backend.jitter_seed()
     }
 
     /// Replicates `command`, and returns the state machine's response once it is applied. It can be
@@ -85,7 +89,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// If cancelled, the command may or may not be applied.
     pub async fn propose(&self, command: &A::Command) -> Result<A::Response, ProposeError> {
         let command = encode::<A>(command)?;
-        Ok(downcast(propose_encoded(&*self.0, &command).await?))
+        Ok(downcast(propose_encoded(&*self.backend, &command).await?))
     }
 
     /// Proposes an idempotent `command`, and retries it while its outcome is unknown.
@@ -93,7 +97,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
         &self,
         command: &A::Command,
     ) -> impl Future<Output = Result<Retried<A::Response>, ProposeError>> + Send + use<A> {
-        let proposal = propose_with_retry(Arc::clone(&self.0), encode::<A>(command));
+        let proposal = propose_with_retry(Arc::clone(&self.backend), encode::<A>(command));
         async move {
             let Retried {
                 response,
@@ -110,16 +114,17 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// to `limit`. What it frees must also expire by itself, because this process can crash.
     pub(crate) fn propose_in_background(&self, command: &A::Command, limit: Duration) {
         if let Ok(command) = encode::<A>(command) {
-            propose_in_background(Arc::clone(&self.0), command, limit);
+            propose_in_background(Arc::clone(&self.backend), command, limit);
         }
     }
 
     /// Returns what this node has observed about the log over time, which a state machine cannot
     /// do. All clones of the handle share it. Each state machine must use only one type `T`.
     pub(crate) fn observations<T: Default + Send + Sync + 'static>(&self) -> &T {
-        let observations = self.1.get_or_init(|| Box::<T>::default());
-        let observations = observations.downcast_ref();
-        observations.expect("a log has one type of observations")
+        self.observations
+            .get_or_init(|| Box::<T>::default())
+            .downcast_ref()
+            .expect("a log has one type of observations")
     }
 
     /// Runs `query` on the local state machine and returns its result. The read is linearizable: it
@@ -139,7 +144,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
         query: impl Fn(&A) -> R + Clone + Send + 'static,
     ) -> Result<R, ProposeError> {
         let query = Box::new(move || erase_query(query.clone()));
-        Ok(downcast(read_with_retry(&*self.0, query).await?))
+        Ok(downcast(read_with_retry(&*self.backend, query).await?))
     }
 
     /// Runs `query` on the local state machine as it is, without contacting another node. The read
@@ -160,7 +165,9 @@ impl<A: StateMachine> ReplicatedLog<A> {
         &self,
         query: impl FnOnce(&A) -> R + Send + 'static,
     ) -> Result<R, ProposeError> {
-        Ok(downcast(read_local(&*self.0, erase_query(query)).await?))
+        Ok(downcast(
+            read_local(&*self.backend, erase_query(query)).await?,
+        ))
     }
 
     /// Returns a future that completes when the local state may have changed since this call. Call
@@ -186,7 +193,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     ///
     /// Cancel safe: it has no side effects.
     pub fn changed(&self) -> impl Future<Output = ()> + Send + use<A> {
-        self.0.changed()
+        self.backend.changed()
     }
 
     /// Returns the leader as last known to this node, which may be out of date. Use it for
@@ -201,13 +208,13 @@ impl<A: StateMachine> ReplicatedLog<A> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn leader(&self) -> Result<Option<LeaderInfo>, ProposeError> {
-        self.0.leader().await
+        self.backend.leader().await
     }
 
     /// Returns this node's [`Leadership`] if it is the leader and its lease is valid.
     #[must_use]
     pub fn leadership(&self) -> Option<Leadership> {
-        self.0.lease().leadership()
+        self.backend.lease().leadership()
     }
 }
 
@@ -249,7 +256,7 @@ impl<A: StateMachine> ReplicatedLogExt<A> for ReplicatedLog<A> {
     }
 
     fn raft_handle(&self) -> Option<&RaftHandle> {
-        let backend: &dyn Any = &*self.0;
+        let backend: &dyn Any = &*self.backend;
         backend.downcast_ref()
     }
 
@@ -257,15 +264,15 @@ impl<A: StateMachine> ReplicatedLogExt<A> for ReplicatedLog<A> {
         &self,
         members: BTreeMap<NodeName, MemberKind>,
     ) -> Result<(), ProposeError> {
-        self.0.change_membership(members).await
+        self.backend.change_membership(members).await
     }
 }
 
 /// Encodes `command`, and verifies that it decodes. A committed one that does not would halt every
 /// replica.
 pub(super) fn encode<A: StateMachine>(command: &A::Command) -> Result<Bytes, ProposeError> {
-    let command = codec::encode(A::VERSION, command);
-    Ok(command.map_err(ProposeError::InvalidCommand)?.into())
+    let record = codec::encode(A::VERSION, command).map_err(ProposeError::InvalidCommand)?;
+    Ok(record.into())
 }
 
 fn erase_query<A: StateMachine, R: Send + 'static>(
@@ -359,8 +366,9 @@ fn with_result(query: AnyQuery) -> (AnyRead, oneshot::Receiver<AnyValue>) {
     let (tx, rx) = oneshot::channel();
     let read = Box::new(move |state_machine: &dyn AnyState| {
         // A panic must not fail the backend. It drops `tx`, so the caller does not hang.
-        let result = catch_unwind(AssertUnwindSafe(|| query(state_machine)));
-        let _ = result.map(|value| tx.send(value));
+        if let Ok(value) = catch_unwind(AssertUnwindSafe(|| query(state_machine))) {
+            let _ = tx.send(value);
+        }
     });
     (read, rx)
 }
@@ -391,12 +399,16 @@ async fn retry_until_leader<R, F: Future<Output = Result<R, ProposeError>>>(
 
 impl<A: StateMachine> Clone for ReplicatedLog<A> {
     fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0), Arc::clone(&self.1), PhantomData)
+        Self {
+            backend: Arc::clone(&self.backend),
+            observations: Arc::clone(&self.observations),
+            state_machine: PhantomData,
+        }
     }
 }
 
 impl<A: StateMachine> fmt::Debug for ReplicatedLog<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ReplicatedLog").field(&self.0).finish()
+        f.debug_tuple("ReplicatedLog").field(&self.backend).finish()
     }
 }

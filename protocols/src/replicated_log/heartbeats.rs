@@ -85,10 +85,10 @@ enum HeartbeatMsg {
 
 /// Returns the interval between the heartbeats of an idle log with `config`.
 fn idle_interval(config: &RaftConfig) -> Duration {
-    config
-        .values()
+    let values = config.values();
+    values
         .heartbeat_interval
-        .max(config.values().election_timeout_min / 5)
+        .max(values.election_timeout_min / 5)
 }
 
 impl SharedHeartbeats {
@@ -118,16 +118,20 @@ impl SharedHeartbeats {
         Box::pin(async move {
             let replicas = Replicas::default();
             let interval = idle_interval(config);
-            let actor = once(HeartbeatActor {
+            let factory = once(HeartbeatActor {
                 node: node.clone(),
                 replicas: Arc::clone(&replicas),
                 interval,
                 is_timer_set: false,
             });
 
-            let actor = system.spawn(format!("heartbeats-{}", node.name()), actor);
+            let name = format!("heartbeats-{}", node.name());
+            let actor = system
+                .spawn(name, factory)
+                .restart(RestartType::Temporary)
+                .await?;
             Ok(Self {
-                actor: actor.restart(RestartType::Temporary).await?,
+                actor,
                 replicas,
                 interval,
             })
@@ -138,8 +142,10 @@ impl SharedHeartbeats {
     /// interval than the log's own would skip some of them. The lease must outlast the longest
     /// gap, which follows the last heartbeat that the log sends itself.
     pub(super) fn suits(&self, config: &RaftConfig) -> bool {
-        (config.values().heartbeat_interval..=idle_interval(config)).contains(&self.interval)
-            && config.values().heartbeat_interval + self.interval < config.lease_duration()
+        let own_interval = config.values().heartbeat_interval;
+        let longest_gap = own_interval.saturating_add(self.interval);
+        (own_interval..=idle_interval(config)).contains(&self.interval)
+            && longest_gap < config.lease_duration()
     }
 
     pub(super) fn register(
@@ -156,12 +162,13 @@ impl SharedHeartbeats {
 
     /// Takes over the timers of `core`, if it has become idle.
     pub(super) fn adopt_if_idle(&self, core: &ReplicaCore) {
+        if !core.begin_idle() {
+            return;
+        }
+
         // A stopping actor has released its replicas, but may still accept messages.
-        let is_adopted = || {
-            !self.replicas.lock().is_empty()
-                && self.actor.try_tell(HeartbeatMsg::StartTimer).is_ok()
-        };
-        if core.begin_idle() && !is_adopted() {
+        let is_stopping = self.replicas.lock().is_empty();
+        if is_stopping || self.actor.try_tell(HeartbeatMsg::StartTimer).is_err() {
             core.end_idle();
         }
     }
@@ -232,10 +239,10 @@ impl HeartbeatActor {
     fn receive(&self, messages: Vec<Message<Bytes>>, batches: &mut Batches) {
         let replicas = self.replicas.lock();
         for message in messages {
-            let replica = replicas.get(&message.group);
-            let Some((replica, core)) =
-                replica.and_then(|replica| Some((replica, replica.core.upgrade()?)))
-            else {
+            let Some(replica) = replicas.get(&message.group) else {
+                continue;
+            };
+            let Some(core) = replica.core.upgrade() else {
                 continue;
             };
 
@@ -264,8 +271,8 @@ impl Actor for HeartbeatActor {
     async fn handle(&mut self, message: HeartbeatMsg, ctx: &mut Context<Self>) -> ActorResult {
         let mut batches = Batches::default();
         let needs_timer = match message {
-            HeartbeatMsg::Received(batch) => {
-                self.receive(batch.0.0, &mut batches);
+            HeartbeatMsg::Received(Batch(Opaque(messages))) => {
+                self.receive(messages, &mut batches);
                 false
             }
             HeartbeatMsg::StartTimer => !self.is_timer_set,

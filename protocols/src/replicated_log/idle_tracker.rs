@@ -15,24 +15,57 @@ use tokio::time::Instant;
 /// the time for which a client retries a command.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A command count, and the time at which this node saw it.
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    seen_at: Instant,
+    command_count: u64,
+}
+
+impl Sample {
+    fn is_due(self) -> bool {
+        self.seen_at.elapsed() >= IDLE_TIMEOUT
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Samples {
+    oldest: Sample,
+    newest: Sample,
+}
+
 /// The oldest and the newest command count that this node has seen and not yet reported.
 #[derive(Debug, Default)]
-pub(super) struct IdleTracker(Mutex<Option<[(Instant, u64); 2]>>);
+pub(super) struct IdleTracker(Mutex<Option<Samples>>);
 
 impl IdleTracker {
     pub(super) fn observe(&self, command_count: u64) {
-        let newest = (Instant::now(), command_count);
-        self.0.lock().get_or_insert([newest; 2])[1] = newest;
+        let newest = Sample {
+            seen_at: Instant::now(),
+            command_count,
+        };
+
+        let mut samples = self.0.lock();
+        let oldest = samples.map_or(newest, |samples| samples.oldest);
+        *samples = Some(Samples { oldest, newest });
     }
 
     /// Removes and returns the highest count that was seen at least [`IDLE_TIMEOUT`] ago.
     pub(super) fn take_idle(&self) -> Option<u64> {
-        let mut seen = self.0.lock();
-        let [oldest, newest] = (*seen)?;
-        let is_due = |(seen_at, _): &(Instant, u64)| seen_at.elapsed() >= IDLE_TIMEOUT;
-        let (_, count) = [newest, oldest].into_iter().find(is_due)?;
-        *seen = (!is_due(&newest)).then_some([newest; 2]);
+        let mut samples = self.0.lock();
+        let Samples { oldest, newest } = (*samples)?;
 
-        Some(count)
+        if newest.is_due() {
+            *samples = None;
+            Some(newest.command_count)
+        } else if oldest.is_due() {
+            *samples = Some(Samples {
+                oldest: newest,
+                newest,
+            });
+            Some(oldest.command_count)
+        } else {
+            None
+        }
     }
 }

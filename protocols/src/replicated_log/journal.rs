@@ -34,13 +34,8 @@ use crate::journal::{
     WriteCompleted, record_buffer,
 };
 
-/// The keyspace for metadata. Its records are:
-///
-/// - 0: the header, which is the persistent state without the entries.
-/// - 1: the name of the log and its initial members.
-/// - 2: the replica's ID, which is written before bootstrap.
-/// - 3: the [`EndMarker`].
-/// - 4: [`ROLLED_BACK`].
+/// The keyspace for metadata. Its records are [`HEADER`], [`BOOTSTRAP`], [`REPLICA_ID`],
+/// [`END_MARKER`] and [`ROLLED_BACK`].
 pub(super) const META_KEYSPACE: u8 = 0;
 /// The keyspace for log entries. The entries of one write form one record, stored under the index
 /// of the first.
@@ -53,6 +48,18 @@ pub(super) const SNAPSHOTS_KEYSPACE: u8 = 2;
 /// The keyspace whose record 0 is the longest `election_timeout_min` on which the lease of a leader
 /// may still rely.
 const TIMEOUT_KEYSPACE: u8 = 3;
+
+/// The record in [`META_KEYSPACE`] that holds the persistent state without the entries.
+pub(super) const HEADER: u64 = 0;
+
+/// The record in [`META_KEYSPACE`] that holds the name of the log and its initial members.
+const BOOTSTRAP: u64 = 1;
+
+/// The record in [`META_KEYSPACE`] that holds the replica's ID. It is written before bootstrap.
+const REPLICA_ID: u64 = 2;
+
+/// The record in [`META_KEYSPACE`] that holds the [`EndMarker`].
+const END_MARKER: u64 = 3;
 
 /// The record in [`META_KEYSPACE`] that marks a journal as rolled back. It holds the index of a
 /// lost entry.
@@ -95,8 +102,10 @@ pub(super) struct ReplicaJournal {
     initial_members: Configuration,
     /// The index up to which commands have been evicted from `state`.
     evicted_index: u64,
-    /// The applied index at the last eviction, and the size of the commands applied since.
-    next_eviction: (u64, u64),
+    /// The applied index at the last eviction.
+    applied_at_eviction: u64,
+    /// The size of the commands that were applied since the last eviction.
+    bytes_since_eviction: u64,
 }
 
 fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, StartError> {
@@ -128,12 +137,12 @@ pub(super) fn describe_replica(log: &str, node: &NodeName) -> String {
 }
 
 fn check_owner(replica: &ReplicaId, node: &NodeName) -> Result<(), StartError> {
-    match replica.node == *node {
-        true => Ok(()),
-        false => Err(StartError::journal_mismatch(format!(
+    if replica.node != *node {
+        return Err(StartError::journal_mismatch(format!(
             "it was written by replica {replica}"
-        ))),
+        )));
     }
+    Ok(())
 }
 
 pub(super) const fn chunk_index(snapshot: u64, offset: u64) -> u64 {
@@ -144,6 +153,14 @@ pub(super) const fn chunk_index(snapshot: u64, offset: u64) -> u64 {
 pub(super) fn snapshot_in_header(header: &[u8]) -> Option<SnapshotId> {
     let state: PersistentState<Bytes> = decode(header).ok()?;
     state.snapshot.as_deref().map(SnapshotId::of)
+}
+
+/// Returns the index of the last entry that the snapshot in `state` includes, or 0.
+fn snapshot_index(state: &PersistentState<Bytes>) -> u64 {
+    state
+        .snapshot
+        .as_ref()
+        .map_or(0, |snapshot| snapshot.last_included.index)
 }
 
 /// Evicts the commands in `state` after `evicted_index` and up to `index`, and advances the former.
@@ -167,7 +184,10 @@ fn evict(state: &mut PersistentState<Bytes>, evicted_index: &mut u64, index: u64
 ///
 /// Cancel safe: it has no side effects.
 pub async fn has_replica(journal: &Journal) -> Result<bool, JournalError> {
-    Ok(!journal.read(META_KEYSPACE, 0..=0).await?.is_empty())
+    Ok(!journal
+        .read(META_KEYSPACE, HEADER..=HEADER)
+        .await?
+        .is_empty())
 }
 
 /// Like [`has_replica`], for the journal `name` in the `storage` of a stopped node. Blocks the
@@ -178,7 +198,15 @@ pub async fn has_replica(journal: &Journal) -> Result<bool, JournalError> {
 /// Returns [`JournalError`] if the journal cannot be read.
 pub fn has_stored_replica(storage: &mut impl Storage, name: &str) -> Result<bool, JournalError> {
     let metadata = OfflineStore::open(storage)?.read_all(name, META_KEYSPACE)?;
-    Ok(matches!(metadata[..], [(0, _), ..]))
+    Ok(matches!(metadata[..], [(HEADER, _), ..]))
+}
+
+/// The commands that [`StoredReplica::read`] keeps in memory.
+#[derive(Clone, Copy)]
+pub(super) enum Retention {
+    All,
+    /// Evicts the commands that the snapshot includes.
+    AfterSnapshot,
 }
 
 /// The decoded records of a replica's journal.
@@ -207,14 +235,19 @@ impl StoredReplica {
     /// bootstrapped.
     fn decode(metadata: &[(u64, Vec<u8>)], name: &str) -> Result<Option<Self>, StartError> {
         let (header, bootstrap_record, end) = match metadata {
-            [] | [(2, _)] => return Ok(None),
+            [] | [(REPLICA_ID, _)] => return Ok(None),
             [.., (ROLLED_BACK, index)] => {
                 let failure = FatalError::JournalRolledBack(decode(index)?);
                 return Err(StartError::JournalIncomplete(format!(
                     "log {name:?}: {failure}"
                 )));
             }
-            [(0, header), (1, bootstrap_record), .., (3, end)] => (header, bootstrap_record, end),
+            [
+                (HEADER, header),
+                (BOOTSTRAP, bootstrap_record),
+                ..,
+                (END_MARKER, end),
+            ] => (header, bootstrap_record, end),
             _ => {
                 return Err(StartError::JournalIncomplete(
                     "a metadata record is missing".to_owned(),
@@ -247,10 +280,10 @@ impl StoredReplica {
     /// Checks the entries against the end marker.
     fn check_end(&self) -> Result<(), StartError> {
         let last = self.last_entry().index;
-        if self.end != (last, self.header_checksum) {
+        let (expected, header_checksum) = self.end;
+        if last != expected || header_checksum != self.header_checksum {
             let reason = format!(
-                "its newest records are missing: it ends at entry {last}, expected {}",
-                self.end.0
+                "its newest records are missing: it ends at entry {last}, expected {expected}"
             );
             return Err(StartError::JournalIncomplete(reason));
         }
@@ -265,44 +298,44 @@ impl StoredReplica {
 
     /// Reads the journal `name` of a stopped replica, and verifies its entries and its snapshot.
     /// Returns `None` if the replica has not been bootstrapped.
-    /// Unless `keeps_all`, it evicts the commands that the snapshot includes.
     pub(super) fn read(
         store: &mut OfflineStore<'_>,
         name: &str,
-        keeps_all: bool,
+        retention: Retention,
     ) -> Result<Option<Self>, StartError> {
         let Some(mut this) = Self::decode(&store.read_all(name, META_KEYSPACE)?, name)? else {
             return Ok(None);
         };
 
-        let snapshot = this.state.snapshot.as_ref().filter(|_| !keeps_all);
-        let included = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
+        let index = snapshot_index(&this.state);
+        let evictable = match retention {
+            Retention::All => 0,
+            Retention::AfterSnapshot => index,
+        };
+
         let mut added = Ok(());
         let mut evicted = 0;
         store.for_each(name, ENTRIES_KEYSPACE, 0..=u64::MAX, |_, record| {
             if added.is_ok() {
                 added = this.add_entries(&record);
                 let last = this.last_entry().index;
-                evict(&mut this.state, &mut evicted, included.min(last));
+                evict(&mut this.state, &mut evicted, evictable.min(last));
             }
         })?;
 
         added?;
         this.check_end()?;
-        let state = &this.state;
 
+        let state = &this.state;
         let last = this.last_entry().index;
-        let snapshot = state.snapshot.as_ref();
-        let index = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
-        if last >= u64::MAX >> CHUNK_INDEX_BITS
-            || index > last
-            || state.compacted.index + state.entries.len() as u64 != last
-        {
+        let is_in_range = last < u64::MAX >> CHUNK_INDEX_BITS;
+        let has_gap = || state.compacted.index + state.entries.len() as u64 != last;
+        if !is_in_range || index > last || has_gap() {
             let reason = format!("entries before entry {last} are missing");
             return Err(StartError::JournalIncomplete(reason));
         }
 
-        if let Some(expected) = snapshot.map(|snapshot| snapshot.digest) {
+        if let Some(snapshot) = &state.snapshot {
             let mut actual = SnapshotDigest::default();
             let mut extend = |bytes: &[u8]| extend_digest(&mut actual, bytes);
             match this.snapshot_directory(store, name)? {
@@ -310,7 +343,7 @@ impl StoredReplica {
                 None => this.read_chunks(store, name, &mut extend)?,
             }
 
-            if actual != expected {
+            if actual != snapshot.digest {
                 let reason = format!("the snapshot at entry {index} is incomplete");
                 return Err(StartError::JournalIncomplete(reason));
             }
@@ -373,8 +406,8 @@ impl StoredReplica {
     ) -> WriteBatch {
         let index = self.last_entry().index + 1;
         let mut batch = WriteBatch::default();
-        batch.put(META_KEYSPACE, 1, encode(&(&self.log, &members)));
-        batch.put(META_KEYSPACE, 2, encode(&replica));
+        batch.put(META_KEYSPACE, BOOTSTRAP, encode(&(&self.log, &members)));
+        batch.put(META_KEYSPACE, REPLICA_ID, encode(&replica));
 
         let entry = Entry::<Bytes> {
             id: EntryId { term, index },
@@ -383,24 +416,25 @@ impl StoredReplica {
         };
         batch.put(ENTRIES_KEYSPACE, index, encode(&vec![entry]));
 
-        let voted_for = None;
         let state = PersistentState {
             group,
             replica,
-            hard_state: HardState { term, voted_for },
+            hard_state: HardState {
+                term,
+                voted_for: None,
+            },
             partial_snapshot: None,
             entries: Vec::new(),
             ..self.state
         };
 
-        let snapshot = state.snapshot.as_ref();
-        let snapshot = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
+        let snapshot = snapshot_index(&state);
         batch.delete_range(SNAPSHOTS_KEYSPACE, chunk_index(snapshot + 1, 0)..);
 
         let header = encode::<PersistentState<Bytes>>(&state);
         let end: EndMarker = (index, crc32c(&header));
-        batch.put(META_KEYSPACE, 0, header);
-        batch.put(META_KEYSPACE, 3, encode(&end));
+        batch.put(META_KEYSPACE, HEADER, header);
+        batch.put(META_KEYSPACE, END_MARKER, encode(&end));
 
         batch
     }
@@ -427,14 +461,18 @@ impl ReplicaJournal {
         }
 
         check_owner(&stored.state.replica, node)?;
-        let snapshot = stored.state.snapshot.as_ref();
-        let snapshot = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
 
+        let snapshot = snapshot_index(&stored.state);
         let mut first_indices = VecDeque::new();
         let mut evicted_index = 0;
         let mut next = 0;
-        while let records @ [_, ..] = &journal.read(ENTRIES_KEYSPACE, next..).await?[..] {
-            for (first, record) in records {
+        loop {
+            let records = journal.read(ENTRIES_KEYSPACE, next..).await?;
+            if records.is_empty() {
+                break;
+            }
+
+            for (first, record) in &records {
                 if (1..=snapshot).contains(first) {
                     evict(&mut stored.state, &mut evicted_index, first - 1);
                 }
@@ -453,7 +491,8 @@ impl ReplicaJournal {
             first_indices,
             initial_members: stored.initial_members,
             evicted_index,
-            next_eviction: (snapshot, 0),
+            applied_at_eviction: snapshot,
+            bytes_since_eviction: 0,
         }))
     }
 
@@ -461,17 +500,20 @@ impl ReplicaJournal {
     /// from the leader can resume.
     pub(super) async fn delete_unfinished_snapshots(&self) -> Result<(), JournalError> {
         let first = chunk_index(self.snapshot_index() + 1, 0);
-        if self
+        let has_chunks = !self
             .journal
             .read(SNAPSHOTS_KEYSPACE, first..)
             .await?
-            .is_empty()
-        {
+            .is_empty();
+        if !has_chunks {
             return Ok(());
         }
 
-        let partial = self.state.partial_snapshot.as_ref();
-        let partial = partial.map_or(0, |partial| partial.snapshot.last_included.index);
+        let partial = self
+            .state
+            .partial_snapshot
+            .as_ref()
+            .map_or(0, |partial| partial.snapshot.last_included.index);
         let mut batch = WriteBatch::default();
         batch.delete_range(SNAPSHOTS_KEYSPACE, first..chunk_index(partial, 0));
         batch.delete_range(SNAPSHOTS_KEYSPACE, first.max(chunk_index(partial + 1, 0))..);
@@ -486,7 +528,7 @@ impl ReplicaJournal {
         node: NodeName,
         journal_id: u64,
     ) -> Result<ReplicaId, StartError> {
-        if let [(_, stored)] = &journal.read(META_KEYSPACE, 2..=2).await?[..] {
+        if let [(_, stored)] = &journal.read(META_KEYSPACE, REPLICA_ID..=REPLICA_ID).await?[..] {
             let stored = decode(stored)?;
             check_owner(&stored, &node)?;
             return Ok(stored);
@@ -494,7 +536,7 @@ impl ReplicaJournal {
 
         let id = ReplicaId { node, journal_id };
         let mut batch = WriteBatch::default();
-        batch.put(META_KEYSPACE, 2, encode(&id));
+        batch.put(META_KEYSPACE, REPLICA_ID, encode(&id));
         journal.write(batch).await?;
 
         Ok(id)
@@ -513,12 +555,17 @@ impl ReplicaJournal {
             header_checksum: 0,
             first_indices: VecDeque::new(),
             evicted_index: 0,
-            next_eviction: (0, 0),
+            applied_at_eviction: 0,
+            bytes_since_eviction: 0,
         };
 
         let mut batch = WriteBatch::default();
         this.put_header(&mut batch);
-        batch.put(META_KEYSPACE, 1, encode(&(name, &this.initial_members)));
+        batch.put(
+            META_KEYSPACE,
+            BOOTSTRAP,
+            encode(&(name, &this.initial_members)),
+        );
         this.put_end_marker(&mut batch);
         this.journal.write(batch).await?;
 
@@ -566,8 +613,7 @@ impl ReplicaJournal {
 
     /// Returns the index of the latest snapshot that has been submitted, or 0.
     pub(super) fn snapshot_index(&self) -> u64 {
-        let snapshot = self.state.snapshot.as_ref();
-        snapshot.map_or(0, |snapshot| snapshot.last_included.index)
+        snapshot_index(&self.state)
     }
 
     /// Returns the members with which the log was bootstrapped.
@@ -580,7 +626,7 @@ impl ReplicaJournal {
         let entries = take(&mut self.state.entries);
         let header = encode(&self.state);
         self.header_checksum = crc32c(&header);
-        batch.put(META_KEYSPACE, 0, header);
+        batch.put(META_KEYSPACE, HEADER, header);
         self.state.entries = entries;
     }
 
@@ -590,7 +636,11 @@ impl ReplicaJournal {
 
     fn put_end_marker(&self, batch: &mut WriteBatch) {
         let end: EndMarker = (self.last_index(), self.header_checksum);
-        batch.put(META_KEYSPACE, 3, encode_with_size(&end, ENTRY_SIZE_HINT));
+        batch.put(
+            META_KEYSPACE,
+            END_MARKER,
+            encode_with_size(&end, ENTRY_SIZE_HINT),
+        );
     }
 
     /// Delivers `on_closed` to the calling actor when the journal closes.
@@ -606,7 +656,6 @@ impl ReplicaJournal {
         write: StorageWrite<Bytes>,
         notify: ActorRef<WriteCompleted>,
     ) -> Option<BoxFuture<'_, Result<(), JournalError>>> {
-        let mut batch = WriteBatch::default();
         let seq = write.seq;
         let last = self.last_index();
         let previous_snapshot = self.snapshot_index();
@@ -615,10 +664,10 @@ impl ReplicaJournal {
             .compaction
             .as_ref()
             .map(|compaction| compaction.compacted.index);
-
         let header_changed =
             write.hard_state.is_some() || compacted.is_some() || !write.chunks.is_empty();
 
+        let mut batch = WriteBatch::default();
         for chunk in &write.chunks {
             let index = chunk.snapshot.last_included.index;
             if chunk.offset == 0 {
@@ -650,7 +699,12 @@ impl ReplicaJournal {
         }
 
         if let Some(first) = first {
-            self.put_entries(first, first <= last, &mut batch);
+            let start = if first <= last {
+                self.delete_entries(first, &mut batch)
+            } else {
+                first
+            };
+            self.put_entries(start, &mut batch);
         }
 
         self.put_end_marker(&mut batch);
@@ -663,13 +717,12 @@ impl ReplicaJournal {
         let compacted = self.state.compacted.index;
         if self.state.entries.is_empty() {
             self.first_indices.clear();
-            return batch.delete_range(ENTRIES_KEYSPACE, ..);
+            batch.delete_range(ENTRIES_KEYSPACE, ..);
+            return;
         }
 
-        while self
-            .first_indices
-            .get(1)
-            .is_some_and(|next| *next <= compacted + 1)
+        while let Some(&next) = self.first_indices.get(1)
+            && next <= compacted + 1
         {
             self.first_indices.pop_front();
         }
@@ -679,18 +732,21 @@ impl ReplicaJournal {
         }
     }
 
-    /// Adds all entries from index `first` on to `batch`. If they `replace` existing entries, the
-    /// preceding record is rewritten too, because it may contain some of those.
-    fn put_entries(&mut self, mut first: u64, replace: bool, batch: &mut WriteBatch) {
-        if replace {
-            batch.delete_range(ENTRIES_KEYSPACE, first..);
-            while self.first_indices.back().is_some_and(|last| *last >= first) {
-                self.first_indices.pop_back();
-            }
-            first = self.first_indices.pop_back().unwrap_or(first);
+    /// Adds the deletion of the entries from index `first` on to `batch`. Returns the index from
+    /// which to write entries again, because the preceding record may contain deleted ones.
+    fn delete_entries(&mut self, first: u64, batch: &mut WriteBatch) -> u64 {
+        batch.delete_range(ENTRIES_KEYSPACE, first..);
+        while self.first_indices.back().is_some_and(|last| *last >= first) {
+            self.first_indices.pop_back();
         }
 
+        self.first_indices.pop_back().unwrap_or(first)
+    }
+
+    /// Adds all entries from index `first` on to `batch`, as one record.
+    fn put_entries(&mut self, first: u64, batch: &mut WriteBatch) {
         self.first_indices.push_back(first);
+
         let offset = first.saturating_sub(self.state.compacted.index + 1);
         let entries = &self.state.entries[offset as usize..];
         let sizes = entries.iter().map(|entry| match &entry.payload {
@@ -710,13 +766,15 @@ impl ReplicaJournal {
     /// Records that commands of `bytes` bytes were applied, up to `index`. If that evicts older
     /// commands from memory, returns the index of the last one.
     pub(super) fn record_applied(&mut self, index: u64, bytes: u64) -> Option<u64> {
-        self.next_eviction.1 += bytes;
-        if self.next_eviction.1 < EVICTION_INTERVAL_BYTES {
+        self.bytes_since_eviction += bytes;
+        if self.bytes_since_eviction < EVICTION_INTERVAL_BYTES {
             return None;
         }
 
-        let (previous, _) = std::mem::replace(&mut self.next_eviction, (index, 0));
-        // The record with the last applied entry stays, because `put_entries` may rewrite it.
+        self.bytes_since_eviction = 0;
+        let previous = std::mem::replace(&mut self.applied_at_eviction, index);
+
+        // The record with the last applied entry stays, because replacing entries may rewrite it.
         let last = previous.min(self.record_of(index)? - 1);
         evict(&mut self.state, &mut self.evicted_index, last);
         Some(last)

@@ -23,7 +23,7 @@ use super::state_machine::StateMachine;
 /// # async fn demo(log: ReplicatedLog<Sessions<KeyValue>>) -> Result<(), ProposeError> {
 /// let mut session = log.session().await?;
 /// session.propose(KvCommand::Put("price/apple".to_owned(), b"3".to_vec())).await?;
-/// let price = log.read(|it| it.state_machine().get("price/apple").cloned()).await?;
+/// let price = log.read(|state| state.state_machine().get("price/apple").cloned()).await?;
 /// assert_eq!(price.unwrap().value, b"3");
 /// # Ok(()) }
 /// ```
@@ -77,11 +77,10 @@ impl KeyValue {
         &'a self,
         prefix: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a Versioned)> {
-        let entries = self
-            .entries
-            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-        let entries = entries.map(|(key, value)| (&**key, &**value));
-        entries.take_while(move |(key, _)| key.starts_with(prefix))
+        self.entries
+            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded))
+            .map(|(key, value)| (&**key, &**value))
+            .take_while(move |(key, _)| key.starts_with(prefix))
     }
 }
 
@@ -99,16 +98,18 @@ impl StateMachine for KeyValue {
 
     fn write_snapshot(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
         writer.write(Self::STATE_VERSION, &(self.revision, self.entries.len()))?;
-        self.entries.iter().try_for_each(|(key, value)| {
-            writer.write(Self::STATE_VERSION, &(Arc::clone(key), Arc::clone(value)))
-        })
+        for (key, value) in &self.entries {
+            writer.write(Self::STATE_VERSION, &(Arc::clone(key), Arc::clone(value)))?;
+        }
+        Ok(())
     }
 
     fn read_snapshot(reader: &mut SnapshotReader<'_>) -> Result<Self, CodecError> {
         let (revision, count): (_, usize) =
             reader.read(Self::STATE_VERSION, |other| other.unsupported())?;
-        let entries = (0..count).map(|_| reader.read(Self::STATE_VERSION, |it| it.unsupported()));
-        let entries = entries.collect::<Result<_, _>>()?;
+        let entries = (0..count)
+            .map(|_| reader.read(Self::STATE_VERSION, |other| other.unsupported()))
+            .collect::<Result<_, _>>()?;
         Ok(Self { entries, revision })
     }
 
@@ -128,11 +129,13 @@ impl StateMachine for KeyValue {
         self.revision += 1;
         let version = self.revision;
         match value {
-            Some(value) => drop(
+            Some(value) => {
                 self.entries
-                    .insert(key.into(), Arc::new(Versioned { value, version })),
-            ),
-            None => drop(self.entries.remove(key.as_str())),
+                    .insert(key.into(), Arc::new(Versioned { value, version }));
+            }
+            None => {
+                self.entries.remove(key.as_str());
+            }
         }
 
         Ok(version)
@@ -192,10 +195,11 @@ impl KvActor {
     ) {
         let log = self.0.clone();
         spawn_reply(ctx, async move {
-            reply.send(match request {
+            let response = match request {
                 SessionRequest::Open => log.open_session().await.map(SessionResponse::Opened),
                 request => log.propose(&request).await,
-            });
+            };
+            reply.send(response);
         });
     }
 

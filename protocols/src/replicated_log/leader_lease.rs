@@ -120,13 +120,14 @@ impl Leadership {
             let changed = self.lease.changed();
             let expires_at = {
                 let state = self.lease.state.lock();
-                let is_elected = state.epoch == Some(self.epoch);
-                is_elected.then(|| self.lease.clock_origin + state.expires_at + grace_period)
+                if state.epoch != Some(self.epoch) {
+                    return;
+                }
+                self.lease.clock_origin + state.expires_at + grace_period
             };
-            let Some(expires_at) = expires_at.filter(|expires_at| Instant::now() < *expires_at)
-            else {
+            if Instant::now() >= expires_at {
                 return;
-            };
+            }
 
             select(pin!(sleep_until(expires_at)), pin!(changed)).await;
         }
@@ -159,6 +160,7 @@ impl LeaderLease {
     /// a leadership transfer or a membership change can give up the rest of the lease.
     pub fn extend(&self, expires_at: Duration) {
         let previous = replace(&mut self.state.lock().expires_at, expires_at);
+        // Waiters need no notification if the lease was still valid and is not shortened.
         let is_continuous = (self.clock_origin.elapsed()..=expires_at).contains(&previous);
         if !is_continuous {
             self.changed.notify_waiters();
@@ -186,9 +188,10 @@ impl LeaderLease {
     #[must_use]
     pub fn health(&self) -> Health {
         let state = self.state.lock();
-        match state.has_resigned {
-            true => Health::Withdrawn,
-            false => state.health,
+        if state.has_resigned {
+            Health::Withdrawn
+        } else {
+            state.health
         }
     }
 
@@ -209,8 +212,12 @@ impl LeaderLease {
     pub(super) fn start_singleton(&self, stop_grace: Duration) -> Option<RunningSingleton<'_>> {
         let mut state = self.state.lock();
         state.stop_grace = state.stop_grace.max(stop_grace);
-        state.singletons += usize::from(!state.must_stop_singletons);
-        (!state.must_stop_singletons).then(|| RunningSingleton(self))
+        if state.must_stop_singletons {
+            return None;
+        }
+
+        state.singletons += 1;
+        Some(RunningSingleton(self))
     }
 
     /// Stops this node's singletons gracefully and for good, and waits until they have stopped, for
@@ -257,8 +264,10 @@ impl LeaderLease {
     /// Returns a future that completes at the next leader change, or `None` if this node is the
     /// leader.
     pub(super) fn leader_changed(&self) -> Option<Notified<'_>> {
-        let is_leader = self.state.lock().epoch.is_some();
-        (!is_leader).then(|| self.leader_changed.notified())
+        if self.is_elected() {
+            return None;
+        }
+        Some(self.leader_changed.notified())
     }
 
     /// Returns a future that completes the next time this node gains or loses leadership.

@@ -117,7 +117,7 @@ impl<A: StateMachine> LogElectionExt for ReplicatedLog<A> {
             async move { log.leader().await }.boxed()
         };
         LeaderElection {
-            lease: Arc::clone(self.0.lease()),
+            lease: Arc::clone(self.backend.lease()),
             leader: Arc::new(leader),
         }
     }
@@ -218,8 +218,8 @@ impl LeaderElection {
 
             let factory = factory.clone();
             let current = leadership.clone();
-            let start = system.spawn(name, move || factory(current.clone()));
-            let start = pin!(start.into_future());
+            let spawn = system.spawn(name, move || factory(current.clone()));
+            let start = pin!(spawn.into_future());
 
             // Leadership can be lost while a slow actor is still starting.
             match select(start, pin!(leadership.lost())).await {

@@ -47,8 +47,11 @@ impl LearnerExpiry {
             }
         }
 
-        let has_expired =
-            |node: &NodeName| self.absent_ticks.get(node) >= Some(&self.timeout_ticks);
+        let has_expired = |node: &NodeName| {
+            self.absent_ticks
+                .get(node)
+                .is_some_and(|ticks| *ticks >= self.timeout_ticks)
+        };
         if current.is_joint() || !self.absent_ticks.keys().any(has_expired) {
             return None;
         }

@@ -31,14 +31,18 @@ impl StoppedReplica {
             replicas
                 .iter()
                 .enumerate()
-                .filter_map(|(index, it)| Some((index, &it.as_ref()?.0)))
+                .filter_map(|(index, replica)| Some((index, &replica.as_ref()?.0)))
         };
 
-        let latest = found().max_by_key(|(_, it)| (it.last_entry().term, it.last_entry().index));
+        let latest = found().max_by_key(|(_, replica)| {
+            let last = replica.last_entry();
+            (last.term, last.index)
+        });
         let Some((index, StoredReplica { log, state, .. })) = latest else {
             return Ok(None);
         };
-        if found().any(|(_, it)| it.state.group != state.group) {
+
+        if found().any(|(_, other)| other.state.group != state.group) {
             return Err("the data directories belong to different clusters".into());
         }
 
@@ -52,10 +56,16 @@ impl StoppedReplica {
             });
 
         let members = changed.unwrap_or(&state.configuration);
-        let voters = members.members().filter(|(_, kind)| kind.is_voting());
-        let (given, missing): (Vec<_>, Vec<_>) =
-            voters.partition(|(id, _)| found().any(|(_, it)| it.state.replica == **id));
-        if given.len() > missing.len() && (missing.is_empty() || !members.is_joint()) {
+        let is_given = |id: &ReplicaId| found().any(|(_, stored)| stored.state.replica == *id);
+        let (given, missing): (Vec<_>, Vec<_>) = members
+            .members()
+            .filter(|(_, kind)| kind.is_voting())
+            .partition(|(id, _)| is_given(id));
+
+        // A joint configuration has two majorities, so all of its voters are required.
+        let has_majority = given.len() > missing.len();
+        let has_quorum = has_majority && (missing.is_empty() || !members.is_joint());
+        if has_quorum {
             return Ok(Some(index));
         }
 
@@ -77,6 +87,7 @@ impl StoppedReplica {
         let name = self.log();
         let snapshot = replica.state.snapshot.as_ref();
         let index = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
+
         let mut state = if let Some(directory) = replica.snapshot_directory(store, name)? {
             let (records, files) = directory.split()?;
             let mut source = &records[..];
@@ -92,25 +103,20 @@ impl StoppedReplica {
                     written = file.write_all(chunk);
                 }
             })?;
-            written.and_then(|()| file.rewind())?;
+            written?;
+            file.rewind()?;
 
-            let source = &mut BufReader::new(file);
-            read_state(
-                &mut SnapshotReader::new(source, snapshot.length(), scratch),
-                index,
-            )?
+            let mut source = BufReader::new(file);
+            let mut reader = SnapshotReader::new(&mut source, snapshot.length(), scratch);
+            read_state(&mut reader, index)?
         } else {
             A::create(scratch)
         };
 
-        for entry in self
-            .0
-            .state
-            .entries
-            .into_iter()
-            .filter(|entry| entry.id.index > index)
-        {
-            if let Payload::Command(command) = &entry.payload {
+        for entry in self.0.state.entries {
+            if entry.id.index > index
+                && let Payload::Command(command) = &entry.payload
+            {
                 apply_command(&mut state, command)?;
             }
         }
@@ -149,7 +155,8 @@ impl StoppedReplica {
         AnyState::write(state, &mut writer)?;
 
         if let Some(directory) = writer.directory {
-            return Ok(directory.finish(FIRST_ENTRY.index)?.0);
+            let (digest, _) = directory.finish(FIRST_ENTRY.index)?;
+            return Ok(digest);
         }
 
         stage(&pending)?;

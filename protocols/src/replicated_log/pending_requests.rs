@@ -89,14 +89,21 @@ impl PendingRequests {
 
     /// Fails the reads that wait for an entry to be applied.
     pub(super) fn reject_waiting_reads(&mut self, error: &ProposeError) {
-        let reads = std::mem::take(&mut self.reads_by_index).into_values();
-        reads.flatten().for_each(|read| read(Err(error.clone())));
+        for read in std::mem::take(&mut self.reads_by_index)
+            .into_values()
+            .flatten()
+        {
+            read(Err(error.clone()));
+        }
     }
 
     /// Fails the requests with these IDs, whose outcome this replica will not learn.
     pub(super) fn abandon(&mut self, ids: impl IntoIterator<Item = u64>) {
-        let requests = ids.into_iter().filter_map(|id| self.take(id));
-        requests.for_each(|request| request.reject(ProposeError::Unknown));
+        for id in ids {
+            if let Some(request) = self.take(id) {
+                request.reject(ProposeError::Unknown);
+            }
+        }
     }
 
     /// Runs the reads that were waiting for entries up to `index`.
@@ -104,8 +111,9 @@ impl PendingRequests {
         while let Some(first) = self.reads_by_index.first_entry()
             && *first.key() <= index
         {
-            let reads = first.remove();
-            reads.into_iter().for_each(|read| read(Ok(state_machine)));
+            for read in first.remove() {
+                read(Ok(state_machine));
+            }
         }
     }
 }

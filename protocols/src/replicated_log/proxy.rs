@@ -80,7 +80,8 @@ impl<A: StateMachine> LogProxy<A> {
     /// Sets the nodes to which requests are sent. The proxy uses only existing connections.
     pub fn set_voters<'a>(&self, voters: impl IntoIterator<Item = &'a NodeName>) {
         if let Some(client) = &self.client {
-            client.set_voters(&voters.into_iter().map(NodeName::as_str).collect::<Vec<_>>());
+            let names: Vec<_> = voters.into_iter().map(NodeName::as_str).collect();
+            client.set_voters(&names);
         }
     }
 
@@ -123,7 +124,8 @@ impl<A: StateMachine> LogProxy<A> {
 
         let command = handle::encode::<A>(command)?;
         check_size(&command)?;
-        decode_response::<A>(&self.call(ProxyCall::Propose(command)).await?)
+        let response = self.call(ProxyCall::Propose(command)).await?;
+        decode_response::<A>(&response)
     }
 
     pub(crate) async fn read<Q: Query<State = A>>(
@@ -133,20 +135,20 @@ impl<A: StateMachine> LogProxy<A> {
         if let Some(replica) = self.replica() {
             let result = Arc::clone(query).run(&replica).await;
             let has_bad_files = matches!(result, Ok(Err(_)) | Err(ProposeError::Damaged(_)));
-
             let has_other_voter = || {
                 self.client
                     .as_ref()
                     .is_some_and(|client| client.voter_count() > 0)
             };
 
-            let is_forwarded = has_bad_files && has_other_voter() || self.was_withdrawn(&result);
+            let is_forwarded = (has_bad_files && has_other_voter()) || self.was_withdrawn(&result);
             if !is_forwarded {
                 return result;
             }
         }
 
-        decode(&self.call(ProxyCall::Query(encode(&**query)?)).await?).map(Ok)
+        let answer = self.call(ProxyCall::Query(encode(&**query)?)).await?;
+        decode(&answer).map(Ok)
     }
 
     /// Returns whether a local request has failed, and the replica is no longer set.
@@ -175,10 +177,8 @@ impl<A: StateMachine> LogProxy<A> {
             load: Arc::clone(&self.load),
             execute: Arc::new(move |call| {
                 let replica = replica.lock().clone()?;
-                Some((
-                    Arc::clone(&replica.0),
-                    Box::pin(execute::<Q>(replica, call)),
-                ))
+                let backend = Arc::clone(&replica.backend);
+                Some((backend, Box::pin(execute::<Q>(replica, call))))
             }),
         };
 
@@ -199,7 +199,7 @@ async fn execute<Q: Query>(
             // A committed command that does not decode would halt every replica.
             decode_command::<Q::State>(&command).map_err(ProposeError::InvalidCommand)?;
             // One attempt: if this node knows no leader, the client is better off with another.
-            let response = replica.0.propose(command).await?;
+            let response = replica.backend.propose(command).await?;
             encode_response::<Q::State>(&downcast(response))
         }
         ProxyCall::Query(query) => {
@@ -217,8 +217,9 @@ async fn execute<Q: Query>(
 }
 
 fn encode(value: &impl Serialize) -> Result<Bytes, ProposeError> {
-    let bytes = postcard::to_allocvec(value).map(Bytes::from);
-    bytes.map_err(|error| ProposeError::InvalidCommand(CodecError::new(error.to_string())))
+    postcard::to_allocvec(value)
+        .map(Bytes::from)
+        .map_err(|error| ProposeError::InvalidCommand(CodecError::new(error.to_string())))
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ProposeError> {

@@ -57,8 +57,9 @@ struct State {
     voters: Vec<Voter>,
     /// The highest term in which a leader was reported.
     term: u64,
-    /// The number of probes, and the time of the last. All slow requests share them.
-    probes: (usize, Option<Instant>),
+    /// The number of probes, which all slow requests share. It selects the next voter to probe.
+    probe_count: usize,
+    last_probe: Option<Instant>,
     warnings: WarningLimiter,
 }
 
@@ -217,20 +218,24 @@ impl Client {
     fn next_to_probe(&self) -> Option<Voter> {
         let others = {
             let mut state = self.state.lock();
-            let (count, last) = state.probes;
-            if last.is_some_and(|last| last.elapsed() < PROBE_INTERVAL) {
+            if state
+                .last_probe
+                .is_some_and(|last| last.elapsed() < PROBE_INTERVAL)
+            {
                 return None;
             }
 
-            state.probes = (count.wrapping_add(1), Some(Instant::now()));
+            let count = state.probe_count;
+            state.probe_count = count.wrapping_add(1);
+            state.last_probe = Some(Instant::now());
+
             let mut others = state.voters.get(1..)?.to_vec();
             let start = count.checked_rem(others.len())?;
             others.rotate_left(start);
-
             others
         };
 
-        others.into_iter().find(|it| it.server.is_connected())
+        others.into_iter().find(|voter| voter.server.is_connected())
     }
 
     /// Sends the next requests to `leader`, unless it is outdated or cannot be reached.

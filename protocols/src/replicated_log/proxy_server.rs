@@ -98,16 +98,21 @@ impl Actor for Server {
             return Ok(());
         };
 
-        let Some((replica, result)) = (self.execute)(call) else {
+        let Some((replica, execution)) = (self.execute)(call) else {
             reply.send((None, Err(ProposeError::NoLeader)));
             return Ok(());
         };
 
         let node = self.node.clone();
         ctx.spawn_task(async move {
-            let result = result.await.map(|bytes| Payload::new(bytes, permit));
+            let result = execution.await.map(|bytes| Payload::new(bytes, permit));
+
             // The lease saves the leader a message to its replica.
-            let leader = match replica.lease().leadership().and_then(|it| it.epoch()) {
+            let leader = match replica
+                .lease()
+                .leadership()
+                .and_then(|leadership| leadership.epoch())
+            {
                 Some(epoch) => Some(LeaderInfo {
                     node,
                     term: epoch.number(),
@@ -134,7 +139,10 @@ impl Payload {
 
         let chunks = std::iter::from_fn(move || {
             let _permit = &permit;
-            (!bytes.is_empty()).then(|| bytes.split_to(bytes.len().min(CHUNK_SIZE)))
+            if bytes.is_empty() {
+                return None;
+            }
+            Some(bytes.split_to(bytes.len().min(CHUNK_SIZE)))
         });
         Self::Chunks(RemoteStream::new(stream::iter(chunks)))
     }

@@ -103,11 +103,11 @@ impl RaftHandle {
 
     fn transfer_leader_boxed(&self, to: ReplicaId) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
-            let result = self
-                .driver
-                .tell(DriverMsg::Input(Input::TransferLeader(to)))
-                .await;
-            result.map_err(|_| ProposeError::Stopped)
+            let input = DriverMsg::Input(Input::TransferLeader(to));
+            self.driver
+                .tell(input)
+                .await
+                .map_err(|_| ProposeError::Stopped)
         })
     }
 
@@ -126,7 +126,7 @@ impl RaftHandle {
 
     fn status_boxed(&self) -> BoxFuture<'_, Result<RaftStatus, ProposeError>> {
         Box::pin(async move {
-            let status = DriverMsg::query(|raft: &SharedRaft, now| {
+            let query = DriverMsg::query(|raft: &SharedRaft, now| {
                 let raft = raft.lock();
                 RaftStatus {
                     id: raft.id().clone(),
@@ -141,8 +141,10 @@ impl RaftHandle {
                 }
             });
 
-            let status = self.driver.ask(status).await;
-            status.map_err(|_| ProposeError::Stopped)
+            self.driver
+                .ask(query)
+                .await
+                .map_err(|_| ProposeError::Stopped)
         })
     }
 
@@ -173,18 +175,25 @@ impl RaftHandle {
 
     /// Makes the replica take a snapshot, which frees the entries and the files before it.
     pub(crate) fn request_snapshot(&self) {
-        _ = (self.driver).try_tell(DriverMsg::Host(ReplicaMsg::TakeSnapshot));
+        _ = self
+            .driver
+            .try_tell(DriverMsg::Host(ReplicaMsg::TakeSnapshot));
     }
 
     /// Waits until the journal has all entries that are committed now.
     pub(super) async fn wait_until_persisted(&self) -> Result<(), ProposeError> {
         let committed = self.status().await?.commit_index;
-        let is_persisted = move |raft: &SharedRaft, _| raft.lock().persisted_index() >= committed;
+        let query = move |raft: &SharedRaft, _| raft.lock().persisted_index() >= committed;
         loop {
-            let is_persisted = self.driver.ask(DriverMsg::query(is_persisted)).await;
-            if is_persisted.map_err(|_| ProposeError::Stopped)? {
+            let is_persisted = self
+                .driver
+                .ask(DriverMsg::query(query))
+                .await
+                .map_err(|_| ProposeError::Stopped)?;
+            if is_persisted {
                 return Ok(());
             }
+
             // Only a backup waits for this, so it is not worth a notification after each write.
             sleep(Duration::from_millis(10)).await;
         }
@@ -200,7 +209,9 @@ impl RaftHandle {
         &self,
         make_message: impl FnOnce(Reply<Result<R, ProposeError>>) -> ReplicaMsg,
     ) -> BoxFuture<'_, Result<R, ProposeError>> {
-        let request = (self.driver).ask(|reply| DriverMsg::Host(make_message(reply)));
+        let request = self
+            .driver
+            .ask(|reply| DriverMsg::Host(make_message(reply)));
         Box::pin(request.unwrap_or_else(|error| match self.halted.get() {
             Some(cause) => Err(ProposeError::Halted(cause.clone())),
             None => Err(map_ask_error(&error)),
@@ -209,8 +220,11 @@ impl RaftHandle {
 }
 
 fn map_ask_error(error: &AskError) -> ProposeError {
+    if matches!(error, AskError::Stopped) {
+        return ProposeError::Stopped;
+    }
+
     match error.outcome() {
-        _ if matches!(error, AskError::Stopped) => ProposeError::Stopped,
         Outcome::Refused if Deadline::current().is_some_and(Deadline::is_expired) => {
             ProposeError::DeadlineExceeded
         }
@@ -275,10 +289,12 @@ impl AnyBackend for RaftHandle {
     }
 
     fn changed(&self) -> BoxFuture<'static, ()> {
+        // Created before the check, so that a replica that stops in between still completes it.
         let changed = Arc::clone(&self.changed).notified_owned();
-        match self.lease.is_closed() {
-            true => sleep(POLL_INTERVAL).boxed(),
-            false => changed.boxed(),
+        if self.lease.is_closed() {
+            sleep(POLL_INTERVAL).boxed()
+        } else {
+            changed.boxed()
         }
     }
 
@@ -287,7 +303,9 @@ impl AnyBackend for RaftHandle {
     }
 
     fn health_changed(&self) {
-        _ = (self.driver).try_tell(DriverMsg::Host(ReplicaMsg::HealthChanged));
+        _ = self
+            .driver
+            .try_tell(DriverMsg::Host(ReplicaMsg::HealthChanged));
     }
 
     fn election_timeout(&self) -> Duration {

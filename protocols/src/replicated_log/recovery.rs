@@ -26,7 +26,7 @@ use greenroom_protocols_core::sharding::stable_hash;
 
 use super::error::StartError;
 use super::handle::read_with_retry;
-use super::journal::{StoredReplica, describe_replica};
+use super::journal::{Retention, StoredReplica, describe_replica};
 use super::raft_handle::RaftHandle;
 use crate::journal::{
     Journal, OWNER_KEYSPACE, OfflineStore, WriteBatch, cluster_id_of, token_floor,
@@ -38,8 +38,7 @@ pub(super) fn set_backup_barrier(journal: &Journal, log: Arc<RaftHandle>) {
     journal.set_barrier(Arc::new(move || {
         let log = Arc::clone(&log);
         async move {
-            let read = read_with_retry(&*log, Box::new(|| Box::new(|_| Box::new(()))));
-            read.await?;
+            read_with_retry(&*log, Box::new(|| Box::new(|_| Box::new(())))).await?;
             log.wait_until_persisted().await?;
             Ok::<_, Failure>(())
         }
@@ -77,7 +76,7 @@ impl StoppedReplica {
         store: &mut OfflineStore<'_>,
         name: &str,
     ) -> Result<Option<Self>, StartError> {
-        Ok(StoredReplica::read(store, name, false)?.map(Self))
+        Ok(StoredReplica::read(store, name, Retention::AfterSnapshot)?.map(Self))
     }
 
     pub(crate) fn log(&self) -> &str {
@@ -115,9 +114,9 @@ impl StoppedReplica {
             node: node.clone(),
             journal_id,
         };
-        let members = members.iter().map(|(node, kind)| (replica(node), *kind));
+        let members =
+            Configuration::new(members.iter().map(|(node, kind)| (replica(node), *kind)))?;
 
-        let members = Configuration::new(members)?;
         let owner = describe_replica(&self.0.log, node);
         let mut batch = self.0.move_to_group(group, replica(node), members, term);
         batch.put(OWNER_KEYSPACE, 1, owner.into_bytes());

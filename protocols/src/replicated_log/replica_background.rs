@@ -28,7 +28,10 @@ impl ReplicaHost {
             && !self.repair.is_state_lost()
             && index > snapshots.latest_index;
 
-        let Some(state_machine) = self.state_machine.take_if(|_| is_due) else {
+        if !is_due {
+            return Ok(());
+        }
+        let Some(state_machine) = self.state_machine.take() else {
             return Ok(());
         };
 
@@ -43,12 +46,8 @@ impl ReplicaHost {
             }
         })?;
 
-        let indices = (snapshots.latest_index, index);
-        let save = snapshots
-            .store
-            .clone()
-            .save(state_machine, release, indices);
-
+        let store = snapshots.store.clone();
+        let save = store.save(state_machine, release, snapshots.latest_index, index);
         snapshots.save = Some(ctx.pipe_to_self(save, move |result| match result {
             Ok(Err(_)) => DriverMsg::Input(Input::PersistFailed(0)),
             Ok(Ok(saved)) => Background::into_message(Ok(Background::Saved(index, saved))),
@@ -88,8 +87,7 @@ impl ReplicaHost {
             }
             Background::Restored(index, loaded) => {
                 let loaded = loaded?;
-                let schedule = &mut self.snapshots.schedule;
-                schedule.on_loaded(&loaded);
+                self.snapshots.schedule.on_loaded(&loaded);
                 self.applied_index = index;
                 self.snapshots.is_restoring = false;
                 self.logger.snapshot_installed(index);
@@ -142,16 +140,22 @@ impl ReplicaHost {
             && !snapshots.is_restoring
             // Otherwise, Raft has adopted a snapshot that it has not begun to persist.
             && self.journal.snapshot_index() == raft.snapshot_index();
+        if !is_unused {
+            return Ok(());
+        }
 
         // Raft may have ignored the last snapshot that was saved.
-        let latest = self.journal.state().snapshot.as_deref();
-        let latest = latest.map_or(0, |latest| latest.last_included.index);
+        let latest = self.journal.snapshot_index();
         let last = latest.max(snapshots.saved_index);
-        let is_due = |index: &mut u64| is_unused && *index < last;
-        if let Some(cleaned) = snapshots.cleaned_index.take_if(is_due) {
+
+        // `cleaned_index` is `None` during a removal, so that only one runs at a time.
+        if let Some(cleaned) = snapshots.cleaned_index.take_if(|index| *index < last) {
             let remove = snapshots.store.clone().remove_obsolete(latest, Some(last));
             ctx.pipe_to_self(remove, move |result| {
-                let index = result.and_then(|is_done| Ok(if is_done? { last } else { cleaned }));
+                let index = result.and_then(|removed| {
+                    let is_done = removed?;
+                    Ok(if is_done { last } else { cleaned })
+                });
                 Background::into_message(index.map(Background::Cleaned))
             })?;
         }
@@ -186,9 +190,9 @@ impl ReplicaHost {
             match step {
                 LoaderStep::Send(message) => self.send_raft(message, ctx)?,
                 LoaderStep::Read(index) => {
-                    ctx.pipe_to_self(self.journal.read_entries(index), move |entries| {
+                    ctx.pipe_to_self(self.journal.read_entries(index), move |result| {
                         let read =
-                            entries.and_then(|entry| Ok(Background::EntriesRead(index, entry?)));
+                            result.and_then(|entries| Ok(Background::EntriesRead(index, entries?)));
                         Background::into_message(read)
                     })?;
                 }
@@ -204,19 +208,20 @@ impl ReplicaHost {
         request: SnapshotChunkRequest,
         ctx: &mut ReplicaContext,
     ) -> ActorResult {
-        let chunk = self.snapshots.store.clone().read_chunk(request.clone());
-        ctx.pipe_to_self(chunk, move |chunk| {
-            if let Ok(Err(StartError::JournalIncomplete(reason))) = chunk {
+        let read = self.snapshots.store.clone().read_chunk(request.clone());
+        ctx.pipe_to_self(read, move |result| {
+            if let Ok(Err(StartError::JournalIncomplete(reason))) = result {
                 let damaged = Background::ChunkDamaged(request, Damage::of_file(reason));
                 return Background::into_message(Ok(damaged));
             }
 
-            let chunk = chunk.map_err(|error| error.to_string());
-            let chunk = chunk.and_then(|chunk| chunk.map_err(|error| error.to_string()));
-            let chunk = chunk.unwrap_or_else(|error| {
-                tracing::error!(error, "failed to read a Raft snapshot chunk for a follower");
-                None
-            });
+            let chunk = result
+                .map_err(|error| error.to_string())
+                .and_then(|chunk| chunk.map_err(|error| error.to_string()))
+                .unwrap_or_else(|error| {
+                    tracing::error!(error, "failed to read a Raft snapshot chunk for a follower");
+                    None
+                });
             DriverMsg::Input(Input::SnapshotChunkLoaded(request, chunk))
         })?;
 
@@ -245,8 +250,8 @@ impl ReplicaHost {
 
         let index = snapshot.last_included.index;
         let load = snapshots.store.clone().restore(snapshot, previous);
-        ctx.pipe_to_self(load, move |state_machine| {
-            Background::into_message(state_machine.map(|it| Background::Restored(index, it)))
+        ctx.pipe_to_self(load, move |result| {
+            Background::into_message(result.map(|loaded| Background::Restored(index, loaded)))
         })?;
 
         Ok(())

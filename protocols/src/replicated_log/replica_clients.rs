@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use greenroom::{ActorResult, Failure, Reply};
 use greenroom_protocols_core::ConfigExt;
-use greenroom_protocols_core::raft::{Input, Raft};
+use greenroom_protocols_core::raft::{Input, Raft, ReplicaId};
 
 use super::error::ProposeError;
 use super::pending_requests::{PendingRequest, ProposeReply, ReadCallback};
@@ -25,6 +25,15 @@ pub(super) fn check_size(command: &[u8]) -> Result<(), ProposeError> {
     Ok(())
 }
 
+/// Returns the leader, unless it is unknown or this replica itself.
+pub(super) fn other_leader(raft: &Raft<Bytes>) -> Option<&ReplicaId> {
+    if raft.is_leader() {
+        None
+    } else {
+        raft.leader()
+    }
+}
+
 impl ReplicaHost {
     /// Proposes a local client's command, forwarding it if another replica is the leader.
     pub(super) fn propose(
@@ -34,7 +43,7 @@ impl ReplicaHost {
         raft: &Raft<Bytes>,
         ctx: &mut ReplicaContext,
     ) -> Result<Option<Input<Bytes>>, Failure> {
-        let Some(leader) = raft.leader().filter(|_| !raft.is_leader()) else {
+        let Some(leader) = other_leader(raft) else {
             return Ok(self.propose_local(command, reply));
         };
 
@@ -56,19 +65,17 @@ impl ReplicaHost {
     ) -> Option<Input<Bytes>> {
         // The follower may run another release, and a committed command that does not decode halts
         // every replica.
-        let decode =
-            |()| (self.state_type.check_command)(&command).map_err(ProposeError::InvalidCommand);
-        match check_size(&command).and_then(decode) {
-            Ok(()) => {
-                let encode = self.state_type.encode_response;
-                let reply = reply.adapt(move |response: Result<_, _>| encode(response?));
-                self.propose_local(command, reply)
-            }
-            Err(error) => {
-                reply.send(Err(error));
-                None
-            }
+        let checked = check_size(&command).and_then(|()| {
+            (self.state_type.check_command)(&command).map_err(ProposeError::InvalidCommand)
+        });
+        if let Err(error) = checked {
+            reply.send(Err(error));
+            return None;
         }
+
+        let encode = self.state_type.encode_response;
+        let reply = reply.adapt(move |response: Result<_, _>| encode(response?));
+        self.propose_local(command, reply)
     }
 
     /// Returns the input that proposes `command`. Raft rejects it unless this replica is the
@@ -86,6 +93,22 @@ impl ReplicaHost {
         })
     }
 
+    /// Checks that this replica can accept another read. While the state machine is away, the read
+    /// is added to the backlog.
+    fn admit_read(&mut self) -> Result<(), ProposeError> {
+        if let Some(error) = self.repair.refusal() {
+            return Err(error);
+        }
+        if self.snapshots.is_backlog_full() {
+            return Err(ProposeError::Overloaded);
+        }
+
+        if self.state_machine.is_none() {
+            self.snapshots.backlog += REQUEST_OVERHEAD;
+        }
+        Ok(())
+    }
+
     /// Starts a linearizable read. The leader serves it itself. A follower requests the leader's
     /// read index, and serves the read once it has applied that index (Raft thesis, 6.4).
     pub(super) fn read(
@@ -94,20 +117,14 @@ impl ReplicaHost {
         raft: &Raft<Bytes>,
         ctx: &mut ReplicaContext,
     ) -> Result<Option<Input<Bytes>>, Failure> {
-        let overload = (self.snapshots.is_backlog_full()).then_some(ProposeError::Overloaded);
-        if let Some(error) = self.repair.refusal().or(overload) {
+        if let Err(error) = self.admit_read() {
             read(Err(error));
             return Ok(None);
         }
 
-        if self.state_machine.is_none() {
-            self.snapshots.backlog += REQUEST_OVERHEAD;
-        }
-
         if raft.is_leader() {
-            return Ok(Some(Input::Read(
-                self.pending.add(PendingRequest::Read(read)),
-            )));
+            let id = self.pending.add(PendingRequest::Read(read));
+            return Ok(Some(Input::Read(id)));
         }
 
         self.queued_reads.push(read);
@@ -120,16 +137,10 @@ impl ReplicaHost {
 
     /// Runs `read` on the state as it is, once no snapshot task holds the state machine.
     pub(super) fn read_local(&mut self, read: ReadCallback) {
-        let overload = (self.snapshots.is_backlog_full()).then_some(ProposeError::Overloaded);
-        if let Some(error) = self.repair.refusal().or(overload) {
-            return read(Err(error));
+        match self.admit_read() {
+            Ok(()) => self.read_at(0, read),
+            Err(error) => read(Err(error)),
         }
-
-        if self.state_machine.is_none() {
-            self.snapshots.backlog += REQUEST_OVERHEAD;
-        }
-
-        self.read_at(0, read);
     }
 
     /// Sends one `ReadIndex` request to the leader for all queued reads.
@@ -149,8 +160,9 @@ impl ReplicaHost {
         let leader = raft.leader();
         let Some(channels) = leader.and_then(|leader| self.peers.get(&leader.node)) else {
             // No lookup is needed here: responding to the leader's messages schedules one.
-            let reject = |read: ReadCallback| read(Err(ProposeError::NoLeader));
-            reads.into_iter().for_each(reject);
+            for read in reads {
+                read(Err(ProposeError::NoLeader));
+            }
             return Ok(());
         };
 
@@ -163,12 +175,12 @@ impl ReplicaHost {
                 .await
         };
 
-        ctx.pipe_to_self(request, |index| {
-            let index = index.ok().and_then(Result::ok);
-            DriverMsg::Host(ReplicaMsg::ReadIndexReceived(
-                index.unwrap_or(Err(ProposeError::NoLeader)),
-                reads,
-            ))
+        ctx.pipe_to_self(request, |result| {
+            let index = match result {
+                Ok(Ok(response)) => response,
+                _ => Err(ProposeError::NoLeader),
+            };
+            DriverMsg::Host(ReplicaMsg::ReadIndexReceived(index, reads))
         })?;
 
         Ok(())
@@ -192,7 +204,8 @@ impl ReplicaHost {
     /// Runs `read` once the state machine is present and has applied the entry at `index`.
     pub(super) fn read_at(&mut self, index: u64, read: ReadCallback) {
         if let Some(error) = self.repair.refusal() {
-            return read(Err(error));
+            read(Err(error));
+            return;
         }
 
         match self.state_machine.as_deref() {

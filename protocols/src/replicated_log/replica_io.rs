@@ -32,6 +32,7 @@ use super::leader_lease::LeaderLease;
 use super::learner_expiry::LearnerExpiry;
 use super::pending_requests::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
 use super::recovery::{is_recovery_term, with_original_scope};
+use super::replica_clients::other_leader;
 use super::replica_repair::{Repair, Verified, VerifyReply};
 use super::rpc::{BootstrapState, ReplicaRpc};
 use super::shared_raft::{ReplicaCore, SharedRaft};
@@ -119,9 +120,10 @@ pub(super) struct ReplicaHost {
     /// The recipient of journal write results. Set when the actor starts.
     pub(super) write_completions: Option<ActorRef<WriteCompleted>>,
     pub(super) publish: PublishFn,
-    /// The role, such as voter or learner, that this replica requests when it joins the Raft group,
-    /// and the peers that it sends the request to.
-    pub(super) join_as: (MemberKind, Vec<NodeName>),
+    /// The role, such as voter or learner, that this replica requests when it joins the Raft group.
+    pub(super) join_kind: MemberKind,
+    /// The configured initial members, without this node.
+    pub(super) initial_peers: Vec<NodeName>,
     pub(super) peers: Peers,
     pub(super) state_type: StateType,
     /// `None` while a background task takes or restores a snapshot.
@@ -234,16 +236,16 @@ impl ReplicaHost {
         ctx: &mut ReplicaContext,
     ) -> ActorResult {
         let to = message.to.node.clone();
-        (self.peers).send_or_hold(&to, ReplicaRpc::Raft(Opaque(Box::new(message))));
+        let rpc = ReplicaRpc::Raft(Opaque(Box::new(message)));
+        self.peers.send_or_hold(&to, rpc);
         self.spawn_resolves(ctx)
     }
 
     /// Starts a lookup for each initial member that is not yet resolved.
     fn resolve_initial_members(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
-        self.join_as
-            .1
-            .iter()
-            .for_each(|name| self.peers.ensure_resolved(name));
+        for name in &self.initial_peers {
+            self.peers.ensure_resolved(name);
+        }
         self.spawn_resolves(ctx)
     }
 
@@ -251,13 +253,13 @@ impl ReplicaHost {
     /// then from another cluster, and this replica could never commit anything.
     fn check_journal(&self) -> Result<(), StartError> {
         // Use the configured members: the membership in a suspect journal cannot be trusted.
-        let initial_members = &self.join_as.1;
-        let mismatched = initial_members
+        let names: Vec<_> = self
+            .initial_peers
             .iter()
-            .filter(|name| self.peers.group_mismatches.contains(name));
-        let names: Vec<_> = mismatched.map(NodeName::as_str).collect();
-
-        if names.len() <= initial_members.len() / 2 {
+            .filter(|name| self.peers.group_mismatches.contains(name))
+            .map(NodeName::as_str)
+            .collect();
+        if names.len() <= self.initial_peers.len() / 2 {
             return Ok(());
         }
 
@@ -271,11 +273,9 @@ impl ReplicaHost {
     /// Spawns a task for each scheduled peer lookup.
     fn spawn_resolves(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
         while let Some((name, resolve)) = self.peers.next_resolve(&ctx.system()) {
-            ctx.pipe_to_self(resolve, |resolution| {
-                DriverMsg::Host(ReplicaMsg::PeerResolved(
-                    name,
-                    resolution.unwrap_or(Resolution::Unreachable),
-                ))
+            ctx.pipe_to_self(resolve, |result| {
+                let resolution = result.unwrap_or(Resolution::Unreachable);
+                DriverMsg::Host(ReplicaMsg::PeerResolved(name, resolution))
             })?;
         }
 
@@ -309,6 +309,7 @@ impl ReplicaHost {
             && let Some(rest) = split_long_batch(&mut committed)
         {
             self.apply_batch(replace(&mut committed, rest), ctx)?;
+
             // Sending the state machine through the mailbox lets heartbeats pass.
             if let Some(state_machine) = self.state_machine.take() {
                 let released = Background::Released(state_machine);
@@ -325,8 +326,11 @@ impl ReplicaHost {
         committed: CommittedEntries<Bytes>,
         ctx: &mut ReplicaContext,
     ) -> ActorResult {
-        let entries = committed.entries.iter();
-        let bytes = entries.map(|entry| u64::from(entry.command_size)).sum();
+        let bytes = committed
+            .entries
+            .iter()
+            .map(|entry| u64::from(entry.command_size))
+            .sum();
         let Some(state_machine) = self.state_machine.as_deref_mut() else {
             self.snapshots.backlog += bytes + committed.entries.len() as u64 * REQUEST_OVERHEAD;
             self.snapshots.deferred.push_back(Output::Apply(committed));
@@ -344,6 +348,7 @@ impl ReplicaHost {
             let index = entry.id.index;
             let proposal = proposals.next_if(|(proposal_index, _)| *proposal_index == index);
             let request = proposal.and_then(|(_, id)| self.pending.take(id));
+
             let response = match &entry.payload {
                 Payload::Command(command) => {
                     let response = match state_machine.apply(command, request.is_some()) {
@@ -356,9 +361,12 @@ impl ReplicaHost {
 
                     self.repair.check(state_machine)?;
                     if self.repair.is_state_lost() {
-                        (request.into_iter()).for_each(|it| it.reject(ProposeError::Unknown));
+                        if let Some(request) = request {
+                            request.reject(ProposeError::Unknown);
+                        }
                         self.pending.abandon(proposals.map(|(_, id)| id));
                         self.reject_waiting_reads();
+
                         // If the mailbox is full, the next tick does the same.
                         _ = ctx.myself().try_tell(DriverMsg::Host(ReplicaMsg::Damaged));
                         return Ok(());
@@ -421,8 +429,9 @@ impl ReplicaHost {
                 self.advance_entry_loader(ctx)?;
             }
             Output::Apply(committed) => {
-                let last = committed.entries.last();
-                self.committed_index = last.map_or(self.committed_index, |entry| entry.id.index);
+                if let Some(last) = committed.entries.last() {
+                    self.committed_index = last.id.index;
+                }
                 self.apply(committed, ctx)?;
             }
             Output::RestoreSnapshot(snapshot) => {
@@ -446,10 +455,9 @@ impl ReplicaHost {
             }
             Output::LoadSnapshotChunk(request) => self.load_snapshot_chunk(request, ctx)?,
             Output::Refused { id, reason } => {
-                let request = self.pending.take(id);
-                request
-                    .into_iter()
-                    .for_each(|request| request.reject(reason.clone().into()));
+                if let Some(request) = self.pending.take(id) {
+                    request.reject(reason.into());
+                }
             }
             Output::Unknown(ids) => self.pending.abandon(ids),
             Output::Persist(_) | Output::Event(_) => {
@@ -495,7 +503,9 @@ impl ReplicaHost {
             return Err(reason.into());
         }
 
-        if let (Some(publisher), Some(event)) = (&self.publisher, RaftEvent::from_machine(event)) {
+        if let Some(event) = RaftEvent::from_machine(event)
+            && let Some(publisher) = &self.publisher
+        {
             // If about a thousand events are already queued, this one becomes a dead letter.
             let _ = publisher.try_tell(event);
         }
@@ -506,32 +516,30 @@ impl ReplicaHost {
     /// Handles an RPC from a peer, and returns the resulting input for the Raft core, if any.
     fn handle_rpc(&mut self, rpc: ReplicaRpc, raft: &Raft<Bytes>) -> Option<Input<Bytes>> {
         match rpc {
-            ReplicaRpc::Raft(message) => {
-                if message.0.group == self.journal.state().group {
-                    self.replacement.observe(&message.0, raft);
+            ReplicaRpc::Raft(Opaque(message)) => {
+                if message.group == self.journal.state().group {
+                    self.replacement.observe(&message, raft);
                     if let Some(learners) = &mut self.learners {
                         learners.has_received = true;
                     }
                 }
 
-                let is_accepted = self.snapshots.accepts(&message.0, self.repair.lacks_room);
-                is_accepted.then_some(Input::Received(*message.0))
+                let is_accepted = self.snapshots.accepts(&message, self.repair.lacks_room);
+                is_accepted.then_some(Input::Received(*message))
             }
             ReplicaRpc::Propose(command, reply) => self.propose_forwarded(command, reply),
-            ReplicaRpc::ReadIndex(reply) => Some(Input::Read(
-                self.pending.add(PendingRequest::ReadIndex(reply)),
-            )),
+            ReplicaRpc::ReadIndex(reply) => {
+                let id = self.pending.add(PendingRequest::ReadIndex(reply));
+                Some(Input::Read(id))
+            }
             ReplicaRpc::Identify(reply) => {
                 let initial_members = self.journal.initial_members().clone();
                 let group = self.journal.state().group;
-                reply.send(BootstrapState::Initialized(Opaque((
-                    group,
-                    initial_members,
-                ))));
-
+                let info = Opaque((group, initial_members));
+                reply.send(BootstrapState::Initialized(info));
                 None
             }
-            ReplicaRpc::Join(request) => match raft.leader().filter(|_| !raft.is_leader()) {
+            ReplicaRpc::Join(request) => match other_leader(raft) {
                 // The sender may not know a leader that became a voter later. It retries on loss.
                 Some(leader) => {
                     let _ = self.peers.send(&leader.node, ReplicaRpc::Join(request));
@@ -572,6 +580,16 @@ impl ReplicaHost {
         raft: &Raft<Bytes>,
         ctx: &mut ReplicaContext,
     ) -> Result<Option<Input<Bytes>>, Failure> {
+        // A journal that waits for a file descriptor is excused, because failing it would stop all
+        // replicas at the same entry.
+        let is_stalled = self
+            .disk_watchdog
+            .check_stalled(raft.persisted_seq(), are_descriptors_exhausted);
+        if is_stalled {
+            tracing::error!("the journal has completed no write for 10 s: check its storage");
+            return Ok(Some(Input::PersistFailed(raft.persisted_seq() + 1)));
+        }
+
         self.replacement.check(raft)?;
         if let Some(state_machine) = self.state_machine.as_deref() {
             self.repair.check(state_machine)?;
@@ -591,18 +609,21 @@ impl ReplicaHost {
 
         // Connect to all members in advance: the leader may not know this node's address, and an
         // election needs all connections at once.
-        let members = raft.configuration().members();
-        for (other, _) in members.filter(|(it, _)| it.node != raft.id().node) {
-            self.peers.ensure_resolved(&other.node);
+        for (member, _) in raft.configuration().members() {
+            if member.node != raft.id().node {
+                self.peers.ensure_resolved(&member.node);
+            }
         }
 
         self.resolve_initial_members(ctx)?;
         self.request_join(raft, ctx)?;
 
-        // `HealthChanged` is dropped if the mailbox is full.
-        let input = self.report_damage(raft)?;
-        let input = input.or_else(|| self.update_health(raft));
-        Ok(input.or_else(|| self.remove_expired_learners(raft)))
+        // This also checks the health, because `HealthChanged` is dropped if the mailbox is full.
+        let input = self
+            .report_damage(raft)?
+            .or_else(|| self.update_health(raft))
+            .or_else(|| self.remove_expired_learners(raft));
+        Ok(input)
     }
 
     fn dispatch(
@@ -640,14 +661,6 @@ impl ReplicaHost {
             ReplicaMsg::SystemFailed => ctx.stop(),
             ReplicaMsg::Background(result) => return self.handle_background(*result, raft, ctx),
             ReplicaMsg::HealthChanged => return Ok(self.update_health(raft)),
-            // A journal that waits for a file descriptor would stop all replicas at the same entry.
-            ReplicaMsg::Tick
-                if (self.disk_watchdog)
-                    .check_stalled(raft.persisted_seq(), are_descriptors_exhausted) =>
-            {
-                tracing::error!("the journal has completed no write for 10 s: check its storage");
-                return Ok(Some(Input::PersistFailed(raft.persisted_seq() + 1)));
-            }
             ReplicaMsg::Tick => return self.tick(raft, ctx),
         }
 
@@ -667,7 +680,9 @@ impl Host for ReplicaHost {
     type Message = ReplicaMsg;
 
     async fn started(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
-        (self.publish)(&ctx.adapt(|rpc| DriverMsg::Host(ReplicaMsg::Rpc(rpc)))?);
+        let from_rpc = |rpc| DriverMsg::Host(ReplicaMsg::Rpc(rpc));
+        (self.publish)(&ctx.adapt(from_rpc)?);
+
         if let Some(heartbeats) = &self.heartbeats {
             heartbeats.register(self.journal.state().group, &self.core, ctx.myself());
         }
@@ -675,10 +690,12 @@ impl Host for ReplicaHost {
         let events = self.events.clone();
         let publisher = ctx.spawn("event-publisher", move || EventPublisher(events.clone()));
         self.publisher = Some(publisher.await?);
+
         ctx.pipe_to_self(ctx.system().failed(), |_| {
             DriverMsg::Host(ReplicaMsg::SystemFailed)
         })?;
         self.resolve_initial_members(ctx)?;
+
         self.journal
             .watch(ctx, DriverMsg::Input(Input::PersistFailed(0)));
 
@@ -689,7 +706,8 @@ impl Host for ReplicaHost {
             })
         })?);
 
-        Ok(ctx.set_interval("tick", TICK_INTERVAL, || DriverMsg::Host(ReplicaMsg::Tick))?)
+        ctx.set_interval("tick", TICK_INTERVAL, || DriverMsg::Host(ReplicaMsg::Tick))?;
+        Ok(())
     }
 
     async fn handle_message(
@@ -705,9 +723,11 @@ impl Host for ReplicaHost {
     }
 
     fn after_outputs(&mut self) {
-        if replace(&mut self.announced_index, self.applied_index) != self.applied_index {
+        if self.announced_index != self.applied_index {
+            self.announced_index = self.applied_index;
             self.changed.notify_waiters();
         }
+
         if let Some(heartbeats) = &self.heartbeats {
             heartbeats.adopt_if_idle(&self.core);
         }
@@ -729,9 +749,10 @@ impl Host for ReplicaHost {
         ctx: &mut ReplicaContext,
     ) -> impl Future<Output = ActorResult> + Send {
         match output {
-            Output::Persist(write) => {
-                (self.persist(write)).map_or(Either::Left(ready(Ok(()))), Either::Right)
-            }
+            Output::Persist(write) => match self.persist(write) {
+                Some(wait) => Either::Right(wait),
+                None => Either::Left(ready(Ok(()))),
+            },
             Output::Event(event) => Either::Right(self.handle_event(event).boxed()),
             output => Either::Left(ready(self.handle_sync_output(output, ctx))),
         }
@@ -749,9 +770,11 @@ fn split_long_batch(committed: &mut CommittedEntries<Bytes>) -> Option<Committed
     })?;
 
     let entries = committed.entries.split_off(count);
-    let proposals = &mut committed.proposals;
-    let count = proposals.partition_point(|(index, _)| *index < entries[0].id.index);
-    let proposals = proposals.split_off(count);
+    let first_index = entries[0].id.index;
+    let kept = committed
+        .proposals
+        .partition_point(|(index, _)| *index < first_index);
+    let proposals = committed.proposals.split_off(kept);
     Some(CommittedEntries { entries, proposals })
 }
 

@@ -32,12 +32,12 @@ impl ReplicaHost {
             return None;
         }
 
-        let retained = current.members();
-        let retained = retained
-            .filter_map(|(replica, _)| Some((replica.clone(), *members.get(&replica.node)?)));
-
         // A joint configuration lists retained members twice, so deduplicate them.
-        match Configuration::new(retained.collect::<BTreeMap<_, _>>()) {
+        let retained: BTreeMap<_, _> = current
+            .members()
+            .filter_map(|(replica, _)| Some((replica.clone(), *members.get(&replica.node)?)))
+            .collect();
+        match Configuration::new(retained) {
             Ok(members) => {
                 let id = self.pending.add(PendingRequest::ChangeMembership(reply));
                 Some(Input::ChangeMembership { id, members })
@@ -68,8 +68,8 @@ impl ReplicaHost {
         };
         let others = current
             .members()
-            .filter(|(replica, _)| replica.node != joiner.node);
-        let others = others.map(|(replica, kind)| (replica.clone(), kind));
+            .filter(|(replica, _)| replica.node != joiner.node)
+            .map(|(replica, kind)| (replica.clone(), kind));
         let members = Configuration::new(others.chain([(joiner.clone(), kind)])).ok()?;
 
         // No reply is needed: the joiner learns the result from the log.
@@ -96,29 +96,33 @@ impl ReplicaHost {
     ) -> ActorResult {
         // A voter that was demoted can expire too, and must then rejoin as a learner.
         if raft.configuration().kind_of(raft.id()) == Some(MemberKind::Learner) {
-            self.join_as.0 = MemberKind::Learner;
+            self.join_kind = MemberKind::Learner;
         }
 
         // The leader does not tell a learner that it was removed, but only stops sending to it.
-        let may_have_expired = self.learners.as_mut().is_some_and(|learners| {
+        let mut may_have_expired = false;
+        if let Some(learners) = &mut self.learners {
             let has_received = std::mem::take(&mut learners.has_received);
-            !(self.core.take_has_received() || has_received)
-                && self.join_as.0 == MemberKind::Learner
-        });
+            let has_core_received = self.core.take_has_received();
+            may_have_expired =
+                self.join_kind == MemberKind::Learner && !has_received && !has_core_received;
+        }
 
-        if raft.is_awaiting_join() || may_have_expired {
-            // The leader may have become a voter after this replica started.
-            let mut names: BTreeSet<_> = self.join_as.1.iter().cloned().collect();
-            let members = raft.configuration().members();
-            let voters = members.filter(|(_, kind)| *kind == MemberKind::Voter);
-            names.extend(voters.map(|(replica, _)| replica.node.clone()));
-            names.remove(&raft.id().node);
+        if !raft.is_awaiting_join() && !may_have_expired {
+            return Ok(());
+        }
 
-            for name in names {
-                let request = Opaque((raft.id().clone(), self.join_as.0));
-                // Some peers may be unreachable. Only the leader needs to receive the request.
-                let _ = self.send(&name, ReplicaRpc::Join(request), ctx)?;
-            }
+        // The leader may have become a voter after this replica started.
+        let mut names: BTreeSet<_> = self.initial_peers.iter().cloned().collect();
+        let members = raft.configuration().members();
+        let voters = members.filter(|(_, kind)| *kind == MemberKind::Voter);
+        names.extend(voters.map(|(replica, _)| replica.node.clone()));
+        names.remove(&raft.id().node);
+
+        for name in names {
+            let request = Opaque((raft.id().clone(), self.join_kind));
+            // Some peers may be unreachable. Only the leader needs to receive the request.
+            let _ = self.send(&name, ReplicaRpc::Join(request), ctx)?;
         }
 
         Ok(())

@@ -88,14 +88,20 @@ impl Repair {
 
     /// Returns the error for a read, if another replica must serve it.
     pub(super) fn refusal(&self) -> Option<ProposeError> {
-        let damage = self.damage.as_ref();
-        let damage = damage.filter(|it| !it.is_state_valid || self.is_replacing)?;
+        let damage = self.damage.as_ref()?;
+        if damage.is_state_valid && !self.is_replacing {
+            return None;
+        }
+
         Some(ProposeError::Damaged(damage.to_string()))
     }
 
+    /// Records `damage`. The first reason is kept, but any later damage can invalidate the state.
     pub(super) fn record(&mut self, damage: Damage) {
-        let is_state_valid = damage.is_state_valid;
-        self.damage.get_or_insert(damage).is_state_valid &= is_state_valid;
+        match &mut self.damage {
+            Some(first) => first.is_state_valid &= damage.is_state_valid,
+            None => self.damage = Some(damage),
+        }
     }
 
     /// Records the damage that `state` reports, and returns any other error.
@@ -113,7 +119,9 @@ impl Repair {
         self.lacks_room = false;
         self.generation += 1;
         self.reminders = WarningLimiter::new(REMINDER_INTERVAL);
-        self.repairs += u64::from(was_damaged);
+        if was_damaged {
+            self.repairs += 1;
+        }
 
         was_damaged
     }
@@ -147,9 +155,13 @@ impl ReplicaHost {
             return Ok(None);
         }
 
-        let missing = self.repair.damage.as_ref().map(|_| self.missing_room());
+        let missing = if self.repair.is_damaged() {
+            self.missing_room()
+        } else {
+            0
+        };
         let repair = &mut self.repair;
-        repair.lacks_room = missing > Some(0);
+        repair.lacks_room = missing > 0;
 
         let integrity = match &repair.damage {
             None => Integrity::Intact,
@@ -167,7 +179,7 @@ impl ReplicaHost {
             tracing::error!(log, %damage, "the state of the replica is damaged");
 
             if repair.lacks_room && has_other_voter(raft) {
-                let missing_mib = missing.unwrap_or_default().div_ceil(1 << 20);
+                let missing_mib = missing.div_ceil(1 << 20);
                 tracing::error!(
                     log,
                     missing_mib,
@@ -187,15 +199,13 @@ impl ReplicaHost {
             .snapshot
             .as_ref()
             .map_or(0, |snapshot| snapshot.length());
-
-        let partial = state.partial_snapshot.as_ref();
-        let partial = partial.filter(|it| it.snapshot.last_included.index > self.applied_index);
-        let needed = partial.map_or(own, |partial| {
-            partial
+        let needed = match &state.partial_snapshot {
+            Some(partial) if partial.snapshot.last_included.index > self.applied_index => partial
                 .snapshot
                 .length()
-                .saturating_sub(partial.digest.length)
-        });
+                .saturating_sub(partial.digest.length),
+            _ => own,
+        };
 
         let available = fs4::available_space(&self.snapshots.store.scratch_directory);
         let needed = needed.saturating_add(self.repair.disk_reserve);
@@ -209,14 +219,15 @@ impl ReplicaHost {
     }
 
     pub(super) fn verify_if_due(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
-        let Repair {
-            idle_since, config, ..
-        } = &mut self.repair;
         let has_disk = self.snapshots.store.journal.is_blocking();
-        match idle_since.take_if(|since| has_disk && since.elapsed() >= config.interval) {
-            Some(_) => self.verify(None, ctx),
-            None => Ok(()),
+        let repair = &mut self.repair;
+        let has_rested = |since: Instant| since.elapsed() >= repair.config.interval;
+        if has_disk && repair.idle_since.is_some_and(has_rested) {
+            repair.idle_since = None;
+            self.verify(None, ctx)?;
         }
+
+        Ok(())
     }
 
     /// Starts a pass over the files. It runs at full speed if a client waits for the `reply`.
@@ -229,9 +240,8 @@ impl ReplicaHost {
         let list = |state: Result<&dyn AnyState, _>| drop(sender.send(state.map(AnyState::files)));
         self.read_at(0, Box::new(list));
 
-        let snapshot = self.journal.state().snapshot.as_deref();
+        let snapshot = self.journal.state().snapshot.as_deref().map(SnapshotId::of);
         let store = self.snapshots.store.clone();
-        let snapshot = snapshot.map(SnapshotId::of);
         let rate = reply
             .is_none()
             .then_some(self.repair.config.bytes_per_second);
@@ -239,8 +249,7 @@ impl ReplicaHost {
 
         let pass = async move {
             let tables = tables.await.map_err(|_| ProposeError::Stopped)??;
-            let result = store.verify(snapshot, tables, rate).await;
-            result.map_err(|error| {
+            store.verify(snapshot, tables, rate).await.map_err(|error| {
                 tracing::warn!(%error, "cannot verify the files of a replica");
                 ProposeError::Overloaded
             })
@@ -262,25 +271,26 @@ impl ReplicaHost {
     pub(super) fn on_verified(&mut self, verified: Verified) {
         let repair = &mut self.repair;
         let is_current = verified.generation == repair.generation;
-        let result = verified.result.and_then(|result| match result {
-            Ok(bytes) => {
+        let result = match verified.result {
+            Ok(Ok(bytes)) => {
                 repair.verified_bytes += bytes;
+
                 // A later snapshot may have replaced the damaged file.
-                repair
-                    .damage
-                    .take_if(|damage| damage.is_state_valid && !repair.is_replacing);
+                if !repair.is_state_lost() && !repair.is_replacing {
+                    repair.damage = None;
+                }
                 Ok(bytes)
             }
-            Err(damage) => {
+            Ok(Err(damage)) => {
                 let error = ProposeError::Damaged(damage.to_string());
                 if is_current {
                     repair.record(damage);
                     self.snapshots.schedule.expedite();
                 }
-
                 Err(error)
             }
-        });
+            Err(error) => Err(error),
+        };
 
         match verified.reply {
             Some(reply) => reply.send(result),

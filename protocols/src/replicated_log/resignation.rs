@@ -32,8 +32,8 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// }
     /// ```
     pub fn set_health(&self, health: Health) {
-        self.0.lease().set_health(health);
-        self.0.health_changed();
+        self.backend.lease().set_health(health);
+        self.backend.health_changed();
     }
 
     /// Makes this node [withdrawn](Health::Withdrawn) for good. If it is the leader and another
@@ -46,7 +46,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     ///
     /// If cancelled, the singletons may have stopped while the node still leads. Call it again.
     pub async fn resign(&self) {
-        resign(&*self.0).await;
+        resign(&*self.backend).await;
     }
 }
 
@@ -90,7 +90,11 @@ async fn wait_while<C: Future, F: Future<Output = bool>>(
 }
 
 pub(super) fn resign_on_shutdown(system: &System, log: &Arc<dyn AnyBackend>) {
-    let limit = (step_timeout(&**log).saturating_mul(4)).saturating_add(system.stop_grace());
+    // `resign` takes up to three steps and the singletons' grace period. A fourth is a margin.
+    let limit = step_timeout(&**log)
+        .saturating_mul(4)
+        .saturating_add(system.stop_grace());
+
     let log = Arc::downgrade(log);
     let hook = async move || {
         if let Some(log) = log.upgrade() {

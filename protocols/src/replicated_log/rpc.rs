@@ -34,11 +34,11 @@ impl ReplicaRpc {
     /// Returns whether this is a control message, such as a vote or a heartbeat, which must not
     /// queue behind log entries.
     pub(super) fn is_control(&self) -> bool {
-        let Self::Raft(message) = self else {
+        let Self::Raft(Opaque(message)) = self else {
             return false;
         };
 
-        match &message.0.body {
+        match &message.body {
             Body::Immediate(
                 ImmediateMessage::AppendEntries { .. }
                 | ImmediateMessage::AppendRejected { .. }

@@ -165,16 +165,17 @@ impl<R: Clone> SessionTable<R> {
             return SessionResponse::SessionExpired;
         };
 
-        let last = match session.last_response {
-            Some(last) if seq <= last.0 => last,
+        let (last_seq, last_response) = match session.last_response {
+            Some((last_seq, response)) if seq <= last_seq => (last_seq, response),
             _ => (seq, apply()),
         };
-        let response = match seq == last.0 {
-            true => SessionResponse::Applied(last.1.clone()),
-            false => SessionResponse::StaleSequence,
+        let response = if seq == last_seq {
+            SessionResponse::Applied(last_response.clone())
+        } else {
+            SessionResponse::StaleSequence
         };
-        self.insert(client, Some(last));
 
+        self.insert(client, Some((last_seq, last_response)));
         response
     }
 }
@@ -348,7 +349,9 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
                 seq,
                 command,
             } => return table.apply_once(client, seq, || self.state_machine.apply(command)),
-            SessionRequest::Close(client) => drop(table.remove(client)),
+            SessionRequest::Close(client) => {
+                table.remove(client);
+            }
             SessionRequest::SetLimit(limit) => table.usage.limit = limit,
             SessionRequest::MarkIdle(count) => {
                 let usage = &mut table.usage;
@@ -422,6 +425,9 @@ impl<A: StateMachine<Response: Clone>> Session<A> {
             seq: self.seq,
             command,
         };
+
+        // Each proposal is awaited in a statement of its own, so that no reference to the request
+        // lives across the `await`. The command need not be `Sync`.
         let proposal = self.log.propose_with_retry(&request);
         let mut result = proposal.await?;
 

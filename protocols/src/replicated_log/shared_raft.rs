@@ -17,7 +17,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use greenroom::ActorRef;
 use greenroom_machine::{Machine, NodeName};
-use greenroom_protocols_core::raft::{Body, Event, ImmediateMessage, Input, Message, Output, Raft};
+use greenroom_protocols_core::raft::{
+    Body, Event, ImmediateMessage, Input, Message, Output, Raft, ReplicaId,
+};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -109,6 +111,7 @@ impl Machine for SharedRaft {
             Input::Received(message) => !is_heartbeat(message),
             _ => true,
         };
+
         let now = state.advance(now);
         state.is_flushed = false;
         state.raft.handle(now, input);
@@ -132,8 +135,10 @@ impl Machine for SharedRaft {
 
     fn poll_output(&mut self) -> Option<Output<Bytes>> {
         let mut state = self.core.state.lock();
-        let output = state.next_output.take();
-        let output = output.or_else(|| state.raft.poll_output());
+        let output = state
+            .next_output
+            .take()
+            .or_else(|| state.raft.poll_output());
 
         // The driver asks for an output only when it has executed the previous one.
         state.is_flushed = output.is_none();
@@ -145,7 +150,12 @@ impl Machine for SharedRaft {
     }
 
     fn poll_timeout(&self) -> Option<Duration> {
-        self.deadline.filter(|_| !self.core.is_idle())
+        // The heartbeat actor runs the timers of an idle leader.
+        if self.core.is_idle() {
+            None
+        } else {
+            self.deadline
+        }
     }
 }
 
@@ -178,10 +188,13 @@ impl ReplicaCore {
 
         state.quiet_rounds = 0;
         let last_index = state.raft.last_entry_id().index;
+        let is_ready = |(peer, index): (&ReplicaId, u64)| {
+            index == last_index && state.channel(&peer.node).is_some()
+        };
         let is_idle = state.raft.commit_index() == last_index
             && state.raft.shorter_follower_timeout().is_none()
-            && (state.raft.match_indices())
-                .all(|(peer, index)| index == last_index && state.channel(&peer.node).is_some());
+            && state.raft.match_indices().all(is_ready);
+
         self.is_idle.store(is_idle, Ordering::Relaxed);
 
         is_idle
@@ -224,24 +237,21 @@ impl ReplicaCore {
         }
 
         self.has_received.store(true, Ordering::Relaxed);
-        let now = self.started_at.elapsed();
         let deadline = raft.poll_timeout();
-        let now = state.advance(now);
+        let now = state.advance(self.started_at.elapsed());
         state.raft.handle(now, Input::Received(*message));
-
         let step = self.flush(&mut state, send);
+
         // The timer of the replica's actor may fire early, but must not fire late.
         let is_earlier = |new| deadline.is_none_or(|deadline| new < deadline);
-        let must_wake = match self.is_idle() {
-            // Shared heartbeats would be too rare for that follower.
-            true => state.raft.shorter_follower_timeout().is_some(),
-            false => state.raft.poll_timeout().is_some_and(is_earlier),
+        let must_wake = if self.is_idle() {
+            // Shared heartbeats would be too rare for a follower with a shorter timeout.
+            state.raft.shorter_follower_timeout().is_some()
+        } else {
+            state.raft.poll_timeout().is_some_and(is_earlier)
         };
 
-        match must_wake {
-            true => Ok(Step::Wake),
-            false => Ok(step),
-        }
+        Ok(if must_wake { Step::Wake } else { step })
     }
 
     /// Never waits, because the replica's actor runs the application's queries under the lock.

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::journal::{
-    CHUNK_SIZE, META_KEYSPACE, SNAPSHOTS_KEYSPACE, chunk_index, snapshot_in_header,
+    CHUNK_SIZE, HEADER, META_KEYSPACE, SNAPSHOTS_KEYSPACE, chunk_index, snapshot_in_header,
 };
 use super::snapshot_directory::{SnapshotDirectory, SnapshotId};
 use super::snapshot_file::corrupt;
@@ -70,11 +70,14 @@ impl SnapshotBackup {
         };
 
         match (key.keyspace, key.index) {
-            (META_KEYSPACE, 0) => {
-                let snapshot = snapshot_in_header(record);
-                self.latest.extend(snapshot.map(|id| (key.journal, id)));
+            (META_KEYSPACE, HEADER) => {
+                if let Some(id) = snapshot_in_header(record) {
+                    self.latest.insert(key.journal, id);
+                }
             }
-            (OWNER_KEYSPACE, REPLICA_INDEX) => _ = self.replicas.insert(key.journal),
+            (OWNER_KEYSPACE, REPLICA_INDEX) => {
+                self.replicas.insert(key.journal);
+            }
             (SNAPSHOTS_KEYSPACE, index) if index.is_multiple_of(chunk_index(1, 0)) => {
                 self.first_chunks.insert(*key);
             }
@@ -89,7 +92,7 @@ impl SnapshotBackup {
             self.open_snapshots()?;
         }
 
-        let is_done = |it: &mut PendingSnapshot| it.offset >= it.id.digest.length;
+        let is_done = |snapshot: &mut PendingSnapshot| snapshot.offset >= snapshot.id.digest.length;
         self.pending.pop_if(is_done);
 
         let Some(snapshot) = self.pending.last_mut() else {
@@ -99,6 +102,7 @@ impl SnapshotBackup {
         let start = snapshot.offset;
         snapshot.offset += PAGE_BYTES;
         let bytes = snapshot.files.read(start..snapshot.offset)?;
+
         let chunks = (start..).step_by(CHUNK_SIZE).zip(bytes.chunks(CHUNK_SIZE));
         let key = |offset| chunk_key(snapshot.journal, snapshot.id.index, offset);
         let put = |(offset, chunk): (u64, &[u8])| WriteOp::Put(key(offset), chunk.to_vec());

@@ -55,12 +55,31 @@ impl SnapshotId {
 
     /// Returns the index of the snapshot at `path`, or `None` if it is not finished.
     pub(super) fn index_of(path: &Path) -> Option<u64> {
-        path.file_name()?.to_str()?.split_once('-')?.0.parse().ok()
+        let (index, _) = path.file_name()?.to_str()?.split_once('-')?;
+        index.parse().ok()
     }
 }
 
 /// The files of a stored snapshot, in the order of its stream.
-pub(super) struct SnapshotDirectory(Vec<(SnapshotFile, bool)>);
+pub(super) struct SnapshotDirectory {
+    files: Vec<StoredFile>,
+}
+
+struct StoredFile {
+    file: SnapshotFile,
+    /// Whether it is a file of the state machine. The others hold records.
+    is_linked: bool,
+}
+
+/// Decodes a [`MANIFEST`], or returns `None` if it is damaged.
+fn decode_manifest(manifest: &[u8]) -> Option<Vec<Part>> {
+    let (parts, checksum) = manifest.split_last_chunk()?;
+    if crc32c(parts) != u32::from_le_bytes(*checksum) {
+        return None;
+    }
+
+    postcard::from_bytes(parts).ok()
+}
 
 impl SnapshotDirectory {
     /// Opens the snapshot `id` in the directory `root` of a journal. Returns `None` if it is not
@@ -75,28 +94,27 @@ impl SnapshotDirectory {
             Err(_) if !directory.try_exists().map_err(at(&directory))? => return Ok(None),
             manifest => manifest.map_err(at(&path))?,
         };
-        let parts = manifest.split_last_chunk().and_then(|(parts, checksum)| {
-            let is_intact = crc32c(parts) == u32::from_le_bytes(*checksum);
-            is_intact.then(|| postcard::from_bytes::<Vec<Part>>(parts).ok())?
-        });
+        let parts = decode_manifest(&manifest)
+            .ok_or_else(|| corrupt(&path, 0, "the checksum does not match"))?;
 
-        let parts = parts.ok_or_else(|| corrupt(&path, 0, "the checksum does not match"))?;
-        let files = parts.into_iter().enumerate().map(|(number, part)| {
+        let mut files = Vec::with_capacity(parts.len());
+        for (number, (checksums, is_linked)) in parts.into_iter().enumerate() {
             let path = directory.join(number.to_string());
-            let (checksums, is_linked) = part;
-            (SnapshotFile { path, checksums }, is_linked)
-        });
-
-        let this = Self(files.collect());
-        match this.0.iter().map(|(file, _)| file.length()).sum::<u64>() == id.digest.length {
-            true => Ok(Some(this)),
-            false => Err(corrupt(&path, 0, "it belongs to another snapshot")),
+            let file = SnapshotFile { path, checksums };
+            files.push(StoredFile { file, is_linked });
         }
+
+        let length: u64 = files.iter().map(|stored| stored.file.length()).sum();
+        if length != id.digest.length {
+            return Err(corrupt(&path, 0, "it belongs to another snapshot"));
+        }
+
+        Ok(Some(Self { files }))
     }
 
     fn digest(&self) -> SnapshotDigest {
         let mut digest = SnapshotDigest::default();
-        for (file, _) in &self.0 {
+        for StoredFile { file, .. } in &self.files {
             let SnapshotDigest { length, checksum } = file.checksums.digest;
             digest.checksum = crc32c_combine(digest.checksum, checksum, length as usize);
             digest.length += length;
@@ -108,8 +126,9 @@ impl SnapshotDirectory {
     /// Verifies the bytes of the stream in `range`, and passes them to `visit`.
     pub(super) fn visit(&self, range: Range<u64>, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
         let mut offset = 0;
-        for (file, _) in &self.0 {
-            let [start, end] = [range.start, range.end].map(|it| it.saturating_sub(offset));
+        for StoredFile { file, .. } in &self.files {
+            let start = range.start.saturating_sub(offset);
+            let end = range.end.saturating_sub(offset);
             file.visit(start..end, |bytes| {
                 visit(bytes);
                 Ok(())
@@ -127,17 +146,18 @@ impl SnapshotDirectory {
     }
 
     pub(super) fn into_files(self) -> impl Iterator<Item = SnapshotFile> {
-        self.0.into_iter().map(|(file, _)| file)
+        self.files.into_iter().map(|stored| stored.file)
     }
 
     /// Returns the stream without the files of the state machine, and those files.
     pub(super) fn split(self) -> io::Result<(Vec<u8>, VecDeque<SnapshotFile>)> {
         let mut records = Vec::new();
         let mut files = VecDeque::new();
-        for (file, is_linked) in self.0 {
-            match is_linked {
-                true => files.push_back(file),
-                false => file.visit(0..u64::MAX, |bytes| records.write_all(bytes))?,
+        for StoredFile { file, is_linked } in self.files {
+            if is_linked {
+                files.push_back(file);
+            } else {
+                file.visit(0..u64::MAX, |bytes| records.write_all(bytes))?;
             }
         }
 
@@ -149,7 +169,7 @@ impl SnapshotDirectory {
 pub(super) struct DirectoryWriter {
     root: PathBuf,
     directory: TempDir,
-    files: SnapshotDirectory,
+    snapshot: SnapshotDirectory,
     /// The records after the last file. They are about as large as the state machine's buffers.
     records: Vec<u8>,
 }
@@ -165,13 +185,14 @@ impl DirectoryWriter {
         Ok(Self {
             root: root.to_owned(),
             directory: create().map_err(at(root))?,
-            files: SnapshotDirectory(Vec::new()),
+            snapshot: SnapshotDirectory { files: Vec::new() },
             records: Vec::new(),
         })
     }
 
     fn next_path(&self) -> PathBuf {
-        self.directory.path().join(self.files.0.len().to_string())
+        let number = self.snapshot.files.len();
+        self.directory.path().join(number.to_string())
     }
 
     pub(super) fn write(&mut self, records: &[u8]) {
@@ -181,30 +202,40 @@ impl DirectoryWriter {
     fn end_records(&mut self) -> io::Result<()> {
         if !self.records.is_empty() {
             let file = SnapshotFile::create(&self.next_path(), &take(&mut self.records)[..])?;
-            self.files.0.push((file, false));
+            self.snapshot.files.push(StoredFile {
+                file,
+                is_linked: false,
+            });
         }
         Ok(())
     }
 
     pub(super) fn link(&mut self, file: &SnapshotFile) -> io::Result<()> {
         self.end_records()?;
-        self.files.0.push((file.link(&self.next_path())?, true));
+
+        let file = file.link(&self.next_path())?;
+        self.snapshot.files.push(StoredFile {
+            file,
+            is_linked: true,
+        });
         Ok(())
     }
 
     /// Makes the snapshot at `index` durable. Returns its digest, and the size of its records.
     pub(super) fn finish(mut self, index: u64) -> io::Result<(SnapshotDigest, u64)> {
         self.end_records()?;
-        let parts = self.files.0.iter();
-        let parts: Vec<Part> = parts
-            .map(|(it, linked)| (it.checksums.clone(), *linked))
+
+        let files = &self.snapshot.files;
+        let parts: Vec<Part> = files
+            .iter()
+            .map(|stored| (Arc::clone(&stored.file.checksums), stored.is_linked))
             .collect();
         let mut manifest = postcard::to_allocvec(&parts).map_err(io::Error::other)?;
         manifest.extend(crc32c(&manifest).to_le_bytes());
         SnapshotFile::create(&self.directory.path().join(MANIFEST), &manifest[..])?;
         sync_directory(self.directory.path())?;
 
-        let digest = self.files.digest();
+        let digest = self.snapshot.digest();
         if chunk_index(0, digest.length) >= chunk_index(1, 0) {
             // No follower and no backup could store it.
             return Err(io::Error::other(TOO_LARGE));
@@ -215,16 +246,17 @@ impl DirectoryWriter {
 
         // The first snapshot has also created the two directories above it.
         self.root.ancestors().take(3).try_for_each(sync_directory)?;
-        let records = parts.iter().filter(|(_, is_linked)| !is_linked);
-        Ok((digest, records.map(|(it, _)| it.digest.length).sum()))
+
+        let records = files.iter().filter(|stored| !stored.is_linked);
+        Ok((digest, records.map(|stored| stored.file.length()).sum()))
     }
 }
 
 fn sync_directory(path: &Path) -> io::Result<()> {
-    match cfg!(unix) {
-        true => with_descriptor(|| File::open(path))
-            .and_then(|it| it.sync_all())
-            .map_err(at(path)),
-        false => Ok(()),
+    if cfg!(unix) {
+        with_descriptor(|| File::open(path))
+            .and_then(|directory| directory.sync_all())
+            .map_err(at(path))?;
     }
+    Ok(())
 }

@@ -138,12 +138,13 @@ impl SnapshotFile {
             let length = BLOCK_SIZE.min(self.length() - offset);
             block.clear();
 
-            let read = (&file).take(length).read_to_end(&mut block);
             // A disk reports a bad sector as an error.
-            let read = read.map_err(|error| corrupt(&self.path, offset, &error.to_string()))?;
-            if read as u64 != length
-                || self.checksums.blocks.get(number as usize) != Some(&crc32c(&block))
-            {
+            let read = (&file)
+                .take(length)
+                .read_to_end(&mut block)
+                .map_err(|error| corrupt(&self.path, offset, &error.to_string()))?;
+            let expected = self.checksums.blocks.get(number as usize);
+            if read as u64 != length || expected != Some(&crc32c(&block)) {
                 return Err(corrupt(&self.path, offset, "the checksum does not match"));
             }
 

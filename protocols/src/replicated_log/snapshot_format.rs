@@ -80,9 +80,10 @@ impl<'a> SnapshotWriter<'a> {
         version: u32,
         value: &T,
     ) -> Result<(), CodecError> {
-        let record = match self.is_canonical {
-            true => canonical_record(version, value)?,
-            false => codec::encode(version, value)?,
+        let record = if self.is_canonical {
+            canonical_record(version, value)?
+        } else {
+            codec::encode(version, value)?
         };
         self.block.extend((record.len() as u64).to_le_bytes());
 
@@ -92,10 +93,10 @@ impl<'a> SnapshotWriter<'a> {
         }
 
         self.block.extend_from_slice(&record);
-        match self.block.len() >= BLOCK_SIZE {
-            true => self.flush(),
-            false => Ok(()),
+        if self.block.len() >= BLOCK_SIZE {
+            self.flush()?;
         }
+        Ok(())
     }
 
     /// Appends `files`. They are linked instead of copied if the journal allows it, and if less
@@ -137,10 +138,11 @@ impl<'a> SnapshotWriter<'a> {
     }
 
     pub(crate) fn flush(&mut self) -> Result<(), CodecError> {
-        match take(&mut self.block) {
-            block if block.is_empty() => Ok(()),
-            block => self.send(block),
+        let block = take(&mut self.block);
+        if !block.is_empty() {
+            self.send(block)?;
         }
+        Ok(())
     }
 }
 
@@ -200,8 +202,8 @@ impl<'a> SnapshotReader<'a> {
                 }
             };
 
-            let file = file.filter(|file| file.length() == length);
-            file.ok_or_else(|| io::Error::other(truncated(())))
+            file.filter(|file| file.length() == length)
+                .ok_or_else(|| io::Error::other(truncated(())))
         };
 
         paths.iter().zip(lengths).map(restore).collect()
@@ -209,18 +211,19 @@ impl<'a> SnapshotReader<'a> {
 
     /// Returns the next record, after any files.
     pub(super) fn next_record(&mut self) -> Result<Vec<u8>, CodecError> {
-        let mut length = self.next_number()?;
-        while length >= FILES {
-            for length in self.file_lengths(length)? {
+        let mut number = self.next_number()?;
+        while number >= FILES {
+            for length in self.file_lengths(number)? {
                 if self.linked_files.is_none() {
                     self.consume(length)?;
                     let mut file = (&mut self.source).take(length);
                     io::copy(&mut file, &mut io::sink()).map_err(truncated)?;
                 }
             }
-            length = self.next_number()?;
+            number = self.next_number()?;
         }
 
+        let length = number;
         self.consume(length)?;
         let mut record = vec![0; length as usize];
         self.source.read_exact(&mut record).map_err(truncated)?;
@@ -228,6 +231,8 @@ impl<'a> SnapshotReader<'a> {
     }
 
     fn file_lengths(&mut self, number: u64) -> Result<Vec<u64>, CodecError> {
+        debug_assert!(number >= FILES, "the number is the length of a record");
+
         if number - FILES > self.remaining / 8 {
             return Err(unknown_format());
         }
@@ -237,7 +242,8 @@ impl<'a> SnapshotReader<'a> {
     fn next_number(&mut self) -> Result<u64, CodecError> {
         let mut number = [0; 8];
         self.source.read_exact(&mut number).map_err(truncated)?;
-        self.consume(8).map(|()| u64::from_le_bytes(number))
+        self.consume(8)?;
+        Ok(u64::from_le_bytes(number))
     }
 
     fn consume(&mut self, length: u64) -> Result<(), CodecError> {

@@ -60,6 +60,7 @@ impl SnapshotSchedule {
 
     /// Makes the next snapshot due.
     pub(super) const fn expedite(&mut self) {
+        // This exceeds any threshold, and leaves room for the commands that are still added.
         self.bytes = u64::MAX / 2;
     }
 
@@ -76,13 +77,18 @@ impl SnapshotSchedule {
     /// Returns whether to take a snapshot now. Both thresholds grow with the snapshot, so that a
     /// few commands do not cause a large state to be rewritten.
     pub(super) fn is_due(&self) -> bool {
-        let entries = self.size.saturating_sub(SMALL_SNAPSHOT_BYTES) / SNAPSHOT_BYTES_PER_ENTRY;
-        let min_bytes = match self.is_linked {
-            true => LINKED_THRESHOLD_BYTES,
-            false => MIN_THRESHOLD_BYTES,
+        let entries_for_size =
+            self.size.saturating_sub(SMALL_SNAPSHOT_BYTES) / SNAPSHOT_BYTES_PER_ENTRY;
+        let entry_threshold = self.every.max(entries_for_size.min(MAX_POSTPONED_ENTRIES));
+
+        let min_bytes = if self.is_linked {
+            LINKED_THRESHOLD_BYTES
+        } else {
+            MIN_THRESHOLD_BYTES
         };
-        self.entries >= self.every.max(entries.min(MAX_POSTPONED_ENTRIES))
-            || self.bytes >= (self.size / 2).max(min_bytes)
+        let byte_threshold = (self.size / 2).max(min_bytes);
+
+        self.entries >= entry_threshold || self.bytes >= byte_threshold
     }
 }
 

@@ -28,14 +28,14 @@ use super::any_state::{AnyState, StateType};
 use super::damage::Damage;
 use super::error::StartError;
 use super::journal::{
-    CHUNK_SIZE, META_KEYSPACE, SNAPSHOTS_KEYSPACE, TOO_LARGE, chunk_index, file_error,
+    CHUNK_SIZE, HEADER, META_KEYSPACE, SNAPSHOTS_KEYSPACE, TOO_LARGE, chunk_index, file_error,
     snapshot_in_header,
 };
 use super::snapshot_directory::{SnapshotDirectory, SnapshotId};
 use super::snapshot_file::{at, extend_digest};
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
 use crate::descriptors::with_descriptor;
-use crate::journal::{Journal, JournalError, JournalExt, WriteBatch};
+use crate::journal::{Journal, JournalError, JournalExt, StateDirectory, WriteBatch};
 
 /// The number of chunks per journal write, which is 4 MiB. Smaller writes delay log appends less,
 /// but a snapshot must outpace the log, of which a follower receives up to 1 MiB per write.
@@ -84,10 +84,12 @@ impl SnapshotStore {
     }
 
     fn channel<T>(&self) -> (mpsc::Sender<T>, mpsc::Receiver<T>) {
-        mpsc::channel(match self.journal.is_blocking() {
-            true => QUEUED_BLOCKS,
-            false => Semaphore::MAX_PERMITS,
-        })
+        let capacity = if self.journal.is_blocking() {
+            QUEUED_BLOCKS
+        } else {
+            Semaphore::MAX_PERMITS
+        };
+        mpsc::channel(capacity)
     }
 
     /// Runs `work`, on a blocking thread unless the journal is in memory.
@@ -99,11 +101,12 @@ impl SnapshotStore {
             return Ok(work());
         }
 
-        let result = spawn_blocking(work).await;
-        result.map_err(|error| match error.try_into_panic() {
-            Ok(panic) => resume_unwind(panic),
-            Err(_) => JournalError::Closed,
-        })
+        spawn_blocking(work)
+            .await
+            .map_err(|error| match error.try_into_panic() {
+                Ok(panic) => resume_unwind(panic),
+                Err(_) => JournalError::Closed,
+            })
     }
 
     /// Writes `state` as the snapshot at `index`, and passes it to `release` as soon as it is no
@@ -112,17 +115,19 @@ impl SnapshotStore {
         self,
         state: Box<dyn AnyState>,
         release: oneshot::Sender<Box<dyn AnyState>>,
-        (latest, index): (u64, u64),
+        latest: u64,
+        index: u64,
     ) -> Result<Result<Saved, CodecError>, JournalError> {
         let (blocks, receiver) = self.channel();
         let root = self.root();
         let encode = self.run(move || {
             let mut send = |block| {
-                match blocks.try_send(block) {
+                // `blocking_send` panics on a runtime thread, where the channel is never full.
+                let sent = match blocks.try_send(block) {
                     Err(TrySendError::Full(block)) => blocks.blocking_send(block).ok(),
                     sent => sent.ok(),
-                }
-                .ok_or_else(|| CodecError::new("the snapshot was abandoned"))
+                };
+                sent.ok_or_else(|| CodecError::new("the snapshot was abandoned"))
             };
 
             let mut writer = SnapshotWriter::new(&mut send);
@@ -137,8 +142,11 @@ impl SnapshotStore {
                 result?;
             }
 
-            let linked = writer.directory.map(|it| it.finish(index)).transpose();
-            linked.map_err(|error| CodecError::new(error.to_string()))
+            writer
+                .directory
+                .map(|directory| directory.finish(index))
+                .transpose()
+                .map_err(|error| CodecError::new(error.to_string()))
         });
 
         let mut cleanup = WriteBatch::default();
@@ -179,8 +187,8 @@ impl SnapshotStore {
                     return Ok(Err(CodecError::new(TOO_LARGE)));
                 }
 
-                let part;
-                (part, rest) = rest.split_at(rest.len().min(CHUNK_SIZE - chunk.len()));
+                let (part, tail) = rest.split_at(rest.len().min(CHUNK_SIZE - chunk.len()));
+                rest = tail;
                 extend_digest(&mut digest, part);
                 chunk.extend_from_slice(part);
 
@@ -216,7 +224,9 @@ impl SnapshotStore {
                     return Err(error);
                 };
                 damage.is_state_valid = false;
-                return Ok((self.clone().load(None, None).await?, Some(damage)));
+
+                let empty = self.clone().load(None, None).await?;
+                return Ok((empty, Some(damage)));
             }
         };
 
@@ -290,13 +300,14 @@ impl SnapshotStore {
 
         // `join` polls in order, so without a thread `decode` must start after the last chunk.
         let read = self.read_chunks(index, digest, pages);
-        let (read, state) = match self.journal.is_blocking() {
-            true => join(read, decode).await,
-            false => (read.await, decode.await),
+        let (read, decoded) = if self.journal.is_blocking() {
+            join(read, decode).await
+        } else {
+            (read.await, decode.await)
         };
-        read?;
 
-        state?
+        read?;
+        decoded?
     }
 
     /// Sends the chunks of the snapshot at `index` to `pages`, and verifies their digest.
@@ -329,12 +340,12 @@ impl SnapshotStore {
 
         if actual != expected {
             let digest = expected;
-            let reason = match self.root().filter(|_| actual.length == 0) {
-                Some(root) => {
+            let reason = match self.root() {
+                Some(root) if actual.length == 0 => {
                     let path = SnapshotId { index, digest }.path(&root);
                     format!("the snapshot {} is missing", path.display())
                 }
-                None => {
+                _ => {
                     format!("snapshot at entry {index} has digest {actual:?}, expected {digest:?}")
                 }
             };
@@ -356,7 +367,8 @@ impl SnapshotStore {
             // Whole chunks, which the follower stores as records.
             let length = (request.length / CHUNK_SIZE).max(1) * CHUNK_SIZE;
             let read = move || snapshot.read(request.offset..request.offset + length as u64);
-            return Ok(Some(self.run(read).await?.map_err(file_error)?.into()));
+            let bytes = self.run(read).await?.map_err(file_error)?;
+            return Ok(Some(bytes.into()));
         }
 
         let first = chunk_index(request.snapshot.last_included.index, request.offset);
@@ -366,8 +378,12 @@ impl SnapshotStore {
             .read(SNAPSHOTS_KEYSPACE, first..=first + extra_chunks)
             .await?;
         let exists = chunks.first().is_some_and(|(index, _)| *index == first);
+        if !exists {
+            return Ok(None);
+        }
+
         let chunks: Vec<_> = chunks.into_iter().map(|(_, chunk)| chunk).collect();
-        Ok(exists.then(|| chunks.concat().into()))
+        Ok(Some(chunks.concat().into()))
     }
 
     /// Deletes the directories of the snapshots up to index `last`, except for the latest, which is
@@ -382,43 +398,68 @@ impl SnapshotStore {
             return Ok(true);
         };
 
-        let header = self.journal.read(META_KEYSPACE, 0..=0).await?;
-        let latest = header.first().and_then(|(_, it)| snapshot_in_header(it));
+        let header = self.journal.read(META_KEYSPACE, HEADER..=HEADER).await?;
+        let latest = header
+            .first()
+            .and_then(|(_, record)| snapshot_in_header(record));
         if latest.map_or(0, |latest| latest.index) != index {
             return Ok(false);
         }
 
         let directory = Arc::clone(directory);
         let latest = latest.map(|latest| latest.path(&root));
-        let remove = move || {
-            let mut is_complete = true;
-            let entries = match with_descriptor(|| fs::read_dir(&root)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((false, true)),
-                entries => entries.map_err(at(&root))?,
-            };
+        let remove = move || remove_directories(&directory, &root, latest.as_deref(), last);
+        let removal = self.run(remove).await?.map_err(file_error)?;
 
-            let paths = entries.map(|entry| Ok(entry?.path()));
-            let (kept, others): (Vec<_>, _) = (paths.collect::<io::Result<Vec<_>>>()?.into_iter())
-                .partition(|path| Some(path) == latest.as_ref());
-            for path in others {
-                let is_at_most = |last| SnapshotId::index_of(&path).is_some_and(|it| it <= last);
-                if last.is_none_or(is_at_most) {
-                    is_complete &= directory.remove(&path).map_err(at(&path))?;
-                }
-            }
-
-            Ok((!kept.is_empty(), is_complete))
-        };
-
-        let (is_linked, is_complete) = self.run(remove).await?.map_err(file_error)?;
-        if is_linked {
+        if removal.is_latest_linked {
             let mut batch = WriteBatch::default();
             batch.delete_range(SNAPSHOTS_KEYSPACE, ..chunk_index(index, 0));
             self.journal.write(batch).await?;
         }
 
-        Ok(is_complete)
+        Ok(removal.is_complete)
     }
+}
+
+/// The result of [`remove_directories`].
+struct Removal {
+    /// Whether the latest snapshot is in a directory.
+    is_latest_linked: bool,
+    /// Whether every obsolete directory was deleted.
+    is_complete: bool,
+}
+
+/// Deletes the snapshots in `root` up to index `last`, or without it all of them, except for the
+/// one at the path `latest`. Blocks the calling thread.
+fn remove_directories(
+    directory: &StateDirectory,
+    root: &Path,
+    latest: Option<&Path>,
+    last: Option<u64>,
+) -> io::Result<Removal> {
+    let mut removal = Removal {
+        is_latest_linked: false,
+        is_complete: true,
+    };
+    let entries = match with_descriptor(|| fs::read_dir(root)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(removal),
+        entries => entries.map_err(at(root))?,
+    };
+
+    // Listed first, because a deletion renames the directory within `root`.
+    let paths = entries
+        .map(|entry| Ok(entry?.path()))
+        .collect::<io::Result<Vec<_>>>()?;
+    for path in paths {
+        let is_at_most = |last| SnapshotId::index_of(&path).is_some_and(|index| index <= last);
+        if latest == Some(&path) {
+            removal.is_latest_linked = true;
+        } else if last.is_none_or(is_at_most) {
+            removal.is_complete &= directory.remove(&path).map_err(at(&path))?;
+        }
+    }
+
+    Ok(removal)
 }
 
 /// Reads the chunks that arrive on a channel as one stream.

@@ -36,10 +36,10 @@ impl StaleJournalDetector {
     /// Fails once the leader's heartbeats have addressed another replica ID in [`CHECKS`]
     /// consecutive calls, which means that this replica's journal is stale.
     pub(super) fn check(&mut self, raft: &Raft<Bytes>) -> ActorResult {
+        let is_other_addressed = take(&mut self.is_other_addressed);
+
         // A new replica receives its predecessor's heartbeats until the change is committed.
-        let is_replaced = take(&mut self.is_other_addressed)
-            && raft.leader().is_none()
-            && !raft.is_awaiting_join();
+        let is_replaced = is_other_addressed && raft.leader().is_none() && !raft.is_awaiting_join();
         self.checks = if is_replaced { self.checks + 1 } else { 0 };
 
         if self.checks < CHECKS {

@@ -227,14 +227,16 @@ pub(super) fn read_state<A: StateMachine>(
     reader: &mut SnapshotReader<'_>,
     index: u64,
 ) -> Result<A, CodecError> {
-    A::read_snapshot(reader)
-        .and_then(|state| match reader.is_at_end() {
-            true => Ok(state),
-            false => Err(CodecError::new(
-                "the snapshot has more records than the state reads",
-            )),
-        })
-        .map_err(|error| error.in_record(format_args!("snapshot at entry {index}")))
+    let in_snapshot =
+        |error: CodecError| error.in_record(format_args!("snapshot at entry {index}"));
+
+    let state = A::read_snapshot(reader).map_err(in_snapshot)?;
+    if !reader.is_at_end() {
+        let error = CodecError::new("the snapshot has more records than the state reads");
+        return Err(in_snapshot(error));
+    }
+
+    Ok(state)
 }
 
 /// Encodes a snapshot of `state` into one buffer, whose bytes do not depend on the iteration order
@@ -269,8 +271,7 @@ pub(crate) fn decode_state<A: StateMachine>(
 pub(super) fn encode_response<A: StateMachine>(
     response: &A::Response,
 ) -> Result<Bytes, ProposeError> {
-    let record = catch_codec_panic(|| codec::encode_unverified(A::STATE_VERSION, response));
-    record
+    catch_codec_panic(|| codec::encode_unverified(A::STATE_VERSION, response))
         .map(Bytes::from)
         .map_err(ProposeError::ResponseUnavailable)
 }

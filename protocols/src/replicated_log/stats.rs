@@ -100,6 +100,7 @@ impl ReplicaStats {
         let follower_lag = raft
             .match_indices()
             .map(|(id, index)| (id.node.to_string(), last_index.saturating_sub(index)));
+
         ReplicaInfo {
             term: raft.term(),
             is_leader: raft.is_leader(),

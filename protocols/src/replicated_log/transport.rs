@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 
 use super::heartbeats::{Batch, PUBLISHED_NAME, SharedHeartbeats};
 use super::rpc::{BootstrapState, ReplicaRpc};
+use crate::compact_encoding::Opaque;
 use crate::host::Retry;
 
 /// The actor references through which messages are sent to one peer replica.
@@ -45,8 +46,10 @@ pub(super) type DirectPeers = Arc<Mutex<BTreeMap<NodeName, ActorRef<ReplicaRpc>>
 
 impl Transport {
     pub(super) fn local_name(&self) -> NodeName {
-        let name = self.node.name().parse();
-        name.expect("a started node has a valid name")
+        self.node
+            .name()
+            .parse()
+            .expect("a started node has a valid name")
     }
 
     /// Publishes the local `replica` of `log`, so that peers can look it up.
@@ -84,20 +87,13 @@ impl Transport {
 
         let data = self.lookup(target, address, &data_name(log)).await?;
         let control = self.lookup(target, address, &control_name(log)).await?;
-        let heartbeats = match self.heartbeats {
-            Some(_) => self.lookup(target, address, PUBLISHED_NAME).await,
-            None => {
-                return Ok(PeerChannels {
-                    data,
-                    control,
-                    heartbeats: None,
-                });
+        let heartbeats = if self.heartbeats.is_some() {
+            match self.lookup(target, address, PUBLISHED_NAME).await {
+                Err(ResolveError::Lookup(RemoteLookupError::NotFound { .. })) => None,
+                result => Some(result?),
             }
-        };
-
-        let heartbeats = match heartbeats {
-            Err(ResolveError::Lookup(RemoteLookupError::NotFound { .. })) => None,
-            result => Some(result?),
+        } else {
+            None
         };
 
         Ok(PeerChannels {
@@ -113,8 +109,10 @@ impl Transport {
         address: Option<&str>,
         name: &str,
     ) -> Result<ActorRef<M>, ResolveError> {
-        let actor = ReconnectingRef::new(&self.node, target.as_str(), name);
-        let actor = address.into_iter().fold(actor, ReconnectingRef::address);
+        let mut actor = ReconnectingRef::new(&self.node, target.as_str(), name);
+        if let Some(address) = address {
+            actor = actor.address(address);
+        }
         actor.resolve().await
     }
 }
@@ -194,9 +192,10 @@ impl Peers {
     ) -> Result<(), Option<ReplicaRpc>> {
         let rpc = match self.channels.get(to) {
             Some(Some(channels)) => {
-                let peer = match rpc.is_control() {
-                    true => &channels.control,
-                    false => &channels.data,
+                let peer = if rpc.is_control() {
+                    &channels.control
+                } else {
+                    &channels.data
                 };
                 match peer.try_tell(rpc) {
                     Err(TrySendError::Stopped(rpc)) => rpc,
@@ -214,9 +213,12 @@ impl Peers {
     /// Sends a Raft message, after the lookup of the peer if it needs one. Raft repairs a loss
     /// only after a timeout, and a new leader's first message to a restarted peer needs a lookup.
     pub(super) fn send_or_hold(&mut self, to: &NodeName, rpc: ReplicaRpc) {
-        if let Err(Some(rpc)) = self.send(to, rpc)
-            && matches!(self.channels.get(to), Some(None))
-        {
+        let Err(Some(rpc)) = self.send(to, rpc) else {
+            return;
+        };
+
+        let is_resolving = matches!(self.channels.get(to), Some(None));
+        if is_resolving {
             let held = self.held.entry(to.clone()).or_default();
             if held.len() == MAX_HELD {
                 held.pop_front();
@@ -227,10 +229,12 @@ impl Peers {
 
     /// Schedules a lookup of `name`, unless its channels are open or a lookup is in progress.
     pub(super) fn ensure_resolved(&mut self, name: &NodeName) {
-        let is_closed =
-            |channels: &PeerChannels| channels.data.is_stopped() || channels.control.is_stopped();
-        let cached = self.channels.get(name);
-        if cached.is_none_or(|channels| channels.as_ref().is_some_and(is_closed)) {
+        let needs_lookup = match self.channels.get(name) {
+            Some(Some(channels)) => channels.data.is_stopped() || channels.control.is_stopped(),
+            Some(None) => false,
+            None => true,
+        };
+        if needs_lookup {
             self.schedule_resolve(name);
         }
     }
@@ -252,12 +256,13 @@ impl Peers {
         system: &System,
     ) -> Option<(NodeName, impl Future<Output = Resolution> + use<>)> {
         let name = self.unresolved.pop()?;
+
         let resolver = Arc::clone(&self.resolver);
         let target = name.clone();
-
         let group = self.group;
         let ours = self.initial_members.clone();
         let mut retry = Retry::fixed(RESOLVE_RETRY_DELAY, system);
+
         let resolve = async move {
             let mut resolution = Resolution::Unreachable;
             if let Ok(channels) = resolver(target).await
@@ -265,7 +270,8 @@ impl Peers {
                 && let Ok(BootstrapState::Initialized(info)) =
                     channels.data.ask(ReplicaRpc::Identify).await
             {
-                let (peer_group, theirs) = info.0;
+                let Opaque((peer_group, theirs)) = info;
+
                 // Replicas that were restored from different backups have different IDs.
                 let is_known = |members: &Configuration| members.members().next().is_some();
                 let has_other_origin = is_known(&ours) && is_known(&theirs) && ours != theirs;
@@ -291,10 +297,14 @@ impl Peers {
         match resolution {
             Resolution::Resolved(channels) => {
                 self.channels.insert(name.clone(), Some(channels));
-                held.into_iter().for_each(|rpc| drop(self.send(&name, rpc)));
+                for rpc in held {
+                    let _ = self.send(&name, rpc);
+                }
             }
             Resolution::Unreachable => {}
-            Resolution::GroupMismatch => drop(self.group_mismatches.insert(name)),
+            Resolution::GroupMismatch => {
+                self.group_mismatches.insert(name);
+            }
         }
     }
 }

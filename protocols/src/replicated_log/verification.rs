@@ -109,6 +109,7 @@ fn distinct_files(
 
     let identify = |table: &SnapshotFile| identity(&fs::metadata(&table.path).ok()?);
     let linked: BTreeSet<_> = tables.iter().filter_map(identify).collect();
+
     let mut files = Vec::new();
     for file in snapshot.into_files() {
         match fs::metadata(&file.path) {
@@ -116,7 +117,7 @@ fn distinct_files(
                 let offset = metadata.len().min(file.length());
                 return Err(corrupt(&file.path, offset, "the length does not match"));
             }
-            Ok(metadata) if identity(&metadata).is_some_and(|it| linked.contains(&it)) => {}
+            Ok(metadata) if identity(&metadata).is_some_and(|inode| linked.contains(&inode)) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound && exists() => {
                 return Err(corrupt(&file.path, 0, "the file is missing"));
             }

@@ -123,8 +123,8 @@ impl Backend {
             read_queue,
             state_type,
         );
-
         let mut task = tokio::spawn(replica.run(queue, Arc::clone(&halted)));
+
         let watched = system.clone();
         tokio::spawn(async move {
             let terminated = pin!(watched.terminated());
@@ -193,10 +193,12 @@ impl AnyBackend for Backend {
     }
 
     fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>> {
-        Box::pin(ready(match self.requests.is_closed() {
-            true => Err(self.stopped()),
-            false => Ok(self.election.leader()),
-        }))
+        let leader = if self.requests.is_closed() {
+            Err(self.stopped())
+        } else {
+            Ok(self.election.leader())
+        };
+        Box::pin(ready(leader))
     }
 
     fn lease(&self) -> &Arc<LeaderLease> {

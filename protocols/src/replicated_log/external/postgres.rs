@@ -125,10 +125,14 @@ impl PostgresLogStore {
             sql = sql.replace("greenroom_", &format!("{schema}.greenroom_"));
         }
 
-        let client = self.pool.get().await;
-        let client = client.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+        let client = self
+            .pool
+            .get()
+            .await
+            .map_err(|error| StoreError::Unavailable(error.to_string()))?;
         let name: (&(dyn ToSql + Sync), _) = (&self.name, Type::TEXT);
         let parameters = [&[name], parameters].concat();
+
         let error = match timeout(limit, client.query_typed_one(&sql, &parameters)).await {
             Ok(Ok(row)) if row.try_get("is_standby").unwrap_or(false) => {
                 let remedy = "add `target_session_attrs=primary` to the URL";
@@ -139,7 +143,11 @@ impl PostgresLogStore {
                 Err(error) => error,
             },
             // Class 40 is a rollback, which a stricter default isolation level causes.
-            Ok(Err(error)) if error.code().is_some_and(|it| it.code().starts_with("40")) => {
+            Ok(Err(error))
+                if error
+                    .code()
+                    .is_some_and(|state| state.code().starts_with("40")) =>
+            {
                 return Err(StoreError::Unavailable(
                     PostgresError::from(error).to_string(),
                 ));
@@ -159,10 +167,12 @@ impl PostgresLogStore {
         let replicated = self.replicated_index.load(Ordering::Relaxed);
         let numbers = [&first, &len, &replicated];
         let parameters = numbers.map(|number| (number as &(dyn ToSql + Sync), Type::INT8));
-        let row = self.query(READ_SQL, &parameters, TIMEOUT).await?;
-        (self.replicated_index).fetch_max(column(&row, 1)?, Ordering::Relaxed);
 
-        let index = |at| column(&row, at).map(i64::cast_unsigned);
+        let row = self.query(READ_SQL, &parameters, TIMEOUT).await?;
+        self.replicated_index
+            .fetch_max(column(&row, 1)?, Ordering::Relaxed);
+
+        let index = |position| column(&row, position).map(i64::cast_unsigned);
         let entries = column::<Vec<Vec<u8>>>(&row, 4)?.into_iter();
         Ok(Page {
             appended_index: None,
@@ -223,6 +233,6 @@ impl LogStore for PostgresLogStore {
 }
 
 fn column<'a, T: FromSql<'a>>(row: &'a Row, index: usize) -> Result<T, StoreError> {
-    let value = row.try_get(index).map_err(PostgresError::from);
-    value.map_err(|error| StoreError::Unknown(error.to_string()))
+    row.try_get(index)
+        .map_err(|error| StoreError::Unknown(PostgresError::from(error).to_string()))
 }

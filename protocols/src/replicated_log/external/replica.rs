@@ -148,7 +148,8 @@ impl Replica {
             let mut batch = Batch::collect(&mut next, &mut queue);
             match self.serve(&mut batch).await {
                 Ok(()) => {
-                    if take(&mut self.is_failing) {
+                    if self.is_failing {
+                        self.is_failing = false;
                         self.warnings.reset();
                         tracing::info!(log = self.name, "the store of the log is available again");
                     }
@@ -157,10 +158,12 @@ impl Replica {
                 Err(Error::Codec(error)) => {
                     let error = error.in_record(format_args!("log {:?}", self.name));
                     let error = halted.get_or_init(|| ProposeError::Halted(error));
-                    return self.system.fail(error.clone());
+                    self.system.fail(error.clone());
+                    return;
                 }
                 Err(Error::Store(error @ StoreError::DataLost(_))) => {
-                    return self.system.fail(error);
+                    self.system.fail(error);
+                    return;
                 }
                 Err(Error::Store(error)) => {
                     self.warn(&error);
@@ -168,10 +171,10 @@ impl Replica {
 
                     // Each further batch could otherwise wait for a timeout of its own.
                     let queued = (0..queue.len()).filter_map(|_| queue.try_recv().ok());
-                    next.take()
-                        .into_iter()
-                        .chain(queued)
-                        .for_each(Request::fail);
+                    for request in next.take().into_iter().chain(queued) {
+                        request.fail();
+                    }
+
                     self.serve_local_reads_during(retry.wait()).await;
                 }
             }
@@ -179,8 +182,10 @@ impl Replica {
             if next.is_none() {
                 let request = timeout(POLL_INTERVAL, queue.recv());
                 match self.serve_local_reads_during(request).await {
+                    Ok(Some(request)) => next = Some(request),
                     Ok(None) => return,
-                    request => next = request.ok().flatten(),
+                    // An empty batch makes an idle replica catch up.
+                    Err(_) => {}
                 }
             }
         }
@@ -218,10 +223,10 @@ impl Replica {
 
     /// Appends the commands of `batch`, catches up, and answers all of its requests.
     async fn serve(&mut self, batch: &mut Batch) -> Result<(), Error> {
-        let mut entry = None;
         // Reads also depend on the floor after a restore, so it must not wait for a command.
         let raises_floor =
             self.applied.position.index > 0 && self.token_floor > self.applied.token_floor;
+        let mut entry = None;
         if !batch.commands.is_empty() || raises_floor {
             entry = Some(encode(&Entry {
                 id: self.system.random(),
@@ -235,14 +240,20 @@ impl Replica {
         let mut target = None;
         let store = Arc::clone(&self.store);
         loop {
-            let append = entry.clone().filter(|_| may_append);
+            let append = if may_append { entry.clone() } else { None };
             let is_append = append.is_some();
 
-            let page = store.sync(self.applied.position, append);
-            let page = self.serve_local_reads_during(page).await;
-            let page = page.inspect_err(|error| {
-                batch.may_be_appended |= is_append && !matches!(error, StoreError::Unavailable(_));
-            })?;
+            let sync = store.sync(self.applied.position, append);
+            let page = match self.serve_local_reads_during(sync).await {
+                Ok(page) => page,
+                Err(error) => {
+                    if is_append && !matches!(error, StoreError::Unavailable(_)) {
+                        batch.may_be_appended = true;
+                    }
+                    return Err(error.into());
+                }
+            };
+
             if let Some(index) = page.appended_index {
                 entry = None;
                 target = Some(index);
@@ -301,8 +312,13 @@ impl Replica {
                 continue;
             }
 
-            let replies = (batch.index == Some(index)).then(|| take(&mut batch.replies));
-            let mut replies = replies.into_iter().flatten();
+            let is_awaited = batch.index == Some(index);
+            let replies = if is_awaited {
+                take(&mut batch.replies)
+            } else {
+                Vec::new()
+            };
+            let mut replies = replies.into_iter();
 
             if entry.token_floor > self.applied.token_floor {
                 self.applied.token_floor = entry.token_floor;
@@ -310,10 +326,10 @@ impl Replica {
             }
 
             for command in entry.commands {
-                let is_awaited = batch.index == Some(index);
                 let response = self.state.apply(&command, is_awaited).map_err(in_entry)?;
-                let checked = self.state.check();
-                checked.map_err(|error| in_entry(CodecError::new(error.to_string())))?;
+                self.state
+                    .check()
+                    .map_err(|error| in_entry(CodecError::new(error.to_string())))?;
 
                 if let Some((reply, response)) = replies.next().zip(response) {
                     let _ = reply.send(Ok(response));
@@ -365,45 +381,50 @@ impl Replica {
     fn snapshot_if_due(&mut self) {
         let index = self.applied.position.index;
         // With a page between snapshots, a replica that can append does not need one.
-        if index < self.snapshot_index + Page::LEN
-            || self.bytes_since_snapshot < self.snapshot_size.max(SNAPSHOT_THRESHOLD_BYTES)
-            || self.lease.leadership().is_none()
-            || self.upload.as_ref().is_some_and(|task| !task.is_finished())
-        {
+        let has_enough_entries = index >= self.snapshot_index + Page::LEN;
+        let threshold = self.snapshot_size.max(SNAPSHOT_THRESHOLD_BYTES);
+        if !has_enough_entries || self.bytes_since_snapshot < threshold {
+            return;
+        }
+
+        let is_uploading = || self.upload.as_ref().is_some_and(|task| !task.is_finished());
+        if self.lease.leadership().is_none() || is_uploading() {
             return;
         }
 
         self.bytes_since_snapshot = 0;
-        let mut state = Vec::new();
-        let written = self.state.write(&mut SnapshotWriter::new(&mut |block| {
-            state.extend(block);
-            Ok(())
-        }));
-
-        let snapshot = written.and_then(|()| {
-            let applied = self.applied;
-            let state = state.into();
-            encode(&Snapshot { applied, state })
-        });
         let log = self.name.clone();
-        let store = Arc::clone(&self.store);
-
-        let snapshot = match snapshot {
+        let snapshot = match self.encode_snapshot() {
             Ok(snapshot) => snapshot,
             Err(error) => {
-                return tracing::error!(log, %error, "cannot take a snapshot; keeping the entries");
+                tracing::error!(log, %error, "cannot take a snapshot; keeping the entries");
+                return;
             }
         };
 
         let bytes = snapshot.len();
         self.snapshot_size = bytes;
 
+        let store = Arc::clone(&self.store);
         self.upload = Some(tokio::spawn(async move {
             match store.write_snapshot(index, snapshot).await {
                 Ok(()) => tracing::info!(log, index, bytes, "stored a snapshot"),
                 Err(error) => tracing::warn!(log, %error, "failed to store a snapshot"),
             }
         }));
+    }
+
+    fn encode_snapshot(&self) -> Result<Bytes, CodecError> {
+        let mut state = Vec::new();
+        self.state.write(&mut SnapshotWriter::new(&mut |block| {
+            state.extend(block);
+            Ok(())
+        }))?;
+
+        encode(&Snapshot {
+            applied: self.applied,
+            state: state.into(),
+        })
     }
 }
 
@@ -441,11 +462,13 @@ impl Batch {
 
     /// Fails the requests that have not been answered.
     fn fail(&mut self) {
+        let error = if self.may_be_appended {
+            ProposeError::Unknown
+        } else {
+            ProposeError::NoLeader
+        };
         for reply in take(&mut self.replies) {
-            let _ = reply.send(Err(match self.may_be_appended {
-                true => ProposeError::Unknown,
-                false => ProposeError::NoLeader,
-            }));
+            let _ = reply.send(Err(error.clone()));
         }
 
         for (_, reply) in take(&mut self.reads) {
