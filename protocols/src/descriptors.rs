@@ -53,7 +53,9 @@ impl Reserve {
                 }
             };
 
-            if !std::mem::take(&mut *self.spares.lock()).is_empty() {
+            // Closes the spare descriptors, and tries again at once if there were any.
+            let closed = std::mem::take(&mut *self.spares.lock()).len();
+            if closed > 0 {
                 continue;
             }
 
@@ -78,9 +80,10 @@ pub(crate) fn with_descriptor<T>(operation: impl FnMut() -> io::Result<T>) -> io
 }
 
 fn open_spare() -> io::Result<File> {
-    match cfg!(unix) {
-        true => File::open("/dev/null"),
-        false => Err(io::ErrorKind::Unsupported.into()),
+    if cfg!(unix) {
+        File::open("/dev/null")
+    } else {
+        Err(io::ErrorKind::Unsupported.into())
     }
 }
 

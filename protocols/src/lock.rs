@@ -13,7 +13,6 @@
 //! client sessions, and the table has no limit at which one lock could affect another.
 
 use std::collections::BTreeMap;
-use std::mem::replace;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,7 +135,7 @@ impl StateMachine for Locks {
                 None => Ok(self.grant(name, waiter.ticket, ttl, None)),
                 // The waiter claims its reservation, or did not get the earlier response.
                 Some(holder) if holder.ticket == waiter.ticket => {
-                    holder.renewals = holder.renewals + 1;
+                    holder.renewals += 1;
                     holder.ttl = ttl;
                     Ok(holder.epoch)
                 }
@@ -167,8 +166,12 @@ impl StateMachine for Locks {
 
                 let Holder { epoch, next, .. } = *holder;
                 match next {
-                    Some(next) => _ = self.grant(name, next.ticket, next.claim_within, None),
-                    None => _ = self.holders.remove(&name),
+                    Some(next) => {
+                        self.grant(name, next.ticket, next.claim_within, None);
+                    }
+                    None => {
+                        self.holders.remove(&name);
+                    }
                 }
 
                 Ok(epoch)
@@ -281,15 +284,15 @@ async fn propose(
     log: &ReplicatedLog<Locks>,
     command: &LockCommand,
 ) -> Result<<Locks as StateMachine>::Response, LockError> {
-    let check_deadline = || match Deadline::current().is_some_and(Deadline::is_expired) {
-        true => Err(LockError::DeadlineExceeded),
-        false => Ok(()),
-    };
-    check_deadline()?;
+    let is_expired = || Deadline::current().is_some_and(Deadline::is_expired);
+    if is_expired() {
+        return Err(LockError::DeadlineExceeded);
+    }
 
     match log.propose_with_retry(command).await {
         Ok(retried) => Ok(retried.response),
-        Err(error) => check_deadline().and_then(|()| Err(error.into())),
+        Err(_) if is_expired() => Err(LockError::DeadlineExceeded),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -324,13 +327,15 @@ impl SeenLeases {
         let now = Instant::now();
         if table.by_name.len() >= table.sweep_at.max(1_024) {
             // Forgetting a lease only delays its takeover.
-            let is_recent = |it: &SeenLease| now - it.last_seen < it.holder.ttl * 2;
-            table.by_name.retain(|_, it| is_recent(it));
+            let is_recent = |seen: &SeenLease| now - seen.last_seen < seen.holder.ttl * 2;
+            table.by_name.retain(|_, seen| is_recent(seen));
             table.sweep_at = table.by_name.len() * 2;
         }
 
-        let earlier = table.by_name.get(name);
-        let earlier = earlier.filter(|it| it.holder.is_same_lease(&holder));
+        let earlier = table
+            .by_name
+            .get(name)
+            .filter(|seen| seen.holder.is_same_lease(&holder));
         let seen = SeenLease {
             holder,
             first_seen: earlier.map_or(now, |earlier| earlier.first_seen),
@@ -368,11 +373,14 @@ impl Claim<'_> {
         // The spread keeps waiters that arrived together from polling together.
         let base = ttl.min(MAX_POLLING_TTL);
         let poll_interval = base / 40 + base / 680 * (self.ticket % 17) as u32;
+
         loop {
             let sent_at = Instant::now();
+
             // The lock is idle until the next in line polls, so that one polls more often at first.
-            let delay_if_next = (next_since.elapsed() / 4).max(MIN_POLL_INTERVAL);
-            let delay_if_next = delay_if_next.min(poll_interval);
+            let delay_if_next = (next_since.elapsed() / 4)
+                .max(MIN_POLL_INTERVAL)
+                .min(poll_interval);
             let waiter = Waiter {
                 ticket: self.ticket,
                 // A round trip can include an outage. If this waiter then crashes, it must not
@@ -384,7 +392,10 @@ impl Claim<'_> {
             let acquire = LockCommand::Acquire(self.name.to_owned(), ttl, expired, waiter);
             let holder = match propose(self.log, &acquire).await? {
                 // After an election, too little of the lease may be left to renew it in time.
-                Ok(_) if sent_at.elapsed() > ttl / 3 && !replace(&mut was_late, true) => continue,
+                Ok(_) if !was_late && sent_at.elapsed() > ttl / 3 => {
+                    was_late = true;
+                    continue;
+                }
                 Ok(epoch) => {
                     leases.0.lock().by_name.remove(self.name);
                     return self.lease(epoch, lease_expiry(sent_at, ttl));
@@ -401,7 +412,8 @@ impl Claim<'_> {
             } else {
                 poll_interval
             };
-            sleep(Deadline::current().map_or(delay, |it| it.remaining().min(delay))).await;
+            sleep(Deadline::current().map_or(delay, |deadline| deadline.remaining().min(delay)))
+                .await;
 
             if !is_next {
                 next_since = Instant::now();

@@ -219,7 +219,6 @@ impl<H: Host> Driver<H> {
         while let Some(output) = self.machine.poll_output() {
             self.host.handle_output(output, ctx).await?;
         }
-
         self.host.after_outputs();
 
         // Most messages postpone the deadline. Firing early is harmless, so the timer is rearmed
@@ -285,19 +284,18 @@ impl<H: Host> Actor for Driver<H> {
             }
         }
 
-        if self
-            .machine
-            .poll_timeout()
-            .is_some_and(|deadline| deadline <= now)
-        {
+        let next_timeout = self.machine.poll_timeout();
+        if next_timeout.is_some_and(|deadline| deadline <= now) {
             self.machine.handle_timeout(now);
         }
 
         // Flush after the messages that are already queued, so that their outputs are batched.
-        match self.next_flush.defer(ctx, || DriverMsg::Flush) {
-            true => Ok(()),
-            false => deadline::none(self.flush(ctx)).await,
+        let is_deferred = self.next_flush.defer(ctx, || DriverMsg::Flush);
+        if !is_deferred {
+            deadline::none(self.flush(ctx)).await?;
         }
+
+        Ok(())
     }
 
     async fn signal(&mut self, signal: Signal, ctx: &mut Context<Self>) -> ActorResult {
@@ -305,10 +303,10 @@ impl<H: Host> Actor for Driver<H> {
     }
 
     async fn stopped(&mut self, reason: StopReason, ctx: &mut Context<Self>) -> ActorResult {
-        match self.next_flush.is_due_at_stop(&reason) {
-            true => self.flush(ctx).await,
-            false => Ok(()),
+        if self.next_flush.is_due_at_stop(&reason) {
+            self.flush(ctx).await?;
         }
+        Ok(())
     }
 
     fn is_traced(_: &Self::Msg) -> bool {
@@ -365,9 +363,12 @@ mod tests {
             _: &Counter,
             ctx: &mut Context<Driver<Self>>,
         ) -> Result<Option<()>, Failure> {
-            let message = |is_input| match is_input {
-                true => DriverMsg::Host(()),
-                false => DriverMsg::Query(Box::new(|_, _| ())),
+            let message = |is_input| {
+                if is_input {
+                    DriverMsg::Host(())
+                } else {
+                    DriverMsg::Query(Box::new(|_, _| ()))
+                }
             };
 
             while let Some(&is_input) = self.waiting.front()

@@ -171,6 +171,7 @@ pub(crate) fn delay_after(
     (mean / 2).saturating_add(spread)
 }
 
+/// Maps a random number to the range from 0 to 1, inclusive.
 pub(crate) fn fraction(random: u64) -> f64 {
     f64::from(random as u32) / f64::from(u32::MAX)
 }
@@ -200,14 +201,17 @@ mod tests {
         };
         assert_eq!(delays(1), delays(1));
         assert_ne!(delays(1), delays(2));
-        assert!(delays(1).iter().all(|it| (50..=100).contains(it)));
-        assert!(delays(1).iter().any(|it| *it < 60) && delays(1).iter().any(|it| *it > 90));
+        assert!(delays(1).iter().all(|delay| (50..=100).contains(delay)));
+        assert!(
+            delays(1).iter().any(|delay| *delay < 60) && delays(1).iter().any(|delay| *delay > 90)
+        );
     }
 
     #[test]
     fn counted_delays_spread_around_their_mean_also_at_the_maximum() {
         for (failures, shortest, longest) in [(1, 50, 150), (2, 100, 300), (u32::MAX, 500, 1_500)] {
-            let delays = [0, u64::MAX].map(|it| delay_after(failures, MS * 100..=MS * 1_000, it));
+            let delays =
+                [0, u64::MAX].map(|random| delay_after(failures, MS * 100..=MS * 1_000, random));
             assert_eq!(delays, [MS * shortest, MS * longest]);
         }
 
