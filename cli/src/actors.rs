@@ -51,17 +51,19 @@ struct ActorRow {
 
 impl Actors {
     pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
-        let [depth, children] =
-            [self.max_depth.unwrap_or(u32::MAX), self.max_children].map(|it| it.to_string());
+        let depth = self.max_depth.unwrap_or(u32::MAX).to_string();
+        let children = self.max_children.to_string();
         let query = [("max_depth", &*depth), ("max_children", &*children)];
         let client = connection.client()?;
         let path = on_node(self.node.as_deref(), "actors");
+
         let earlier: ActorList = client.call(Method::GET, &path, &query).await?;
         let started = Instant::now();
         sleep(RATE_WINDOW).await;
 
         let mut json: Value = client.call(Method::GET, &path, &query).await?;
         add_rates(&mut json, &earlier, started.elapsed());
+
         let list = ActorList::deserialize(&json)?;
         output.print(&json, || show(list))
     }
@@ -76,14 +78,16 @@ fn add_rates(list: &mut Value, earlier: &ActorList, elapsed: Duration) {
         .collect();
 
     for actor in list["actors"].as_array_mut().into_iter().flatten() {
-        let handled = || {
-            actor["handled"]
-                .as_u64()?
-                .checked_sub(*earlier.get(&actor["id"].as_u64()?)?)
-        };
-        let rate = handled().map(|count| (count as f64 / elapsed.as_secs_f64()).round() as u64);
+        let rate = handled_since(actor, &earlier)
+            .map(|count| (count as f64 / elapsed.as_secs_f64()).round() as u64);
         actor["per_second"] = rate.into();
     }
+}
+
+/// Returns how many messages `actor` has handled since the `earlier` counts, which are keyed by ID.
+fn handled_since(actor: &Value, earlier: &BTreeMap<u64, u64>) -> Option<u64> {
+    let before = earlier.get(&actor["id"].as_u64()?)?;
+    actor["handled"].as_u64()?.checked_sub(*before)
 }
 
 fn show(list: ActorList) -> String {
@@ -98,12 +102,15 @@ fn show(list: ActorList) -> String {
     }
 
     let rows = list.actors.into_iter().map(|actor| {
+        let state = if actor.is_handling && actor.state == "running" {
+            "handling".to_owned()
+        } else {
+            actor.state
+        };
+
         [
             actor.path,
-            match actor.is_handling && actor.state == "running" {
-                true => "handling".to_owned(),
-                false => actor.state,
-            },
+            state,
             actor.queued.to_string(),
             or_dash(actor.per_second),
             actor.handled.to_string(),

@@ -67,13 +67,15 @@ impl Backup {
             }
             Self::Restore { file, node, target } => {
                 let backup = open(&file, "restoring", output)?;
-                let restore = backup::restore(backup, target.data_dir, &node, target.cluster_id);
-                let recovery = restore.await.map_err(|error| match error {
-                    backup::ClusterBackupError::Backup(error) => explain(error),
-                    error => error.into(),
-                });
-                let context = || format!("cannot restore {}", file.display());
-                print_recovery(&recovery.with_context(context)?, output)
+                let recovery = backup::restore(backup, target.data_dir, &node, target.cluster_id)
+                    .await
+                    .map_err(|error| match error {
+                        backup::ClusterBackupError::Backup(error) => explain(error),
+                        error => error.into(),
+                    })
+                    .with_context(|| format!("cannot restore {}", file.display()))?;
+
+                print_recovery(&recovery, output)
             }
         }
     }
@@ -84,6 +86,7 @@ impl Target {
         let spinner = output.progress("checking and recovering the logs".to_owned(), None);
         let recovery = backup::force_new_cluster(self.data_dir, self.cluster_id).await?;
         drop(spinner);
+
         print_recovery(&recovery, output)
     }
 }
@@ -96,22 +99,26 @@ async fn save(
     output: &Output,
 ) -> Result<BackupInfo> {
     let client = connection.client()?;
+
     // The rename would replace a device or a link such as `/dev/stdout`, and not write to it.
     ensure!(
-        path.symlink_metadata().map_or(true, |it| it.is_file()),
+        path.symlink_metadata()
+            .map_or(true, |metadata| metadata.is_file()),
         "{} is not a regular file; give the path of the file to create or replace",
         path.display()
     );
 
     let unwritable = || format!("cannot write {}", path.display());
-    let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
-    let directory = directory.unwrap_or_else(|| Path::new("."));
-    let file = tempfile::Builder::new()
+    let directory = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or_else(|| Path::new("."));
+    let mut file = tempfile::Builder::new()
         .suffix(".partial")
-        .tempfile_in(directory);
-    let mut file = file.with_context(unwritable)?;
-    let bar = output.byte_progress("downloading", None);
+        .tempfile_in(directory)
+        .with_context(unwritable)?;
 
+    let bar = output.byte_progress("downloading", None);
     let route = ["backup", if local { "local" } else { "replicated" }];
     let mut response = client.send(Method::POST, &route, &[]).await?;
     if let Some(warning) = response.headers().get(BACKUP_WARNING_HEADER) {
@@ -124,24 +131,26 @@ async fn save(
         file.write_all(&chunk).with_context(unwritable)?;
         bar.inc(chunk.len() as u64);
     }
-
     drop(bar);
+
     file.as_file().sync_all().with_context(unwritable)?;
     let info = verify(file.path(), output)?;
     file.persist(path).with_context(unwritable)?;
 
     if cfg!(unix) {
         // The rename is durable only once the directory is synced.
-        let synced = File::open(directory).and_then(|directory| directory.sync_all());
-        synced.with_context(unwritable)?;
+        File::open(directory)
+            .and_then(|directory| directory.sync_all())
+            .with_context(unwritable)?;
     }
 
     Ok(info)
 }
 
 fn verify(path: &Path, output: &Output) -> Result<BackupInfo> {
-    let info = backup::verify(open(path, "verifying", output)?).map_err(explain);
-    info.with_context(|| format!("{} is unusable", path.display()))
+    backup::verify(open(path, "verifying", output)?)
+        .map_err(explain)
+        .with_context(|| format!("{} is unusable", path.display()))
 }
 
 /// Opens the backup at `path`, with a progress bar that follows its reads.
@@ -186,13 +195,16 @@ fn print_backup(info: &BackupInfo, title: &str, output: &Output) -> Result<()> {
 fn print_recovery(recovery: &Recovery, output: &Output) -> Result<()> {
     let file = recovery.file.display();
     let id = recovery.cluster_id;
+
     output.print(recovery, || {
         if recovery.logs.is_empty() {
             return format!("restored the node-local journals to {file}");
         }
 
-        let logs = recovery.logs.iter();
-        let logs = logs.map(|log| [log.name.clone(), log.last_index.to_string()]);
+        let logs = recovery
+            .logs
+            .iter()
+            .map(|log| [log.name.clone(), log.last_index.to_string()]);
         format!(
             "{file} is the only replica of cluster {id}\n\n{}\n\nSet `cluster.id = {id}` on all \
              nodes. Start this node, and then the others without a `replicated` directory.",

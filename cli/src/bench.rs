@@ -55,15 +55,16 @@ pub(crate) struct Bench {
 
 fn parse_size(text: &str) -> Result<u32, &'static str> {
     let is_valid = |size: &u32| size.is_power_of_two() && (8..=1_024).contains(size);
-    (text.parse().ok().filter(is_valid)).ok_or(
+    text.parse().ok().filter(is_valid).ok_or(
         "use a power of two from 8 to 1024; a larger message belongs in a `Box`, which has 8",
     )
 }
 
 fn parse_duration(text: &str) -> Result<Duration, &'static str> {
-    let is_valid =
-        |it: &Duration| (Duration::from_millis(1)..=Duration::from_hours(1)).contains(it);
-    (humantime::parse_duration(text).ok().filter(is_valid))
+    let valid = Duration::from_millis(1)..=Duration::from_hours(1);
+    humantime::parse_duration(text)
+        .ok()
+        .filter(|duration| valid.contains(duration))
         .ok_or("use a duration from 1 ms to 1 hour, such as 500ms")
 }
 
@@ -107,31 +108,35 @@ impl Bench {
 
         let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let threads = self.threads.map_or(cores, usize::from);
-        let mut runtime = tokio::runtime::Builder::new_multi_thread();
-        let runtime = runtime.worker_threads(threads).enable_time().build()?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(threads)
+            .enable_time()
+            .build()?;
+
         let steps = cases.len() as u64 * u64::from(self.rounds);
         let progress = output.progress(String::new(), Some(steps));
-        let mut samples = Vec::from_iter(cases.iter().map(|_| <[Samples; 2]>::default()));
+        let mut samples = Vec::from_iter(cases.iter().map(|_| CaseSamples::default()));
 
         // The cases take turns, so that a busy moment of the machine does not fall on one of them.
         for _ in 0..self.rounds {
             for (case, samples) in cases.iter().zip(&mut samples) {
                 progress.set_message(case.label());
                 let round = runtime.block_on(runtime.spawn(case.run(self.duration)))??;
-                samples
-                    .iter_mut()
-                    .zip(round)
-                    .try_for_each(|(all, it)| all.add(it))?;
+                samples.tells.add(round.tells)?;
+                samples.asks.add(round.asks)?;
                 progress.inc(1);
             }
         }
-
         drop(progress);
-        let cases = cases.into_iter().zip(samples).map(|(case, samples)| {
-            let [tell, ask] = samples.map(Samples::summary);
-            CaseReport { case, tell, ask }
-        });
 
+        let cases = cases
+            .into_iter()
+            .zip(samples)
+            .map(|(case, samples)| CaseReport {
+                case,
+                tell: samples.tells.summary(),
+                ask: samples.asks.summary(),
+            });
         let report = Report {
             version: env!("CARGO_PKG_VERSION"),
             threads,
@@ -139,9 +144,12 @@ impl Bench {
             cases: cases.collect(),
         };
 
-        output.print(&report, || match self.chart {
-            true => report.chart(),
-            false => report.table(),
+        output.print(&report, || {
+            if self.chart {
+                report.chart()
+            } else {
+                report.table()
+            }
         })
     }
 
@@ -164,6 +172,12 @@ impl Bench {
 
         Ok(cases)
     }
+}
+
+#[derive(Default)]
+struct CaseSamples {
+    tells: Samples,
+    asks: Samples,
 }
 
 /// The rate of each round, and the latencies of all rounds in nanoseconds.
@@ -195,8 +209,10 @@ impl Samples {
     fn summary(mut self) -> Summary {
         self.rates.sort_unstable();
         let count = self.rates.len();
+        let median = self.rates[(count - 1) / 2].midpoint(self.rates[count / 2]);
+
         Summary {
-            per_second: self.rates[(count - 1) / 2].midpoint(self.rates[count / 2]),
+            per_second: median,
             p50_ns: self.latencies.value_at_quantile(0.5),
             p99_ns: self.latencies.value_at_quantile(0.99),
             p999_ns: self.latencies.value_at_quantile(0.999),
@@ -220,7 +236,9 @@ impl<const WORDS: usize> Actor for Sink<WORDS> {
 
     async fn handle(&mut self, payload: Self::Msg, _: &mut Context<Self>) -> ActorResult {
         self.handled += 1;
-        if let sent_at @ 1.. = std::hint::black_box(&payload)[0] {
+
+        let sent_at = std::hint::black_box(&payload)[0];
+        if sent_at != 0 {
             let latency = (self.origin + Duration::from_nanos(sent_at)).elapsed();
             self.samples
                 .record(latency)
@@ -251,7 +269,7 @@ impl<const WORDS: usize> Actor for Echo<WORDS> {
 
 impl Case {
     /// Runs one round of tells, and one of asks.
-    async fn run(self, duration: Duration) -> Result<[Samples; 2]> {
+    async fn run(self, duration: Duration) -> Result<CaseSamples> {
         match self.size / 8 {
             1 => self.run_with::<1>(duration).await,
             2 => self.run_with::<2>(duration).await,
@@ -264,12 +282,13 @@ impl Case {
         }
     }
 
-    async fn run_with<const WORDS: usize>(self, duration: Duration) -> Result<[Samples; 2]> {
+    async fn run_with<const WORDS: usize>(self, duration: Duration) -> Result<CaseSamples> {
         let system = System::new("bench");
         let tells = self.tell::<WORDS>(&system, duration).await?;
         let asks = self.ask::<WORDS>(&system, duration).await?;
         system.shutdown().await?;
-        Ok([tells, asks])
+
+        Ok(CaseSamples { tells, asks })
     }
 
     async fn tell<const WORDS: usize>(
@@ -286,10 +305,12 @@ impl Case {
             result: Some(result),
         };
 
-        let sink = system.spawn_value(sink).stop_grace(Duration::from_hours(1));
-        let sink = sink
-            .mailbox(move |it| it.capacity(self.capacity as usize))
+        let sink = system
+            .spawn_value(sink)
+            .stop_grace(Duration::from_hours(1))
+            .mailbox(move |mailbox| mailbox.capacity(self.capacity as usize))
             .await?;
+
         let send = |sink: ActorRef<Payload<WORDS>>| async move {
             let mut sent = 0;
             loop {
@@ -306,6 +327,7 @@ impl Case {
                     if sent < SAMPLE_INTERVAL && origin.elapsed() >= duration {
                         return Ok(sent);
                     }
+
                     sink.tell([0; WORDS]).await?;
                     sent += 1;
                 }
@@ -321,15 +343,15 @@ impl Case {
             handled == sent,
             "{sent} messages were sent, but {handled} handled"
         );
-        samples.rates.push(rate(handled, origin.elapsed()));
 
+        samples.rates.push(rate(handled, origin.elapsed()));
         Ok(samples)
     }
 
     async fn ask<const WORDS: usize>(self, system: &System, duration: Duration) -> Result<Samples> {
-        let echo = system.spawn_value(Echo::<WORDS>);
-        let echo = echo
-            .mailbox(move |it| it.capacity(self.capacity as usize))
+        let echo = system
+            .spawn_value(Echo::<WORDS>)
+            .mailbox(move |mailbox| mailbox.capacity(self.capacity as usize))
             .await?;
         let origin = Instant::now();
 
@@ -339,8 +361,10 @@ impl Case {
             for number in 0.. {
                 let reply: u64 = echo.ask(|reply| ([number; WORDS], reply)).await?;
                 ensure!(reply == number, "ask {number} got the reply to ask {reply}");
+
                 let now = Instant::now();
-                samples.record(now - std::mem::replace(&mut sent_at, now))?;
+                samples.record(now - sent_at)?;
+                sent_at = now;
 
                 if now - origin >= duration {
                     break;
@@ -352,11 +376,12 @@ impl Case {
 
         let askers = JoinSet::from_iter((0..self.senders).map(|_| ask(echo.clone())));
         let results = askers.join_all().await;
+
         let mut all = Samples::default();
         let elapsed = origin.elapsed();
-        results
-            .into_iter()
-            .try_for_each(|samples| all.add(samples?))?;
+        for samples in results {
+            all.add(samples?)?;
+        }
         all.rates.push(rate(all.latencies.len(), elapsed));
 
         Ok(all)
@@ -427,11 +452,9 @@ impl Report {
             table([title, ""], rows)
         };
 
-        let tells = panel("TELLS PER SECOND", |it| it.tell.per_second);
-        format!(
-            "{tells}\n\n{}",
-            panel("ASKS PER SECOND", |it| it.ask.per_second)
-        )
+        let tells = panel("TELLS PER SECOND", |case| case.tell.per_second);
+        let asks = panel("ASKS PER SECOND", |case| case.ask.per_second);
+        format!("{tells}\n\n{asks}")
     }
 }
 

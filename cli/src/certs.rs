@@ -33,18 +33,15 @@ impl Certs {
     pub(crate) fn run(self, output: &Output) -> Result<()> {
         let path = |name: &str, extension: &str| self.dir.join(format!("{name}.{extension}"));
         let mut files = Vec::new();
-        let ca_key = match path("ca", "pem").exists() {
-            true => read_ca_key(&path("ca", "key"))?,
-            false => {
-                let key = KeyPair::generate()?;
-                files.push((
-                    path("ca", "key"),
-                    CA_KEY_COMMENT.to_owned() + &key.serialize_pem(),
-                ));
-                files.push((path("ca", "pem"), ca_params().self_signed(&key)?.pem()));
 
-                key
-            }
+        let ca_key = if path("ca", "pem").exists() {
+            read_ca_key(&path("ca", "key"))?
+        } else {
+            let key = KeyPair::generate()?;
+            let key_text = CA_KEY_COMMENT.to_owned() + &key.serialize_pem();
+            files.push((path("ca", "key"), key_text));
+            files.push((path("ca", "pem"), ca_params().self_signed(&key)?.pem()));
+            key
         };
 
         let issuer = Issuer::new(ca_params(), ca_key);
@@ -60,6 +57,7 @@ impl Certs {
             files.push((path(node.as_str(), "pem"), certificate.pem()));
         }
 
+        // Check all files before writing any, so that a conflict leaves the directory unchanged.
         for (file, _) in &files {
             let exists = file.symlink_metadata().is_ok();
             ensure!(
@@ -69,16 +67,15 @@ impl Certs {
             );
         }
 
-        let created = fs::create_dir_all(&self.dir);
-        created.with_context(|| format!("cannot create {}", self.dir.display()))?;
-
+        fs::create_dir_all(&self.dir)
+            .with_context(|| format!("cannot create {}", self.dir.display()))?;
         for (file, text) in &files {
             write_new(file, text).with_context(|| format!("cannot write {}", file.display()))?;
         }
 
         let files: Vec<_> = files
             .iter()
-            .map(|file| file.0.display().to_string())
+            .map(|(file, _)| file.display().to_string())
             .collect();
         output.print(&json!({ "files": files }), || files.join("\n"))
     }
@@ -89,14 +86,15 @@ impl Certs {
 const CA_KEY_COMMENT: &str = "Greenroom development CA\n";
 
 fn read_ca_key(path: &Path) -> Result<KeyPair> {
-    let text = fs::read_to_string(path);
-    let text = text.with_context(|| format!("cannot read the CA's key {}", path.display()))?;
+    let text = fs::read_to_string(path)
+        .with_context(|| format!("cannot read the CA's key {}", path.display()))?;
     let pem = text.strip_prefix(CA_KEY_COMMENT).with_context(|| {
         format!(
             "{} is not from this command; use another --dir",
             path.display()
         )
     })?;
+
     KeyPair::from_pem(pem).with_context(|| format!("{} is not a valid key", path.display()))
 }
 

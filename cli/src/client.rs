@@ -57,10 +57,12 @@ pub(crate) struct Client {
 pub(crate) struct Unauthorized(String);
 
 fn parse_timeout(text: &str) -> Result<Duration> {
-    let timeout = greenroom::unstable::resilience::parsing::duration(text);
-    let timeout = timeout.context("use a duration with a unit, such as 30s")?;
+    let timeout = greenroom::unstable::resilience::parsing::duration(text)
+        .context("use a duration with a unit, such as 30s")?;
+
     let is_valid = !timeout.is_zero() && timeout <= Duration::from_hours(24);
     ensure!(is_valid, "use a duration above 0 and up to 24 hours");
+
     Ok(timeout)
 }
 
@@ -71,11 +73,9 @@ fn read(what: &str, path: &Path) -> Result<String> {
 impl Connection {
     pub(crate) fn client(&self) -> Result<Client> {
         let endpoint = self.endpoint()?;
+        let headers = HeaderMap::from_iter([(AUTHORIZATION, self.authorization()?)]);
         let mut http = reqwest::Client::builder()
-            .default_headers(HeaderMap::from_iter([(
-                AUTHORIZATION,
-                self.authorization()?,
-            )]))
+            .default_headers(headers)
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(self.timeout)
             // The token must reach only the endpoint.
@@ -83,13 +83,14 @@ impl Connection {
             .redirect(redirect::Policy::none());
 
         if let Some(path) = &self.ca {
-            let certificates = Certificate::from_pem_bundle(read("CA file", path)?.as_bytes());
-            let certificates = certificates.unwrap_or_default();
+            let pem = read("CA file", path)?;
+            let certificates = Certificate::from_pem_bundle(pem.as_bytes()).unwrap_or_default();
             ensure!(
                 !certificates.is_empty(),
                 "{} has no PEM certificate; give the file in the nodes' `tls.ca`",
                 path.display()
             );
+
             http = http.tls_certs_only(certificates);
             http = http.tls_danger_accept_invalid_hostnames(self.no_verify_hostname);
         } else if endpoint.scheme() == "http" {
@@ -131,8 +132,9 @@ impl Connection {
             (None, Ok(token)) => token,
             (None, Err(_)) => bail!("no token; use --token-file, or set {TOKEN_VARIABLE}"),
         };
-        let header = HeaderValue::from_str(&format!("Bearer {}", token.trim()));
-        let mut header = header.context("the token must be one line of ASCII text")?;
+
+        let mut header = HeaderValue::from_str(&format!("Bearer {}", token.trim()))
+            .context("the token must be one line of ASCII text")?;
         header.set_sensitive(true);
 
         Ok(header)
@@ -157,8 +159,7 @@ impl Client {
         query: &[(&str, &str)],
     ) -> Result<T> {
         let response = self.send(method, path, query).await?;
-        let body = response.json().await;
-        body.with_context(|| {
+        response.json().await.with_context(|| {
             format!(
                 "{} sent an invalid response; is it the admin API?",
                 self.endpoint
@@ -174,16 +175,22 @@ impl Client {
         query: &[(&str, &str)],
     ) -> Result<Response> {
         let mut url = self.endpoint.clone();
-        let mut segments = url.path_segments_mut().expect("an HTTP URL has a path");
-        segments.pop_if_empty().push("v1").extend(path);
-        drop(segments);
-
+        url.path_segments_mut()
+            .expect("an HTTP URL has a path")
+            .pop_if_empty()
+            .push("v1")
+            .extend(path);
         if !query.is_empty() {
             url.query_pairs_mut().extend_pairs(query);
         }
 
-        let response = self.http.request(method, url).send().await;
-        let response = response.map_err(|error| self.explain(error))?;
+        let response = self
+            .http
+            .request(method, url)
+            .send()
+            .await
+            .map_err(|error| self.explain(error))?;
+
         let status = response.status();
         if status.is_success() {
             return Ok(response);

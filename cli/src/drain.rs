@@ -18,15 +18,34 @@ pub(crate) struct Drain {
     undo: bool,
 }
 
-/// Returns the numbers of shards and of leaderships that have yet to arrive at another node.
-fn remaining(status: &NodeStatus) -> (usize, usize) {
-    let embedded = status.logs.values().filter(|log| log.is_embedded);
-    let led = embedded.filter(|log| {
-        log.leader
-            .as_ref()
-            .is_none_or(|leader| *leader == status.node)
-    });
-    (status.shards, led.count())
+/// The numbers of shards and of leaderships that have yet to arrive at another node.
+struct Remaining {
+    shards: usize,
+    leaderships: usize,
+}
+
+impl Remaining {
+    fn of(status: &NodeStatus) -> Self {
+        // A log without a leader counts too, because no other node has taken it over yet.
+        let led = status
+            .logs
+            .values()
+            .filter(|log| log.is_embedded)
+            .filter(|log| {
+                log.leader
+                    .as_ref()
+                    .is_none_or(|leader| *leader == status.node)
+            });
+
+        Self {
+            shards: status.shards,
+            leaderships: led.count(),
+        }
+    }
+
+    const fn total(&self) -> usize {
+        self.shards + self.leaderships
+    }
 }
 
 impl Drain {
@@ -34,15 +53,16 @@ impl Drain {
         let client = connection.client()?;
         let node = self.node.as_str();
         let path = ["nodes", node, "drain"];
+
         if self.undo {
             let status: NodeStatus = client.call(Method::DELETE, &path, &[]).await?;
             return output.print(&status, || format!("{node} is no longer drained"));
         }
 
         let deadline = Instant::now() + connection.timeout;
-        let (shards, logs) = remaining(&client.call(Method::PUT, &path, &[]).await?);
-        let total = shards + logs;
+        let total = Remaining::of(&client.call(Method::PUT, &path, &[]).await?).total();
         let bar = output.progress(String::new(), Some(total as u64));
+
         loop {
             let status: NodeStatus = client.get(&["nodes", node, "status"]).await?;
             ensure!(
@@ -50,18 +70,22 @@ impl Drain {
                 "{node} was restarted, or the drain was undone"
             );
 
-            let (shards, logs) = remaining(&status);
-            if shards + logs == 0 {
+            let remaining = Remaining::of(&status);
+            if remaining.total() == 0 {
                 break;
             }
 
-            let left = format!("{shards} shards and {logs} leaderships have not moved");
+            let left = format!(
+                "{} shards and {} leaderships have not moved",
+                remaining.shards, remaining.leaderships
+            );
             ensure!(
                 Instant::now() < deadline,
                 "timed out while {left}; {node} keeps draining, so check the other nodes and \
                  repeat the command, or use --undo"
             );
-            bar.set_position(total.saturating_sub(shards + logs) as u64);
+
+            bar.set_position(total.saturating_sub(remaining.total()) as u64);
             bar.set_message(left);
             sleep(POLL_INTERVAL).await;
         }
@@ -70,11 +94,14 @@ impl Drain {
 
         // The previous status may have collected the singletons just before the last transfer.
         let status: NodeStatus = client.get(&["nodes", node, "status"]).await?;
-        let singletons = status.singletons.iter();
+        let logs = status.led_logs().map(|(name, _)| name.as_str());
+        let singletons = status
+            .singletons
+            .iter()
+            .filter(|(_, host)| host.as_deref() == Some(node))
+            .map(|(name, _)| &**name);
 
-        let singletons = singletons.filter(|(_, host)| host.as_deref() == Some(node));
-        let kept = status.led_logs().map(|(name, _)| name.as_str());
-        let kept: Vec<_> = kept.chain(singletons.map(|(name, _)| &**name)).collect();
+        let kept: Vec<_> = logs.chain(singletons).collect();
         if !kept.is_empty() {
             output.warn(&format!(
                 "{node} still leads {}; either no other node can lead it, or it is a Kubernetes \

@@ -40,6 +40,7 @@ impl Entity {
         let (Self::Show(address) | Self::Rebuild(address) | Self::Delete { address, .. }) = &self;
         let Address { entity_type, key } = address;
         let mut query = vec![("type", entity_type.as_str()), ("key", key.as_str())];
+
         let (method, path, action, done) = match self {
             Self::Show(_) => {
                 let info: EntityInfo<Value> = client.call(Method::GET, &["entity"], &query).await?;
@@ -51,7 +52,7 @@ impl Entity {
                     output.warn("the entity has more timers or tasks than are shown");
                 }
 
-                return Output::new(true).print(&info, String::new);
+                return Output::JSON.print(&info, String::new);
             }
             Self::Rebuild(_) => (
                 Method::POST,
@@ -60,7 +61,9 @@ impl Entity {
                 "rebuilt",
             ),
             Self::Delete { force, .. } => {
-                query.extend(force.then_some(("force", "true")));
+                if force {
+                    query.push(("force", "true"));
+                }
                 (Method::DELETE, &["entity"][..], "delete", "deleted")
             }
         };

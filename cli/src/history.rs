@@ -29,11 +29,13 @@ impl History {
 
         let client = connection.client()?;
         let history: EntityHistory = client.call(Method::GET, &["history"], &query).await?;
+
         output.print(&history, || {
             let tasks = match &history.tasks[..] {
                 [] => String::new(),
                 tasks => format!("\n\n{}", task_table(tasks)),
             };
+
             if history.last == 0 {
                 return format!("the entity has no stored events{tasks}");
             }

@@ -59,7 +59,9 @@ fn storages(path: &Path) -> Result<Vec<PathBuf>> {
 fn open(storage: &Path, output: &Output) -> Result<FileStorage> {
     let _spinner = output.progress(format!("checking {}", storage.display()), None);
     FileStorage::open_read_only(storage).map_err(|error| {
-        let source = error.source().and_then(|it| it.downcast_ref::<io::Error>());
+        let source = error
+            .source()
+            .and_then(|source| source.downcast_ref::<io::Error>());
         match source.map(io::Error::kind) {
             Some(io::ErrorKind::ResourceBusy) => anyhow!("{error} (is its node stopped?)"),
             _ => anyhow!("{error}"),
@@ -75,16 +77,17 @@ fn list(path: &Path, output: &Output) -> Result<()> {
         }
     }
 
-    let objects = rows.iter();
-    let objects =
-        objects.map(|[name, path, owner]| json!({ "name": name, "path": path, "owner": owner }));
-    let objects: Value = objects.collect();
+    let objects: Value = rows
+        .iter()
+        .map(|[name, path, owner]| json!({ "name": name, "path": path, "owner": owner }))
+        .collect();
     output.print(&objects, || table(["JOURNAL", "PATH", "OWNER"], rows))
 }
 
 fn dump(path: &Path, name: &str, output: &Output) -> Result<()> {
     let mut stdout = BufWriter::new(io::stdout().lock());
     for storage in storages(path)? {
+        // The callback cannot return an error, so it keeps the first one and then stops writing.
         let mut result = Ok(());
         let print = |item: JournalItem<'_>| {
             if result.is_ok() {
@@ -122,9 +125,10 @@ fn to_json(item: &JournalItem<'_>) -> Value {
             }
 
             if let Some(members) = members {
-                let members = members.members();
-                let members = members.map(|(id, kind)| json!({ "node": id.node, "kind": kind }));
-                entry["members"] = members.collect();
+                entry["members"] = members
+                    .members()
+                    .map(|(id, kind)| json!({ "node": id.node, "kind": kind }))
+                    .collect();
             }
 
             entry

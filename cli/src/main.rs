@@ -108,6 +108,7 @@ async fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let connection = &arguments.connection;
     let output = Output::new(arguments.json);
+
     let result = match arguments.command {
         Command::New(command) => command.run(&output),
         Command::Status(command) => command.run(connection, &output).await,

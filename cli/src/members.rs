@@ -54,8 +54,8 @@ pub(crate) struct TransferLeader {
 impl Members {
     pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
         if let Some(MembersCommand::Remove { node }) = &self.command {
-            let request = (Method::DELETE, "members", node.as_str());
-            return change_members(connection, output, request, "not a member of any log").await;
+            let goal = "not a member of any log";
+            return change_members(connection, output, Method::DELETE, "members", node, goal).await;
         }
 
         let members: Vec<MemberStatus> = connection.client()?.get(&["members"]).await?;
@@ -75,6 +75,7 @@ fn row(member: &MemberStatus) -> [String; 6] {
     // The roles differ between logs after an interrupted change.
     let roles: BTreeSet<_> = member.roles.values().collect();
     let roles: Vec<_> = roles.iter().map(ToString::to_string).collect();
+
     [
         member.name.clone(),
         or_dash(member.address.as_ref()),
@@ -91,14 +92,17 @@ impl Voter {
             Self::Add { node } => (Method::PUT, node, "a voter"),
             Self::Remove { node } => (Method::DELETE, node, "a learner"),
         };
-        change_members(connection, output, (method, "voters", node), goal).await
+
+        change_members(connection, output, method, "voters", node, goal).await
     }
 }
 
 async fn change_members(
     connection: &Connection,
     output: &Output,
-    (method, route, node): (Method, &str, &str),
+    method: Method,
+    route: &str,
+    node: &str,
     goal: &str,
 ) -> Result<()> {
     let spinner = output.progress(format!("changing the role of {node}"), None);
@@ -116,13 +120,14 @@ async fn change_members(
         )
     })?;
 
-    match changed.voters.len() {
-        count if count.is_multiple_of(2) => output.warn(&format!(
+    let count = changed.voters.len();
+    if count.is_multiple_of(2) {
+        output.warn(&format!(
             "{count} voters tolerate no more failures than {}; add or remove another one",
             count.saturating_sub(1)
-        )),
-        _ if changed.logs.is_empty() => {}
-        _ => output.warn("if the nodes have `cluster.voters`, check that it lists these voters"),
+        ));
+    } else if !changed.logs.is_empty() {
+        output.warn("if the nodes have `cluster.voters`, check that it lists these voters");
     }
 
     Ok(())
@@ -133,6 +138,7 @@ impl TransferLeader {
         let client = connection.client()?;
         let node = self.node.as_str();
         let query: Vec<_> = self.log.iter().map(|log| ("log", log.as_str())).collect();
+
         let spinner = output.progress(format!("transferring leadership to {node}"), None);
         let changed: Changed = client.call(Method::PUT, &["leader", node], &query).await?;
         drop(spinner);
@@ -142,8 +148,9 @@ impl TransferLeader {
 }
 
 fn describe(node: &str, goal: &str, changed: &Changed) -> String {
-    match changed.logs.is_empty() {
-        true => format!("{node} is {goal}; nothing changed"),
-        false => format!("{node} is now {goal}; changed {}", changed.logs.join(", ")),
+    if changed.logs.is_empty() {
+        format!("{node} is {goal}; nothing changed")
+    } else {
+        format!("{node} is now {goal}; changed {}", changed.logs.join(", "))
     }
 }

@@ -66,30 +66,33 @@ impl New {
     pub(crate) fn run(self, output: &Output) -> Result<()> {
         let name = self.name()?;
         let dependency = self.dependency()?;
+
         let directory = self.directory.display();
         fs::create_dir(&self.directory).with_context(|| {
             format!("cannot create {directory}; give a new directory in an existing one")
         })?;
 
         if let Err(error) = self.write(name, &dependency) {
-            // A part of the files would keep a repeat from working.
+            // A partly written directory would make the next attempt fail.
             let _ = fs::remove_dir_all(&self.directory);
             return Err(error.context(format!("cannot write to {directory}")));
         }
 
-        output.print(
-            &json!({ "name": name, "directory": directory.to_string() }),
-            || {
-                format!(
-                    "created {directory}; run `cargo test` and `cargo run` there, and see README.md"
-                )
-            },
-        )
+        let result = json!({ "name": name, "directory": directory.to_string() });
+        output.print(&result, || {
+            format!(
+                "created {directory}; run `cargo test` and `cargo run` there, and see README.md"
+            )
+        })
     }
 
     fn name(&self) -> Result<&str> {
-        let name = self.directory.file_name().and_then(|name| name.to_str());
-        let name = name.unwrap_or_default();
+        let name = self
+            .directory
+            .file_name()
+            .and_then(|name| name.to_str())
+            .unwrap_or_default();
+
         let is_allowed = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '-' | '_');
         ensure!(
             name.len() <= MAX_NAME_LEN
@@ -112,7 +115,9 @@ impl New {
         let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let checkout = self.greenroom.as_ref().unwrap_or(&own);
         let manifest = fs::read_to_string(checkout.join("Cargo.toml")).unwrap_or_default();
-        if !manifest.lines().any(|line| line == r#"name = "greenroom""#) {
+
+        let is_checkout = manifest.lines().any(|line| line == r#"name = "greenroom""#);
+        if !is_checkout {
             let path = checkout.display();
             ensure!(
                 self.greenroom.is_none(),
@@ -121,10 +126,11 @@ impl New {
             return Ok(format!("version = {:?}", env!("CARGO_PKG_VERSION")));
         }
 
-        let path = match cfg!(windows) {
+        let path = if cfg!(windows) {
             // A canonical path would start with `\\?\`, which many build tools do not accept.
-            true => std::path::absolute(checkout)?,
-            false => checkout.canonicalize()?,
+            std::path::absolute(checkout)?
+        } else {
+            checkout.canonicalize()?
         };
 
         // A JSON string is also a TOML string.
@@ -153,6 +159,7 @@ impl New {
 
         let mut token = [0; 16];
         getrandom::fill(&mut token).map_err(|error| anyhow!("cannot create a token: {error}"))?;
+
         let mut options = OpenOptions::new();
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);

@@ -14,6 +14,9 @@ pub(crate) struct Output {
 }
 
 impl Output {
+    /// Prints JSON with or without `--json`.
+    pub(crate) const JSON: Self = Self { is_json: true };
+
     pub(crate) const fn new(is_json: bool) -> Self {
         Self { is_json }
     }
@@ -24,15 +27,23 @@ impl Output {
         value: &impl Serialize,
         text: impl FnOnce() -> String,
     ) -> Result<()> {
-        let text = match self.is_json {
-            true => printable_json(&serde_json::to_string_pretty(value)?),
-            false => text(),
+        let text = if self.is_json {
+            printable_json(&serde_json::to_string_pretty(value)?)
+        } else {
+            text()
         };
+
         written(writeln!(io::stdout(), "{text}"))
     }
 
     pub(crate) fn warn(&self, message: &str) {
         self.report("warning", message);
+    }
+
+    pub(crate) fn warn_all(&self, messages: &[String]) {
+        for message in messages {
+            self.warn(message);
+        }
     }
 
     pub(crate) fn error(&self, error: &anyhow::Error) {
@@ -43,14 +54,17 @@ impl Output {
                 message = format!("{message}: {cause}");
             }
         }
+
         self.report("error", &message);
     }
 
     fn report(&self, level: &str, message: &str) {
-        let line = match self.is_json {
-            true => printable_json(&json!({ level: message }).to_string()),
-            false => format!("{level}: {}", printable(message)),
+        let line = if self.is_json {
+            printable_json(&json!({ level: message }).to_string())
+        } else {
+            format!("{level}: {}", printable(message))
         };
+
         // There is nowhere to report a failure to write to stderr.
         let _ = writeln!(io::stderr(), "{line}");
     }
@@ -66,6 +80,7 @@ impl Output {
             Some(length) => (ProgressBar::new(length), "{bar:30} {pos}/{len} {wide_msg}"),
             None => (ProgressBar::new_spinner(), "{spinner} {elapsed} {wide_msg}"),
         };
+
         let style = ProgressStyle::with_template(template).expect("the templates are valid");
         let bar = bar.with_style(style).with_message(message);
         bar.enable_steady_tick(Duration::from_millis(100));
@@ -124,9 +139,12 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
 /// Escapes control characters, because the users of a service choose entity keys and saga IDs and
 /// must not control the operator's terminal.
 pub(crate) fn printable(text: &str) -> String {
-    let escape = |c: char| match c.is_control() {
-        true => c.escape_default().to_string(),
-        false => c.to_string(),
+    let escape = |c: char| {
+        if c.is_control() {
+            c.escape_default().to_string()
+        } else {
+            c.to_string()
+        }
     };
     text.chars().map(escape).collect()
 }

@@ -81,12 +81,15 @@ impl Filter {
             error,
         } = self;
 
-        from.as_ref().is_none_or(|it| message.from.starts_with(it))
-            && to.as_ref().is_none_or(|it| message.to.starts_with(it))
+        from.as_ref()
+            .is_none_or(|prefix| message.from.starts_with(prefix))
+            && to
+                .as_ref()
+                .is_none_or(|prefix| message.to.starts_with(prefix))
             && (timer.is_none() || *timer == message.timer)
             && error
                 .as_ref()
-                .is_none_or(|error| message.error.contains(error))
+                .is_none_or(|text| message.error.contains(text))
     }
 
     /// Returns up to `limit` matching messages, with a warning if there are more.
@@ -94,23 +97,30 @@ impl Filter {
         let mut found = Vec::new();
         let mut after = None::<String>;
         let page_len = PAGE_LEN.to_string();
+
         loop {
             let mut query = vec![("limit", page_len.as_str())];
             query.extend(after.as_deref().map(|id| ("after", id)));
             let mut page: Listing<ParkedMessage> =
                 client.call(Method::GET, &["parked"], &query).await?;
+
+            // Only a full page can be followed by another one.
             after = page.items.get(PAGE_LEN - 1).map(|item| item.id.clone());
             found.extend(page.items.drain(..).filter(|item| self.matches(item)));
 
             let is_truncated = found.len() > limit;
             if is_truncated || after.is_none() {
-                let warning = format!(
-                    "listing only {limit} of the parked messages; to see others, use a filter, or \
-                     a limit of up to {PAGE_LEN}"
-                );
                 found.truncate(limit);
                 page.items = found;
-                page.warnings = Vec::from_iter(is_truncated.then_some(warning));
+
+                page.warnings.clear();
+                if is_truncated {
+                    page.warnings.push(format!(
+                        "listing only {limit} of the parked messages; to see others, use a filter, \
+                         or a limit of up to {PAGE_LEN}"
+                    ));
+                }
+
                 return Ok(page);
             }
         }
@@ -124,6 +134,7 @@ impl Messages {
         if !self.ids.is_empty() {
             return Ok(self.ids);
         }
+
         let found = self.filter.find(client, usize::MAX).await?;
         Ok(found.items.into_iter().map(|item| item.id).collect())
     }
@@ -160,7 +171,11 @@ impl Parked {
         let summary = format!("{done} {count} of {total} messages");
         if count > 0 || total == 0 {
             let mut lines: Vec<_> = changed.iter().map(|id| format!("{done} {id:?}")).collect();
-            lines.extend((count == total).then(|| summary.clone()));
+            // If a message has failed, the summary is the error below instead.
+            if count == total {
+                lines.push(summary.clone());
+            }
+
             let result = json!({ "ids": changed, "count": count, "action": action });
             output.print(&result, || lines.join("\n"))?;
         }
@@ -172,7 +187,8 @@ impl Parked {
 
 async fn list(client: &Client, filter: &Filter, limit: u16, output: &Output) -> Result<()> {
     let list = filter.find(client, limit.into()).await?;
-    list.warnings.iter().for_each(|text| output.warn(text));
+    output.warn_all(&list.warnings);
+
     let header = ["ID", "TO", "TIMER", "AGE", "ATTEMPTS", "ERROR"];
     output.print(&list, || table(header, list.items.iter().map(row)))
 }

@@ -50,11 +50,12 @@ impl Projections {
             ("action", action),
         ];
         let projection = format!("the projection {name:?} of {entity_type:?}");
+
         let spinner = output.progress("waiting for all shards".to_owned(), None);
         let response = client.send(Method::POST, &["projections"], &query).await;
         drop(spinner);
-
         response.with_context(|| format!("cannot {action} {projection}"))?;
+
         let result = json!({ "entity_type": entity_type, "name": name, "action": action });
         output.print(&result, || format!("{done} {projection}"))
     }
@@ -62,7 +63,7 @@ impl Projections {
 
 async fn list(client: &Client, output: &Output) -> Result<()> {
     let list: Listing<ProjectionStatus> = client.get(&["projections"]).await?;
-    list.warnings.iter().for_each(|text| output.warn(text));
+    output.warn_all(&list.warnings);
 
     let header = [
         "TYPE",

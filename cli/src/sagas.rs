@@ -43,7 +43,8 @@ impl Sagas {
         let (Saga { name, id }, action, done) = match &self {
             Self::List => {
                 let list: Listing<UnfinishedSaga> = client.get(&["sagas"]).await?;
-                list.warnings.iter().for_each(|text| output.warn(text));
+                output.warn_all(&list.warnings);
+
                 let header = ["NAME", "ID", "STATE", "DETAILS"];
                 return output.print(&list, || table(header, list.items.iter().map(row)));
             }
@@ -60,6 +61,7 @@ impl Sagas {
 
         let query = [("id", id.as_str()), ("action", action)];
         client.send(Method::POST, &["sagas", name], &query).await?;
+
         let result = json!({ "name": name, "id": id, "action": action });
         output.print(&result, || format!("{done} saga {id:?}"))
     }
@@ -69,21 +71,23 @@ fn row(saga: &UnfinishedSaga) -> [String; 4] {
     [&saga.name, &saga.id, &saga.state, &saga.details].map(String::clone)
 }
 
-fn show(
-    SagaTimeline {
+fn show(timeline: &SagaTimeline) -> String {
+    let SagaTimeline {
         state,
         details,
         events,
         ..
-    }: &SagaTimeline,
-) -> String {
-    let rows = events
-        .iter()
-        .map(|event| [timestamp(event.time_ms), event.text.clone()]);
-    let events = match events.is_empty() {
-        true => "its history is not available".to_owned(),
-        false => table(["TIME", "EVENT"], rows),
+    } = timeline;
+
+    let events = if events.is_empty() {
+        "its history is not available".to_owned()
+    } else {
+        let rows = events
+            .iter()
+            .map(|event| [timestamp(event.time_ms), event.text.clone()]);
+        table(["TIME", "EVENT"], rows)
     };
+
     let separator = if details.is_empty() { "" } else { ": " };
     format!("{events}\n\n{state}{separator}{}", printable(details))
 }

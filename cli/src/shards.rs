@@ -39,10 +39,12 @@ impl Shards {
         } = self;
 
         let schema = format!("greenroom_{cluster_name}");
-        let source = Postgres::new(&source).context("invalid --source")?;
-        let target = Postgres::new(&target).context("invalid --target")?;
-        let source = source.schema(&schema);
-        let target = target.schema(&schema);
+        let source = Postgres::new(&source)
+            .context("invalid --source")?
+            .schema(&schema);
+        let target = Postgres::new(&target)
+            .context("invalid --target")?
+            .schema(&schema);
 
         let spinner = output.progress("preparing the target".to_owned(), None);
         let mut copied = 0;

@@ -23,6 +23,7 @@ impl Status {
         let path = on_node(self.node.as_deref(), "status");
         let deadline = Instant::now() + connection.timeout;
         let spinner = output.progress(String::new(), None);
+
         let status = loop {
             let problem = match client.get::<NodeStatus>(&path).await {
                 result if !self.wait => break result?,
@@ -39,18 +40,20 @@ impl Status {
             spinner.set_message(problem);
             sleep(POLL_INTERVAL).await;
         };
-
         drop(spinner);
+
         output.print(&status, || describe(&status))
     }
 }
 
 /// Returns one word for the state of a node that responds.
 pub(crate) fn state(status: &NodeStatus) -> &'static str {
-    match status.not_ready.is_empty() {
-        _ if status.is_draining => "drained",
-        true => "ready",
-        false => "not ready",
+    if status.is_draining {
+        "drained"
+    } else if status.not_ready.is_empty() {
+        "ready"
+    } else {
+        "not ready"
     }
 }
 
@@ -58,6 +61,7 @@ fn describe(status: &NodeStatus) -> String {
     let node = &status.node;
     let cluster = &status.cluster;
     let state = state(status);
+
     let mut lines = vec![format!("{node} of cluster {cluster:?} is {state}")];
     lines.extend(status.not_ready.iter().map(|reason| format!("- {reason}")));
     lines.push(format!(
@@ -66,10 +70,13 @@ fn describe(status: &NodeStatus) -> String {
     ));
 
     let logs = status.logs.iter().map(|(name, log)| {
-        let names = |is_voter: bool| {
-            let members = log.members.iter();
-            let members = members.filter(|(_, role)| (**role == Role::Voter) == is_voter);
-            let names: Vec<_> = members.map(|(name, _)| name.as_str()).collect();
+        let names = |has_role: fn(&Role) -> bool| {
+            let names: Vec<_> = log
+                .members
+                .iter()
+                .filter(|(_, role)| has_role(role))
+                .map(|(name, _)| name.as_str())
+                .collect();
             or_dash((!names.is_empty()).then(|| names.join(",")))
         };
 
@@ -78,15 +85,13 @@ fn describe(status: &NodeStatus) -> String {
             or_dash(log.leader.as_ref()),
             log.term.to_string(),
             or_dash(log.is_embedded.then_some(log.commit_index)),
-            names(true),
-            names(false),
+            names(|role| *role == Role::Voter),
+            names(|role| *role != Role::Voter),
         ]
     });
 
-    lines.push(table(
-        ["LOG", "LEADER", "TERM", "COMMIT", "VOTERS", "LEARNERS"],
-        logs,
-    ));
+    let header = ["LOG", "LEADER", "TERM", "COMMIT", "VOTERS", "LEARNERS"];
+    lines.push(table(header, logs));
 
     let has_log = |name| status.logs.contains_key(name);
     if has_log("greenroom.shards") && !has_log("greenroom.events") {
@@ -94,8 +99,10 @@ fn describe(status: &NodeStatus) -> String {
     }
 
     if !status.singletons.is_empty() {
-        let singletons = status.singletons.iter();
-        let singletons = singletons.map(|(name, node)| [name.clone(), or_dash(node.as_ref())]);
+        let singletons = status
+            .singletons
+            .iter()
+            .map(|(name, node)| [name.clone(), or_dash(node.as_ref())]);
         lines.extend([String::new(), table(["SINGLETON", "NODE"], singletons)]);
     }
 

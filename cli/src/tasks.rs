@@ -14,7 +14,7 @@ pub(crate) async fn run(connection: &Connection, output: &Output) -> Result<()> 
         .client()?
         .call(Method::GET, &["tasks"], &[])
         .await?;
-    list.warnings.iter().for_each(|text| output.warn(text));
+    output.warn_all(&list.warnings);
 
     output.print(&list, || task_table(&list.items))
 }
@@ -36,16 +36,14 @@ pub(crate) fn task_table(tasks: &[TaskInfo]) -> String {
         ]
     });
 
-    table(
-        [
-            "ENTITY",
-            "TASK",
-            "KIND",
-            "STATE",
-            "DUE OR ENDED",
-            "ENDED ATTEMPTS",
-            "ERROR",
-        ],
-        rows,
-    )
+    let header = [
+        "ENTITY",
+        "TASK",
+        "KIND",
+        "STATE",
+        "DUE OR ENDED",
+        "ENDED ATTEMPTS",
+        "ERROR",
+    ];
+    table(header, rows)
 }

@@ -5,7 +5,7 @@ use clap::{Subcommand, ValueEnum};
 use greenroom::unstable::admin::{InDoubtTransaction, Listing};
 use reqwest::Method;
 
-use crate::client::Connection;
+use crate::client::{Client, Connection};
 use crate::output::{Output, or_dash, table};
 
 #[derive(Subcommand)]
@@ -33,56 +33,61 @@ pub(crate) enum Decision {
 impl Transactions {
     pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
         let client = connection.client()?;
-        let Self::Resolve {
-            id,
-            decision,
-            force,
-        } = self
-        else {
-            let list: Listing<InDoubtTransaction> = client.get(&["transactions"]).await?;
-            list.warnings.iter().for_each(|text| output.warn(text));
+        match self {
+            Self::List => list(&client, output).await,
+            Self::Resolve {
+                id,
+                decision,
+                force,
+            } => {
+                let (decision, done) = match decision {
+                    Decision::Commit => ("Commit", "committed"),
+                    Decision::Abort => ("Abort", "aborted"),
+                };
 
-            let header = [
-                "ID",
-                "PARTICIPANT",
-                "NODE",
-                "AGE",
-                "RECORDED",
-                "OTHERS",
-                "LOCKS",
-            ];
+                let force = force.to_string();
+                let query = [("id", &*id), ("decision", decision), ("force", &*force)];
+                let path = ["transactions", "resolve"];
+                let resolved: Listing<String> = client.call(Method::POST, &path, &query).await?;
 
-            return output.print(&list, || table(header, list.items.iter().map(row)));
-        };
+                if !resolved.items.is_empty() {
+                    let participants = resolved.items.join(", ");
+                    output.print(&resolved, || format!("{done} {id} at {participants}"))?;
+                }
 
-        let (decision, done) = match decision {
-            Decision::Commit => ("Commit", "committed"),
-            Decision::Abort => ("Abort", "aborted"),
-        };
-        let force = force.to_string();
+                ensure!(
+                    resolved.warnings.is_empty(),
+                    "the transaction may still be in doubt elsewhere: {}; repeat the command",
+                    resolved.warnings.join("; ")
+                );
 
-        let query = [("id", &*id), ("decision", decision), ("force", &*force)];
-        let path = ["transactions", "resolve"];
-        let resolved: Listing<String> = client.call(Method::POST, &path, &query).await?;
-        if !resolved.items.is_empty() {
-            let participants = resolved.items.join(", ");
-            output.print(&resolved, || format!("{done} {id} at {participants}"))?;
+                Ok(())
+            }
         }
-
-        ensure!(
-            resolved.warnings.is_empty(),
-            "the transaction may still be in doubt elsewhere: {}; repeat the command",
-            resolved.warnings.join("; ")
-        );
-
-        Ok(())
     }
+}
+
+async fn list(client: &Client, output: &Output) -> Result<()> {
+    let list: Listing<InDoubtTransaction> = client.get(&["transactions"]).await?;
+    output.warn_all(&list.warnings);
+
+    let header = [
+        "ID",
+        "PARTICIPANT",
+        "NODE",
+        "AGE",
+        "RECORDED",
+        "OTHERS",
+        "LOCKS",
+    ];
+    output.print(&list, || table(header, list.items.iter().map(row)))
 }
 
 fn row(transaction: &InDoubtTransaction) -> [String; 7] {
     let recorded = transaction
         .recorded
-        .map(|it| format!("{it:?}").to_lowercase());
+        .map(|decision| format!("{decision:?}").to_lowercase());
+
     [
         transaction.id.clone(),
         transaction.participant.clone(),

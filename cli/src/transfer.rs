@@ -57,18 +57,14 @@ impl Export {
             .export(&self.file, self.voters, progress)
             .await?;
 
+        let title = format!("exported {}", self.file.display());
         let next = format!(
             "Set `cluster.id = {}`, an empty `node.data_dir`, and the new store or shard count. \
              Then run `greenroom import` on one voter.",
             u32::from(summary.cluster_id) + 1
         );
 
-        print(
-            &summary,
-            &format!("exported {}", self.file.display()),
-            &next,
-            output,
-        )
+        print(&summary, &title, &next, output)
     }
 }
 
@@ -76,13 +72,10 @@ impl Import {
     pub(crate) async fn run(self, output: &Output) -> Result<()> {
         let progress = show_progress("importing", output);
         let summary = self.service.builder().import(&self.file, progress).await?;
+
+        let title = format!("imported {}", self.file.display());
         let next = "Start this node, and then any others with empty data directories.";
-        print(
-            &summary,
-            &format!("imported {}", self.file.display()),
-            next,
-            output,
-        )
+        print(&summary, &title, next, output)
     }
 }
 
@@ -106,12 +99,12 @@ fn print(summary: &Transfer, title: &str, next: &str, output: &Output) -> Result
     }
 
     output.print(summary, || {
-        let rows = summary.types.iter().map(|(name, it)| {
+        let rows = summary.types.iter().map(|(name, counts)| {
             [
                 name.clone(),
-                it.shards.to_string(),
-                it.records.to_string(),
-                it.events.to_string(),
+                counts.shards.to_string(),
+                counts.records.to_string(),
+                counts.events.to_string(),
             ]
         });
 
@@ -120,6 +113,7 @@ fn print(summary: &Transfer, title: &str, next: &str, output: &Output) -> Result
             ["LOG"],
             summary.journals.iter().map(|journal| [journal.clone()]),
         );
+
         let size = HumanBytes(summary.bytes);
         let checksum = summary.checksum;
         format!("{title}: {size}, checksum {checksum:08x}, verified\n\n{types}\n\n{logs}\n\n{next}")

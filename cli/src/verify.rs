@@ -21,7 +21,10 @@ pub(crate) struct Verify {
 async fn verify(client: &Client, node: &str) -> Result<Vec<LogVerification>> {
     let path = ["nodes", node, "verification"];
     let mut logs: Vec<LogVerification> = client.call(Method::POST, &path, &[]).await?;
-    while (logs.iter()).any(|log| log.bytes.is_none() && log.error.is_none()) {
+    while logs
+        .iter()
+        .any(|log| log.bytes.is_none() && log.error.is_none())
+    {
         sleep(POLL_INTERVAL).await;
         logs = client.get(&path).await?;
         ensure!(!logs.is_empty(), "{node} was restarted; repeat the command");
@@ -49,8 +52,8 @@ impl Verify {
             bar.set_message(format!("verifying {node}"));
             logs.extend(verify(&client, &node).await?);
         }
-
         drop(bar);
+
         let row = |log: &LogVerification| {
             let intact = || match log.bytes.unwrap_or_default() {
                 0 => "no tables to check".to_owned(),
