@@ -29,10 +29,13 @@ impl Clock {
     }
 
     pub(crate) fn jump(&mut self, now: Duration, offset: Duration) {
-        (self.base_time, self.base_local_time) = (now, self.local_time(now) + offset);
+        // The local time is computed from the old base, so `base_time` changes last.
+        self.base_local_time = self.local_time(now) + offset;
+        self.base_time = now;
     }
 
     pub(crate) fn set_drift(&mut self, now: Duration, drift_ppm: i32) {
+        // Move the base to now, so that the new rate applies only to the time from here on.
         self.jump(now, Duration::ZERO);
         self.drift_ppm = drift_ppm;
     }

@@ -45,8 +45,9 @@ impl Coverage {
             return;
         }
 
-        let missing = minimums.into_iter().filter(|(name, min)| self[name] < *min);
-        let missing: Vec<_> = missing
+        let missing: Vec<_> = minimums
+            .into_iter()
+            .filter(|(name, min)| self[name] < *min)
             .map(|(name, min)| format!("{name}: {} of {min}", self[name]))
             .collect();
         assert!(
@@ -77,8 +78,10 @@ impl AddAssign for Coverage {
 /// Prints one counter per line.
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut counts = self.0.iter();
-        counts.try_for_each(|(name, count)| writeln!(f, "{count:>14}  {name}"))
+        for (name, count) in &self.0 {
+            writeln!(f, "{count:>14}  {name}")?;
+        }
+        Ok(())
     }
 }
 

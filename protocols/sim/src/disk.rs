@@ -61,27 +61,31 @@ impl<R: Clone> Disk<R> {
     /// Simulates a crash: a random prefix of the unsynced writes survives, and the rest is lost.
     pub(crate) fn crash(&mut self, rng: &mut SeededRng) {
         let surviving = rng.random_below(self.unsynced.len() as u64 + 1) as usize;
-        let surviving = self.unsynced.drain(..).take(surviving);
-        self.records
-            .extend(surviving.map(|(index, record)| (index, Some(record))));
+        for (index, record) in self.unsynced.drain(..).take(surviving) {
+            self.records.insert(index, Some(record));
+        }
+
         self.busy_until = Duration::ZERO;
     }
 
     /// Corrupts a random record. Returns `false` if the disk is empty or that record was already
     /// corrupt.
     pub(crate) fn corrupt_random_record(&mut self, rng: &mut SeededRng) -> bool {
-        let victim = rng.random_below(self.records.len() as u64) as usize;
-        let victim = self.records.values_mut().nth(victim);
-        victim.is_some_and(|record| record.take().is_some())
+        let position = rng.random_below(self.records.len() as u64) as usize;
+        match self.records.values_mut().nth(position) {
+            Some(record) => record.take().is_some(),
+            None => false,
+        }
     }
 
     pub(crate) fn read(&self) -> Vec<DiskRecord<R>> {
-        let records = self.records.iter();
-        let disk_records = records.map(|(index, record)| DiskRecord {
-            index: *index,
-            record: record.clone(),
-        });
-        disk_records.collect()
+        self.records
+            .iter()
+            .map(|(index, record)| DiskRecord {
+                index: *index,
+                record: record.clone(),
+            })
+            .collect()
     }
 }
 
@@ -89,8 +93,11 @@ impl<N: Node> World<N> {
     /// Corrupts a random record on the disk of `node`.
     pub(crate) fn inject_bit_rot(&mut self, node: NodeId) {
         let slot = self.slots.get_mut(node.index());
-        let disk = slot.and_then(|slot| slot.disk.as_mut());
-        if disk.is_some_and(|disk| disk.corrupt_random_record(&mut self.rng)) {
+        let Some(disk) = slot.and_then(|slot| slot.disk.as_mut()) else {
+            return;
+        };
+
+        if disk.corrupt_random_record(&mut self.rng) {
             self.coverage.add("bit rot", 1);
         }
     }
@@ -149,6 +156,7 @@ impl<N: Node> World<N> {
         } else {
             Received::Persisted(index)
         };
+
         self.deliver(node, N::received(received));
     }
 }

@@ -52,6 +52,7 @@ impl<T> EventQueue<T> {
             self.events.push(None);
             u32::try_from(self.events.len() - 1).expect("fewer than 2^32 events are pending")
         });
+
         self.events[index as usize] = Some(event);
         self.push(at, 0, index);
     }
@@ -76,19 +77,15 @@ impl<T> EventQueue<T> {
             return None;
         }
 
-        let Reverse(Entry {
-            nanos,
-            seq: number,
-            index,
-        }) = self.heap.pop()?;
-
-        let next = if number & WAKE_FLAG != 0 {
+        let Reverse(Entry { nanos, seq, index }) = self.heap.pop()?;
+        let next = if seq & WAKE_FLAG != 0 {
             Next::Wake(NodeId(index))
         } else {
             self.free.push(index);
             Next::Event(self.events[index as usize].take()?)
         };
-        Some((Duration::from_nanos(nanos), number, next))
+
+        Some((Duration::from_nanos(nanos), seq, next))
     }
 }
 

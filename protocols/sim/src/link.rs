@@ -91,9 +91,12 @@ impl Link {
     pub fn stalls(mut self, probability: f64, duration: Range<Duration>) -> Self {
         match &mut self.kind {
             LinkKind::Stream {
-                stall_probability: stalls,
-                stall_duration: stall,
-            } => (*stalls, *stall) = (probability, duration),
+                stall_probability,
+                stall_duration,
+            } => {
+                *stall_probability = probability;
+                *stall_duration = duration;
+            }
             LinkKind::Datagram { .. } => {
                 panic!("`stalls` requires a stream link; use `loss` for datagrams")
             }
@@ -107,9 +110,9 @@ impl Link {
         let delay = rng.duration_in(&self.delay);
         match &self.kind {
             LinkKind::Stream {
-                stall_probability: stalls,
-                stall_duration: stall,
-            } if rng.random_bool(*stalls) => delay + rng.duration_in(stall),
+                stall_probability,
+                stall_duration,
+            } if rng.random_bool(*stall_probability) => delay + rng.duration_in(stall_duration),
             _ => delay,
         }
     }

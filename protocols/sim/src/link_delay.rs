@@ -48,9 +48,8 @@ impl LinkDelayModel {
         let is_stream = matches!(link.kind, LinkKind::Stream { .. });
         assert!(is_stream, "`LinkDelayModel` requires a stream link");
 
-        self.last_arrival = self
-            .last_arrival
-            .max(now + link.sample_delay(&mut self.rng));
+        let arrival = now + link.sample_delay(&mut self.rng);
+        self.last_arrival = self.last_arrival.max(arrival);
         self.last_arrival
     }
 }

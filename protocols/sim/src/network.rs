@@ -25,6 +25,7 @@ impl<N: Node> World<N> {
         let link = self.links.get(&(from, to)).unwrap_or(&self.default_link);
         let now = self.now;
         let rng = &mut self.rng;
+
         match &link.kind {
             LinkKind::Datagram { loss, .. } if !is_reachable || rng.random_bool(*loss) => {
                 self.counters.lost += 1;

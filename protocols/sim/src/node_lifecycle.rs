@@ -67,11 +67,13 @@ impl<N: Node> World<N> {
     /// Restarts `node` if it is down and no active fault keeps it down.
     pub(crate) fn restart(&mut self, node: NodeId) {
         let exists = node.index() < self.slots.len();
-        if !exists || self.is_up(node) || self.faults.iter().any(|fault| fault.keeps_down(node)) {
+        let is_kept_down = self.faults.iter().any(|fault| fault.keeps_down(node));
+        if !exists || self.is_up(node) || is_kept_down {
             return;
         }
 
         self.coverage.add("restart", 1);
+
         let now = self.local_time(node);
         let slot = &mut self.slots[node.index()];
         slot.boot_count += 1;

@@ -24,7 +24,7 @@ fn install_hook() {
         let previous = take_hook();
         set_hook(Box::new(move |panic| {
             // Thread-locals are unavailable during thread teardown.
-            if let Ok(Some(observer)) = OBSERVER.try_with(|it| it.borrow().clone()) {
+            if let Ok(Some(observer)) = OBSERVER.try_with(|slot| slot.borrow().clone()) {
                 observer(panic);
             }
             if !IS_SILENT.get() {
@@ -35,19 +35,25 @@ fn install_hook() {
 }
 
 /// Restores the settings of the current thread, also when it unwinds.
-struct Restore(bool, Option<Observer>);
+struct Restore {
+    is_silent: bool,
+    observer: Option<Observer>,
+}
 
 impl Restore {
     fn new() -> Self {
         install_hook();
-        Self(IS_SILENT.get(), OBSERVER.with_borrow(Clone::clone))
+        Self {
+            is_silent: IS_SILENT.get(),
+            observer: OBSERVER.with_borrow(Clone::clone),
+        }
     }
 }
 
 impl Drop for Restore {
     fn drop(&mut self) {
-        IS_SILENT.set(self.0);
-        drop(OBSERVER.replace(self.1.take()));
+        IS_SILENT.set(self.is_silent);
+        drop(OBSERVER.replace(self.observer.take()));
     }
 }
 

@@ -86,14 +86,13 @@ pub fn for_schedules(
                 total.add("run", 1);
             }
             Err(panic) => {
-                let minimal = without_panic_output(|| {
+                let minimal = Schedule(without_panic_output(|| {
                     shrink(&schedule.0, |faults| {
                         let schedule = Schedule(faults.to_vec());
                         catch_panic(|| scenario(seed, &schedule)).is_err()
                     })
-                });
+                }));
 
-                let minimal = Schedule(minimal);
                 eprintln!(
                     "scenario failed with seed {seed}; schedule shrunk to {} of {} faults:\n\
                      {minimal}to reproduce:\n  {}",

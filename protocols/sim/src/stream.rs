@@ -38,11 +38,11 @@ impl Streams {
     /// progress.
     pub(crate) fn start_connect(&mut self, from: NodeId, to: NodeId) -> Option<StreamId> {
         let pair = pair(from, to);
-        if self
+        let is_connecting = self
             .streams
             .get(&pair)
-            .is_some_and(|stream| !stream.is_open)
-        {
+            .is_some_and(|stream| !stream.is_open);
+        if is_connecting {
             return None;
         }
 
@@ -61,11 +61,13 @@ impl Streams {
 
     /// Marks stream `id` as open. Returns `false` if it was removed or replaced in the meantime.
     pub(crate) fn mark_open(&mut self, a: NodeId, b: NodeId, id: StreamId) -> bool {
-        let stream = self.streams.get_mut(&pair(a, b));
-        stream.is_some_and(|stream| {
-            stream.is_open |= stream.id == id;
-            stream.id == id
-        })
+        match self.streams.get_mut(&pair(a, b)) {
+            Some(stream) if stream.id == id => {
+                stream.is_open = true;
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Removes the stream between `a` and `b`. Returns whether it was open.
@@ -77,10 +79,14 @@ impl Streams {
 
     /// Returns the peers with which `node` has an open or connecting stream.
     pub(crate) fn peers(&self, node: NodeId) -> Vec<NodeId> {
-        let peer = |(a, b): &(NodeId, NodeId)| match (*a == node, *b == node) {
-            (true, _) => Some(*b),
-            (_, true) => Some(*a),
-            _ => None,
+        let peer = |&(a, b): &(NodeId, NodeId)| {
+            if a == node {
+                Some(b)
+            } else if b == node {
+                Some(a)
+            } else {
+                None
+            }
         };
         self.streams.keys().filter_map(peer).collect()
     }
@@ -93,10 +99,13 @@ impl Streams {
         to: NodeId,
     ) -> Option<(StreamId, &mut Duration)> {
         let stream = self.streams.get_mut(&pair(from, to))?;
-        let direction = usize::from(from > to);
-        stream
-            .is_open
-            .then(|| (stream.id, &mut stream.last_arrival[direction]))
+        if !stream.is_open {
+            return None;
+        }
+
+        let [from_lower, from_higher] = &mut stream.last_arrival;
+        let last_arrival = if from > to { from_higher } else { from_lower };
+        Some((stream.id, last_arrival))
     }
 
     /// Returns whether `id` is the currently open stream between `a` and `b`.

@@ -221,9 +221,11 @@ impl<N: Node> World<N> {
 
     /// Returns the nodes that are [up](Self::is_up), with their state machines.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &N)> {
-        let slots = (0..).map(NodeId).zip(&self.slots);
-        let up = slots.filter(|(_, slot)| slot.state != NodeState::Down);
-        up.map(|(node, slot)| (node, &slot.machine))
+        (0..)
+            .map(NodeId)
+            .zip(&self.slots)
+            .filter(|(_, slot)| slot.state != NodeState::Down)
+            .map(|(node, slot)| (node, &slot.machine))
     }
 
     /// Removes and returns the events emitted since the last call, each with its time and node.
@@ -284,6 +286,7 @@ impl<N: Node> World<N> {
             SimEvent::Synced { node, boot_count } if self.is_current_boot(node, boot_count) => {
                 self.complete_write(node);
             }
+            // The node has crashed since the event was scheduled.
             SimEvent::Input { .. } | SimEvent::Synced { .. } => {}
             SimEvent::InjectFault(fault) => self.inject(fault),
             SimEvent::ClearFault(fault) => self.clear(&fault),
@@ -292,10 +295,10 @@ impl<N: Node> World<N> {
 
     /// Returns the current time on the local clock of `node`.
     pub(crate) fn local_time(&self, node: NodeId) -> Duration {
-        let clock = &self.slots[node.index()].clock;
-        clock
-            .as_ref()
-            .map_or(self.now, |clock| clock.local_time(self.now))
+        match &self.slots[node.index()].clock {
+            Some(clock) => clock.local_time(self.now),
+            None => self.now,
+        }
     }
 
     /// Fires the timeout of `node`, if the wakeup scheduled for `at` is still current and the
@@ -312,11 +315,8 @@ impl<N: Node> World<N> {
             return;
         }
 
-        if slot
-            .machine
-            .poll_timeout()
-            .is_some_and(|deadline| deadline <= now)
-        {
+        let deadline = slot.machine.poll_timeout();
+        if deadline.is_some_and(|deadline| deadline <= now) {
             self.counters.steps += 1;
             (at, node).hash(&mut self.trace);
             slot.machine.handle_timeout(now);
@@ -336,6 +336,7 @@ impl<N: Node> World<N> {
     /// Executes all pending outputs of `node` and schedules its next wakeup.
     pub(crate) fn drain_outputs(&mut self, node: NodeId) {
         self.last_stepped = Some(node);
+
         while let Some(output) = self.slots[node.index()].machine.poll_output() {
             self.check_livelock(node);
             match N::effect(output) {
@@ -378,8 +379,8 @@ impl<N: Node> World<N> {
             None => deadline,
             Some(clock) => clock.world_time(deadline),
         };
-
         let at = at.max(self.now);
+
         if slot.wake_at.is_none_or(|scheduled| at < scheduled) {
             slot.wake_at = Some(at);
             self.queue.schedule_wake(at, node);
@@ -400,10 +401,10 @@ impl<N: Node> World<N> {
 
 impl<N: Node> fmt::Debug for World<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut world = f.debug_struct("World");
-        world.field("now", &self.now);
-        world.field("nodes", &self.slots.len());
-        world.field("faults", &self.faults);
-        world.finish_non_exhaustive()
+        f.debug_struct("World")
+            .field("now", &self.now)
+            .field("nodes", &self.slots.len())
+            .field("faults", &self.faults)
+            .finish_non_exhaustive()
     }
 }

@@ -53,7 +53,7 @@ impl fmt::Display for CommitEvent {
 /// use greenroom_sim::NodeId;
 /// use greenroom_sim::check::{CommitEvent, check_commit_safety};
 ///
-/// let (a, b) = (NodeId(1), NodeId(2));
+/// let [a, b] = [1, 2].map(NodeId);
 /// let events = [(a, CommitEvent::VotedYes), (a, CommitEvent::Committed)];
 /// assert_eq!(
 ///     check_commit_safety(&[a, b], &events).unwrap_err().to_string(),
@@ -81,8 +81,9 @@ pub fn check_commit_safety(
         }
 
         let voted_yes = |voter: &NodeId| events[..index].contains(&(*voter, CommitEvent::VotedYes));
-        let missing = participants.iter().find(|voter| !voted_yes(voter));
-        if let Some(missing) = missing.filter(|_| *event == CommitEvent::Committed) {
+        if *event == CommitEvent::Committed
+            && let Some(missing) = participants.iter().find(|voter| !voted_yes(voter))
+        {
             return Err(Violation(format!(
                 "AC3: {node} committed before {missing} voted yes"
             )));
@@ -117,14 +118,17 @@ pub fn check_commit_termination(
         .iter()
         .find(|node| has(node, CommitEvent::Aborted));
 
-    if let Some(node) = aborted.filter(|_| all_yes && is_faultless) {
+    if all_yes
+        && is_faultless
+        && let Some(node) = aborted
+    {
         return Err(Violation(format!(
             "AC4: {node} aborted although all participants voted yes and no fault occurred"
         )));
     }
 
     let is_decided =
-        |node: &&NodeId| has(node, CommitEvent::Committed) || has(node, CommitEvent::Aborted);
+        |node: &NodeId| has(node, CommitEvent::Committed) || has(node, CommitEvent::Aborted);
     match participants.iter().find(|node| !is_decided(node)) {
         None => Ok(()),
         Some(node) => Err(Violation(format!("AC5: {node} has not decided"))),

@@ -72,8 +72,21 @@ enum Guarantee {
     MonotonicReads,
 }
 
-/// The calls that show a violation, by index, and what is wrong with them.
-type Conflict = (&'static str, Vec<usize>);
+/// A violation, before it is formatted.
+struct Conflict {
+    problem: &'static str,
+    /// The indexes of the calls that show the problem.
+    calls: Vec<usize>,
+}
+
+impl Conflict {
+    fn new(problem: &'static str, calls: &[usize]) -> Self {
+        Self {
+            problem,
+            calls: calls.to_vec(),
+        }
+    }
+}
 
 /// A read that has returned, and the write whose value it returned, by index.
 type Read = (usize, Option<usize>);
@@ -99,8 +112,9 @@ impl PartialOrder {
 
             for (index, past) in self.0.iter_mut().enumerate() {
                 if index == later || past[later] {
-                    let pairs = past.iter_mut().zip(&added);
-                    pairs.for_each(|(is_before, is_added)| *is_before |= is_added);
+                    for (is_before, is_added) in past.iter_mut().zip(&added) {
+                        *is_before |= is_added;
+                    }
                 }
             }
         }
@@ -116,15 +130,16 @@ where
 {
     let calls = history.possible_calls();
     let result = match_reads(&calls).and_then(|reads| check_reads(&calls, &reads, guarantee));
-    result.map_err(|(problem, indexes)| {
+
+    result.map_err(|conflict| {
         let property = match guarantee {
             Guarantee::Causal => "causal consistency",
             Guarantee::ReadYourWrites => "read-your-writes",
             Guarantee::MonotonicReads => "monotonic reads",
         };
 
-        let mut text = format!("the check of {property} failed: {problem}:\n");
-        for index in indexes {
+        let mut text = format!("the check of {property} failed: {}:\n", conflict.problem);
+        for index in conflict.calls {
             writeln!(text, "  {:?}", calls[index]).expect("writing to a String succeeds");
         }
 
@@ -139,28 +154,39 @@ where
     V: Clone + Eq + Hash + Debug,
 {
     let first_call = |op: &(K, RegisterOp<V>)| calls.iter().position(|call| call.op == *op);
+
     let mut reads = Vec::new();
     for (index, call) in calls.iter().enumerate() {
-        match (&call.op.1, &call.completion) {
+        let (key, op) = &call.op;
+        match (op, &call.completion) {
             (RegisterOp::CompareAndSwap(..), _) => {
-                return Err(("only reads and writes can be checked", vec![index]));
+                return Err(Conflict::new(
+                    "only reads and writes can be checked",
+                    &[index],
+                ));
             }
             (RegisterOp::Write(_), _) => {
                 if let Some(first) = first_call(&call.op).filter(|first| *first != index) {
-                    return Err(("each write needs a distinct value", vec![first, index]));
+                    return Err(Conflict::new(
+                        "each write needs a distinct value",
+                        &[first, index],
+                    ));
                 }
             }
             (_, Completion::Returned(_, RegisterRet::Value(None))) => reads.push((index, None)),
             (_, Completion::Returned(_, ret)) => {
                 let write = match ret {
                     RegisterRet::Value(Some(value)) => {
-                        first_call(&(call.op.0.clone(), RegisterOp::Write(value.clone())))
+                        first_call(&(key.clone(), RegisterOp::Write(value.clone())))
                     }
                     _ => None,
                 };
 
                 if write.is_none() {
-                    return Err(("no write explains the result of this read", vec![index]));
+                    return Err(Conflict::new(
+                        "no write explains the result of this read",
+                        &[index],
+                    ));
                 }
 
                 reads.push((index, write));
@@ -183,20 +209,22 @@ where
 {
     let mut causal_order = PartialOrder(vec![vec![false; calls.len()]; calls.len()]);
     for (later, call) in calls.iter().enumerate() {
-        for earlier in (0..later)
-            .rev()
-            .filter(|index| calls[*index].precedes(call))
-        {
-            causal_order.add(earlier, later);
+        for earlier in (0..later).rev() {
+            if calls[earlier].precedes(call) {
+                causal_order.add(earlier, later);
+            }
         }
     }
 
     for &(read, write) in reads {
-        if let Some(write) = write
-            && !causal_order.add(write, read)
-        {
+        let Some(write) = write else {
+            continue;
+        };
+
+        let is_acyclic = causal_order.add(write, read);
+        if !is_acyclic {
             let problem = "the read returned a write that depends on it";
-            return Err((problem, vec![read, write]));
+            return Err(Conflict::new(problem, &[read, write]));
         }
     }
 
@@ -210,16 +238,23 @@ where
 
     let mut write_order = causal_order.clone();
     for &(read, returned) in reads {
+        let (read_key, _) = &calls[read].op;
         for (write, call) in calls.iter().enumerate() {
-            let is_rival = matches!(call.op.1, RegisterOp::Write(_))
-                && call.op.0 == calls[read].op.0
-                && returned != Some(write);
-            if is_rival
-                && must_see(read, write)
-                && !returned.is_some_and(|returned| write_order.add(write, returned))
-            {
+            let (key, op) = &call.op;
+            let is_rival =
+                matches!(op, RegisterOp::Write(_)) && key == read_key && returned != Some(write);
+            if !is_rival || !must_see(read, write) {
+                continue;
+            }
+
+            // The write that the read returned must be newer than each rival that it must see.
+            let is_newer = match returned {
+                Some(returned) => write_order.add(write, returned),
+                None => false,
+            };
+            if !is_newer {
                 let problem = "the read must see the write, but returned an older value";
-                return Err((problem, vec![write, read]));
+                return Err(Conflict::new(problem, &[write, read]));
             }
         }
     }

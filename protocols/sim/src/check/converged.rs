@@ -1,5 +1,6 @@
 //! Convergence checker: all nodes have the same view.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
 
@@ -38,7 +39,7 @@ pub fn converged<V: Ord + Debug>(
     }
 
     let mut nodes_by_view: Vec<_> = nodes_by_view.into_iter().collect();
-    nodes_by_view.sort_by_key(|(_, nodes)| usize::MAX - nodes.len());
+    nodes_by_view.sort_by_key(|(_, nodes)| Reverse(nodes.len()));
 
     let mut text = "nodes have not converged:\n".to_owned();
     for (view, nodes) in nodes_by_view {

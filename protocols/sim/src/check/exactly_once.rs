@@ -41,15 +41,13 @@ pub fn exactly_once<K: Ord + Debug>(
     calls: impl IntoIterator<Item = (K, Outcome)>,
     effects: impl IntoIterator<Item = K>,
 ) -> Result<(), Violation> {
-    let mut effects = effects
-        .into_iter()
-        .fold(BTreeMap::new(), |mut counts, call| {
-            *counts.entry(call).or_insert(0_u64) += 1;
-            counts
-        });
+    let mut counts = BTreeMap::new();
+    for call in effects {
+        *counts.entry(call).or_insert(0_u64) += 1;
+    }
 
     for (call, outcome) in calls {
-        let count = effects.remove(&call).unwrap_or(0);
+        let count = counts.remove(&call).unwrap_or(0);
         let is_valid = match outcome {
             Outcome::Done => count == 1,
             Outcome::Refused => count == 0,
@@ -62,7 +60,7 @@ pub fn exactly_once<K: Ord + Debug>(
         }
     }
 
-    match effects.pop_first() {
+    match counts.pop_first() {
         None => Ok(()),
         Some((call, count)) => Err(Violation(format!(
             "{call:?} took effect {count} times, but was never invoked"

@@ -56,7 +56,18 @@ pub struct History<M: Model> {
 pub struct CallId(usize);
 
 /// A time, and a sequence number that orders events recorded at the same time.
-pub(crate) type Timestamp = (Duration, u64);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Timestamp {
+    time: Duration,
+    seq: u64,
+}
+
+impl Timestamp {
+    pub(crate) const MAX: Self = Self {
+        time: Duration::MAX,
+        seq: u64::MAX,
+    };
+}
 
 #[derive(Clone)]
 pub(crate) struct Call<M: Model> {
@@ -144,7 +155,10 @@ impl<M: Model> History<M> {
 
     const fn next_timestamp(&mut self, at: Duration) -> Timestamp {
         self.last_seq += 1;
-        (at, self.last_seq)
+        Timestamp {
+            time: at,
+            seq: self.last_seq,
+        }
     }
 }
 
@@ -175,9 +189,9 @@ impl<M: Model> Debug for Call<M> {
             write!(f, "client {client}, ")?;
         }
 
-        write!(f, "{:?}", invoked_at.0)?;
+        write!(f, "{:?}", invoked_at.time)?;
         match completion {
-            Completion::Returned(at, ret) => write!(f, " to {:?}: {op:?} -> {ret:?}", at.0),
+            Completion::Returned(at, ret) => write!(f, " to {:?}: {op:?} -> {ret:?}", at.time),
             Completion::Refused => write!(f, ": {op:?}, refused"),
             Completion::Unknown => write!(f, ": {op:?}, indeterminate"),
         }

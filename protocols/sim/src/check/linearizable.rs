@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap};
 use std::fmt::Write;
 use std::hash::BuildHasherDefault;
-use std::time::Duration;
 
 use super::history::{Call, Completion, Timestamp};
 use super::{History, Model, Violation};
@@ -124,12 +123,12 @@ fn minimal_violation<M: Model>(calls: &[Call<M>], order: Order, property: &str) 
     });
 
     let mut text = format!("these calls are not {property}");
-    match calls.len() - needed.len() {
-        0 => {}
-        omitted => text += &format!(", whatever the outcome of {omitted} more"),
+    let omitted = calls.len() - needed.len();
+    if omitted > 0 {
+        text += &format!(", whatever the outcome of {omitted} more");
     }
-
     text += ":\n";
+
     for index in needed {
         writeln!(text, "  {:?}", calls[index]).expect("writing to a String succeeds");
     }
@@ -139,6 +138,13 @@ fn minimal_violation<M: Model>(calls: &[Call<M>], order: Order, property: &str) 
 
 /// A set of calls in a history, with one bit per call index.
 type BitSet = Vec<u64>;
+
+/// A call that may be linearized next, by its position among the calls of its kind.
+#[derive(Clone, Copy)]
+enum Candidate {
+    Completed(usize),
+    Indeterminate(usize),
+}
 
 /// The calls linearized so far, and the resulting model state.
 struct SearchState<M> {
@@ -152,8 +158,8 @@ struct SearchState<M> {
 }
 
 impl<M> SearchState<M> {
-    /// Returns the search state after linearizing the call at `position`, which yields `state`.
-    fn successor(&self, is_completed: bool, position: usize, state: M) -> Self {
+    /// Returns the search state after linearizing `candidate`, which yields `state`.
+    fn successor(&self, candidate: Candidate, state: M) -> Self {
         let mut successor = Self {
             completed: self.completed.clone(),
             first_remaining: self.first_remaining,
@@ -161,16 +167,38 @@ impl<M> SearchState<M> {
             state,
         };
 
-        if is_completed {
-            insert(&mut successor.completed, position);
-            while contains(&successor.completed, successor.first_remaining) {
-                successor.first_remaining += 1;
+        match candidate {
+            Candidate::Completed(position) => {
+                insert(&mut successor.completed, position);
+                while contains(&successor.completed, successor.first_remaining) {
+                    successor.first_remaining += 1;
+                }
             }
-        } else {
-            insert(&mut successor.indeterminate, position);
+            Candidate::Indeterminate(position) => insert(&mut successor.indeterminate, position),
         }
 
         successor
+    }
+}
+
+/// A search state that has yet to be extended. The order of the fields sets its priority.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct FrontierEntry {
+    indeterminate_count: Reverse<usize>,
+    completed_count: usize,
+    /// The index of the search state.
+    index: usize,
+}
+
+impl FrontierEntry {
+    /// Returns the entry of the search state at `index`, which extends this one with `candidate`.
+    const fn successor(mut self, candidate: Candidate, index: usize) -> Self {
+        match candidate {
+            Candidate::Completed(_) => self.completed_count += 1,
+            Candidate::Indeterminate(_) => self.indeterminate_count.0 += 1,
+        }
+        self.index = index;
+        self
     }
 }
 
@@ -180,6 +208,11 @@ impl<M> SearchState<M> {
 ///
 /// Returns `None` if the search exceeds `max_states`.
 fn has_total_order<M: Model>(calls: &[Call<M>], order: Order, max_states: usize) -> Option<bool> {
+    debug_assert!(
+        calls.is_sorted_by_key(|call| call.invoked_at),
+        "the calls are not in the order of their invocation"
+    );
+
     let (completed, indeterminate): (Vec<_>, Vec<_>) = calls
         .iter()
         .partition(|call| matches!(call.completion, Completion::Returned(..)));
@@ -196,40 +229,44 @@ fn has_total_order<M: Model>(calls: &[Call<M>], order: Order, max_states: usize)
     };
 
     let mut states = vec![initial];
-    let mut frontier = BinaryHeap::from([(Reverse(0), 0, 0)]);
+    let mut frontier = BinaryHeap::from([FrontierEntry {
+        indeterminate_count: Reverse(0),
+        completed_count: 0,
+        index: 0,
+    }]);
     let mut visited: HashMap<(BitSet, M), Vec<BitSet>, BuildHasherDefault<TraceHasher>> =
         HashMap::default();
-    while let Some((Reverse(indeterminate_count), completed_count, index)) = frontier.pop() {
-        if completed_count == completed.len() {
+
+    while let Some(entry) = frontier.pop() {
+        if entry.completed_count == completed.len() {
             return Some(true);
         }
 
-        for (is_completed, position) in candidates(&states[index], &completed, &indeterminate) {
-            let current = &states[index];
-            let call = if is_completed {
-                completed[position]
-            } else {
-                indeterminate[position]
+        for candidate in candidates(&states[entry.index], &completed, &indeterminate) {
+            let current = &states[entry.index];
+            let call = match candidate {
+                Candidate::Completed(position) => completed[position],
+                Candidate::Indeterminate(position) => indeterminate[position],
             };
+
             let mut state = current.state.clone();
             let ret = state.apply(&call.op);
             let is_consistent = match &call.completion {
                 Completion::Returned(_, expected) => ret == *expected,
                 _ => true,
             };
-
             if !is_consistent {
                 continue;
             }
 
-            let successor = current.successor(is_completed, position, state);
+            let successor = current.successor(candidate, state);
             let seen_sets = visited
                 .entry((successor.completed.clone(), successor.state.clone()))
                 .or_default();
-            if seen_sets
+            let is_redundant = seen_sets
                 .iter()
-                .any(|subset| is_subset(subset, &successor.indeterminate))
-            {
+                .any(|subset| is_subset(subset, &successor.indeterminate));
+            if is_redundant {
                 continue;
             }
 
@@ -239,30 +276,21 @@ fn has_total_order<M: Model>(calls: &[Call<M>], order: Order, max_states: usize)
             }
 
             states.push(successor);
-            let (indeterminate_count, completed_count) = match is_completed {
-                true => (indeterminate_count, completed_count + 1),
-                false => (indeterminate_count + 1, completed_count),
-            };
-
-            frontier.push((
-                Reverse(indeterminate_count),
-                completed_count,
-                states.len() - 1,
-            ));
+            frontier.push(entry.successor(candidate, states.len() - 1));
         }
     }
 
     Some(false)
 }
 
-/// Returns the calls that may be linearized next, as `(is_completed, index)`: those invoked before
-/// the earliest return among the remaining calls.
+/// Returns the calls that may be linearized next: those invoked before the earliest return among
+/// the remaining calls.
 fn real_time_candidates<M: Model>(
     current: &SearchState<M>,
     completed: &[&Call<M>],
     indeterminate: &[&Call<M>],
-) -> Vec<(bool, usize)> {
-    let mut earliest_return: Timestamp = (Duration::MAX, u64::MAX);
+) -> Vec<Candidate> {
+    let mut earliest_return = Timestamp::MAX;
     let mut found = Vec::new();
     for (position, call) in completed.iter().enumerate().skip(current.first_remaining) {
         if call.invoked_at >= earliest_return {
@@ -273,17 +301,19 @@ fn real_time_candidates<M: Model>(
             && !contains(&current.completed, position)
         {
             earliest_return = earliest_return.min(*at);
-            found.push((true, position));
+            found.push(Candidate::Completed(position));
         }
     }
 
-    let invoked = indeterminate.iter().enumerate();
-    let invoked = invoked.take_while(|(_, call)| call.invoked_at < earliest_return);
-    found.extend(
-        invoked
-            .filter(|(position, _)| !contains(&current.indeterminate, *position))
-            .map(|(position, _)| (false, position)),
-    );
+    for (position, call) in indeterminate.iter().enumerate() {
+        if call.invoked_at >= earliest_return {
+            break;
+        }
+
+        if !contains(&current.indeterminate, position) {
+            found.push(Candidate::Indeterminate(position));
+        }
+    }
 
     found
 }
@@ -293,23 +323,25 @@ fn program_order_candidates<M: Model>(
     current: &SearchState<M>,
     completed: &[&Call<M>],
     indeterminate: &[&Call<M>],
-) -> Vec<(bool, usize)> {
-    let mut found: Vec<(bool, usize)> = Vec::new();
+) -> Vec<Candidate> {
     // Program order is transitive, so a call that is held back is held back by a candidate.
-    let is_ready = |found: &[(bool, usize)], call: &Call<M>| {
-        let mut earlier = found.iter().filter(|(is_completed, _)| *is_completed);
-        !earlier.any(|(_, position)| completed[*position].precedes(call))
+    let is_ready = |found: &[Candidate], call: &Call<M>| {
+        !found.iter().any(|earlier| match *earlier {
+            Candidate::Completed(position) => completed[position].precedes(call),
+            Candidate::Indeterminate(_) => false,
+        })
     };
 
+    let mut found = Vec::new();
     for (position, call) in completed.iter().enumerate().skip(current.first_remaining) {
         if !contains(&current.completed, position) && is_ready(&found, call) {
-            found.push((true, position));
+            found.push(Candidate::Completed(position));
         }
     }
 
     for (position, call) in indeterminate.iter().enumerate() {
         if !contains(&current.indeterminate, position) && is_ready(&found, call) {
-            found.push((false, position));
+            found.push(Candidate::Indeterminate(position));
         }
     }
 

@@ -79,7 +79,10 @@ where
     fn apply(&mut self, (key, op): &(K, RegisterOp<V>)) -> RegisterRet<V> {
         let mut value = self.0.remove(key);
         let ret = op.apply(&mut value);
-        self.0.extend(value.map(|value| (key.clone(), value)));
+        if let Some(value) = value {
+            self.0.insert(key.clone(), value);
+        }
+
         ret
     }
 

@@ -55,8 +55,10 @@ impl<N: Node> World<N> {
     /// Clears one injection of `fault`. Does nothing if the fault is not active or is a
     /// [`Removal`](Fault::Removal).
     pub fn clear(&mut self, fault: &Fault) {
-        let position = self.faults.iter().position(|active| active == fault);
-        let Some(position) = position.filter(|_| !matches!(fault, Fault::Removal(_))) else {
+        if matches!(fault, Fault::Removal(_)) {
+            return;
+        }
+        let Some(position) = self.faults.iter().position(|active| active == fault) else {
             return;
         };
 
@@ -67,6 +69,7 @@ impl<N: Node> World<N> {
             Fault::Crash(node) | Fault::Wipe(node) => self.restart(*node),
             Fault::Pause(node) => self.resume(*node),
             Fault::ClockDrift(node, _) => {
+                // The most recent of the node's other drifts takes over.
                 let now = self.now;
                 let remaining_drift = self.faults.iter().rev().find_map(|fault| match fault {
                     Fault::ClockDrift(target, drift) if target == node => Some(*drift),
@@ -103,13 +106,13 @@ impl<N: Node> World<N> {
     /// Removes one active instance of `fault`, a fault that fires only once, and counts it in the
     /// coverage. Returns whether it was active.
     pub(crate) fn take_one_shot(&mut self, fault: &Fault) -> bool {
-        let position = self.faults.iter().position(|active| active == fault);
-        if let Some(position) = position {
-            self.faults.remove(position);
-            self.coverage.add(fault.name(), 1);
-        }
+        let Some(position) = self.faults.iter().position(|active| active == fault) else {
+            return false;
+        };
 
-        position.is_some()
+        self.faults.remove(position);
+        self.coverage.add(fault.name(), 1);
+        true
     }
 
     fn set_clock(&mut self, node: NodeId, set: impl FnOnce(&mut Clock)) {

@@ -78,10 +78,10 @@ impl<F> FaultMix<F> {
             node_count: self.node_count,
             minority: Vec::new(),
         };
+
+        let minority_len = self.node_count.saturating_sub(1) as usize / 2;
         sampler.minority = sampler.shuffled_nodes();
-        sampler
-            .minority
-            .truncate(self.node_count.saturating_sub(1) as usize / 2);
+        sampler.minority.truncate(minority_len);
 
         let mut faults = Vec::new();
         for (max_count, generator) in &self.generators {
@@ -138,10 +138,10 @@ impl FaultMix {
 
 impl<F> fmt::Debug for FaultMix<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut mix = f.debug_struct("FaultMix");
-        mix.field("node_count", &self.node_count)
-            .field("duration", &self.duration);
-        mix.finish_non_exhaustive()
+        f.debug_struct("FaultMix")
+            .field("node_count", &self.node_count)
+            .field("duration", &self.duration)
+            .finish_non_exhaustive()
     }
 }
 
@@ -165,18 +165,20 @@ impl FaultSampler {
     ///
     /// Use this for faults that destroy durable data, which no protocol tolerates on a majority.
     pub fn minority_node(&mut self) -> NodeId {
-        match self.rng.random_below(self.minority.len() as u64) {
-            _ if self.minority.is_empty() => self.node(),
-            index => self.minority[index as usize],
+        let index = self.rng.random_below(self.minority.len() as u64) as usize;
+        if self.minority.is_empty() {
+            self.node()
+        } else {
+            self.minority[index]
         }
     }
 
     /// Returns one side of a partition: a random set with at least one node and, if there are two
     /// or more, not all of them.
     pub fn partition_side(&mut self) -> BTreeSet<NodeId> {
-        let count = 1 + self
-            .rng
-            .random_below(u64::from(self.node_count.saturating_sub(1)));
+        let max_count = u64::from(self.node_count.saturating_sub(1));
+        let count = 1 + self.rng.random_below(max_count);
+
         self.shuffled_nodes()
             .into_iter()
             .take(count as usize)
@@ -212,11 +214,13 @@ impl FaultSampler {
     ) -> ScheduledFault<F> {
         let max_secs = (horizon / 3).max(MIN_FAULT_DURATION).as_secs_f64();
         let min_secs = (horizon / 3_000).max(MIN_FAULT_DURATION).as_secs_f64();
-        let duration = min_secs * (max_secs / min_secs).powf(self.rng.random_fraction());
-        let duration = Duration::from_millis((duration * 1e3) as u64).max(MIN_FAULT_DURATION);
+        let secs = min_secs * (max_secs / min_secs).powf(self.rng.random_fraction());
+        let duration = Duration::from_millis((secs * 1e3) as u64).max(MIN_FAULT_DURATION);
         let latest_start = horizon.saturating_sub(duration);
-        let other = self.rng.random_below(2 * others.len() as u64);
-        let start_range = match others.get(other as usize) {
+
+        // Half of the indexes are out of range, so half of the faults start during another one.
+        let index = self.rng.random_below(2 * others.len() as u64);
+        let start_range = match others.get(index as usize) {
             Some(other) => other.at..other.at + other.duration,
             None => Duration::ZERO..latest_start,
         };
