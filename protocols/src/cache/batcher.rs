@@ -84,6 +84,7 @@ impl LookupBatcher {
         limit: Duration,
     ) -> oneshot::Receiver<Result<Lookup, AskError>> {
         let (caller, answer) = oneshot::channel();
+
         let mut newest = self.0.lock();
         if let Some(open) = newest.upgrade()
             && let Some(batch) = &mut *open.lock()
@@ -99,8 +100,8 @@ impl LookupBatcher {
         let open = Arc::new(Mutex::new(Some(Batch { keys, callers })));
         *newest = Arc::downgrade(&open);
         drop(newest);
-        runtime.spawn(send(open, server.clone(), limit));
 
+        runtime.spawn(send(open, server.clone(), limit));
         answer
     }
 }
@@ -114,15 +115,23 @@ async fn send(open: Arc<OpenBatch>, server: ActorRef<Request>, limit: Duration) 
         return;
     };
 
-    let lookup = server.ask(|reply| Request::Lookup(keys, reply));
-    let mut values = lookup.timeout(limit).await.map(Vec::into_iter);
+    let mut values = server
+        .ask(|reply| Request::Lookup(keys, reply))
+        .timeout(limit)
+        .await
+        .map(Vec::into_iter);
     let remaining = limit.saturating_sub(started_at.elapsed());
+
     for caller in callers {
-        let value = match &mut values {
-            Ok(values) => Ok(values.next().flatten()),
+        let answer = match &mut values {
+            Ok(values) => match values.next().flatten() {
+                Some(value) => Ok(Lookup::Hit(value)),
+                None => Ok(Lookup::Miss(remaining)),
+            },
             Err(error) => Err(error.clone()),
         };
+
         // The get may have been cancelled.
-        let _ = caller.send(value.map(|value| value.map_or(Lookup::Miss(remaining), Lookup::Hit)));
+        let _ = caller.send(answer);
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use greenroom::codec::{self, CodecError};
+use greenroom::codec;
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, Failure};
 use greenroom_machine::NodeName;
@@ -90,6 +90,7 @@ where
     /// If cancelled, the key may or may not be invalidated.
     pub async fn invalidate(&self, key: &K) -> Result<(), CacheError> {
         let key = encode_key(key)?;
+
         let permit = self.shared.invalidation_permits.acquire();
         let _permit = match Deadline::current() {
             Some(deadline) => timeout(deadline.remaining(), permit).await,
@@ -99,8 +100,11 @@ where
 
         let invalidate = |reply| DriverMsg::Input(Input::Invalidate(key, reply));
         let limit = 2 * self.shared.config.invalidation_timeout();
-        let result = self.driver.ask(invalidate).timeout(limit).await;
-        result.map_err(|error| CacheError::Unavailable(error.to_string()))?
+        self.driver
+            .ask(invalidate)
+            .timeout(limit)
+            .await
+            .map_err(|error| CacheError::Unavailable(error.to_string()))?
     }
 
     /// Returns the names of the nodes that own `key` in this node's view, the primary first.
@@ -175,21 +179,24 @@ where
 
 fn encode_key<K: Display + FromStr + PartialEq>(key: &K) -> Result<String, CacheError> {
     let key = codec::encode_key(key)?;
-    match key.len() {
-        0..=DistributedCacheConfig::MAX_KEY_BYTES => Ok(key),
-        length => Err(CacheError::KeyTooLong(length)),
+    if key.len() > DistributedCacheConfig::MAX_KEY_BYTES {
+        return Err(CacheError::KeyTooLong(key.len()));
     }
+    Ok(key)
 }
 
 fn encode<V: Serialize + DeserializeOwned>(value: Result<V, Failure>, limit: usize) -> Loaded {
     let value = value.map_err(|failure| load_failed(&failure))?;
-    let rejected = |error: CodecError| LoadError::Codec(error.to_string());
-    let bytes = codec::encode(VERSION, &value).map_err(rejected)?;
-    match bytes.len() {
-        size if size > limit => Err(LoadError::TooLarge { size, limit }),
-        // Spare capacity would not count towards the byte limit.
-        _ => Ok(bytes.into_boxed_slice().into()),
+    let bytes =
+        codec::encode(VERSION, &value).map_err(|error| LoadError::Codec(error.to_string()))?;
+
+    let size = bytes.len();
+    if size > limit {
+        return Err(LoadError::TooLarge { size, limit });
     }
+
+    // Spare capacity would not count toward the byte limit.
+    Ok(bytes.into_boxed_slice().into())
 }
 
 fn spawn<'a>(
@@ -202,6 +209,7 @@ fn spawn<'a>(
         let id = local_member_id(&membership.node);
         let store = SharedStore::new(config.values().max_bytes);
         let machine = Node::new(id.name.clone(), id.generation.nonce(), config, store)?;
+
         let shared = Arc::new(Shared {
             name: name.to_owned(),
             node: id.name,
@@ -221,8 +229,13 @@ fn spawn<'a>(
         let host = CacheHost::new(Arc::clone(&shared), loader);
         let mut driver = Some(Driver::with_start_time(shared.started_at, machine, host));
         let factory = move || driver.take().expect("a temporary actor is created once");
-        let driver = membership.system.spawn(format!("cache-{name}"), factory);
-        Ok((shared, driver.restart(RestartType::Temporary).await?))
+        let driver = membership
+            .system
+            .spawn(format!("cache-{name}"), factory)
+            .restart(RestartType::Temporary)
+            .await?;
+
+        Ok((shared, driver))
     })
 }
 
@@ -231,8 +244,9 @@ async fn fetch(shared: &Shared, driver: &DriverRef, key: String) -> Result<Bytes
     let placement = Arc::clone(&shared.placement.read());
     let owners = placement.owners(&key);
 
+    let is_owner = owners.clone().any(|owner| *owner == shared.node);
     // A node that has stopped no longer applies invalidations.
-    if owners.clone().any(|owner| *owner == shared.node)
+    if is_owner
         && !driver.is_stopped()
         && let Some(value) = shared.lookup(&key)
     {
@@ -257,9 +271,13 @@ async fn fetch(shared: &Shared, driver: &DriverRef, key: String) -> Result<Bytes
         }
     }
 
-    let get = driver.ask(|reply| DriverMsg::Host(HostMsg::Request(Request::Get(key, reply))));
-    let loaded = get.timeout(shared.config.request_timeout()).await;
-    Ok(loaded.map_err(|error| CacheError::Unavailable(error.to_string()))??)
+    let get = |reply| DriverMsg::Host(HostMsg::Request(Request::Get(key, reply)));
+    let loaded = driver
+        .ask(get)
+        .timeout(shared.config.request_timeout())
+        .await
+        .map_err(|error| CacheError::Unavailable(error.to_string()))?;
+    Ok(loaded?)
 }
 
 async fn ask_owner(shared: &Shared, owner: &NodeName, key: &str) -> Result<Loaded, Failure> {
@@ -282,10 +300,8 @@ async fn ask_owner(shared: &Shared, owner: &NodeName, key: &str) -> Result<Loade
         && Deadline::current().is_none()
         && let Some(runtime) = shared.runtime.get()
     {
-        match batcher
-            .push(runtime, &server, key.to_owned(), limit)
-            .await??
-        {
+        let answer = batcher.push(runtime, &server, key.to_owned(), limit);
+        match answer.await?? {
             Lookup::Hit(value) => return Ok(Ok(value)),
             Lookup::Miss(remaining) => limit = remaining,
         }
@@ -305,6 +321,7 @@ impl<K: 'static, V: 'static> Statistics for DistributedCache<K, V> {
         let shared = &self.shared;
         let (entries, bytes) = shared.store.usage();
         let hosts = shared.placement.read().hosts().len();
+
         Some(samples! {
             /// The hosts in this node's view.
             "greenroom_cache_hosts" => hosts,

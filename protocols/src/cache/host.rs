@@ -93,14 +93,20 @@ impl Shared {
         let now = self.started_at.elapsed();
         let mut hits = 0;
         let mut bytes_left = MAX_LOOKUP_BYTES;
-        let lookup = |key: &String| {
-            let value = self.store.get(now, key)?;
-            bytes_left = bytes_left.checked_sub(value.len())?;
-            hits += 1;
-            Some(value)
-        };
 
-        let values = keys.iter().take(MAX_BATCH_KEYS).map(lookup).collect();
+        let mut values = Vec::with_capacity(keys.len().min(MAX_BATCH_KEYS));
+        for key in keys.iter().take(MAX_BATCH_KEYS) {
+            let value = self
+                .store
+                .get(now, key)
+                .filter(|value| value.len() <= bytes_left);
+            if let Some(value) = &value {
+                bytes_left -= value.len();
+                hits += 1;
+            }
+            values.push(value);
+        }
+
         self.hits.fetch_add(hits, Ordering::Relaxed);
         values
     }
@@ -135,6 +141,7 @@ impl CacheHost {
             let result = timeout(limit, loader(&key)).await;
             result.unwrap_or(Err(LoadError::TimedOut(limit)))
         };
+
         ctx.pipe_to_self(load, move |result| {
             let result = result.unwrap_or_else(|panic| Err(load_failed(&panic)));
             DriverMsg::Input(Input::Loaded(id, result))
@@ -157,6 +164,7 @@ impl Host for CacheHost {
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         self.shared.runtime.get_or_init(Handle::current);
+
         let server = ctx.adapt(|request| DriverMsg::Host(HostMsg::Request(request)))?;
         self.shared.servers.publish(&server);
 
@@ -215,15 +223,18 @@ impl Host for CacheHost {
                 caller,
                 confirmed,
                 unconfirmed,
-            } => caller.send(if !unconfirmed.is_empty() {
-                let names = unconfirmed.into_iter().map(String::from);
-                Err(CacheError::Unconfirmed(names.collect()))
-            } else if self.has_left && confirmed.is_empty() {
-                let reason = "this node has left the cluster, and reaches no other host";
-                Err(CacheError::Unavailable(reason.to_owned()))
-            } else {
-                Ok(())
-            }),
+            } => {
+                let result = if !unconfirmed.is_empty() {
+                    let names = unconfirmed.into_iter().map(String::from);
+                    Err(CacheError::Unconfirmed(names.collect()))
+                } else if self.has_left && confirmed.is_empty() {
+                    let reason = "this node has left the cluster, and reaches no other host";
+                    Err(CacheError::Unavailable(reason.to_owned()))
+                } else {
+                    Ok(())
+                };
+                caller.send(result);
+            }
             Output::Placement(placement) => {
                 let hosts = placement.hosts().len();
                 tracing::debug!(cache = shared.name, hosts, "cache hosts changed");

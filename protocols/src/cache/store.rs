@@ -18,10 +18,15 @@ impl SharedStore {
         let weigh = |key: &String, entry: &Entry<Bytes>| {
             u32::try_from(ENTRY_OVERHEAD + key.len() + entry.value.len()).unwrap_or(u32::MAX)
         };
+
         // Expiry follows tokio's clock, so moka does not know of it. Its default policy, TinyLFU,
         // would reject new values in favor of expired ones that used to be popular.
-        let cache = Cache::builder().eviction_policy(EvictionPolicy::lru());
-        Self(cache.max_capacity(max_bytes).weigher(weigh).build())
+        let cache = Cache::builder()
+            .eviction_policy(EvictionPolicy::lru())
+            .max_capacity(max_bytes)
+            .weigher(weigh)
+            .build();
+        Self(cache)
     }
 
     /// Completes the pending evictions, and returns the number of entries and their size in bytes.
