@@ -89,6 +89,7 @@ impl Frontier {
     pub(super) fn append(&mut self, log_id: u64, dependencies: Positions) -> Result<(), Rejection> {
         let known = &mut self.dependencies;
         let added = dependencies.keys().filter(|log| !known.contains_key(*log));
+        // The log itself also counts toward the limit.
         if known.len() + added.count() >= MAX_LOGS {
             return Err(Rejection::TooManyLogs);
         }

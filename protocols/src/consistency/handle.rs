@@ -12,7 +12,7 @@ use super::error::ConsistencyError;
 use super::frontier::{Frontier, MAX_LOGS, Rejection};
 use super::log_set::LogSet;
 use super::token::SessionToken;
-use super::tracked::{SessionContext, Tracked, TrackedCommand};
+use super::tracked::{SessionContext, Tracked, TrackedCommand, TrackedResponse};
 use crate::replicated_log::{ReplicatedLog, StateMachine};
 use crate::statistics::{Sample, Statistics, samples};
 
@@ -114,16 +114,21 @@ impl<A: StateMachine> ConsistentLog<A> {
         };
         self.within_timeout(verify).await?;
 
+        // An ID of 0 stands for a log that has no commands yet.
         let session = SessionContext {
             new_log_id: self.set.system.random().max(1),
             position,
             dependencies,
         };
         let command = TrackedCommand { session, command };
-        let (frontier, response) = self.log.propose(&command).await?.0.map_err(|rejection| {
-            increment(&self.counters.rejected_tokens);
-            ConsistencyError::rejected(&self.name, rejection)
-        })?;
+        let TrackedResponse(result) = self.log.propose(&command).await?;
+        let (frontier, response) = match result {
+            Ok(applied) => applied,
+            Err(rejection) => {
+                increment(&self.counters.rejected_tokens);
+                return Err(ConsistencyError::rejected(&self.name, rejection));
+            }
+        };
 
         token.observe(&self.name, frontier);
         token.last_log = Some(self.name.to_string());
@@ -184,6 +189,7 @@ impl<A: StateMachine> ConsistentLog<A> {
         let changes_log = matches!(&token.last_log, Some(last) if **last != *self.name);
         let needs_leader =
             level == Consistency::Linearizable || (level == Consistency::Sequential && changes_log);
+
         let mut result = Err(Rejection::Ahead);
         if !needs_leader {
             result = self.log.read_local(query.clone()).await?;
@@ -220,10 +226,10 @@ impl<A: StateMachine> ConsistentLog<A> {
         let mut token = token.clone();
         token.observe(&self.name, frontier);
 
-        match token.positions.len() <= MAX_LOGS {
-            true => Ok(token),
-            false => Err(ConsistencyError::TooManyLogs),
+        if token.positions.len() > MAX_LOGS {
+            return Err(ConsistencyError::TooManyLogs);
         }
+        Ok(token)
     }
 
     /// Runs `request` with the timeout, and counts its failure.

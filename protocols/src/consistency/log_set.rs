@@ -26,17 +26,24 @@ pub struct LogSet {
     logs: Arc<Mutex<BTreeMap<String, Arc<dyn AnyLog>>>>,
 }
 
+#[derive(Clone, Copy)]
+enum ReadMode {
+    /// Reads the local replica, which may lag.
+    Local,
+    Linearizable,
+}
+
 /// A log without the type of its state machine.
 trait AnyLog: Send + Sync {
-    fn frontier(&self, is_linearizable: bool) -> BoxFuture<'_, Result<Frontier, ProposeError>>;
+    fn frontier(&self, mode: ReadMode) -> BoxFuture<'_, Result<Frontier, ProposeError>>;
 }
 
 impl<A: StateMachine> AnyLog for ReplicatedLog<Tracked<A>> {
-    fn frontier(&self, is_linearizable: bool) -> BoxFuture<'_, Result<Frontier, ProposeError>> {
+    fn frontier(&self, mode: ReadMode) -> BoxFuture<'_, Result<Frontier, ProposeError>> {
         let query = |state: &Tracked<A>| state.frontier.clone();
-        match is_linearizable {
-            true => self.read(query).boxed(),
-            false => self.read_local(query).boxed(),
+        match mode {
+            ReadMode::Local => self.read_local(query).boxed(),
+            ReadMode::Linearizable => self.read(query).boxed(),
         }
     }
 }
@@ -95,9 +102,9 @@ impl LogSet {
             return self.verify_as_dependency(name, position).await;
         };
 
-        let mut checked = log.frontier(false).await?.check(position);
+        let mut checked = log.frontier(ReadMode::Local).await?.check(position);
         if checked == Err(Rejection::Ahead) {
-            checked = log.frontier(true).await?.check(position);
+            checked = log.frontier(ReadMode::Linearizable).await?.check(position);
         }
 
         checked.map_err(|rejection| ConsistencyError::rejected(name, rejection))
@@ -111,9 +118,9 @@ impl LogSet {
         position: Position,
     ) -> Result<(), ConsistencyError> {
         let logs: Vec<_> = self.logs.lock().values().cloned().collect();
-        for is_linearizable in [false, true] {
+        for mode in [ReadMode::Local, ReadMode::Linearizable] {
             for log in &logs {
-                let frontier = log.frontier(is_linearizable).await?;
+                let frontier = log.frontier(mode).await?;
                 if let Some(known) = frontier.dependencies.get(name)
                     && known.includes(position)
                     && !known.is_across_restore(position)

@@ -90,7 +90,9 @@ impl FromStr for SessionToken {
             let Some((log, position)) = parse_position(field) else {
                 return Err(malformed("a position is invalid"));
             };
-            if positions.insert(log.to_owned(), position).is_some() {
+
+            let previous = positions.insert(log.to_owned(), position);
+            if previous.is_some() {
                 return Err(malformed("it has two positions in one log"));
             }
         }
@@ -107,6 +109,7 @@ impl FromStr for SessionToken {
 }
 
 fn parse_position(field: &str) -> Option<(&str, Position)> {
+    // Split from the end, because the name of a log may contain dots.
     let mut parts = field.rsplitn(3, '.');
     let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
     let sequence = number()?;

@@ -57,7 +57,13 @@ impl<A: StateMachine> StateMachine for Tracked<A> {
         let accepted = frontier
             .check(session.position)
             .and_then(|()| frontier.append(session.new_log_id, session.dependencies));
-        TrackedResponse(accepted.map(|()| (frontier.clone(), self.state_machine.apply(command))))
+        if let Err(rejection) = accepted {
+            return TrackedResponse(Err(rejection));
+        }
+
+        let frontier = frontier.clone();
+        let response = self.state_machine.apply(command);
+        TrackedResponse(Ok((frontier, response)))
     }
 
     fn raise_tokens(&mut self, floor: u64) {
@@ -107,8 +113,8 @@ impl<A: StateMachine> StateMachine for Tracked<A> {
     }
 
     fn migrate_response(stored: Stored<'_>) -> Result<Self::Response, CodecError> {
-        let raw: TrackedResponse<RawValue> = stored.decode()?;
-        Ok(TrackedResponse(match raw.0 {
+        let TrackedResponse::<RawValue>(raw) = stored.decode()?;
+        Ok(TrackedResponse(match raw {
             Ok((frontier, response)) => {
                 let response = A::migrate_response(response.as_stored(stored.version()))?;
                 Ok((frontier, response))
