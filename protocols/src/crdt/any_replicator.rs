@@ -52,44 +52,51 @@ impl AnyReplicator {
             let initial = || InitialNodes(config.values().initial_nodes.into_iter().collect());
             let voters = voters.unwrap_or_else(|| Arc::new(initial()));
             let kind = (codec.kind)();
+
             let since_epoch = membership.system.wall_time().duration_since(UNIX_EPOCH);
             let now = since_epoch.unwrap_or_default().as_millis() as u64;
+
             let id = local_member_id(&membership.node);
             let previous = id.generation.number().saturating_sub(1);
             let generation = NodeGeneration::new(now, previous, id.generation.nonce());
-            let actor_name = format!("replicator-{}-{name}", id.name);
 
+            let actor_name = format!("replicator-{}-{name}", id.name);
             let replica = CrdtReplicaId::new(id.name, generation);
             let mut machine = Replicator::new(replica, now, config.clone(), codec)?;
-            let journal = match (config.values().is_durable, journal) {
-                (false, _) => None,
-                (true, None) => return Err(StartError::NoJournal),
-                (true, Some(journal)) => {
-                    let owner = format!("replicator {name:?} of {kind}");
-                    let journal = journal.claim(&owner).await?;
-                    for (index, bytes) in journal.read_all(KEYSPACE).await? {
-                        if let Err(reason) = machine.recover(index, &bytes) {
-                            return Err(StartError::Recovery {
-                                owner,
-                                index,
-                                reason,
-                            });
-                        }
-                    }
 
-                    Some(journal)
+            let journal = if config.values().is_durable {
+                let journal = journal.ok_or(StartError::NoJournal)?;
+                let owner = format!("replicator {name:?} of {kind}");
+                let journal = journal.claim(&owner).await?;
+
+                for (index, bytes) in journal.read_all(KEYSPACE).await? {
+                    if let Err(reason) = machine.recover(index, &bytes) {
+                        return Err(StartError::Recovery {
+                            owner,
+                            index,
+                            reason,
+                        });
+                    }
                 }
+
+                Some(journal)
+            } else {
+                None
             };
 
             // Otherwise the first request could count this node as the only one.
             let members = member_names(&membership.members().await?);
             machine.handle(Duration::ZERO, Input::Members(members));
+
             let traffic = Arc::<Traffic>::default();
             let source = Arc::clone(&voters);
             let host = ReplicatorHost::new(membership, name, source, journal, Arc::clone(&traffic));
+
             let system = &membership.system;
-            let spawn = system.spawn(actor_name, once(Driver::new(machine, host)));
-            let driver = spawn.restart(RestartType::Temporary).await?;
+            let driver = system
+                .spawn(actor_name, once(Driver::new(machine, host)))
+                .restart(RestartType::Temporary)
+                .await?;
             system.watch_critical(&driver);
 
             Ok(Self {
@@ -109,18 +116,25 @@ impl AnyReplicator {
         Box::pin(async move {
             let (sender, receiver) = mpsc::channel(1);
             let subscribe = DriverMsg::Host(Command::Subscribe(key, sender));
-            let sent = self.driver.tell(subscribe).await;
-            sent.map_err(|_| ReplicatorError::Unavailable)?;
+            self.driver
+                .tell(subscribe)
+                .await
+                .map_err(|_| ReplicatorError::Unavailable)?;
             Ok(receiver)
         })
     }
 
     pub(super) fn remove_node(&self, node: NodeName) -> BoxFuture<'_, Result<(), ReplicatorError>> {
         Box::pin(async move {
-            let removed = self.voters.remove(node.clone()).await;
-            removed.map_err(ReplicatorError::VotersUnknown)?;
-            let sent = self.driver.tell(DriverMsg::Input(Input::Remove(node)));
-            sent.await.map_err(|_| ReplicatorError::Unavailable)
+            self.voters
+                .remove(node.clone())
+                .await
+                .map_err(ReplicatorError::VotersUnknown)?;
+
+            self.driver
+                .tell(DriverMsg::Input(Input::Remove(node)))
+                .await
+                .map_err(|_| ReplicatorError::Unavailable)
         })
     }
 
@@ -133,12 +147,14 @@ impl AnyReplicator {
                 Err(format!(
                     "none was found within {limit:?}; see the readiness of this node"
                 ))
-            });
+            })
+            .map_err(ReplicatorError::VotersUnknown)?;
 
-        let voters = Input::Voters(voters.map_err(ReplicatorError::VotersUnknown)?);
-        let sent = self.driver.tell(DriverMsg::Input(voters));
-        let sent = sent.timeout(self.ask_timeout).await;
-        sent.map_err(|_| ReplicatorError::Unavailable)
+        self.driver
+            .tell(DriverMsg::Input(Input::Voters(voters)))
+            .timeout(self.ask_timeout)
+            .await
+            .map_err(|_| ReplicatorError::Unavailable)
     }
 
     pub(super) fn request(
@@ -152,8 +168,11 @@ impl AnyReplicator {
             }
 
             let request = |reply| DriverMsg::Host(Command::Request(update, consistency, reply));
-            let result = self.driver.ask(request).timeout(self.ask_timeout).await;
-            result.map_err(|_| ReplicatorError::Unavailable)?
+            self.driver
+                .ask(request)
+                .timeout(self.ask_timeout)
+                .await
+                .map_err(|_| ReplicatorError::Unavailable)?
         })
     }
 
@@ -162,8 +181,9 @@ impl AnyReplicator {
         consistency: CrdtConsistency,
         query: impl FnOnce(&Replicator<AnyKey, AnyValue>) -> R + Send + 'static,
     ) -> Result<R, ReplicatorError> {
-        let result = self.query_boxed(consistency, Box::new(|machine| Box::new(query(machine))));
-        Ok(*result.await?.downcast().expect("the query returns an `R`"))
+        let query: AnyQuery = Box::new(|machine| Box::new(query(machine)));
+        let result = self.query_boxed(consistency, query).await?;
+        Ok(*result.downcast().expect("the query returns an `R`"))
     }
 
     fn query_boxed(
@@ -177,8 +197,11 @@ impl AnyReplicator {
             }
 
             let query = DriverMsg::<ReplicatorHost>::query(|machine, _| query(machine));
-            let result = self.driver.ask(query).timeout(self.ask_timeout).await;
-            result.map_err(|_| ReplicatorError::Unavailable)
+            self.driver
+                .ask(query)
+                .timeout(self.ask_timeout)
+                .await
+                .map_err(|_| ReplicatorError::Unavailable)
         })
     }
 
@@ -188,10 +211,11 @@ impl AnyReplicator {
                 let unreachable = machine.unreachable_nodes().count();
                 (machine.stats(), machine.keys().len(), unreachable)
             });
-
             let (stats, keys, unreachable) = state.await.ok()?;
+
             let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
             let errors = stats.errors + load(&self.traffic.malformed_packets);
+
             Some(samples! {
                 /// Keys on this node.
                 "greenroom_crdt_keys" => keys,

@@ -24,8 +24,8 @@ pub(super) fn record_codec<K: Data + Ord, T: Crdt>() -> Codec<AnyKey, AnyValue> 
             codec::encode_unverified(VERSION, &record).map_err(|error| error.to_string())
         },
         decode: |bytes| {
-            let record = codec::decode(bytes, VERSION, |stored| stored.unsupported());
-            let record: Record<K, T> = record.map_err(|error| error.to_string())?;
+            let record: Record<K, T> = codec::decode(bytes, VERSION, |stored| stored.unsupported())
+                .map_err(|error| error.to_string())?;
             Ok(record.map(|key, value| (AnyKey::new(key), AnyValue::new(value))))
         },
     }

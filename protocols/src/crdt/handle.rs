@@ -105,8 +105,11 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
                 .get(&AnyKey::new(key))
                 .map(AnyValue::get::<T>)
                 .unwrap_or_default();
+
+            // A panic belongs to the caller, and must not stop the replicator's actor.
             catch_unwind(AssertUnwindSafe(|| read(&value)))
         });
+
         Ok(result.await?.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
@@ -155,10 +158,11 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn unreachable_nodes(&self) -> Result<Vec<NodeName>, ReplicatorError> {
-        let nodes = self.inner.query(CrdtConsistency::Local, |machine| {
-            machine.unreachable_nodes().cloned().collect()
-        });
-        nodes.await
+        self.inner
+            .query(CrdtConsistency::Local, |machine| {
+                machine.unreachable_nodes().cloned().collect()
+            })
+            .await
     }
 
     /// Declares that `node` is gone for good, so that quorums and pruning no longer wait for it.
@@ -246,8 +250,9 @@ impl<K: Data + Ord, T: Crdt> ReplicatorExt for Replicator<K, T> {
         journal: Option<Journal>,
     ) -> Result<Self, StartError> {
         let codec = record_codec::<K, T>();
-        let start = AnyReplicator::start(membership, name, config, journal, None, codec);
-        start.await.map(Self::new)
+        AnyReplicator::start(membership, name, config, journal, None, codec)
+            .await
+            .map(Self::new)
     }
 
     async fn start_with_voters(
@@ -258,8 +263,9 @@ impl<K: Data + Ord, T: Crdt> ReplicatorExt for Replicator<K, T> {
         voters: Arc<dyn VoterSource>,
     ) -> Result<Self, StartError> {
         let codec = record_codec::<K, T>();
-        let start = AnyReplicator::start(membership, name, config, journal, Some(voters), codec);
-        start.await.map(Self::new)
+        AnyReplicator::start(membership, name, config, journal, Some(voters), codec)
+            .await
+            .map(Self::new)
     }
 }
 

@@ -42,7 +42,10 @@ pub(super) enum Command {
     ),
     Subscribe(AnyKey, mpsc::Sender<()>),
     Packet(Packet),
-    Written(u64, Result<(), Failure>),
+    Written {
+        index: u64,
+        result: Result<(), Failure>,
+    },
 }
 
 /// The counters of a host, which its handle reads.
@@ -93,6 +96,8 @@ impl ReplicatorHost {
     }
 
     fn subscribe(&mut self, key: AnyKey, subscriber: mpsc::Sender<()>) {
+        // Sweeping after as many new subscriptions as there are live ones keeps the average cost
+        // constant.
         if self.subscriptions_until_sweep == 0 {
             self.subscribers.retain(|_, subscribers| {
                 subscribers.retain(|subscriber| !subscriber.is_closed());
@@ -117,8 +122,9 @@ impl ReplicatorHost {
     }
 
     fn journal(&self) -> Journal {
-        let journal = self.journal.clone();
-        journal.expect("only a durable replicator writes, and it has a journal")
+        self.journal
+            .clone()
+            .expect("only a durable replicator writes, and it has a journal")
     }
 }
 
@@ -169,13 +175,14 @@ impl Host for ReplicatorHost {
             Command::Packet(Packet(bytes)) => match postcard::from_bytes(&bytes) {
                 Ok((from, message)) => Some(Input::Message(from, message)),
                 Err(error) => {
-                    let malformed = &self.traffic.malformed_packets;
-                    malformed.fetch_add(1, Ordering::Relaxed);
+                    self.traffic
+                        .malformed_packets
+                        .fetch_add(1, Ordering::Relaxed);
                     self.log_error(&format!("dropped a malformed packet: {error}"));
                     None
                 }
             },
-            Command::Written(index, result) => {
+            Command::Written { index, result } => {
                 result?;
                 Some(Input::Persisted(index))
             }
@@ -187,26 +194,30 @@ impl Host for ReplicatorHost {
         output: Output<AnyKey>,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
-        let mut batch = WriteBatch::default();
         match output {
             Output::Send(to, message) => {
                 let bytes = postcard::to_allocvec(&(&self.node, message))?;
-                let sent = &self.traffic.sent_bytes;
-                sent.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+                self.traffic
+                    .sent_bytes
+                    .fetch_add(bytes.len() as u64, Ordering::Relaxed);
                 self.peers.send(&to, Packet(bytes));
             }
             Output::Persist(index, bytes) => {
-                let written = &self.traffic.written_bytes;
-                written.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+                self.traffic
+                    .written_bytes
+                    .fetch_add(bytes.len() as u64, Ordering::Relaxed);
+
+                let mut batch = WriteBatch::default();
                 batch.put(KEYSPACE, index, bytes);
 
                 let write = self.journal().submit(batch).await?;
                 ctx.pipe_to_self(write, move |result| {
                     let result = result.and_then(|written| Ok(written?));
-                    DriverMsg::Host(Command::Written(index, result))
+                    DriverMsg::Host(Command::Written { index, result })
                 })?;
             }
             Output::Discard(index) => {
+                let mut batch = WriteBatch::default();
                 batch.delete_range(KEYSPACE, ..index);
                 // If this write fails, so does the next one.
                 drop(self.journal().submit(batch).await?);
