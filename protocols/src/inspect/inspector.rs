@@ -32,7 +32,10 @@ type SampleQuery = Arc<dyn Fn() -> BoxFuture<'static, Option<Vec<Sample>>> + Sen
 ///
 /// If two components of the same kind have the same name, only the last one is reported.
 #[derive(Clone, Default)]
-pub struct Inspector(pub(super) Vec<(String, Collector)>);
+pub struct Inspector {
+    /// The collector of each component, with the name under which it is reported as unresponsive.
+    pub(super) collectors: Vec<(String, Collector)>,
+}
 
 /// A snapshot of a node's view of the cluster. Components are keyed by the names under which they
 /// were registered with the [`Inspector`].
@@ -107,27 +110,27 @@ impl Inspector {
     pub fn node(self, node: &Node) -> Self {
         let query = |node: Node| async move {
             let states: Vec<_> = node.peers().iter().map(Peer::state).collect();
-            let peers = [
+            let labels = [
                 ("connecting", PeerState::Connecting),
                 ("connected", PeerState::Connected),
                 ("disconnected", PeerState::Disconnected),
                 ("lost", PeerState::Lost),
             ];
-
-            let peers = peers.map(|(name, state)| {
+            let peers = labels.map(|(name, state)| {
                 let count = states.iter().filter(|other| **other == state).count();
                 (name.to_owned(), count)
             });
+
             let seconds = |time: &SystemTime| {
                 let since_epoch = time.duration_since(UNIX_EPOCH);
                 since_epoch.unwrap_or_default().as_secs()
             };
-
             let validity = node.tls_identity().and_then(TlsIdentity::validity);
             let certificate = validity.map(|validity| CertificateInfo {
                 not_before: seconds(validity.start()),
                 not_after: seconds(validity.end()),
             });
+
             Some((BTreeMap::from(peers), certificate))
         };
 
@@ -141,12 +144,15 @@ impl Inspector {
     pub fn membership(self, membership: &Membership) -> Self {
         let query = |membership: Membership| async move {
             let members = membership.query(|gossip, _| {
-                let names = gossip.members().map(|member| &member.id.name);
-                let members = names.map(|name| match gossip.state(name) {
-                    Some(MemberState::Alive) => (name.to_string(), "alive".to_owned()),
-                    _ => (name.to_string(), "suspect".to_owned()),
+                let states = gossip.members().map(|member| {
+                    let name = &member.id.name;
+                    let state = match gossip.state(name) {
+                        Some(MemberState::Alive) => "alive",
+                        _ => "suspect",
+                    };
+                    (name.to_string(), state.to_owned())
                 });
-                members.collect()
+                states.collect()
             });
             members.await.ok()
         };
@@ -170,7 +176,13 @@ impl Inspector {
             // A healthy replica may have no state to read, for example during a snapshot.
             let samples = timeout(QUERY_TIMEOUT / 4, log.read_local(A::samples)).await;
             let samples = samples.ok().and_then(Result::ok).unwrap_or_default();
-            Some((log.leader().await.ok()?, replica, samples))
+
+            let leader = log.leader().await.ok()?;
+            Some(LogStatus {
+                leader,
+                replica,
+                samples,
+            })
         };
 
         self.with_collector("logs", name, log, query, add_log)
@@ -180,7 +192,8 @@ impl Inspector {
     #[must_use]
     pub fn without_log(mut self, name: &str) -> Self {
         let removed = format!("logs.{name}");
-        self.0.retain(|(component, _)| *component != removed);
+        self.collectors
+            .retain(|(component, _)| *component != removed);
         self
     }
 
@@ -191,7 +204,7 @@ impl Inspector {
         let query = |election: LeaderElection| async move { election.leader().await.ok() };
         self.with_collector("singletons", name, election, query, |info, name, leader| {
             let node = leader.map(|leader| leader.node);
-            info.singletons.extend([(name, node)]);
+            info.singletons.insert(name, node);
         })
     }
 
@@ -202,8 +215,10 @@ impl Inspector {
         let query = |sharding: Sharding| async move { Some(sharding) };
         self.with_collector("shards", name, sharding, query, |info, _, sharding| {
             for name in sharding.actor_types() {
-                let owners = sharding.owners(&name).into_iter();
-                let owners = owners.map(|owner| Some(owner?.name().to_owned()));
+                let owners = sharding
+                    .owners(&name)
+                    .into_iter()
+                    .map(|owner| Some(owner?.name().to_owned()));
                 let local = sharding.local_shard_count(&name);
                 info.local_shards.insert(name.clone(), local);
                 info.shards.insert(name, owners.collect());
@@ -233,7 +248,7 @@ impl Inspector {
             coordinator,
             query,
             |info, name, outcomes| {
-                info.transactions.extend([(name, outcomes)]);
+                info.transactions.insert(name, outcomes);
             },
         )
     }
@@ -241,10 +256,12 @@ impl Inspector {
     /// Reports those of `sagas` that this node runs under `name` in [`ClusterInfo::sagas`].
     #[must_use]
     pub fn sagas<I, O>(self, name: &str, sagas: &Sagas<I, O>) -> Self {
-        let (sagas, query) = (sagas.erase(), |sagas: AnySagas| async move { sagas.info() });
+        let sagas = sagas.erase();
+        let query = |sagas: AnySagas| async move { sagas.info() };
+
         let inspector = self.statistics(sagas.entity_type(), &sagas);
         inspector.with_collector("sagas", name, &sagas, query, |info, name, sagas| {
-            info.sagas.extend([(name, sagas)]);
+            info.sagas.insert(name, sagas);
         })
     }
 
@@ -253,21 +270,24 @@ impl Inspector {
     /// its coordinators in [`ClusterInfo::statistics`].
     #[must_use]
     pub fn participant<P: ResourceManager>(self, name: &str, participant: &Participant<P>) -> Self {
-        let query = |it: Participant<P>| async move {
-            Some((it.in_doubt().await.ok()?, it.samples().await.ok()?))
+        let query = |participant: Participant<P>| async move {
+            let in_doubt = participant.in_doubt().await.ok()?;
+            let samples = participant.samples().await.ok()?;
+            Some((in_doubt, samples))
         };
+
         self.with_collector(
             "in_doubt",
             name,
             participant,
             query,
-            |info, name, result| {
-                let (all, samples) = result;
+            |info, name, (in_doubt, samples)| {
                 info.add_samples("participants", name.clone(), samples);
-                let age = all.first().map_or(0, |oldest| oldest.age.as_millis());
+
+                let age = in_doubt.first().map_or(0, |oldest| oldest.age.as_millis());
                 let age = u64::try_from(age).unwrap_or(u64::MAX);
-                info.in_doubt_max_age_millis.extend([(name.clone(), age)]);
-                info.in_doubt.extend([(name, all.len())]);
+                info.in_doubt_max_age_millis.insert(name.clone(), age);
+                info.in_doubt.insert(name, in_doubt.len());
             },
         )
     }
@@ -279,8 +299,9 @@ impl Inspector {
         let name = pipeline.snapshot().pipeline;
         let query = |pipeline: Pipeline| async move { Some(pipeline.snapshot().breaker) };
         self.with_collector("breakers", &name, pipeline, query, |info, name, breaker| {
-            let state = breaker.map(|status| (name, status.state.to_string()));
-            info.breakers.extend(state);
+            if let Some(status) = breaker {
+                info.breakers.insert(name, status.state.to_string());
+            }
         })
     }
 
@@ -328,19 +349,16 @@ impl Inspector {
         let source = source.clone();
         let collector: Collector = Arc::new(move || {
             let name = name.clone();
-            let result = timeout(QUERY_TIMEOUT, query(source.clone()));
-            let result = result.map(move |result| {
-                let result = result.ok().flatten()?;
-                Some(
-                    Box::new(move |info: &mut ClusterInfo| update(info, name, result))
-                        as InfoUpdate,
-                )
-            });
-
-            result.boxed()
+            timeout(QUERY_TIMEOUT, query(source.clone()))
+                .map(move |result| {
+                    let result = result.ok().flatten()?;
+                    let update: InfoUpdate = Box::new(move |info| update(info, name, result));
+                    Some(update)
+                })
+                .boxed()
         });
 
-        self.0.push((component, collector));
+        self.collectors.push((component, collector));
         self
     }
 
@@ -355,9 +373,10 @@ impl Inspector {
 
     fn snapshot_boxed(&self) -> BoxFuture<'_, ClusterInfo> {
         Box::pin(async move {
+            let updates = join_all(self.collectors.iter().map(|(_, collector)| collector())).await;
+
             let mut info = ClusterInfo::default();
-            let updates = join_all(self.0.iter().map(|(_, collector)| collector())).await;
-            for ((component, _), update) in self.0.iter().zip(updates) {
+            for ((component, _), update) in self.collectors.iter().zip(updates) {
                 match update {
                     Some(update) => update(&mut info),
                     None => info.unresponsive.push(component.clone()),
@@ -400,23 +419,26 @@ impl ClusterInfo {
 
 impl fmt::Debug for Inspector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let collectors = self.0.len();
         f.debug_struct("Inspector")
-            .field("collectors", &collectors)
+            .field("collectors", &self.collectors.len())
             .finish()
     }
 }
 
-fn add_log(
-    info: &mut ClusterInfo,
-    name: String,
-    (leader, replica, samples): (Option<LeaderInfo>, Option<ReplicaInfo>, Vec<Sample>),
-) {
-    info.replicas
-        .extend(replica.map(|replica| (name.clone(), replica)));
+struct LogStatus {
+    leader: Option<LeaderInfo>,
+    replica: Option<ReplicaInfo>,
+    samples: Vec<Sample>,
+}
 
-    if !samples.is_empty() {
-        info.add_samples("logs", name.clone(), samples);
+fn add_log(info: &mut ClusterInfo, name: String, log: LogStatus) {
+    if let Some(replica) = log.replica {
+        info.replicas.insert(name.clone(), replica);
     }
-    info.logs.insert(name, leader);
+
+    if !log.samples.is_empty() {
+        info.add_samples("logs", name.clone(), log.samples);
+    }
+
+    info.logs.insert(name, log.leader);
 }

@@ -79,13 +79,15 @@ impl Inspector {
 
         // The latest state of each replica, from which the new histogram samples are derived.
         let mut previous = ClusterInfo::default().replicas;
+
         loop {
             let next = pin!(tick.tick());
             let is_terminated = matches!(select(&mut terminated, next).await, Either::Left(_));
 
             let inspector = current();
             let info = inspector.snapshot().await;
-            for (component, _) in &inspector.0 {
+
+            for (component, _) in &inspector.collectors {
                 labels.with("component", component).report(samples! {
                     /// Whether the component answered the latest query.
                     "greenroom_component_up" => !info.unresponsive.contains(component),
@@ -137,13 +139,14 @@ impl Labels {
 
     /// Reports each sample as a counter or a gauge, according to its name.
     fn report(&self, samples: Vec<Sample>) {
-        for Sample {
-            name,
-            help,
-            value,
-            label,
-        } in samples
-        {
+        for sample in samples {
+            let Sample {
+                name,
+                help,
+                value,
+                label,
+            } = sample;
+
             let mut labels = self.0.clone();
             labels.extend(label.map(|(key, value)| Label::new(key, value)));
 
@@ -210,6 +213,7 @@ fn report_leaders(labels: &Labels, info: &ClusterInfo) {
 fn report_removed_log(labels: &Labels, name: &str) {
     let component = labels.with("component", &format!("logs.{name}"));
     gauge!("greenroom_component_up", component.0).set(f64::NAN);
+
     let labels = labels.with("group", name).0;
     gauge!("greenroom_raft_has_leader", labels.clone()).set(f64::NAN);
     gauge!("greenroom_raft_is_leader", labels.clone()).set(0.0);
@@ -250,8 +254,11 @@ fn report_fsyncs(labels: &Labels, replica: &ReplicaInfo, previous: &ReplicaInfo)
 
     let histogram = histogram!(name, labels.0.clone());
     for (bound, bucket) in &replica.fsync_latency {
-        let before = previous.fsync_latency.get(bound).copied();
-        let before = before.unwrap_or_default();
+        let before = previous
+            .fsync_latency
+            .get(bound)
+            .copied()
+            .unwrap_or_default();
         let count = bucket.count.saturating_sub(before.count);
         if count > 0 {
             let seconds = bucket.total_micros.saturating_sub(before.total_micros) as f64 / 1e6;
