@@ -130,6 +130,7 @@ impl MembershipBuilder {
                 address: address.clone(),
                 metadata: self.metadata,
             };
+
             let rng = ChaCha8Rng::seed_from_u64(node.generation().nonce());
 
             let wanted = self.config.values();
@@ -146,14 +147,15 @@ impl MembershipBuilder {
             let host_node = node.clone();
             let topic = events.clone();
             let notify = Arc::clone(&changed);
-            let driver = system.spawn(name, move || {
-                Driver::new(
-                    gossip.clone(),
-                    GossipHost::new(&host_node, &address, &topic, &notify),
-                )
-            });
+            let factory = move || {
+                let host = GossipHost::new(&host_node, &address, &topic, &notify);
+                Driver::new(gossip.clone(), host)
+            };
+            let driver = system
+                .spawn(name, factory)
+                .restart(RestartType::Temporary)
+                .await?;
 
-            let driver = driver.restart(RestartType::Temporary).await?;
             let membership = Membership {
                 system: system.clone(),
                 node,
@@ -163,8 +165,8 @@ impl MembershipBuilder {
             };
 
             let handle = membership.clone();
-            // After the handoff of shards, which can outlast the time that peers give a member that
-            // has left before they drop its connections.
+            // The node leaves only after the handoff of shards, which can take longer than peers
+            // wait before they drop the connections of a member that has left.
             system.on_shutdown(
                 ShutdownPhase::Drain,
                 "membership",

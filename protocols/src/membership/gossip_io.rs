@@ -1,9 +1,9 @@
 //! [`GossipHost`]: the I/O side of the gossip state machine.
 
 use std::collections::BTreeMap;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{mem, slice};
 
 use greenroom::Topic;
 use greenroom::prelude::*;
@@ -82,13 +82,16 @@ impl GossipHost {
             let address = to.clone();
             let queue = SendQueue::default();
             let sender_queue = Arc::clone(&queue);
-            self.senders_spawned += 1;
 
-            let sender = ctx.spawn(format!("peer-sender-{}", self.senders_spawned), move || {
-                PeerSender::new(&node, &address, &sender_queue)
-            });
-            let sender = sender.restart(RestartType::Temporary);
-            let sender = sender.await?;
+            self.senders_spawned += 1;
+            let name = format!("peer-sender-{}", self.senders_spawned);
+            let sender = ctx
+                .spawn(name, move || {
+                    PeerSender::new(&node, &address, &sender_queue)
+                })
+                .restart(RestartType::Temporary)
+                .await?;
+
             ctx.watch(&sender);
             self.senders.insert(to.clone(), (sender, queue));
         }
@@ -100,13 +103,19 @@ impl GossipHost {
 
         // Gossip tolerates message loss, so a queue overflow is just another lost packet.
         let (sender, queue) = &self.senders[&to];
-        let is_full = {
+        let has_overflowed = {
             let mut queue = queue.lock();
             queue.push_back(packet);
-            queue.len() > SEND_QUEUE_CAPACITY && queue.pop_front().is_some()
+
+            let has_overflowed = queue.len() > SEND_QUEUE_CAPACITY;
+            if has_overflowed {
+                queue.pop_front();
+            }
+            has_overflowed
         };
 
-        if !is_full {
+        // After an overflow, the `Send` message of the dropped packet serves the new one.
+        if !has_overflowed {
             let _ = sender.try_tell(PeerSenderMsg::Send);
         }
 
@@ -136,6 +145,7 @@ impl GossipHost {
     ) -> ActorResult {
         let node = self.node.clone();
         let address = member.address.clone();
+
         let probe = async move { node.connect_to(node.name(), &address).await };
         ctx.pipe_to_self(probe, move |result| {
             let is_running = matches!(result, Ok(Err(ConnectError::Duplicate { .. })));
@@ -212,9 +222,9 @@ impl Host for GossipHost {
                 Err(error) => Input::Malformed { from, error },
             })
         })?;
+
         self.node
             .publish_control(published_name_at(&self.address), &inbox);
-
         self.node.publish_control(PUBLISHED_NAME, &inbox);
 
         // Leave after a fatal error: the other nodes keep using a node as long as it is a member.
@@ -247,10 +257,12 @@ impl Host for GossipHost {
         Ok(None)
     }
 
-    /// The event for a member that is down can follow two probe intervals later.
+    /// Notifies the waiters as soon as the number of members changes, because the event for a
+    /// member that is down can follow two probe intervals later.
     fn before_outputs(&mut self, gossip: &Gossip<String>) {
         let count = gossip.members().count();
-        if mem::replace(&mut self.member_count, count) != count {
+        if count != self.member_count {
+            self.member_count = count;
             self.changed.notify_waiters();
         }
     }

@@ -179,8 +179,10 @@ impl Membership {
     }
 
     async fn send_input(&self, input: Input<String>) -> Result<(), NotAMember> {
-        let result = self.driver.tell(DriverMsg::Input(input)).await;
-        result.map_err(|_| NotAMember)
+        self.driver
+            .tell(DriverMsg::Input(input))
+            .await
+            .map_err(|_| NotAMember)
     }
 }
 
@@ -209,9 +211,11 @@ impl MembershipExt for Membership {
         query: impl FnOnce(&Gossip<String>, Duration) -> R + Send + 'static,
     ) -> Result<R, NotAMember> {
         // Callers treat an error as permanent, so a stall of this node must not cause one.
-        let ask = self.driver.ask(DriverMsg::query(query));
-        let result = ask.timeout(Duration::MAX).await;
-        result.map_err(|_| NotAMember)
+        self.driver
+            .ask(DriverMsg::query(query))
+            .timeout(Duration::MAX)
+            .await
+            .map_err(|_| NotAMember)
     }
 }
 
@@ -229,9 +233,8 @@ pub(crate) fn local_member_id(node: &Node) -> MemberId {
 
 impl fmt::Debug for Membership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let driver = self.driver.path();
         f.debug_struct("Membership")
-            .field("driver", &driver)
+            .field("driver", &self.driver.path())
             .finish_non_exhaustive()
     }
 }

@@ -111,8 +111,10 @@ impl<M: RemoteMessage> PeerGroup<M> {
         };
 
         self.forget_stopped();
+
         let names = member_names(&members);
-        let mut left = &member_names(&mem::replace(known, members)) - &names;
+        let previous = member_names(&mem::replace(known, members));
+        let mut left = &previous - &names;
         if !left.is_empty() {
             let query = membership.query(move |gossip, _| {
                 left.retain(|node| gossip.state(node) == Some(MemberState::Left));
@@ -121,11 +123,9 @@ impl<M: RemoteMessage> PeerGroup<M> {
             left = query.await?;
         }
 
-        let left = left.into_iter().map(MemberChange::Left);
-        Ok([MemberChange::Members(names)]
-            .into_iter()
-            .chain(left)
-            .collect())
+        let mut changes = vec![MemberChange::Members(names)];
+        changes.extend(left.into_iter().map(MemberChange::Left));
+        Ok(changes)
     }
 
     fn forget_stopped(&self) {
@@ -133,9 +133,13 @@ impl<M: RemoteMessage> PeerGroup<M> {
             Peer::Resolving(_) => false,
             Peer::Resolved(actor) => actor.is_stopped(),
         };
+
         let mut peers = self.0.peers.lock();
         let stopped: Vec<_> = peers.extract_if(.., is_stopped).collect();
-        drop((peers, stopped));
+
+        // The lock is released before the references are dropped.
+        drop(peers);
+        drop(stopped);
     }
 
     /// Returns the actor on the other member `to`, and connects to it if necessary. Cancel safe.
@@ -176,7 +180,9 @@ impl<M: RemoteMessage> PeerGroup<M> {
         }
 
         let stopped = peers.insert(to.clone(), Peer::Resolving(vec![message]));
-        drop((peers, stopped));
+        drop(peers);
+        drop(stopped);
+
         let resolve = self.clone().resolve_pending(to.clone());
         self.0.membership.system.spawn_task(resolve);
     }
@@ -192,7 +198,8 @@ impl<M: RemoteMessage> PeerGroup<M> {
                 let mut peers = self.0.peers.lock();
                 if let Some(Peer::Resolving(_)) = peers.get(&to) {
                     let pending = peers.remove(&to);
-                    drop((peers, pending));
+                    drop(peers);
+                    drop(pending);
                 }
             }
         }
@@ -211,8 +218,10 @@ impl<M: RemoteMessage> PeerGroup<M> {
 
     async fn lookup(&self, to: &NodeName) -> Result<ActorRef<M>, Failure> {
         let members = self.0.membership.members().await?;
-        let member = members.iter().find(|member| member.id.name == *to);
-        let member = member.ok_or_else(|| Failure::message(format!("{to} is not a member")))?;
+        let Some(member) = members.iter().find(|member| member.id.name == *to) else {
+            return Err(Failure::message(format!("{to} is not a member")));
+        };
+
         let actor = ReconnectingRef::new(&self.0.membership.node, to.as_str(), &self.0.name);
         Ok(actor.address(&member.address).resolve().await?)
     }

@@ -71,15 +71,13 @@ impl PeerSender {
         while let Some(peer) = peers.next().await {
             let Ok(peer) = peer else { continue };
 
-            let (lookup, is_owner) = match peer
+            let mut lookup = peer
                 .lookup::<GossipPacket>(&published_name_at(address))
-                .await
-            {
-                Err(RemoteLookupError::NotFound { .. }) => {
-                    (peer.lookup(PUBLISHED_NAME).await, false)
-                }
-                lookup => (lookup, true),
-            };
+                .await;
+            let is_owner = !matches!(lookup, Err(RemoteLookupError::NotFound { .. }));
+            if !is_owner {
+                lookup = peer.lookup(PUBLISHED_NAME).await;
+            }
 
             match lookup {
                 Ok(inbox) => {

@@ -60,6 +60,7 @@ impl Membership {
         let mut members = BTreeSet::new();
         let mut reachable = BTreeSet::new();
         let mut stable_since = Instant::now();
+
         loop {
             let (current, all_alive) = self.reachable_members().await?;
             if current != reachable || !all_alive {
@@ -67,8 +68,9 @@ impl Membership {
                 stable_since = Instant::now();
             } else if stable_since.elapsed() >= stable_after {
                 members = self.exclude_left(members).await?;
-                let none_lost = members.is_subset(&reachable);
-                if !none_lost
+
+                let has_lost_members = !members.is_subset(&reachable);
+                if has_lost_members
                     && strategy.decide(&members, &reachable) == SplitBrainDecision::DownSelf
                 {
                     return Ok(());
@@ -84,8 +86,10 @@ impl Membership {
     /// Returns the names of the current members, and whether none of them is suspect.
     async fn reachable_members(&self) -> Result<(BTreeSet<NodeName>, bool), NotAMember> {
         self.query(|gossip, _| {
-            let names = gossip.members().map(|member| member.id.name.clone());
-            let names: BTreeSet<_> = names.collect();
+            let names: BTreeSet<_> = gossip
+                .members()
+                .map(|member| member.id.name.clone())
+                .collect();
             let is_alive = |name| gossip.state(name) == Some(MemberState::Alive);
             let all_alive = names.iter().all(is_alive);
             (names, all_alive)
