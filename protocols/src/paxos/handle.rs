@@ -66,20 +66,25 @@ impl<V: Serialize + DeserializeOwned> PaxosRegister<V> {
             if !self.shared.chosen.initialized() {
                 let input = DriverMsg::Input(RegisterInput::Propose(record.into()));
                 // The outer timeout limits this wait. A tell would refuse a `timeout` of zero.
-                let sent = self.driver.tell(input).timeout(Duration::MAX).await;
-                sent.map_err(|_| PaxosError::Stopped)?;
+                self.driver
+                    .tell(input)
+                    .timeout(Duration::MAX)
+                    .await
+                    .map_err(|_| PaxosError::Stopped)?;
             }
             self.wait_for_value().await
         };
 
-        let chosen = tokio::time::timeout(timeout, propose).await;
-        chosen.unwrap_or_else(|_| {
-            let missing = self.shared.missing_voters.lock().clone();
-            Err(match missing.is_empty() {
-                true => PaxosError::Timeout,
-                false => PaxosError::VotersMissing(missing),
-            })
-        })
+        if let Ok(chosen) = tokio::time::timeout(timeout, propose).await {
+            return chosen;
+        }
+
+        let missing = self.shared.missing_voters.lock().clone();
+        if missing.is_empty() {
+            Err(PaxosError::Timeout)
+        } else {
+            Err(PaxosError::VotersMissing(missing))
+        }
     }
 
     /// Waits, without a time limit and without proposing, until this node learns the chosen value.
@@ -124,7 +129,11 @@ impl<V: Serialize + DeserializeOwned> PaxosRegister<V> {
     ///
     /// Returns [`PaxosError::Decode`] if the chosen value is not a `V`.
     pub fn chosen(&self) -> Result<Option<V>, PaxosError> {
-        self.shared.chosen.get().map(|it| decode(it)).transpose()
+        self.shared
+            .chosen
+            .get()
+            .map(|record| decode(record))
+            .transpose()
     }
 }
 
@@ -194,6 +203,7 @@ fn spawn<'a>(
             node: local_member_id(node).name,
             journal_id: state.journal_id(),
         };
+
         let rng = ChaCha8Rng::seed_from_u64(system.random());
         let register = Register::open(Duration::ZERO, id.node.clone(), voters, state, rng);
 
@@ -205,9 +215,12 @@ fn spawn<'a>(
             shared,
         };
 
-        let driver = system.spawn(format!("paxos-{name}"), once(Driver::new(register, host)));
-        let driver = driver.restart(RestartType::Temporary).await?;
+        let driver = system
+            .spawn(format!("paxos-{name}"), once(Driver::new(register, host)))
+            .restart(RestartType::Temporary)
+            .await?;
         system.watch_critical(&driver);
+
         Ok(driver)
     })
 }

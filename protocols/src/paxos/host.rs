@@ -63,17 +63,22 @@ pub(super) async fn read_state(
     journal: &Journal,
 ) -> Result<Option<RegisterState<NodeName, Bytes>>, StartError> {
     let records = journal.read(STATE_KEYSPACE, ..=STATE_INDEX).await?;
-    let state = records.first().map(|(_, it)| postcard::from_bytes(it));
-    let state = state.transpose();
-    state.map_err(|error| StartError::InvalidState(error.to_string()))
+    let Some((_, record)) = records.first() else {
+        return Ok(None);
+    };
+
+    postcard::from_bytes(record)
+        .map(Some)
+        .map_err(|error| StartError::InvalidState(error.to_string()))
 }
 
 impl PaxosHost {
     fn joined(&self, acceptors: &Acceptors<NodeName>) {
         let is_acceptor = acceptors.contains(&self.id);
-        let shared = &self.shared;
-        shared.is_acceptor.store(is_acceptor, Ordering::Relaxed);
-        let _ = shared.joined.set(());
+        self.shared
+            .is_acceptor
+            .store(is_acceptor, Ordering::Relaxed);
+        let _ = self.shared.joined.set(());
 
         let names: Vec<_> = acceptors.iter().map(|id| id.node.as_str()).collect();
         if !is_acceptor && names.contains(&self.id.node.as_str()) {
@@ -93,8 +98,10 @@ impl Host for PaxosHost {
     type Message = WarnIfWaiting;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        let receive = |packet: PaxosPacket| DriverMsg::Input(RegisterInput::Received(packet.0.0));
+        let receive =
+            |PaxosPacket(Opaque(packet))| DriverMsg::Input(RegisterInput::Received(packet));
         self.peers.publish(&ctx.adapt(receive)?);
+
         let warn = || DriverMsg::Host(WarnIfWaiting);
         Ok(ctx.set_interval("warning", WARNING_INTERVAL, warn)?)
     }
