@@ -96,9 +96,11 @@ impl PbftConfig {
         name: &str,
         node: &str,
     ) -> Result<Group, ConfigError> {
+        // The ID of a member is its position, which must not depend on the order of the calls.
         self.replicas.sort();
         self.clients.sort();
         let members = [self.replicas.as_slice(), &self.clients].concat();
+
         let count = |len: usize| u16::try_from(len).unwrap_or(u16::MAX);
         let mut protocol = self.protocol;
         protocol.replicas = count(self.replicas.len());
@@ -110,27 +112,33 @@ impl PbftConfig {
         for (index, (member, key)) in members.iter().enumerate() {
             let is_replica = index < self.replicas.len();
             let setter = if is_replica { "replica" } else { "client" };
-
             let invalid =
                 |reason| ConfigError::new("PBFT", setter, &format!("member {member:?}: {reason}"));
-            let member = member.parse::<NodeName>();
-            let member = member.map_err(|error| invalid(error.to_string()))?;
-            if nodes.contains(&member) || !keys.insert(key) {
+
+            let parsed = member
+                .parse::<NodeName>()
+                .map_err(|error| invalid(error.to_string()))?;
+            if nodes.contains(&parsed) || keys.contains(key) {
                 return Err(invalid("its name or its key is listed twice".to_owned()));
             }
 
-            nodes.push(member);
+            nodes.push(parsed);
+            keys.insert(key);
         }
 
         let Some(index) = members.iter().position(|(member, _)| member == node) else {
             let reason = format!("node {node:?} is not a member; add it as a replica or a client");
             return Err(ConfigError::new("PBFT", "replica", &reason));
         };
-        if members[index].1 != self.key.public_key() {
+
+        let (_, public_key) = &members[index];
+        if *public_key != self.key.public_key() {
             let reason = format!("the signing key does not match the public key of {node:?}");
             return Err(ConfigError::new("PBFT", "key", &reason));
         }
 
+        // Signatures cover the digest of these values, so members that disagree on them reject each
+        // other's messages.
         let sizes = (protocol.max_operation_size, protocol.chunk_size);
         let settings = (protocol.replicas, protocol.checkpoint_interval, sizes);
         let domain = ("greenroom/pbft@1", cluster, name, &members, settings);

@@ -60,6 +60,7 @@ impl<A: StateMachine> Pbft<A> {
         let command = codec::encode(A::VERSION, command).map_err(PbftError::InvalidCommand)?;
         let bytes = command.len();
         let limit = self.max_command_size;
+
         let invoke = |caller| DriverMsg::Input(MemberInput::Invoke(caller, command));
         match self.actor.ask(invoke).timeout(self.timeout).await {
             Ok(Ok(result)) => decode_result::<A>(&result),
@@ -156,16 +157,20 @@ impl<A: StateMachine> PbftExt for Pbft<A> {
         let journal = journal.claim(&format!("PBFT group {name:?}")).await?;
         let generation = membership.node.generation().number();
         let session = begin_session(&journal, (keys.domain, id), generation).await?;
+
         let keys: Arc<dyn Crypto> = Arc::new(keys);
         let client = Client::new(id, protocol.clone(), Arc::clone(&keys), session)?;
 
         let counters = Arc::<Counters>::default();
-        let mut replica = None;
-        if id.0 < protocol.replicas {
-            let service = Application::<A>::new(name, protocol.max_operation_size, &counters);
-            let service = AnyApplication::new(service.map_err(StartError::InitialState)?);
-            replica = Some(recover(&journal, id, protocol.clone(), keys, session, service).await?);
-        }
+        let is_replica = id.0 < protocol.replicas;
+        let replica = if is_replica {
+            let application = Application::<A>::new(name, protocol.max_operation_size, &counters)
+                .map_err(StartError::InitialState)?;
+            let service = AnyApplication::new(application);
+            Some(recover(&journal, id, protocol.clone(), keys, session, service).await?)
+        } else {
+            None
+        };
 
         let host = MemberHost {
             name: name.to_owned(),
@@ -250,6 +255,7 @@ fn recover(
         }
 
         let mut replica = Replica::open(id, config, keys, service, session, records)?;
+        // A replica that could not recover is halted, and has the reason among its outputs.
         while replica.is_halted()
             && let Some(output) = replica.poll_output()
         {
@@ -271,9 +277,11 @@ impl<A: StateMachine> Statistics for Pbft<A> {
             /// Messages that were malformed or forged, or violated the protocol.
             "greenroom_pbft_rejected_messages_total" => load(&self.counters.rejected),
         };
+
         let status = match self.status().await {
             Ok(status) => status,
-            Err(error) => return (error == PbftError::NotAReplica).then_some(samples),
+            Err(PbftError::NotAReplica) => return Some(samples),
+            Err(_) => return None,
         };
 
         samples.extend(samples! {

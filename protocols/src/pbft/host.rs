@@ -77,8 +77,14 @@ impl Machine for Member {
     }
 
     fn poll_output(&mut self) -> Option<MemberOutput> {
-        let output = self.client.poll_output().map(MemberOutput::Client);
-        output.or_else(|| Some(MemberOutput::Replica(self.replica.as_mut()?.poll_output()?)))
+        if let Some(output) = self.client.poll_output() {
+            return Some(MemberOutput::Client(output));
+        }
+
+        self.replica
+            .as_mut()?
+            .poll_output()
+            .map(MemberOutput::Replica)
     }
 
     fn poll_timeout(&self) -> Option<Duration> {
@@ -135,8 +141,11 @@ impl MemberHost {
         let mut batch = WriteBatch::default();
         for record in records {
             if let Some(index) = record.obsoletes_below() {
-                Record::KEYSPACES.for_each(|keyspace| batch.delete_range(keyspace, ..index));
+                for keyspace in Record::KEYSPACES {
+                    batch.delete_range(keyspace, ..index);
+                }
             }
+
             let (keyspace, index) = record.key();
             batch.put(keyspace, index, postcard::to_allocvec(record)?);
         }
@@ -216,11 +225,13 @@ impl Host for MemberHost {
         // Not an `async fn`, whose future would borrow a state that need not be `Sync`.
         std::future::ready(match message {
             HostMsg::WriteFailed(failure) => Err(failure),
-            HostMsg::Packet(packet) => {
-                let message = postcard::from_bytes(&packet.0);
-                let message = message.inspect_err(|_| self.reject("the message is malformed"));
-                Ok(message.ok().map(MemberInput::Received))
-            }
+            HostMsg::Packet(Packet(bytes)) => match postcard::from_bytes(&bytes) {
+                Ok(message) => Ok(Some(MemberInput::Received(message))),
+                Err(_) => {
+                    self.reject("the message is malformed");
+                    Ok(None)
+                }
+            },
         })
     }
 

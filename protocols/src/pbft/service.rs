@@ -59,11 +59,12 @@ impl<A: StateMachine> Application<A> {
 
     /// Undoes the current command, and returns the result `code`.
     fn roll_back(&mut self, code: u8, cause: &str) -> Result<Vec<u8>, String> {
-        let earlier = decode_state(&self.snapshot, 0);
-        let earlier = earlier.map_err(|error| format!("cannot undo a command: {error}"))?;
+        let earlier = decode_state(&self.snapshot, 0)
+            .map_err(|error| format!("cannot undo a command: {error}"))?;
         let damaged = replace(&mut self.state, earlier);
         // Its destructor may rely on an invariant that the command has broken.
         let _ = catch_panic(|| drop(damaged));
+
         Ok(self.reject(code, cause))
     }
 
@@ -99,6 +100,7 @@ impl<A: StateMachine> Service for Application<A> {
             Ok(command) => command,
             Err(error) => return Ok(self.reject(INVALID_COMMAND, &error.to_string())),
         };
+
         let response = match catch_panic(|| self.state.apply(command)) {
             Ok(response) => response,
             Err(panic) => return self.roll_back(PANICKED, &panic.to_string()),
@@ -109,16 +111,17 @@ impl<A: StateMachine> Service for Application<A> {
 
         // A failure of this replica's disk is not the fault of the command.
         self.state.check().map_err(|error| error.to_string())?;
+
         let (record, snapshot) = match encoded {
             Ok(encoded) => encoded,
             Err(error) => return self.roll_back(UNENCODABLE, &error.to_string()),
         };
         self.snapshot = snapshot;
 
-        Ok(match record.len() <= self.max_response_size {
-            true => [&[APPLIED], record.as_slice()].concat(),
-            false => vec![RESPONSE_TOO_LARGE],
-        })
+        if record.len() > self.max_response_size {
+            return Ok(vec![RESPONSE_TOO_LARGE]);
+        }
+        Ok([&[APPLIED], record.as_slice()].concat())
     }
 
     fn snapshot(&self) -> Result<Vec<u8>, String> {
