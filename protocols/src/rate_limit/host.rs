@@ -101,6 +101,7 @@ impl Host for RateLimitHost {
         _: &mut Context<Driver<Self>>,
     ) -> Result<Option<Input>, Failure> {
         self.log_changes(machine);
+
         let usage = self.local.take_usage(machine.batch_size());
         let Totals { admitted, rejected } = &*self.totals;
         admitted.fetch_add(usage.admitted, Ordering::Relaxed);

@@ -62,16 +62,17 @@ impl GlobalRateLimiter {
 
             let host = RateLimitHost::new(membership, name, &local, &totals);
             let system = &membership.system;
-            let driver = system.spawn(actor_name, move || {
-                Driver::new(machine.clone(), host.clone())
-            });
-            let driver = driver.restart(RestartType::Temporary).await?;
+            let factory = move || Driver::new(machine.clone(), host.clone());
+            let driver = system
+                .spawn(actor_name, factory)
+                .restart(RestartType::Temporary)
+                .await?;
+
             let leaving = driver.clone();
             let leave = async move || {
                 // The actor may already have stopped.
                 let _ = leaving.tell(DriverMsg::Input(Input::Leave)).await;
             };
-
             system.on_shutdown(
                 ShutdownPhase::Announce,
                 "rate limiter",
@@ -135,6 +136,7 @@ impl Statistics for GlobalRateLimiter {
         let query = |node: &RateLimitNode, _| (node.node_count(), node.reachable_count());
         let (nodes, reachable) = self.driver.ask(DriverMsg::query(query)).await.ok()?;
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+
         Some(samples! {
             /// Permits that calls on this node have consumed.
             "greenroom_global_rate_limit_admitted_total" => load(&self.totals.admitted),
