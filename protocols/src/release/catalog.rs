@@ -30,7 +30,7 @@ pub(super) type Names = BTreeSet<String>;
 
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Catalog {
-    /// That of the shard when it was read.
+    /// The sequence number of the shard when it was read.
     sequence: u64,
     pub(super) types: BTreeMap<String, Capabilities>,
     pub(super) nodes: BTreeMap<String, NodeRecord>,
@@ -56,17 +56,26 @@ impl Catalog {
         // Only a scan that includes the tail has the exact sequence number.
         let mut scans = [Scan::latest(0, vec![]..vec![END])];
         loop {
-            let page = runtime.store().read(NAME, &scans).await?.pop();
-            let page = page.unwrap_or_default();
-            if scans[0].keys.start.is_empty() {
+            let page = runtime
+                .store()
+                .read(NAME, &scans)
+                .await?
+                .pop()
+                .unwrap_or_default();
+            let is_first_page = scans[0].keys.start.is_empty();
+            if is_first_page {
                 catalog.sequence = page.sequence;
             }
 
             for (key, value) in page.records {
                 let text = |name| String::from_utf8_lossy(name).into_owned();
                 match &key[..] {
-                    [TYPE, name @ ..] => drop(catalog.types.insert(text(name), decode(&value)?)),
-                    [NODE, name @ ..] => drop(catalog.nodes.insert(text(name), decode(&value)?)),
+                    [TYPE, name @ ..] => {
+                        catalog.types.insert(text(name), decode(&value)?);
+                    }
+                    [NODE, name @ ..] => {
+                        catalog.nodes.insert(text(name), decode(&value)?);
+                    }
                     _ => {}
                 }
                 scans[0].keys.start = successor(&key);
@@ -80,8 +89,14 @@ impl Catalog {
 
     fn records(&self) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
         let key = |tag, name: &str| [&[tag], name.as_bytes()].concat();
-        let types = (self.types.iter()).map(|(name, it)| (key(TYPE, name), Some(encode(it))));
-        let nodes = (self.nodes.iter()).map(|(name, it)| (key(NODE, name), Some(encode(it))));
+        let types = self
+            .types
+            .iter()
+            .map(|(name, capabilities)| (key(TYPE, name), Some(encode(capabilities))));
+        let nodes = self
+            .nodes
+            .iter()
+            .map(|(name, record)| (key(NODE, name), Some(encode(record))));
         types.chain(nodes).collect()
     }
 
@@ -93,6 +108,8 @@ impl Catalog {
     ) -> Result<bool, Failure> {
         let stored = self.records();
         let mut changes = next.records();
+
+        // A stored key that `next` lacks gets the value `None`, which deletes it.
         for key in stored.keys() {
             changes.entry(key.clone()).or_default();
         }
@@ -106,13 +123,12 @@ impl Catalog {
         let token = runtime.sharding().unique_number(runtime.system());
         let store = runtime.store();
         let owner = Owner { epoch: 0, token };
-        if store
+        let sequence = store
             .claim(NAME, 1, &[(0, owner)])
             .await?
             .pop()
-            .transpose()?
-            != Some(self.sequence)
-        {
+            .transpose()?;
+        if sequence != Some(self.sequence) {
             return Ok(false);
         }
 
@@ -133,25 +149,27 @@ impl Catalog {
     /// Returns the record of `node`, which is added if it is missing.
     pub(super) fn node_mut(&mut self, node: &str) -> &mut NodeRecord {
         let number = self.nodes.values().map(|node| node.number + 1).max();
-        let record = self.nodes.entry(node.to_owned());
-        record.or_insert_with(|| NodeRecord {
-            number: number.unwrap_or(0),
-            ..NodeRecord::default()
-        })
+        self.nodes
+            .entry(node.to_owned())
+            .or_insert_with(|| NodeRecord {
+                number: number.unwrap_or(0),
+                ..NodeRecord::default()
+            })
     }
 
     /// Forgets the oldest nodes beyond the limit, except for the last one that has had each type.
     pub(super) fn forget_former_nodes(&mut self, running: &Names) {
-        let former = self
+        let mut former: Vec<_> = self
             .nodes
             .iter()
-            .filter(|(name, _)| !running.contains(*name));
-        let mut former: Vec<_> = former.map(|(name, it)| (it.number, name.clone())).collect();
+            .filter(|(name, _)| !running.contains(*name))
+            .map(|(name, record)| (record.number, name.clone()))
+            .collect();
         former.sort_unstable();
         former.truncate(former.len().saturating_sub(MAX_FORMER_NODES));
 
         for (_, node) in former {
-            let has_other = |name: &String| self.hosts_of(name).any(|(it, _)| *it != node);
+            let has_other = |name: &String| self.hosts_of(name).any(|(host, _)| *host != node);
             if self.nodes[&node].types.keys().all(has_other) {
                 self.nodes.remove(&node);
             }
@@ -160,7 +178,9 @@ impl Catalog {
 
     /// Returns the nodes that have had the type `name`, each with its checksum.
     pub(super) fn hosts_of(&self, name: &str) -> impl Iterator<Item = (&String, u32)> {
-        (self.nodes.iter()).filter_map(move |(node, it)| Some((node, *it.types.get(name)?)))
+        self.nodes
+            .iter()
+            .filter_map(move |(node, record)| Some((node, *record.types.get(name)?)))
     }
 
     /// Returns the types that `node` could still turn out to need.
@@ -186,7 +206,7 @@ impl Catalog {
             return Names::new();
         };
 
-        let types_of = |it: &NodeRecord| it.types.keys().cloned().collect::<Names>();
+        let types_of = |record: &NodeRecord| record.types.keys().cloned().collect::<Names>();
         let accepted = self.nodes.values().filter(|node| node.is_accepted);
         let mut types = types_of(own);
         let roles = BTreeSet::from_iter(accepted.map(types_of));
@@ -194,17 +214,16 @@ impl Catalog {
             return types;
         }
 
-        if types
-            .iter()
-            .any(|name| roles.iter().all(|role| !role.contains(name)))
-        {
+        let is_new = |name: &String| roles.iter().all(|role| !role.contains(name));
+        if types.iter().any(is_new) {
             let similar = roles.iter().filter(|role| !role.is_disjoint(&types));
-            let distance = |it: &&Names| (types.difference(it).count(), it.len());
+            let distance = |role: &&Names| (types.difference(role).count(), role.len());
             let replaced = similar.min_by_key(distance).cloned();
             types.extend(replaced.into_iter().flatten());
         }
 
-        let is_unhosted = |name: &String| !self.hosts_of(name).any(|(it, _)| running.contains(it));
+        let is_unhosted =
+            |name: &String| !self.hosts_of(name).any(|(host, _)| running.contains(host));
         types.extend(self.possible_types(node).into_iter().filter(is_unhosted));
         types
     }

@@ -89,6 +89,7 @@ impl ReleaseCheck {
     /// Includes the types that `runtime` starts from now on.
     pub fn attach(&self, runtime: &EntityRuntime) {
         self.shared.state.lock().tolerates_errors = runtime.partitions().count() > 1;
+
         let shared = Arc::downgrade(&self.shared);
         runtime.before_hosting(Box::new(move |host| {
             let shared = shared.upgrade();
@@ -102,8 +103,9 @@ impl ReleaseCheck {
 
     /// Notes that the node lacks `retired` on purpose.
     pub fn retire(&self, retired: Retired) {
-        self.shared
-            .change_release(|it| _ = it.retired.insert(retired));
+        self.shared.change_release(|release| {
+            release.retired.insert(retired);
+        });
     }
 
     /// Describes the work that the release would strand.
@@ -116,12 +118,18 @@ impl ReleaseCheck {
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
         let state = self.shared.state.lock();
+        if state.passed == Some(state.release.revision) {
+            return Vec::new();
+        }
+
         let Verdict {
             findings, awaited, ..
         } = &state.verdict;
+        if !findings.is_empty() {
+            return findings.clone();
+        }
+
         match &state.error {
-            _ if state.passed == Some(state.release.revision) => Vec::new(),
-            _ if !findings.is_empty() => findings.clone(),
             Some(_) if state.tolerates_errors => Vec::new(),
             Some(error) => vec![format!(
                 "the release cannot be compared with the store: {error}"
@@ -162,12 +170,14 @@ impl Shared {
     /// Adds `host` to the release, and waits until the node knows whether it should take shards.
     async fn add_type(&self, host: &Arc<HostedType>) {
         let revision = self.change_release(|release| {
-            let entry = release.types.entry(host.name.to_string());
-            entry.or_insert_with(|| Arc::clone(host));
+            release
+                .types
+                .entry(host.name.to_string())
+                .or_insert_with(|| Arc::clone(host));
         });
 
         let is_decided = |state: &State| {
-            let lacks_nothing = |it| state.release.lacking(it, host).is_empty();
+            let lacks_nothing = |catalog| state.release.lacking(catalog, host).is_empty();
             state.error.is_some()
                 || state.checked >= Some(revision)
                 || state.catalog.as_ref().is_some_and(lacks_nothing)
@@ -207,23 +217,32 @@ impl Checker<'_> {
             let started_at = Instant::now();
             let (revision, verdict) = match self.round().await {
                 Ok(Some(result)) => result,
-                failed => {
-                    failed.err().inspect(|error| self.on_error(error));
+                Ok(None) => {
+                    retry.wait().await;
+                    continue;
+                }
+                Err(error) => {
+                    self.on_error(&error);
                     retry.wait().await;
                     continue;
                 }
             };
 
             retry.reset();
-            let pause = match verdict.awaited.is_empty() {
-                false => QUIET_TIME,
-                true if verdict.has_gaps => SCAN_INTERVAL.max(started_at.elapsed() * PAUSE_FACTOR),
-                true => Duration::MAX,
+
+            let pause = if !verdict.awaited.is_empty() {
+                QUIET_TIME
+            } else if verdict.has_gaps {
+                SCAN_INTERVAL.max(started_at.elapsed() * PAUSE_FACTOR)
+            } else {
+                Duration::MAX
             };
             self.publish(revision, verdict);
 
-            let changed = timeout(pause, self.shared.release_changed.notified());
-            if changed.await.is_err() && !self.node.is_starting() {
+            let has_changed = timeout(pause, self.shared.release_changed.notified())
+                .await
+                .is_ok();
+            if !has_changed && !self.node.is_starting() {
                 self.quiet_revision = Some(revision);
             }
         }
@@ -233,6 +252,7 @@ impl Checker<'_> {
         if self.warnings.admit_key("error").is_some() {
             tracing::warn!(%error, "cannot compare the release with the store; retrying");
         }
+
         self.shared.state.lock().error = Some(error.to_string());
         self.shared.progressed.notify_waiters();
     }
@@ -240,24 +260,28 @@ impl Checker<'_> {
     fn publish(&mut self, revision: u64, verdict: Verdict) {
         let node = self.node.name();
         let findings = &verdict.findings;
+        let strands_work = !findings.is_empty();
         let has_changed = self.shared.state.lock().verdict.findings.len() != findings.len();
-        if findings.is_empty() && has_changed {
+
+        if strands_work {
+            let is_due = self.warnings.admit_key("work").is_some();
+            if is_due || has_changed {
+                for finding in findings {
+                    tracing::error!(node, "{finding}");
+                }
+            }
+        } else if has_changed {
             tracing::info!(node, "this release no longer strands any work");
-        } else if !findings.is_empty() && (self.warnings.admit_key("work").is_some() || has_changed)
-        {
-            findings
-                .iter()
-                .for_each(|finding| tracing::error!(node, "{finding}"));
         }
 
-        self.node.set_strands_work(!findings.is_empty());
+        self.node.set_strands_work(strands_work);
+
         let mut state = self.shared.state.lock();
         for host in state.release.types.values() {
-            host.strands_work
-                .store(!findings.is_empty(), Ordering::Relaxed);
+            host.strands_work.store(strands_work, Ordering::Relaxed);
         }
 
-        if findings.is_empty() && verdict.awaited.is_empty() {
+        if !strands_work && verdict.awaited.is_empty() {
             state.passed = Some(revision);
         }
 
@@ -265,14 +289,17 @@ impl Checker<'_> {
         state.verdict = verdict;
         state.error = None;
         drop(state);
+
         self.shared.progressed.notify_waiters();
     }
 
     async fn read_catalog(&self) -> Result<Catalog, Failure> {
         let retry = Retry::new(RETRY_DELAYS, self.runtime.system()).limit(READ_TIMEOUT / 2);
         let read = retry.run(|| Catalog::read(self.runtime), |_| true);
-        let catalog = timeout(READ_TIMEOUT, read).await;
-        let catalog = catalog.map_err(|_| Failure::message("the store does not respond"))??;
+        let catalog = timeout(READ_TIMEOUT, read)
+            .await
+            .map_err(|_| Failure::message("the store does not respond"))??;
+
         self.shared.state.lock().catalog = Some(catalog.clone());
         self.shared.progressed.notify_waiters();
 
@@ -297,13 +324,17 @@ impl Checker<'_> {
 
         let mut catalog = stored.clone();
         register(&mut catalog, node, &release);
-        let (mut awaited, expected) = match self.quiet_revision == Some(release.revision) {
-            true => (Names::new(), catalog.expected_types(node, &running)),
-            false => (catalog.possible_types(node), Names::new()),
+
+        // Until the node has been quiet for a while, it may still start the types that it lacks.
+        let is_quiet = self.quiet_revision == Some(release.revision);
+        let (mut awaited, expected) = if is_quiet {
+            (Names::new(), catalog.expected_types(node, &running))
+        } else {
+            (catalog.possible_types(node), Names::new())
         };
         awaited.retain(|name| release.lacks_type(name));
 
-        // Before the scan, which must find all that the other releases have left.
+        // This comes before the scan, which must find all that the other releases have left.
         let upgraded = self.upgraded_types(&catalog, &release, &running);
         let survey = Survey::take(runtime, &catalog, &release, expected).await?;
         if survey.is_complete && awaited.is_empty() {
@@ -316,6 +347,7 @@ impl Checker<'_> {
             awaited,
             has_gaps: !survey.gaps.is_empty(),
         };
+
         let is_stored = stored.replace(runtime, &catalog).await?;
         Ok(is_stored.then_some((release.revision, verdict)))
     }
@@ -331,10 +363,11 @@ impl Checker<'_> {
         let upgraded = release.types.iter().filter(|(name, host)| {
             let owners = sharding.owners(name);
             let own = checksum(host.capabilities());
-            let is_owner = |node: &str| owners.iter().flatten().any(|it| it.name() == node);
-            let mut others = catalog.hosts_of(name).filter(|(_, it)| *it != own);
+            let is_owner = |node: &str| owners.iter().flatten().any(|owner| owner.name() == node);
+            let mut others = catalog.hosts_of(name).filter(|(_, sum)| *sum != own);
             !others.any(|(node, _)| running.contains(node) || is_owner(node))
         });
+
         upgraded.map(|(name, _)| name.clone()).collect()
     }
 }
@@ -362,14 +395,23 @@ fn forget_unused(catalog: &mut Catalog, node: &str, survey: &Survey, upgraded: &
         return;
     };
 
-    let mut missing_types = survey.gaps.iter().filter(|gap| gap.capability.is_none());
-    record.is_accepted |= !missing_types.any(|missing_type| missing_type.has_work());
+    let lacks_needed_type = survey
+        .gaps
+        .iter()
+        .any(|gap| gap.capability.is_none() && gap.has_work());
+    if !lacks_needed_type {
+        record.is_accepted = true;
+    }
 
     for gap in survey.gaps.iter().filter(|gap| !gap.has_work()) {
         let name = &gap.entity_type;
         match (&gap.capability, catalog.types.get_mut(name)) {
-            (None, _) => _ = record.types.remove(name),
-            (Some(unused), Some(known)) if upgraded.contains(name) => _ = known.remove(unused),
+            (None, _) => {
+                record.types.remove(name);
+            }
+            (Some(unused), Some(known)) if upgraded.contains(name) => {
+                known.remove(unused);
+            }
             _ => {}
         }
     }

@@ -45,7 +45,7 @@ pub(super) struct Release {
 
 impl Release {
     pub(super) fn lacks_type(&self, name: &str) -> bool {
-        let is_retired = self.retired.iter().any(|it| match *it {
+        let is_retired = self.retired.iter().any(|retired| match *retired {
             Retired::Entities(other) => other == name,
             Retired::Sagas(other) => Some(other) == name.strip_prefix(TYPE_PREFIX),
             Retired::Handler { .. } => false,
@@ -56,18 +56,52 @@ impl Release {
     /// Returns what other releases have for the type of `host`, unless it is retired.
     pub(super) fn lacking(&self, catalog: &Catalog, host: &HostedType) -> Capabilities {
         let is_retired = |capability: &Capability| {
-            self.retired.iter().any(|it| match (*it, capability) {
-                (
-                    Retired::Handler { entity_type, name },
-                    Capability::Handler(method) | Capability::Task(method),
-                ) => *entity_type == *host.name && name == method,
-                _ => false,
-            })
+            self.retired
+                .iter()
+                .any(|retired| match (*retired, capability) {
+                    (
+                        Retired::Handler { entity_type, name },
+                        Capability::Handler(method) | Capability::Task(method),
+                    ) => *entity_type == *host.name && name == method,
+                    _ => false,
+                })
         };
 
         let mut lacking = catalog.types.get(&*host.name).cloned().unwrap_or_default();
-        lacking.retain(|it| !host.capabilities().contains(it) && !is_retired(it));
+        lacking.retain(|capability| {
+            !host.capabilities().contains(capability) && !is_retired(capability)
+        });
         lacking
+    }
+}
+
+/// The name of a kind of work.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Noun {
+    singular: &'static str,
+    plural: &'static str,
+}
+
+impl Noun {
+    const fn of(work: StoredWork<'_>) -> Self {
+        let (singular, plural) = match work {
+            StoredWork::Entity => ("entity", "entities"),
+            StoredWork::Timer(_) => ("timer", "timers"),
+            StoredWork::Message(_) => ("message", "messages"),
+            StoredWork::Outcome(_) => ("outcome", "outcomes"),
+            StoredWork::Task(_) => ("task", "tasks"),
+            StoredWork::Saga(_) => ("unfinished saga", "unfinished sagas"),
+        };
+        Self { singular, plural }
+    }
+
+    fn with_count(&self, count: u64) -> String {
+        let noun = if count > 1 {
+            self.plural
+        } else {
+            self.singular
+        };
+        format!("{count} {noun}")
     }
 }
 
@@ -76,8 +110,8 @@ pub(super) struct Gap {
     pub(super) entity_type: String,
     /// `None` for the whole type.
     pub(super) capability: Option<Capability>,
-    /// The work that needs it, by the singular and the plural of its kind.
-    counts: BTreeMap<[&'static str; 2], u64>,
+    /// The work that needs it, by its kind.
+    counts: BTreeMap<Noun, u64>,
 }
 
 impl Gap {
@@ -90,15 +124,19 @@ impl Gap {
 
         match (&self.capability, work) {
             (None, _) => true,
-            (Some(Capability::Definition { fingerprint, .. }), Saga(it)) => it == *fingerprint,
+            (Some(Capability::Definition { fingerprint, .. }), Saga(stored)) => {
+                stored == *fingerprint
+            }
             (Some(Capability::Task(method)), Task(kind)) => kind == method,
-            (Some(Capability::Handler(method)), Timer(it) | Message(it) | Outcome(it)) => {
+            (Some(Capability::Handler(method)), Timer(bytes) | Message(bytes) | Outcome(bytes)) => {
                 let command =
-                    Stored::parse(it).and_then(Stored::decode::<BTreeMap<String, RawValue>>);
-                // A migration may pass the command to another handler.
-                command.is_ok_and(|command| {
+                    Stored::parse(bytes).and_then(Stored::decode::<BTreeMap<String, RawValue>>);
+                let names_method = command.is_ok_and(|command| {
                     command.keys().any(|variant| is_variant_of(variant, method))
-                }) && !release.types[&self.entity_type].has_handler_for(it)
+                });
+
+                // A migration may pass the command to another handler.
+                names_method && !release.types[&self.entity_type].has_handler_for(bytes)
             }
             _ => false,
         }
@@ -127,7 +165,7 @@ impl Gap {
                 "of {name:?}, which this node has not started; unless its setup is still running, \
                  start them under that name, or if they are obsolete or run on other nodes, call \
                  `cluster.retire(Retired::{}({name:?}))`",
-                sagas.map_or("Entities", |_| "Sagas")
+                if sagas.is_some() { "Sagas" } else { "Entities" }
             ),
         }
     }
@@ -153,11 +191,12 @@ impl Survey {
             counts: BTreeMap::new(),
         };
 
-        let missing = expected.into_iter().filter(|it| release.lacks_type(it));
+        let missing = expected.into_iter().filter(|name| release.lacks_type(name));
         let mut gaps: Vec<_> = missing.map(|name| gap(name, None)).collect();
         for (name, host) in &release.types {
-            let lacking = release.lacking(catalog, host).into_iter();
-            gaps.extend(lacking.map(|it| gap(name.clone(), Some(it))));
+            for capability in release.lacking(catalog, host) {
+                gaps.push(gap(name.clone(), Some(capability)));
+            }
         }
 
         let mut survey = Self {
@@ -185,7 +224,10 @@ impl Survey {
             .collect();
 
         let visit = &mut |name: &str, work: StoredWork<'_>| self.count(name, work, release);
-        if affected.iter().any(|it| it.starts_with(STEP_TYPE_PREFIX)) {
+        if affected
+            .iter()
+            .any(|name| name.starts_with(STEP_TYPE_PREFIX))
+        {
             visit_choreographies(runtime, visit).await?;
         }
 
@@ -214,16 +256,7 @@ impl Survey {
     fn count(&mut self, name: &str, work: StoredWork<'_>, release: &Release) -> ControlFlow<()> {
         let mut gaps = self.gaps.iter_mut().filter(|gap| gap.entity_type == name);
         if let Some(gap) = gaps.find(|gap| gap.is_needed_by(work, release)) {
-            let nouns = match work {
-                StoredWork::Entity => ["entity", "entities"],
-                StoredWork::Timer(_) => ["timer", "timers"],
-                StoredWork::Message(_) => ["message", "messages"],
-                StoredWork::Outcome(_) => ["outcome", "outcomes"],
-                StoredWork::Task(_) => ["task", "tasks"],
-                StoredWork::Saga(_) => ["unfinished saga", "unfinished sagas"],
-            };
-
-            let count = gap.counts.entry(nouns).or_default();
+            let count = gap.counts.entry(Noun::of(work)).or_default();
             *count += 1;
 
             if *count >= MAX_COUNT {
@@ -239,9 +272,12 @@ impl Survey {
     pub(super) fn findings(&self) -> Vec<String> {
         let bound = if self.is_complete { "" } else { "at least " };
         let describe = |gap: &Gap| {
-            let counts = gap.counts.iter();
-            let counts = counts.map(|(nouns, n)| format!("{n} {}", nouns[usize::from(*n > 1)]));
-            let counts = Vec::from_iter(counts).join(", ");
+            let counts: Vec<_> = gap
+                .counts
+                .iter()
+                .map(|(noun, count)| noun.with_count(*count))
+                .collect();
+            let counts = counts.join(", ");
             format!(
                 "this release would strand {bound}{counts} {}",
                 gap.explain()
