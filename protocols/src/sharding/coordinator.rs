@@ -122,10 +122,11 @@ pub(super) async fn run_coordinator(
                 Err(CoordinatorError::Spawn(SpawnError::ShuttingDown)) => {
                     return ControlFlow::Break(());
                 }
-                Err(error) if warnings.admit().is_some() => {
-                    tracing::warn!(%error, "failed to start shard coordinator; retrying");
+                Err(error) => {
+                    if warnings.admit().is_some() {
+                        tracing::warn!(%error, "failed to start shard coordinator; retrying");
+                    }
                 }
-                Err(_) => {}
             }
 
             retry.wait().await;
@@ -160,7 +161,8 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        // First, so that an actor that is still starting does not publish the name afterwards.
+        // This comes first, so that an actor that is still starting does not publish the name
+        // afterward.
         *self.routing.reports.lock() = None;
         self.routing.node.unpublish(&self.name);
     }
@@ -192,12 +194,17 @@ impl CoordinatorHost {
             coordinator.end_leases(|member| member.name == own.name && member != own);
         }
 
-        let name = format!("{}-coordinator-{epoch}", self.name);
-        // Before the start, which can fail or be cancelled after it has published the name.
+        // Register before the start, which can fail or be cancelled after it has published the
+        // name.
         let registration = Registration::new(&self);
+
+        let name = format!("{}-coordinator-{epoch}", self.name);
         let driver = Driver::with_start_time(Instant::now(), coordinator, self);
-        let spawn = system.spawn(name, once(driver));
-        let actor = spawn.restart(RestartType::Temporary).await?;
+        let actor = system
+            .spawn(name, once(driver))
+            .restart(RestartType::Temporary)
+            .await?;
+
         Ok((KillOnDrop(actor), registration))
     }
 
@@ -219,8 +226,10 @@ impl CoordinatorHost {
         coordinator: &ShardCoordinator<MemberId>,
     ) {
         let config = &self.routing.config;
+        let limit = config.values().max_clock_offset;
+
         let mut reports = self.routing.reports.lock();
-        let (Some(reports), limit) = (reports.as_mut(), config.values().max_clock_offset) else {
+        let Some(reports) = reports.as_mut() else {
             return;
         };
 
@@ -229,11 +238,10 @@ impl CoordinatorHost {
         // A node that has just restarted also has the lease of its previous run.
         let names = || coordinator.live_nodes().map(MemberId::name);
         let node_count = || names().collect::<BTreeSet<_>>().len();
-        if reports.update(node_count, limit, config.values().lease_duration)
-            && reports.time().is_none()
-            && reports.spread() > limit
-            && self.warnings.admit_key("clock").is_some()
-        {
+        let is_updated = reports.update(node_count, limit, config.values().lease_duration);
+
+        let clocks_disagree = is_updated && reports.time().is_none() && reports.spread() > limit;
+        if clocks_disagree && self.warnings.admit_key("clock").is_some() {
             tracing::warn!(
                 difference = ?reports.spread(),
                 "the wall clocks of the nodes differ, and no majority agrees, so timers may fire \
@@ -353,7 +361,7 @@ impl Host for CoordinatorHost {
                 let reply = self.pending_grants.remove(&member);
                 // Only a leader with a valid leader lease may grant shard leases.
                 let is_leader = self.leadership.epoch().is_some();
-                if let Some(reply) = reply.filter(|_| is_leader) {
+                if is_leader && let Some(reply) = reply {
                     let time = self.routing.reports.lock().as_ref().and_then(Reports::time);
                     reply.send((grant, time));
                 }

@@ -26,7 +26,7 @@ use crate::replicated_log::ReplicatedLog;
 /// How much longer than the handoff timeout a system shutdown waits for the shards to move.
 const LEAVE_MARGIN: Duration = Duration::from_secs(10);
 
-/// How long it first waits for another node to take over as the coordinator.
+/// How long a system shutdown first waits for another node to take over as the coordinator.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A handle to this node's shard region, which hosts sharded actors and routes messages to them.
@@ -150,15 +150,18 @@ impl Sharding {
     /// Returns the number of shards of `actor_type` that this node owns now.
     #[must_use]
     pub fn local_shard_count(&self, actor_type: &str) -> usize {
-        let shards = 0..self.routing.config.values().shard_count;
-        let owned = shards.filter_map(|shard| self.routing.owned_epoch(actor_type, shard));
-        owned.count()
+        (0..self.shard_count())
+            .filter_map(|shard| self.routing.owned_epoch(actor_type, shard))
+            .count()
     }
 
     /// Returns the counters of each actor type that this node has started.
     pub(crate) fn router_stats(&self) -> Vec<(String, RouterStats)> {
-        let routers = self.routing.routers().into_iter();
-        routers.map(|(name, it)| (name, it.stats())).collect()
+        self.routing
+            .routers()
+            .into_iter()
+            .map(|(name, router)| (name, router.stats()))
+            .collect()
     }
 
     /// Changes this node's [weight](ShardingBuilder::weight). The shards are rebalanced in the
@@ -180,13 +183,11 @@ impl Sharding {
     ///
     /// If the future is dropped, the handoff continues.
     pub async fn leave(&self) {
+        let input = DriverMsg::Input(RegionInput::SetWeight(0));
+        let sent = self.region.tell(input).await;
+
         // If the region actor has stopped, the node has already left.
-        if self
-            .region
-            .tell(DriverMsg::Input(RegionInput::SetWeight(0)))
-            .await
-            .is_ok()
-        {
+        if sent.is_ok() {
             self.routing.wait_until_drained().await;
         }
     }
@@ -242,6 +243,7 @@ impl Sharding {
         A: Actor<Msg: RemoteMessage>,
     {
         self.check_limits(name)?;
+
         let routing = Arc::clone(&self.routing);
         let actor_type = Arc::from(name);
         let factory = move |key: &K| {
@@ -251,6 +253,7 @@ impl Sharding {
 
         let actors = configure(self.system.keyed_actors(name, factory));
         let (actors, router) = self.routing.route(actors).await?;
+
         let host = host_shards(self.region.clone(), name.to_owned(), router);
         self.system.spawn_task(host);
 
@@ -289,7 +292,8 @@ impl Sharding {
         let actors = self
             .system
             .keyed_actors(name, |_: &K| NotHosted(PhantomData));
-        Ok(self.routing.route(actors).await?.0)
+        let (actors, _) = self.routing.route(actors).await?;
+        Ok(actors)
     }
 }
 
@@ -302,9 +306,12 @@ fn host_shards(
     Box::pin(async move {
         // A region that has stopped renews no lease, so its shards move anyway.
         let report = async |input| {
-            let tell = region.tell(DriverMsg::Input(input));
-            drop(tell.timeout(Duration::MAX).await);
+            let _ = region
+                .tell(DriverMsg::Input(input))
+                .timeout(Duration::MAX)
+                .await;
         };
+
         report(RegionInput::Host(actor_type.clone())).await;
 
         while let Some(released) = Arc::clone(&router).release_moving().await {
@@ -378,8 +385,10 @@ impl ShardingBuilder {
                 config,
             } = self;
 
-            let leave_timeout =
-                (config.values().handoff_timeout).saturating_add(LEAVE_MARGIN + RESIGN_TIMEOUT);
+            let leave_timeout = config
+                .values()
+                .handoff_timeout
+                .saturating_add(LEAVE_MARGIN + RESIGN_TIMEOUT);
 
             let routing = Arc::new(RoutingTable::new(&node, weight, config));
             let sharding = Sharding {
@@ -394,8 +403,8 @@ impl ShardingBuilder {
                 "shards",
                 leave_timeout,
                 async move || {
-                    // A shard that is released during a change of the coordinator would wait for
-                    // it.
+                    // Resign first, because a shard that is released during a change of the
+                    // coordinator would wait for that change.
                     if let Some(log) = log {
                         _ = timeout(RESIGN_TIMEOUT, log.resign()).await;
                     }

@@ -23,7 +23,9 @@ impl Sharding {
     /// [`impaired_handoff_timeout`]: super::ShardingConfig::impaired_handoff_timeout
     pub async fn set_health(&self, health: Health) {
         let routing = &self.routing;
-        (routing.is_impaired).store(health == Health::Impaired, Ordering::Relaxed);
+        routing
+            .is_impaired
+            .store(health == Health::Impaired, Ordering::Relaxed);
 
         for (_, router) in routing.routers() {
             router.force_handoffs(routing.forced_handoff_limit());
@@ -85,10 +87,14 @@ impl Sharding {
             PeerState::Connected => peer.unacknowledged_for() > patience,
             _ => false,
         };
-        let peers = self.routing.node.peers();
 
-        let cut = peers.iter().filter(is_cut);
-        let mut names: Vec<_> = cut.map(|peer| peer.name().to_owned()).collect();
+        let peers = self.routing.node.peers();
+        let mut names: Vec<_> = peers
+            .iter()
+            .filter(is_cut)
+            .map(|peer| peer.name().to_owned())
+            .collect();
+
         let region = self.routing.region.lock();
         names.retain(|name| region.has_owner(|owner| owner.name() == name));
 
@@ -122,30 +128,33 @@ impl RoutingTable {
     pub(super) fn wall_time(&self, system: &System) -> SystemTime {
         let local = system.wall_time();
         let offset = self.clock_offset(local);
-        let by = Duration::from_millis(offset.unsigned_abs());
+        let skew = Duration::from_millis(offset.unsigned_abs());
         let is_ahead = offset > 0;
-        let is_skewed = by > self.config.values().max_clock_offset;
-        let was_skewed = &self.is_clock_skewed;
+        let is_skewed = skew > self.config.values().max_clock_offset;
 
-        // The load keeps the usual case from writing to shared memory.
-        if was_skewed.load(Ordering::Relaxed) != is_skewed
-            && was_skewed.swap(is_skewed, Ordering::Relaxed) != is_skewed
-        {
+        // The load keeps the usual case from writing to shared memory. The swap lets only one
+        // thread log the change.
+        let has_changed = self.is_clock_skewed.load(Ordering::Relaxed) != is_skewed
+            && self.is_clock_skewed.swap(is_skewed, Ordering::Relaxed) != is_skewed;
+        if has_changed {
             let node = self.node.name();
-            match is_skewed {
-                true => tracing::warn!(
-                    node, offset = ?by, is_ahead,
+            if is_skewed {
+                tracing::warn!(
+                    node, offset = ?skew, is_ahead,
                     "this node's wall clock differs from that of most nodes, so its timers follow \
                      theirs; synchronize the clock"
-                ),
-                false => tracing::info!(node, "this node's wall clock agrees with most nodes"),
+                );
+            } else {
+                tracing::info!(node, "this node's wall clock agrees with most nodes");
             }
         }
 
-        match (is_skewed, is_ahead) {
-            (false, _) => local,
-            (true, true) => local.checked_sub(by).unwrap_or(local),
-            (true, false) => local.checked_add(by).unwrap_or(local),
+        if !is_skewed {
+            local
+        } else if is_ahead {
+            local.checked_sub(skew).unwrap_or(local)
+        } else {
+            local.checked_add(skew).unwrap_or(local)
         }
     }
 }

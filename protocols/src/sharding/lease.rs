@@ -35,10 +35,9 @@ impl ShardLease {
     /// `None` once another node may own the shard.
     #[must_use]
     pub fn epoch(&self) -> Option<Epoch<u32>> {
-        let epoch = self
-            .epoch
-            .filter(|_| self.routing.owned_epoch(&self.actor_type, self.shard) == self.epoch)?;
-        Some(Epoch::new(self.shard, epoch))
+        let epoch = self.epoch?;
+        let is_current = self.routing.owned_epoch(&self.actor_type, self.shard) == Some(epoch);
+        is_current.then(|| Epoch::new(self.shard, epoch))
     }
 
     /// Attaches the shard's epoch to `value`. Returns `None` once another node may own the shard.

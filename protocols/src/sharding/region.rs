@@ -36,9 +36,12 @@ pub(super) struct RegionHost {
     coordinator_log: Option<ReplicatedLog<ShardMap<MemberId>>>,
 }
 
-/// The result of a lease renewal: its sequence number and, on success, the coordinator and its
-/// grant.
-pub(super) struct RenewalResult(u64, Option<(ActorRef<RenewLease>, LeaseGrant<MemberId>)>);
+/// The result of a lease renewal.
+pub(super) struct RenewalResult {
+    seq: u64,
+    /// The coordinator and its grant, or `None` if the renewal has failed.
+    response: Option<(ActorRef<RenewLease>, LeaseGrant<MemberId>)>,
+}
 
 impl RegionHost {
     /// Spawns the region actor, which also runs the coordinator while this node is the leader of
@@ -50,7 +53,8 @@ impl RegionHost {
         log: Option<ReplicatedLog<ShardMap<MemberId>>>,
     ) -> Result<ActorRef<DriverMsg<Self>>, SpawnError> {
         let routing = Arc::clone(routing);
-        let spawn = system.spawn(format!("{name}-region"), move || {
+        let actor_name = format!("{name}-region");
+        let factory = move || {
             let host = Self {
                 routing: Arc::clone(&routing),
                 coordinator_name: name.clone(),
@@ -59,9 +63,12 @@ impl RegionHost {
                 coordinator_log: log.clone(),
             };
             Driver::with_start_time(routing.started_at, SharedRegion::new(&routing), host)
-        });
+        };
 
-        spawn.restart(RestartType::Temporary).await
+        system
+            .spawn(actor_name, factory)
+            .restart(RestartType::Temporary)
+            .await
     }
 
     fn renew_lease(
@@ -89,7 +96,8 @@ impl RegionHost {
 
             // The coordinator answers only the renewal that it received last. One that was
             // overtaken during its lookup would displace the newer one, and its grant be ignored.
-            if last_sent.fetch_max(seq, Ordering::Relaxed) > seq {
+            let newest = last_sent.fetch_max(seq, Ordering::Relaxed);
+            if newest > seq {
                 return None;
             }
 
@@ -120,7 +128,8 @@ impl RegionHost {
         };
 
         ctx.pipe_to_self(renew, move |result| {
-            DriverMsg::Host(RenewalResult(seq, result.ok().flatten()))
+            let response = result.ok().flatten();
+            DriverMsg::Host(RenewalResult { seq, response })
         })?;
         Ok(())
     }
@@ -161,26 +170,32 @@ async fn find_coordinator(routing: &RoutingTable, name: &str) -> Option<ActorRef
         .clone()
         .filter(|coordinator| !coordinator.is_stopped());
 
-    let peers = routing.node.peers().into_iter();
-    let lookups = peers.map(|peer| {
-        let name = name.to_owned();
-        Box::pin(async move {
-            let coordinator = peer.lookup::<RenewLease>(&name).await.ok();
-            coordinator
-                .filter(|coordinator| !coordinator.is_stopped())
-                .ok_or(())
-        })
-    });
-
-    let lookups: Vec<_> = lookups.collect();
-    match local {
-        Some(coordinator) => Some(coordinator),
-        None if lookups.is_empty() => None,
-        None => select_ok(lookups)
-            .await
-            .ok()
-            .map(|(coordinator, _)| coordinator),
+    if local.is_some() {
+        return local;
     }
+
+    let lookups: Vec<_> = routing
+        .node
+        .peers()
+        .into_iter()
+        .map(|peer| {
+            let name = name.to_owned();
+            Box::pin(async move {
+                match peer.lookup::<RenewLease>(&name).await {
+                    Ok(coordinator) if !coordinator.is_stopped() => Ok(coordinator),
+                    _ => Err(()),
+                }
+            })
+        })
+        .collect();
+
+    // `select_ok` panics without futures.
+    if lookups.is_empty() {
+        return None;
+    }
+
+    let (coordinator, _) = select_ok(lookups).await.ok()?;
+    Some(coordinator)
 }
 
 impl Host for RegionHost {
@@ -207,16 +222,17 @@ impl Host for RegionHost {
 
     async fn handle_message(
         &mut self,
-        RenewalResult(seq, response): RenewalResult,
+        RenewalResult { seq, response }: RenewalResult,
         _: &SharedRegion,
         _: &mut Context<Driver<Self>>,
     ) -> Result<Option<RegionInput<MemberId>>, Failure> {
-        let (coordinator, grant) = response.unzip();
-        self.coordinator = coordinator.map(|coordinator| (coordinator, Instant::now()));
-        Ok(Some(match grant {
-            Some(grant) => RegionInput::Granted(seq, grant),
-            None => RegionInput::NotLeader(seq),
-        }))
+        let Some((coordinator, grant)) = response else {
+            self.coordinator = None;
+            return Ok(Some(RegionInput::NotLeader(seq)));
+        };
+
+        self.coordinator = Some((coordinator, Instant::now()));
+        Ok(Some(RegionInput::Granted(seq, grant)))
     }
 
     async fn handle_output(

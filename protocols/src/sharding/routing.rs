@@ -111,25 +111,31 @@ impl RoutingTable {
     fn set_routes(&self, actor_type: &str, router: &Arc<dyn ShardRouter>) {
         let region = self.region.lock();
         let route = |shard| ShardRoute {
-            owner: region.last_owner(actor_type, shard).map(|it| ShardOwner {
-                node: it.node.name().to_owned(),
-                epoch: it.epoch,
-                is_local: it.node == self.local_id,
-            }),
+            owner: region
+                .last_owner(actor_type, shard)
+                .map(|owner| ShardOwner {
+                    node: owner.node.name().to_owned(),
+                    epoch: owner.epoch,
+                    is_local: owner.node == self.local_id,
+                }),
             is_moving: region.is_moving(actor_type, shard),
         };
-
         let routes: Vec<_> = (0..self.config.values().shard_count).map(route).collect();
-        let live_nodes = region.live_nodes().iter();
-        let timeout = |is_impaired| match is_impaired {
-            true => self.config.values().impaired_handoff_timeout,
-            false => self.config.values().handoff_timeout,
-        };
-        let live_nodes =
-            live_nodes.map(|(it, impaired)| (it.name().to_owned(), timeout(*impaired)));
-        let live_nodes = live_nodes.collect();
 
+        let live_nodes = region
+            .live_nodes()
+            .iter()
+            .map(|(member, is_impaired)| {
+                let timeout = if *is_impaired {
+                    self.config.values().impaired_handoff_timeout
+                } else {
+                    self.config.values().handoff_timeout
+                };
+                (member.name().to_owned(), timeout)
+            })
+            .collect();
         drop(region);
+
         router.force_handoffs(self.forced_handoff_limit());
         Arc::clone(router).set_routes(routes, live_nodes);
     }
@@ -275,8 +281,8 @@ impl SharedRegion {
             routing: Arc::clone(routing),
             renewals: VecDeque::new(),
         };
+        // The empty step collects the outputs that the region has from its creation.
         region.step(|_| {});
-
         region
     }
 
@@ -284,15 +290,15 @@ impl SharedRegion {
     /// must not make the routes from before its expiry valid again.
     fn step(&mut self, change: impl FnOnce(&mut ShardRegion<MemberId>)) {
         let routing = &*self.routing;
-        let routers = routing.routers.lock();
+        let weak_routers = routing.routers.lock();
         let routers = || {
-            routers
+            weak_routers
                 .iter()
-                .filter_map(|(name, it)| Some((name, it.upgrade()?)))
+                .filter_map(|(name, router)| Some((name, router.upgrade()?)))
         };
+
         let mut region = routing.region.lock();
         let old_expiry = region.lease_expiry();
-
         change(&mut region);
 
         // The lease can expire after the driver has read the clock. The region then overlooks the
@@ -305,7 +311,11 @@ impl SharedRegion {
         for output in outputs {
             match output {
                 RegionOutput::RenewLease(..) => self.renewals.push_back(output),
-                RegionOutput::Evict => routers().for_each(|(_, router)| router.evict()),
+                RegionOutput::Evict => {
+                    for (_, router) in routers() {
+                        router.evict();
+                    }
+                }
                 RegionOutput::RefreshRoutes => has_changed = true,
             }
         }

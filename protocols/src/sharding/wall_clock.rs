@@ -30,9 +30,23 @@ fn millis(duration: Duration) -> i64 {
 #[derive(Debug)]
 pub(super) struct Reports {
     started_at: Instant,
-    /// The time of each node's last renewal, and what its wall clock implies for `started_at`.
-    nodes: BTreeMap<String, (Instant, i64)>,
-    median: Option<(Instant, Option<i64>)>,
+    nodes: BTreeMap<String, Report>,
+    median: Option<Median>,
+}
+
+/// The last renewal of a node.
+#[derive(Debug)]
+struct Report {
+    received_at: Instant,
+    /// The wall time that the node's clock implies for [`Reports::started_at`].
+    origin: i64,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Median {
+    computed_at: Instant,
+    /// The median of the origins, or `None` if most nodes do not agree on it.
+    origin: Option<i64>,
 }
 
 impl Reports {
@@ -46,21 +60,31 @@ impl Reports {
 
     pub(super) fn record(&mut self, node: &str, wall_time: i64) {
         let origin = wall_time.saturating_sub(millis(self.started_at.elapsed()));
-        let previous = self.nodes.insert(node.to_owned(), (Instant::now(), origin));
-        // The first grant of a node may already give it shards with timers.
-        (self.median).take_if(|(_, median)| median.is_none() && previous.is_none());
+        let report = Report {
+            received_at: Instant::now(),
+            origin,
+        };
+        let is_new = self.nodes.insert(node.to_owned(), report).is_none();
+
+        // The first grant of a node may already give it shards with timers, so a failed search for
+        // the median is repeated at once.
+        if is_new && self.median.is_some_and(|median| median.origin.is_none()) {
+            self.median = None;
+        }
     }
 
     /// Returns for how long the coordinator has had no renewal from `node`.
     pub(super) fn silence(&self, node: &str) -> Duration {
         let report = self.nodes.get(node);
-        report.map_or(self.started_at, |(at, _)| *at).elapsed()
+        report
+            .map_or(self.started_at, |report| report.received_at)
+            .elapsed()
     }
 
     /// Returns the median time, as of the last [`update`](Self::update).
     pub(super) fn time(&self) -> Option<i64> {
         let elapsed = millis(self.started_at.elapsed());
-        Some(self.median?.1?.saturating_add(elapsed))
+        Some(self.median?.origin?.saturating_add(elapsed))
     }
 
     /// Finds the median, if most of `node_count` nodes are within `limit` of it. Forgets the nodes
@@ -71,27 +95,34 @@ impl Reports {
         limit: Duration,
         lease: Duration,
     ) -> bool {
-        if (self.median).is_some_and(|(at, _)| at.elapsed() < MEDIAN_LIFETIME) {
+        let is_recent = self
+            .median
+            .is_some_and(|median| median.computed_at.elapsed() < MEDIAN_LIFETIME);
+        if is_recent {
             return false;
         }
 
-        self.nodes.retain(|_, (at, _)| at.elapsed() < lease);
-        let mut offsets: Vec<_> = self.nodes.values().map(|(_, offset)| *offset).collect();
-        offsets.sort_unstable();
+        self.nodes
+            .retain(|_, report| report.received_at.elapsed() < lease);
+        let mut origins: Vec<_> = self.nodes.values().map(|report| report.origin).collect();
+        origins.sort_unstable();
 
-        let median = offsets.get(offsets.len() / 2).copied().filter(|median| {
-            let agrees = |it: &&i64| u128::from(it.abs_diff(*median)) <= limit.as_millis();
-            offsets.iter().filter(agrees).count() * 2 > node_count().max(offsets.len())
+        let origin = origins.get(origins.len() / 2).copied().filter(|median| {
+            let agrees = |origin: &&i64| u128::from(origin.abs_diff(*median)) <= limit.as_millis();
+            origins.iter().filter(agrees).count() * 2 > node_count().max(origins.len())
         });
-        self.median = Some((Instant::now(), median));
+        self.median = Some(Median {
+            computed_at: Instant::now(),
+            origin,
+        });
 
         true
     }
 
     /// Returns the difference between the earliest and the latest clock.
     pub(super) fn spread(&self) -> Duration {
-        let offsets = || self.nodes.values().map(|(_, offset)| *offset);
-        let bounds = offsets().min().zip(offsets().max());
+        let origins = || self.nodes.values().map(|report| report.origin);
+        let bounds = origins().min().zip(origins().max());
         Duration::from_millis(bounds.map_or(0, |(min, max)| min.abs_diff(max)))
     }
 }
@@ -112,6 +143,9 @@ impl ClusterTime {
             .millis
             .saturating_add(millis(self.received_at.elapsed()));
         let offset = to_millis(local).saturating_sub(earliest);
+
+        // The true time can be up to `uncertainty` later than `earliest`, which explains that much
+        // of a positive offset.
         offset - offset.clamp(0, millis(self.uncertainty))
     }
 }
