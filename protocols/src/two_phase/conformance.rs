@@ -112,8 +112,10 @@ where
 {
     async fn open(&self) -> (Arc<P>, ParticipantLog) {
         let resource = (self.open)().await;
-        let log = resource.recover(NAME).await;
-        let log = log.unwrap_or_else(|error| panic!("expected `recover` to succeed: {error}"));
+        let log = resource
+            .recover(NAME)
+            .await
+            .unwrap_or_else(|error| panic!("expected `recover` to succeed: {error}"));
         (Arc::new(resource), log)
     }
 
@@ -132,10 +134,11 @@ where
     }
 
     async fn finish(&self, resource: &Arc<P>, number: u64, decision: Decision) {
-        let result = Arc::clone(resource)
-            .finish(finished(number, decision), true)
-            .await;
-        result.unwrap_or_else(|error| panic!("expected {decision:?} to succeed: {error}"));
+        let is_forced = true;
+        Arc::clone(resource)
+            .finish(finished(number, decision), is_forced)
+            .await
+            .unwrap_or_else(|error| panic!("expected {decision:?} to succeed: {error}"));
     }
 
     async fn values(&self, resource: &P, keys: [&str; 2]) -> [i64; 2] {
@@ -269,6 +272,7 @@ where
         );
 
         drop(resource);
+
         let (resource, log) = self.open().await;
         assert_eq!(self.values(&resource, ["a", "b"]).await, [10, 2]);
         assert!(

@@ -118,8 +118,10 @@ impl Coordinator {
     ) -> BoxFuture<'a, Result<Self, SpawnError>> {
         Box::pin(async move {
             validate_name(name).map_err(|error| SpawnError::Failed(error.into()))?;
-            let journal = journal.claim(&format!("coordinator {name:?}")).await;
-            let journal = journal.map_err(|error| SpawnError::Failed(error.into()))?;
+            let journal = journal
+                .claim(&format!("coordinator {name:?}"))
+                .await
+                .map_err(|error| SpawnError::Failed(error.into()))?;
             Self::spawn(system, name, DecisionBackend::Journal(journal), config).await
         })
     }
@@ -178,8 +180,7 @@ impl Coordinator {
             })))
         };
 
-        let response = self.supervisor.ask(request).timeout(Duration::MAX).await;
-        match response {
+        match self.supervisor.ask(request).timeout(Duration::MAX).await {
             Ok(outcome) => Ok(outcome?),
             Err(error) => Err(map_ask_error(&error)),
         }
@@ -250,8 +251,11 @@ impl CoordinatorExt for Coordinator {
 }
 
 fn map_ask_error(error: &AskError) -> TransactionError {
+    if matches!(error, AskError::Stopped) {
+        return TransactionError::CoordinatorStopped;
+    }
+
     match error.outcome() {
-        _ if matches!(error, AskError::Stopped) => TransactionError::CoordinatorStopped,
         Outcome::Refused => TransactionError::Overloaded,
         _ => TransactionError::Unknown,
     }
@@ -276,11 +280,10 @@ impl<'a> Transaction<'a> {
     ) -> Self {
         match codec::encode(1, operation) {
             Ok(operation) => {
-                let operations = self
-                    .operations
+                self.operations
                     .entry(participant.name().into())
-                    .or_default();
-                operations.push(operation.into());
+                    .or_default()
+                    .push(operation.into());
             }
             Err(error) => self.error = Some(error),
         }
@@ -334,12 +337,15 @@ impl<'a> Transaction<'a> {
                     .coordinator
                     .commit(retry.retries(), self.operations.clone())
                     .await;
-                let is_conflict = |error: &TransactionError| {
-                    let conflict = NoVoteReason::LockConflict;
-                    matches!(error, TransactionError::Refused { reason, .. } if *reason == conflict)
-                };
 
-                if !outcome.as_ref().is_err_and(is_conflict) || retry.is_expired() {
+                let is_conflict = matches!(
+                    outcome,
+                    Err(TransactionError::Refused {
+                        reason: NoVoteReason::LockConflict,
+                        ..
+                    })
+                );
+                if !is_conflict || retry.is_expired() {
                     let mut outcomes = self.coordinator.outcomes.lock();
                     match outcome {
                         Ok(()) => outcomes.committed += 1,
@@ -431,6 +437,7 @@ impl Recover for CoordinatorFactory {
             waiters: BTreeMap::new(),
             last_request_id: 0,
         };
+
         Ok((recovered.qualified_name, Driver::new(machine, host)))
     }
 }
@@ -461,9 +468,9 @@ impl Host for CoordinatorHost {
                 reply,
             }) => {
                 self.last_request_id += 1;
-                self.waiters.insert(self.last_request_id, reply);
-
                 let id = self.last_request_id;
+                self.waiters.insert(id, reply);
+
                 Some(CoordinatorInput::Begin {
                     id,
                     conflict_retries,
@@ -485,10 +492,9 @@ impl Host for CoordinatorHost {
                 self.store.write(seq, record, ctx).await?;
             }
             CoordinatorOutput::Decided(id, outcome) => {
-                let waiter = self.waiters.remove(&id);
-                waiter
-                    .into_iter()
-                    .for_each(|reply| reply.send(outcome.clone()));
+                if let Some(reply) = self.waiters.remove(&id) {
+                    reply.send(outcome);
+                }
             }
         }
 

@@ -61,6 +61,14 @@ pub enum DecisionLogCommand {
     Retire(EndpointName, u64),
 }
 
+/// A coordinator that has state in a [`DecisionLog`].
+pub(super) struct KnownCoordinator {
+    pub(super) name: EndpointName,
+    /// The name with the journal ID, by which participants address the coordinator.
+    pub(super) qualified_name: EndpointName,
+    pub(super) epoch: u64,
+}
+
 impl DecisionLog {
     /// Returns the final decision that is recorded for the transaction `id`. Returns `None` if it
     /// is undecided, has the presumed outcome, or is known to all of its participants.
@@ -73,12 +81,14 @@ impl DecisionLog {
         state.log.decision(id).filter(is_final)
     }
 
-    /// Returns the name of every coordinator, without and with its journal ID, and its epoch.
-    pub(super) fn coordinators(&self) -> impl Iterator<Item = (EndpointName, EndpointName, u64)> {
-        self.coordinators.iter().map(|(name, state)| {
-            let qualified = qualified_name(name, state.journal_id);
-            (EndpointName::clone(name), qualified, state.epoch)
-        })
+    pub(super) fn coordinators(&self) -> impl Iterator<Item = KnownCoordinator> {
+        self.coordinators
+            .iter()
+            .map(|(name, state)| KnownCoordinator {
+                name: EndpointName::clone(name),
+                qualified_name: qualified_name(name, state.journal_id),
+                epoch: state.epoch,
+            })
     }
 }
 
@@ -202,18 +212,14 @@ impl DecisionStore {
                     return Err(CoordinatorFenced(name.into()).into());
                 };
 
-                let epoch = state.epoch;
-                let coordinator_log = state.log;
-                let log = log.clone();
-                let own_name = name.into();
                 return Ok(RecoveredCoordinator {
                     qualified_name: qualified_name(name, state.journal_id),
-                    epoch,
-                    log: coordinator_log,
+                    epoch: state.epoch,
+                    log: state.log,
                     store: Self::Log {
-                        log,
-                        name: own_name,
-                        epoch,
+                        log: log.clone(),
+                        name: name.into(),
+                        epoch: state.epoch,
                     },
                 });
             }
@@ -290,6 +296,7 @@ impl DecisionStore {
                     CoordinatorRecord::Decision(_, decision, _) => Some(*decision),
                     CoordinatorRecord::End(_) => None,
                 };
+
                 let command =
                     DecisionLogCommand::Append(EndpointName::clone(&name), *epoch, record);
 
@@ -298,13 +305,16 @@ impl DecisionStore {
                 // outcome.
                 let is_safe_to_retry = !matches!(decision, Some(Decision::Abort));
                 let write = async move {
-                    let result = match is_safe_to_retry {
-                        true => propose_with_retry(&log, &command).await?,
-                        false => log.propose(&command).await?,
+                    let response = if is_safe_to_retry {
+                        propose_with_retry(&log, &command).await?
+                    } else {
+                        log.propose(&command).await?
                     };
-                    result
-                        .map(drop)
-                        .ok_or_else(|| CoordinatorFenced(name).into())
+
+                    match response {
+                        Some(_) => Ok(()),
+                        None => Err(CoordinatorFenced(name).into()),
+                    }
                 };
 
                 ctx.pipe_to_self(write, move |result| match result {

@@ -182,15 +182,17 @@ impl EndpointDirectory {
         let wrap_listing = wrap.clone();
         let inbox = ctx.adapt(move |packet| wrap(PeerEvent::Packet(packet)))?;
         let listings = ctx.adapt(move |listing| wrap_listing(PeerEvent::Listing(listing)))?;
+
         let receptionist = ctx.system().receptionist();
-        match receptionist.register(&SERVICE_KEY, &inbox)
-            && receptionist.subscribe(&SERVICE_KEY, &listings)
-        {
-            true => Ok(()),
-            false => Err(Failure::message(
+        let is_registered = receptionist.register(&SERVICE_KEY, &inbox)
+            && receptionist.subscribe(&SERVICE_KEY, &listings);
+        if !is_registered {
+            return Err(Failure::message(
                 "cannot register for two-phase commit discovery: too many names in the system",
-            )),
+            ));
         }
+
+        Ok(())
     }
 
     /// Sends `message` on a best-effort basis. It is dropped if the peer is unknown or its mailbox
@@ -205,11 +207,13 @@ impl EndpointDirectory {
 
     fn report_missing(&mut self, endpoint: &str) {
         tracing::debug!(endpoint, "dropped 2PC message to an unknown endpoint");
+
         let now = Instant::now();
-        let series = self
-            .undeliverable
-            .filter(|(_, last)| now - *last < MISSING_TIMEOUT);
-        let first = series.map_or(now, |(first, _)| first);
+        let first = match self.undeliverable {
+            Some((first, last)) if now - last < MISSING_TIMEOUT => first,
+            _ => now,
+        };
+
         if now - first >= MISSING_TIMEOUT && self.warnings.admit().is_some() {
             tracing::warn!(
                 endpoint,
@@ -226,19 +230,22 @@ impl EndpointDirectory {
     /// a receptionist listing, updates the known peers and returns `None`.
     pub(super) fn receive(&mut self, event: PeerEvent) -> Option<(EndpointName, ProtocolMessage)> {
         match event {
-            PeerEvent::Packet(packet) => Some(packet.0.0).filter(|(from, message)| {
+            PeerEvent::Packet(TwoPhasePacket(Opaque((from, message)))) => {
                 // Validate all names, because they are persisted and interpolated into SQL.
-                let others = match message {
-                    Message::Prepare(_, info, _) => Some(&info.other_participants),
-                    _ => None,
+                let are_others_valid = match &message {
+                    Message::Prepare(_, info, _) => info
+                        .other_participants
+                        .iter()
+                        .all(|name| is_valid_name(name)),
+                    _ => true,
                 };
-                let mut names = others.into_iter().flatten().chain([from]);
-                names.all(|name| is_valid_name(name))
-            }),
+                (are_others_valid && is_valid_name(&from)).then_some((from, message))
+            }
             PeerEvent::Listing(listing) => {
-                let actors = listing.actors.into_iter();
                 // If two instances have the same name, the later one is the live one and wins.
-                self.peers = actors
+                self.peers = listing
+                    .actors
+                    .into_iter()
                     .map(|actor| (actor.path().name().into(), actor))
                     .collect();
                 None

@@ -90,9 +90,11 @@ async fn replace_lost_coordinators(
         retire_oldest(log, &mut replacements).await;
 
         // A local read sends no messages, and the next one finds what it has missed.
-        let names =
+        let read =
             log.read_local(|decisions: &DecisionLog| decisions.coordinators().collect::<Vec<_>>());
-        let Ok(names) = names.await else { continue };
+        let Ok(coordinators) = read.await else {
+            continue;
+        };
 
         let registered = registered_names(system);
         let instance_count =
@@ -104,10 +106,12 @@ async fn replace_lost_coordinators(
         });
         missing_since.retain(|name, _| instance_count(name) == 0);
 
-        for (base_name, name, epoch) in names
-            .into_iter()
-            .filter(|(_, name, _)| instance_count(name) == 0)
-        {
+        for coordinator in coordinators {
+            let name = coordinator.qualified_name;
+            if instance_count(&name) > 0 {
+                continue;
+            }
+
             let since = *missing_since
                 .entry(EndpointName::clone(&name))
                 .or_insert_with(Instant::now);
@@ -115,11 +119,12 @@ async fn replace_lost_coordinators(
                 continue;
             }
 
-            match spawn_replacement(system, log, config, &base_name).await {
+            match spawn_replacement(system, log, config, &coordinator.name).await {
                 Ok(actor) => {
                     let replacement = Replacement {
                         actor: KillOnDrop(actor),
-                        retire: DecisionLogCommand::Retire(base_name, epoch + 1),
+                        // The start of the replacement has begun the next epoch.
+                        retire: DecisionLogCommand::Retire(coordinator.name, coordinator.epoch + 1),
                         keep_until: Instant::now() + MIN_REPLACEMENT_AGE,
                     };
                     replacements.insert(name, replacement);
@@ -138,14 +143,20 @@ async fn retire_oldest(
     log: &ReplicatedLog<DecisionLog>,
     replacements: &mut BTreeMap<EndpointName, Replacement>,
 ) {
+    if replacements.len() <= MAX_REPLACEMENTS {
+        return;
+    }
+
     let now = Instant::now();
-    let is_full = replacements.len() > MAX_REPLACEMENTS;
-    let due = replacements.iter_mut();
-    let due = due.filter(|(_, replacement)| is_full && replacement.keep_until <= now);
-    let Some((name, oldest)) = due.min_by_key(|(_, replacement)| replacement.keep_until) else {
+    let oldest = replacements
+        .iter_mut()
+        .filter(|(_, replacement)| replacement.keep_until <= now)
+        .min_by_key(|(_, replacement)| replacement.keep_until);
+    let Some((name, oldest)) = oldest else {
         return;
     };
 
+    // If this one cannot be retired yet, the others get their turn first.
     oldest.keep_until = now + MIN_REPLACEMENT_AGE;
     if let Ok(Some(_)) = log.propose(&oldest.retire).await {
         tracing::info!(%name, "retired the replacement for a missing two-phase commit coordinator");
@@ -168,8 +179,9 @@ async fn spawn_replacement(
     };
 
     let (name, driver) = factory.recover(name, system.random()).await?;
-    let driver = system
+    let actor = system
         .spawn(&*name, once(driver))
-        .restart(RestartType::Temporary);
-    Ok(driver.await?)
+        .restart(RestartType::Temporary)
+        .await?;
+    Ok(actor)
 }

@@ -71,7 +71,10 @@ impl<W> ParticipantKeyExt<W> for ParticipantKey<W> {
         resource: Arc<P>,
         config: TwoPhaseConfig,
     ) -> Result<Participant<P>, SpawnError> {
-        let factory = ParticipantFactory(Arc::clone(&resource), config);
+        let factory = ParticipantFactory {
+            resource: Arc::clone(&resource),
+            config,
+        };
         let supervisor = RecoverySupervisor::spawn(system, self.name(), factory).await?;
         Ok(Participant {
             resource,
@@ -119,10 +122,10 @@ impl<P: ResourceManager> Participant<P> {
         let query = DriverMsg::query(|machine: &Machine<EndpointName, EncodedOperations>, _| {
             machine.coordinator_usage()
         });
-        let usage = self
+        let (count, limit) = self
             .supervisor
-            .ask(|reply| RecoveryMsg::Forward(query(reply)));
-        let (count, limit) = usage.await?;
+            .ask(|reply| RecoveryMsg::Forward(query(reply)))
+            .await?;
 
         Ok(samples! {
             /// Coordinators whose transactions the participant remembers.
@@ -226,7 +229,10 @@ struct ParticipantHost<P> {
 }
 
 /// The resource manager and configuration from which a participant is recovered.
-struct ParticipantFactory<P>(Arc<P>, TwoPhaseConfig);
+struct ParticipantFactory<P> {
+    resource: Arc<P>,
+    config: TwoPhaseConfig,
+}
 
 impl<P: ResourceManager> Recover for ParticipantFactory<P> {
     type Host = ParticipantHost<P>;
@@ -236,8 +242,9 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
         name: &EndpointName,
         jitter_seed: u64,
     ) -> Result<(EndpointName, Driver<ParticipantHost<P>>), Failure> {
-        let Self(resource, config) = self;
+        let Self { resource, config } = self;
         let log = resource.recover(name).await?;
+
         let max_in_flight = config.values().max_in_flight.min(MAX_IN_FLIGHT);
         let config = config.clone().max_in_flight(max_in_flight);
         let machine = Machine::open(Duration::ZERO, log, config).with_jitter(jitter_seed);
@@ -248,6 +255,7 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
             tasks_in_flight: 0,
             limit_warnings: WarningLimiter::default(),
         };
+
         Ok((EndpointName::clone(name), Driver::new(machine, host)))
     }
 }
@@ -277,10 +285,11 @@ impl<P: ResourceManager> ParticipantHost<P> {
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         let id = record.id().clone();
-        let operations = operations
+        let operations: Result<Vec<P::Operation>, _> = operations
             .iter()
-            .map(|operation| codec::decode(operation, 1, |stored| stored.unsupported()));
-        let operations: Result<Vec<P::Operation>, _> = operations.collect();
+            .map(|operation| codec::decode(operation, 1, |stored| stored.unsupported()))
+            .collect();
+
         let resource = Arc::clone(&self.resource);
         let prepare = async move {
             let vote = match operations {
@@ -322,11 +331,12 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
                 Ok(Some(ParticipantInput::HeuristicDecision(id, decision)))
             }
             ParticipantMsg::WaitIdle(reply) => {
-                match self.tasks_in_flight == 0 && machine.is_idle() {
-                    true => reply.send(()),
-                    false => drop(ctx.pipe_to_self(sleep(IDLE_POLL_INTERVAL), |_| {
+                if self.tasks_in_flight == 0 && machine.is_idle() {
+                    reply.send(());
+                } else {
+                    ctx.pipe_to_self(sleep(IDLE_POLL_INTERVAL), |_| {
                         DriverMsg::Host(ParticipantMsg::WaitIdle(reply))
-                    })?),
+                    })?;
                 }
                 Ok(None)
             }
@@ -362,9 +372,10 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
                     Ok(is_forced.then_some(ParticipantInput::Finished(id)))
                 };
 
-                match self.tasks_in_flight >= MAX_IN_FLIGHT && !is_forced {
-                    true => drop(finish.await?),
-                    false => self.spawn_task(finish, ctx)?,
+                if self.tasks_in_flight >= MAX_IN_FLIGHT && !is_forced {
+                    finish.await?;
+                } else {
+                    self.spawn_task(finish, ctx)?;
                 }
             }
             ParticipantOutput::PreparedStateLost(id) => tracing::error!(

@@ -90,6 +90,14 @@ struct Session {
     transactions: AtomicU64,
 }
 
+/// When the outcome of a transaction is inserted into `greenroom_transactions`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Recording {
+    /// Only if the SQL transaction has changed something.
+    IfWritten,
+    Always,
+}
+
 /// An error that prevents a database from taking part in transactions.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -254,8 +262,10 @@ impl Session {
             .await?;
 
         let epoch = epoch.get_or_try_init(|| phase_two.new_epoch(0)).await?;
-        let sequence = claim_participant(&phase_two, participant, *epoch).await?;
-        let sequence = sequence.ok_or_else(|| DatabaseError::Fenced(participant.to_owned()))?;
+        let sequence = claim_participant(&phase_two, participant, *epoch)
+            .await?
+            .ok_or_else(|| DatabaseError::Fenced(participant.to_owned()))?;
+
         phase_one.on_begin(MARK_RUNNING);
         phase_two.on_begin(MARK_RUNNING);
 
@@ -277,6 +287,7 @@ impl Session {
         // Not the default isolation level: after a crash, a prepared serializable transaction makes
         // serializable reads of its tables fail until it is resolved.
         let client = self.phase_two.begin().await?;
+
         // Read the prepared transactions before the outcomes, so that one that the previous owner
         // commits meanwhile is seen at least once.
         let prepared = client
@@ -286,11 +297,12 @@ impl Session {
             )
             .await?;
 
-        let mut log = ParticipantLog::default();
-        for row in client
+        let outcomes = client
             .query_typed(SELECT_OUTCOMES, &[(&self.participant, Type::TEXT)])
-            .await?
-        {
+            .await?;
+
+        let mut log = ParticipantLog::default();
+        for row in outcomes {
             apply_outcome_row(&row, &mut log)?;
         }
 
@@ -311,7 +323,7 @@ impl Session {
     }
 
     /// Inserts the outcome of transaction `id` into `greenroom_transactions`, and returns whether
-    /// it did. A read-only transaction is skipped unless `is_forced` is set.
+    /// it did.
     ///
     /// Fails if a later session has taken over the participant, or if the SQL transaction has
     /// ended or been aborted. `PREPARE TRANSACTION` alone would not report an aborted transaction.
@@ -321,7 +333,7 @@ impl Session {
         id: &TransactionId,
         low_watermark: u64,
         branch_outcome: BranchOutcome,
-        is_forced: bool,
+        recording: Recording,
     ) -> Result<bool, Failure> {
         let outcome = match branch_outcome {
             BranchOutcome::Decided(Decision::Commit) => "committed",
@@ -329,6 +341,7 @@ impl Session {
             BranchOutcome::ReadOnly => "read",
         };
 
+        let is_forced = recording == Recording::Always;
         let row = client
             .query_typed_one(
                 RECORD_OUTCOME,
@@ -345,11 +358,16 @@ impl Session {
             )
             .await?;
 
-        match (row.try_get(0)?, row.try_get(1)?) {
-            (_, false) => Err(DatabaseError::Fenced(self.participant.clone()).into()),
-            (false, _) => Err(DatabaseError::TransactionEnded.into()),
-            _ => Ok(row.try_get(2)?),
+        let is_open: bool = row.try_get(0)?;
+        let is_owner: bool = row.try_get(1)?;
+        if !is_owner {
+            return Err(DatabaseError::Fenced(self.participant.clone()).into());
         }
+        if !is_open {
+            return Err(DatabaseError::TransactionEnded.into());
+        }
+
+        Ok(row.try_get(2)?)
     }
 
     /// Executes `operations` in `transaction` and returns the participant's vote. The transaction
@@ -371,19 +389,26 @@ impl Session {
             ParticipantRecord::Finished(..) => (0, None),
         };
 
-        let has_written = async {
+        let execute = async {
             for operation in operations {
-                let result = AssertUnwindSafe(operation.execute(&transaction)).catch_unwind();
-                result
+                AssertUnwindSafe(operation.execute(&transaction))
+                    .catch_unwind()
                     .await
                     .unwrap_or_else(|_| Err(Failure::message("the operation panicked")))?;
             }
-            // The outcome becomes visible together with the changes.
-            self.record_outcome(&transaction, id, low_watermark, branch_outcome, false)
-                .await
-        };
 
-        let has_written = has_written.await;
+            // The outcome becomes visible together with the changes.
+            self.record_outcome(
+                &transaction,
+                id,
+                low_watermark,
+                branch_outcome,
+                Recording::IfWritten,
+            )
+            .await
+        };
+        let has_written = execute.await;
+
         match (has_written, gid) {
             (Ok(true), Some(gid)) => {
                 end(transaction, &format!("PREPARE TRANSACTION '{gid}'")).await?;
@@ -423,9 +448,10 @@ impl Session {
         }
 
         // A committed transaction contains its own record.
-        if is_forced && !(is_committed && prepared.is_some()) {
+        let has_record = is_committed && prepared.is_some();
+        if is_forced && !has_record {
             let transaction = self.phase_two.begin().await?;
-            self.record_outcome(&transaction, id, 0, branch_outcome, true)
+            self.record_outcome(&transaction, id, 0, branch_outcome, Recording::Always)
                 .await?;
             transaction.finish("COMMIT").await?;
         }
@@ -436,8 +462,8 @@ impl Session {
     /// Deletes the stored transaction outcomes that are no longer needed, on one call in every
     /// [`PRUNE_INTERVAL`].
     async fn prune(&self) -> Result<(), PostgresError> {
-        if self.transactions.fetch_add(1, Ordering::Relaxed) % PRUNE_INTERVAL == PRUNE_INTERVAL - 1
-        {
+        let calls = self.transactions.fetch_add(1, Ordering::Relaxed) + 1;
+        if calls.is_multiple_of(PRUNE_INTERVAL) {
             let transaction = self.phase_two.begin().await?;
             transaction
                 .execute_typed(
@@ -458,14 +484,16 @@ impl Session {
 
 /// Ends phase one. An error of the server keeps its type, because it decides the vote.
 async fn end(transaction: PostgresTransaction, statement: &str) -> ActorResult {
-    let ended = transaction.finish(statement).await;
-    ended.map_err(|error| match error {
-        PostgresError::Request(error) => match error.downcast::<tokio_postgres::Error>() {
-            Ok(error) => (*error).into(),
-            Err(error) => PostgresError::Request(error).into(),
-        },
-        error => error.into(),
-    })
+    transaction
+        .finish(statement)
+        .await
+        .map_err(|error| match error {
+            PostgresError::Request(error) => match error.downcast::<tokio_postgres::Error>() {
+                Ok(error) => (*error).into(),
+                Err(error) => PostgresError::Request(error).into(),
+            },
+            error => error.into(),
+        })
 }
 
 fn is_read_only(failure: &Failure) -> bool {
@@ -480,6 +508,7 @@ impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
         *self.session.lock() = None;
         let session = Session::open(&self.postgres, &self.epoch, name).await?;
         let log = session.recover().await?;
+
         *self.session.lock() = Some(Arc::new(session));
         Ok(log)
     }
@@ -491,10 +520,10 @@ impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
     ) -> Result<Vote, Failure> {
         let session = self.session()?;
         let transaction = session.phase_one.begin().await?;
-        let vote = match session
+        let result = session
             .execute_and_prepare(transaction, &record, &operations)
-            .await
-        {
+            .await;
+        let vote = match result {
             Ok(vote) => vote,
             Err(failure) => Vote::No(no_vote_reason(&failure).ok_or(failure)?),
         };
@@ -515,7 +544,7 @@ impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
     }
 
     async fn locks(&self, id: &TransactionId) -> Vec<String> {
-        let rows = async {
+        let query = async {
             let session = self.session().ok()?;
             let gid = session.prepared.lock().get(id).cloned()?;
             let client = session.phase_two.get().await.ok()?;
@@ -525,7 +554,7 @@ impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
                 .ok()
         };
 
-        let rows = rows.await.unwrap_or_default();
+        let rows = query.await.unwrap_or_default();
         rows.iter().filter_map(|row| row.try_get(0).ok()).collect()
     }
 }
@@ -631,7 +660,11 @@ fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
             (**failure).downcast_ref(),
             Some(PostgresError::Unreplicated)
         );
-        return (!is_fenced && !is_unknown).then(|| NoVoteReason::Declined(format!("{failure:#}")));
+        if is_fenced || is_unknown {
+            return None;
+        }
+
+        return Some(NoVoteReason::Declined(format!("{failure:#}")));
     };
 
     let is_disconnected = error.is_closed()
@@ -681,6 +714,7 @@ fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_po
         "aborted" => BranchOutcome::Decided(Decision::Abort),
         _ => BranchOutcome::ReadOnly,
     };
+
     log.apply(&ParticipantRecord::Prepared(id.clone(), info));
     log.apply(&ParticipantRecord::Finished(id, outcome));
 
@@ -731,14 +765,19 @@ fn decode_gid(participant: &str, gid: &str) -> Option<ParticipantRecord> {
         _ => return None,
     };
 
-    let others = parts.next()?.split(',').filter(|name| !name.is_empty());
-    let others: BTreeSet<EndpointName> = others.map(EndpointName::from).collect();
+    let others: BTreeSet<EndpointName> = parts
+        .next()?
+        .split(',')
+        .filter(|name| !name.is_empty())
+        .map(EndpointName::from)
+        .collect();
     let info = PrepareInfo {
         low_watermark,
         conflict_retries: 0,
         presumption,
         other_participants: others,
     };
+
     Some(ParticipantRecord::Prepared(id, info))
 }
 

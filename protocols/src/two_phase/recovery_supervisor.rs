@@ -58,18 +58,21 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
     ) -> Result<ActorRef<RecoveryMsg<O::Host>>, SpawnError> {
         let valid_name = validate_name(name).map_err(|error| SpawnError::Failed(error.into()))?;
         let factory = Arc::new(factory);
-        let random = system.clone();
-        let supervisor = move || Self {
+        let retry_system = system.clone();
+        let new_supervisor = move || Self {
             name: Arc::clone(&valid_name),
             factory: Arc::clone(&factory),
             child: None,
-            retry: Retry::new(RECOVERY_RETRY_DELAYS, &random),
+            retry: Retry::new(RECOVERY_RETRY_DELAYS, &retry_system),
             warnings: WarningLimiter::default(),
         };
 
-        let supervisor = system.spawn(format!("two-phase-{name}"), supervisor);
-        let supervisor = supervisor.restart(RestartType::Temporary).await?;
+        let supervisor = system
+            .spawn(format!("two-phase-{name}"), new_supervisor)
+            .restart(RestartType::Temporary)
+            .await?;
         system.watch_critical(&supervisor);
+
         Ok(supervisor)
     }
 
@@ -78,15 +81,33 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
         let (name, driver) = self.factory.recover(&self.name, jitter_seed).await?;
 
         // Discovery identifies an endpoint by its actor name.
-        let child = ctx.spawn(&*name, once(driver));
-        let child = child.restart(RestartType::Temporary).await?;
+        let child = ctx
+            .spawn(&*name, once(driver))
+            .restart(RestartType::Temporary)
+            .await?;
         ctx.watch_with(&child, RecoveryMsg::Recover);
+
         self.child = Some(child);
         self.retry.reset();
         self.warnings.reset();
 
         Ok(())
     }
+}
+
+/// Returns whether a retry of the recovery cannot help: the journal has failed, the replica has
+/// stopped or halted, or another process has taken over the database.
+fn is_permanent(failure: &Failure) -> bool {
+    #[cfg(feature = "postgres")]
+    if let Some(super::DatabaseError::Fenced(_)) = (**failure).downcast_ref() {
+        return true;
+    }
+
+    let has_replica_stopped = matches!(
+        (**failure).downcast_ref(),
+        Some(ProposeError::Stopped | ProposeError::Halted(_))
+    );
+    has_replica_stopped || (**failure).downcast_ref::<JournalError>().is_some()
 }
 
 impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
@@ -107,20 +128,7 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
             (RecoveryMsg::Recover, _) => {
                 self.child = None;
                 if let Err(failure) = self.recover(ctx).await {
-                    // Journal errors and a stopped or halted replica are permanent, so do not
-                    // retry.
-                    let is_fatal = matches!(
-                        (*failure).downcast_ref(),
-                        Some(ProposeError::Stopped | ProposeError::Halted(_))
-                    );
-
-                    #[cfg(feature = "postgres")]
-                    let is_fatal = is_fatal
-                        || matches!(
-                            (*failure).downcast_ref(),
-                            Some(super::DatabaseError::Fenced(_))
-                        );
-                    if is_fatal || (*failure).downcast_ref::<JournalError>().is_some() {
+                    if is_permanent(&failure) {
                         return Err(failure);
                     }
 

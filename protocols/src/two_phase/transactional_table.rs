@@ -108,8 +108,8 @@ fn encode_rows<W: TableOperation>(
     let encode = |(key, row): (String, Option<W::Row>)| {
         let record = row
             .map(|row| codec::encode(W::ROW_VERSION, &row))
-            .transpose();
-        let record = record.map_err(|error| error.in_record(format_args!("row {key:?}")))?;
+            .transpose()
+            .map_err(|error| error.in_record(format_args!("row {key:?}")))?;
         Ok((key, record.map(Bytes::from)))
     };
     rows.into_iter().map(encode).collect()
@@ -143,10 +143,12 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
 
         for (index, write_set) in journal.read_all(PREPARED_KEYSPACE).await? {
             let (id, write_set): (TransactionId, WriteSet) = postcard::from_bytes(&write_set)?;
+
+            // Fail now if a row cannot be decoded, and not when the transaction commits.
             for (key, row) in &write_set.changes {
-                row.as_ref()
-                    .map(|row| decode_row::<W>(key, row))
-                    .transpose()?;
+                if let Some(row) = row {
+                    decode_row::<W>(key, row)?;
+                }
             }
 
             state.lock(&id, &write_set);
@@ -158,16 +160,12 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
     }
 
     fn lock(&mut self, id: &TransactionId, write_set: &WriteSet) {
-        let conflict_retries = write_set.conflict_retries;
         for key in &write_set.locked_keys {
-            let id = id.clone();
-            self.locks.insert(
-                key.clone(),
-                LockOwner {
-                    conflict_retries,
-                    id,
-                },
-            );
+            let owner = LockOwner {
+                conflict_retries: write_set.conflict_retries,
+                id: id.clone(),
+            };
+            self.locks.insert(key.clone(), owner);
         }
     }
 
@@ -188,23 +186,31 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
             result.unwrap_or_else(|_| Err(Failure::message("the operation panicked")))
         });
 
-        match (rows.blocked, result) {
-            (Some(true), _) => ExecutionResult::Blocked,
-            (Some(false), _) => ExecutionResult::Vote(Vote::No(NoVoteReason::LockConflict)),
-            (None, Err(reason)) => {
-                ExecutionResult::Vote(Vote::No(NoVoteReason::Declined(reason.to_string())))
-            }
-            (None, Ok(())) if rows.changes.is_empty() => ExecutionResult::Vote(Vote::ReadOnly),
-            (None, Ok(())) => match encode_rows::<W>(rows.changes) {
-                Ok(changes) => ExecutionResult::Executed(WriteSet {
-                    conflict_retries: owner.conflict_retries,
-                    changes,
-                    locked_keys: rows.accessed_keys.into_iter().collect(),
-                }),
-                Err(error) => {
-                    ExecutionResult::Vote(Vote::No(NoVoteReason::Declined(error.to_string())))
-                }
-            },
+        // A locked row takes precedence over the result, because an operation can ignore the error.
+        if let Some(may_wait) = rows.blocked {
+            return if may_wait {
+                ExecutionResult::Blocked
+            } else {
+                ExecutionResult::Vote(Vote::No(NoVoteReason::LockConflict))
+            };
+        }
+
+        let declined = |reason| ExecutionResult::Vote(Vote::No(NoVoteReason::Declined(reason)));
+        if let Err(failure) = result {
+            return declined(failure.to_string());
+        }
+
+        if rows.changes.is_empty() {
+            return ExecutionResult::Vote(Vote::ReadOnly);
+        }
+
+        match encode_rows::<W>(rows.changes) {
+            Ok(changes) => ExecutionResult::Executed(WriteSet {
+                conflict_retries: owner.conflict_retries,
+                changes,
+                locked_keys: rows.accessed_keys.into_iter().collect(),
+            }),
+            Err(error) => declined(error.to_string()),
         }
     }
 
@@ -251,8 +257,10 @@ impl<W: TableOperation> TransactionalTable<W> {
     /// This method is cancel safe: it has no side effects.
     pub async fn rows(&self) -> BTreeMap<String, W::Row> {
         let state = self.state.lock().await;
-        let rows = state.iter().flat_map(|state| &state.rows);
-        rows.map(|(key, (_, row))| (key.clone(), row.clone()))
+        state
+            .iter()
+            .flat_map(|state| &state.rows)
+            .map(|(key, (_, row))| (key.clone(), row.clone()))
             .collect()
     }
 }
@@ -267,11 +275,11 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
 
     async fn recover(&self, name: &str) -> Result<ParticipantLog, Failure> {
         let owner = format!("table {name:?}");
-        if self
+        let is_claimed = self
             .claim
             .get()
-            .is_none_or(|(_, current)| *current != owner)
-        {
+            .is_some_and(|(_, current)| *current == owner);
+        if !is_claimed {
             let journal = self.journal.claim(&owner).await?;
             // If the journal was already claimed under another name, `claim` has failed above.
             drop(self.claim.set((journal, owner)));
@@ -279,6 +287,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
 
         // Test with an empty write: after a failure, a journal can be readable but not writable.
         self.journal.write(WriteBatch::default()).await?;
+
         let mut guard = self.state.lock().await;
         let state = guard.insert(State::open::<W>(&self.journal).await?);
         Ok(state.log.state().clone())
@@ -308,11 +317,8 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
             released.as_mut().enable();
 
             let guard = self.state.lock().await;
-            match guard
-                .as_ref()
-                .ok_or_else(not_open)?
-                .execute(&owner, &operations)
-            {
+            let state = guard.as_ref().ok_or_else(not_open)?;
+            match state.execute(&owner, &operations) {
                 ExecutionResult::Executed(write_set) => break (guard, write_set),
                 ExecutionResult::Vote(Vote::ReadOnly) => {
                     drop(guard);
@@ -349,6 +355,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
         // Submit while holding the lock, so that writes reach the journal in execution order.
         let pending_write = self.journal.submit(batch).await?;
         drop(guard);
+
         pending_write.await?;
         Ok(Vote::Yes)
     }
@@ -365,15 +372,15 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
 
         if let Some((index, write_set)) = state.prepared.remove(record.id()) {
             batch.delete_range(PREPARED_KEYSPACE, index..=index);
-            write_set
-                .locked_keys
-                .iter()
-                .for_each(|key| drop(state.locks.remove(key)));
+            for key in &write_set.locked_keys {
+                state.locks.remove(key);
+            }
 
-            if matches!(
+            let is_committed = matches!(
                 record,
                 ParticipantRecord::Finished(_, BranchOutcome::Decided(Decision::Commit))
-            ) {
+            );
+            if is_committed {
                 state.apply::<W>(write_set.changes, &mut batch)?;
             }
         }
@@ -381,6 +388,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
         let pending_write = self.journal.submit(batch).await?;
         drop(guard);
         self.released.notify_waiters();
+
         Ok(pending_write.await?)
     }
 
