@@ -14,15 +14,18 @@ const EXAMPLE: &str = "as in `.then().charged()`";
 
 /// Replaces each invalid chain in `block` by its error. Call it before the attributes are removed.
 pub(crate) fn check(block: &mut ItemImpl, has_events: bool) {
-    let methods = block.items.iter().filter_map(|item| match item {
-        ImplItem::Fn(method) => Some(Method {
-            name: method.sig.ident.clone(),
-            is_outcome_handler: task::is_outcome_handler(method),
-        }),
-        _ => None,
-    });
+    let methods: Vec<_> = block
+        .items
+        .iter()
+        .filter_map(|item| match item {
+            ImplItem::Fn(method) => Some(Method {
+                name: method.sig.ident.clone(),
+                is_outcome_handler: task::is_outcome_handler(method),
+            }),
+            _ => None,
+        })
+        .collect();
 
-    let methods: Vec<_> = methods.collect();
     for item in &mut block.items {
         if let ImplItem::Fn(method) = item
             && let Some(context) = context_name(&method.sig)
@@ -79,7 +82,9 @@ impl Checker<'_> {
     /// Returns the error in the last call or the `.await` of `expression`.
     fn mistake(&self, expression: &Expr) -> Option<syn::Error> {
         if let Expr::Await(awaited) = expression {
-            after_start(&self.chain(&awaited.base)?)?;
+            let calls = self.chain(&awaited.base)?;
+            after_start(&calls)?;
+
             let text = format!(
                 "this starts after the commit, so a handler cannot wait for it: remove `.await`, \
                  and name the handler of the outcome, {EXAMPLE}"
@@ -105,18 +110,23 @@ impl Checker<'_> {
 
     fn outcome_mistake(&self, calls: &[&ExprMethodCall]) -> Option<String> {
         let name = &calls.last()?.method;
+
         // `cfg` can give several methods the same name.
         let namesakes = || self.methods.iter().filter(|method| method.name == *name);
         let is_outcome_handler = namesakes().any(|namesake| namesake.is_outcome_handler);
+
         match calls {
-            [then] if name == "then" => (!then.args.is_empty()).then(|| {
-                format!("`then` takes no argument: call the handler of the outcome, {EXAMPLE}")
-            }),
+            [then] if name == "then" && !then.args.is_empty() => Some(format!(
+                "`then` takes no argument: call the handler of the outcome, {EXAMPLE}"
+            )),
+            [_] if name == "then" => None,
             [_] if is_outcome_handler => Some(format!(
                 "the handler of an outcome follows `then`: write `.then().{name}(..)`"
             )),
             [then, _] if then.method == "then" && !is_outcome_handler => {
+                // The compiler reports a method that the block does not have.
                 namesakes().next()?;
+
                 Some(format!(
                     "`{name}` cannot take an outcome: it must be a `#[message]` with an argument \
                      whose type is spelled `Result<T, TaskError>`"
@@ -139,6 +149,7 @@ fn after_start<'c, 'e>(calls: &'c [&'e ExprMethodCall]) -> Option<&'c [&'e ExprM
 impl VisitMut for Checker<'_> {
     fn visit_expr_mut(&mut self, expression: &mut Expr) {
         visit_mut::visit_expr_mut(self, expression);
+
         if let Some(error) = self.mistake(expression) {
             // At the start of a statement, a macro with braces would end the expression.
             let error = error.into_compile_error();
@@ -147,7 +158,10 @@ impl VisitMut for Checker<'_> {
     }
 
     fn visit_pat_ident_mut(&mut self, pattern: &mut PatIdent) {
-        self.context.take_if(|name| **name == pattern.ident);
+        if self.context == Some(&pattern.ident) {
+            self.context = None;
+        }
+
         visit_mut::visit_pat_ident_mut(self, pattern);
     }
 }

@@ -69,8 +69,10 @@ fn parse_arguments(input: syn::parse::ParseStream<'_>) -> syn::Result<EntityArgu
         return Err(syn::Error::new(Span::call_site(), USAGE));
     };
 
-    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
-    if !(1..=30).contains(&name.value().len()) || !name.value().chars().all(is_allowed) {
+    let value = name.value();
+    let is_allowed =
+        |character: char| character.is_ascii_alphanumeric() || "-._".contains(character);
+    if !(1..=30).contains(&value.len()) || !value.chars().all(is_allowed) {
         let text = "the name must have 1 to 30 ASCII letters, digits, hyphens, dots or underscores";
         return Err(syn::Error::new_spanned(name, text));
     }
@@ -88,14 +90,14 @@ pub(crate) fn expand(arguments: TokenStream, item: &TokenStream) -> TokenStream 
 
     let mut errors = Errors::default();
     let arguments = errors.ok_or_record(parse_arguments.parse2(arguments));
+
     let has_events = arguments
         .as_ref()
-        .is_some_and(|argument| argument.event.is_some());
+        .is_some_and(|arguments| arguments.event.is_some());
     context_calls::check(&mut block, has_events);
 
     let renames = stored_as::take_arguments(&mut block, &mut errors);
     let marked = task::take_attributes(&mut block, &mut errors);
-
     let actor = parse::actor(
         BlockKind::Entity,
         Arguments::default(),
@@ -128,16 +130,17 @@ fn check(actor: &mut Actor, errors: &mut Errors) {
     }
 
     actor.messages.retain(|message| {
-        let text = if message
+        let takes_reply = message
             .inputs
             .iter()
-            .any(|input| matches!(input, Input::Reply(_)))
-        {
-            "the handler of an entity takes no `Reply`: return the reply instead"
-        } else if message
+            .any(|input| matches!(input, Input::Reply(_)));
+        let takes_step_error = message
             .arguments()
-            .any(|argument| types::ok_type(&argument.ty, "StepError").is_some())
-        {
+            .any(|argument| types::ok_type(&argument.ty, "StepError").is_some());
+
+        let text = if takes_reply {
+            "the handler of an entity takes no `Reply`: return the reply instead"
+        } else if takes_step_error {
             "an outcome has the type `Result<T, TaskError>`: replace `StepError`, which is the \
              error of one attempt"
         } else if message.method == "subscribe" || message.method == "call_command" {
@@ -158,6 +161,7 @@ fn take_trait_items(block: &mut ItemImpl, actor: &Actor) -> Vec<ImplItem> {
             ImplItem::Const(constant) => &constant.ident,
             _ => return false,
         };
+
         TRAIT_ITEMS.iter().any(|trait_item| name == trait_item)
             && actor.messages.iter().all(|message| message.method != *name)
     };
@@ -165,18 +169,27 @@ fn take_trait_items(block: &mut ItemImpl, actor: &Actor) -> Vec<ImplItem> {
     block.items.extract_if(.., is_trait_item).collect()
 }
 
-/// Returns the type of the reply, and whether the handler wraps it in a `Result` that fails it.
-fn reply_type(message: &Message) -> (TokenStream, bool) {
-    let ty = match &message.output {
-        Output::Unit => return (quote!(()), false),
-        Output::Result | Output::ConvertedResult(_) => return (quote!(()), true),
-        Output::Value(ty) => ty,
+/// What a handler returns.
+struct ReplyType {
+    /// The type of the reply.
+    ty: TokenStream,
+    /// Whether the handler wraps the reply in a `Result` whose error fails the command.
+    is_fallible: bool,
+}
+
+fn reply_type(message: &Message) -> ReplyType {
+    let (ty, is_fallible) = match &message.output {
+        Output::Unit => (quote!(()), false),
+        Output::Result | Output::ConvertedResult(_) => (quote!(()), true),
+        Output::Value(ty) => {
+            match types::ok_type(ty, "Failure").or_else(|| types::anyhow_ok_type(ty)) {
+                Some(reply) => (quote!(#reply), true),
+                None => (quote!(#ty), false),
+            }
+        }
     };
 
-    match types::ok_type(ty, "Failure").or_else(|| types::anyhow_ok_type(ty)) {
-        Some(reply) => (quote!(#reply), true),
-        None => (quote!(#ty), false),
-    }
+    ReplyType { ty, is_fallible }
 }
 
 fn generate(
@@ -192,33 +205,43 @@ fn generate(
     // The macro cannot see the visibility of the type, and only `pub` is valid for all of them.
     let public = parse_quote!(pub);
     let visibility = arguments.visibility.as_ref().unwrap_or(&public);
+
     let self_type = &actor.self_type;
     let calls = &actor.config.trait_name;
     let type_name = calls.to_string();
     let type_name = type_name.strip_suffix("Calls").unwrap_or_default();
     let command = format_ident!("{type_name}Command", span = calls.span());
-    let key = arguments
-        .key
-        .as_ref()
-        .map_or_else(|| quote!(::std::string::String), |it| quote!(#it));
+    let command_doc = format!("The commands of `{type_name}`.");
 
+    let key = match &arguments.key {
+        Some(key) => quote!(#key),
+        None => quote!(::std::string::String),
+    };
     let event = event_items(arguments);
     let handler_list = stored_as::handler_list(actor);
-    let context = Ident::new("_context", actor.span());
-    let handlers = actor.messages.iter();
-    let all = handlers
-        .clone()
+
+    // The commands are the handlers, followed by the tasks.
+    let commands = actor
+        .messages
+        .iter()
         .chain(tasks.iter().map(|task| &task.message));
-    let variants = all.clone().map(variant);
+    let variants = commands.clone().map(variant);
+    let names = commands.map(|message| name_arm(message, &command));
 
-    let arms = handlers.map(|handler| arm(actor, handler, &command, &context));
-    let arms = arms.chain(tasks.iter().map(|task| task.refusing_arm(&command)));
+    let context = Ident::new("_context", actor.span());
+    let arms = actor
+        .messages
+        .iter()
+        .map(|handler| arm(actor, handler, &command, &context))
+        .chain(tasks.iter().map(|task| task.refusing_arm(&command)));
+
     let calls_trait = calls_trait(actor, &command, visibility);
-    let names = all.map(|it| name_arm(it, &command));
-
-    let (task_items, task_traits) = task::generate(actor, tasks, &command, visibility);
+    let task::Generated {
+        items: task_items,
+        traits: task_traits,
+    } = task::generate(actor, tasks, &command, visibility);
     let reply_types = reply_types(actor, tasks);
-    let command_doc = format!("The commands of `{type_name}`.");
+
     quote_spanned! {actor.span()=>
         // First, so that the error for an argument of a task precedes those of serde.
         #task_traits
@@ -267,12 +290,14 @@ fn reply_types(actor: &Actor, tasks: &[Task]) -> TokenStream {
         quote!(#(#cfgs)* ::greenroom::durable::ReplyType::<#ty>::#function(#name, types);)
     };
 
-    let handlers = actor.messages.iter();
-    let handlers =
-        handlers.map(|handler| add(handler, &reply_type(handler).0, quote!(add_handler)));
+    let handlers = actor
+        .messages
+        .iter()
+        .map(|handler| add(handler, &reply_type(handler).ty, quote!(add_handler)));
     let tasks = tasks
         .iter()
         .map(|task| add(&task.message, &task.output, quote!(add_task)));
+
     quote! {
         #[inline]
         #[allow(unused, reason = "the trait is a fallback, and there may be no handlers")]
@@ -288,10 +313,12 @@ fn reply_types(actor: &Actor, tasks: &[Task]) -> TokenStream {
 fn calls_trait(actor: &Actor, command: &Ident, visibility: &Visibility) -> TokenStream {
     let self_type = &actor.self_type;
     let calls = &actor.config.trait_name;
-
-    let handlers = actor.messages.iter();
-    let methods = handlers.map(|handler| call_method(actor, handler, command));
+    let methods = actor
+        .messages
+        .iter()
+        .map(|handler| call_method(actor, handler, command));
     let calls_doc = format!("Methods that send a [`{command}`] as a call, a message or a timer.");
+
     quote_spanned! {actor.span()=>
         #[doc = #calls_doc]
         #[allow(dead_code, reason = "a handler may be unused")]
@@ -306,15 +333,13 @@ fn calls_trait(actor: &Actor, command: &Ident, visibility: &Visibility) -> Token
 
 /// Generates the event type, and `apply` for an entity that has no events.
 fn event_items(arguments: &EntityArguments) -> TokenStream {
-    arguments.event.as_ref().map_or_else(
-        || {
-            quote! {
-                type Event = ::greenroom::durable::NoEvents;
-                fn apply(_: &mut Self::State, event: &Self::Event) { match *event {} }
-            }
+    match &arguments.event {
+        Some(event) => quote!(type Event = #event;),
+        None => quote! {
+            type Event = ::greenroom::durable::NoEvents;
+            fn apply(_: &mut Self::State, event: &Self::Event) { match *event {} }
         },
-        |event| quote!(type Event = #event;),
-    )
+    }
 }
 
 fn name_arm(Message { cfgs, variant, .. }: &Message, command: &Ident) -> TokenStream {
@@ -339,8 +364,9 @@ fn variant(message: &Message) -> TokenStream {
         // Marking an argument as unused must not change the stored format.
         let bare = stored
             .strip_prefix('_')
-            .filter(|it| !names.iter().any(|other| other == it));
+            .filter(|bare| !names.iter().any(|other| other == bare));
         let stored = bare.unwrap_or(stored);
+
         let name = &argument.name;
         let ty = &argument.ty;
         quote!(#[serde(rename = #stored)] #name: #ty)
@@ -362,13 +388,17 @@ fn arm(actor: &Actor, message: &Message, command: &Ident, context: &Ident) -> To
         Input::Argument(argument) => &argument.name,
         Input::Context | Input::Reply(_) => context,
     });
+
     let maybe_await = message.is_async.then(|| quote!(.await));
-    let (reply_type, is_fallible) = reply_type(message);
+    let ReplyType {
+        ty: reply_type,
+        is_fallible,
+    } = reply_type(message);
     let maybe_try = is_fallible.then(|| quote!(?));
     let span = reply_type.span().resolved_at(actor.span());
-
     let this = Ident::new("self", actor.span());
     let reply = Ident::new("reply", actor.span());
+
     quote_spanned! {span=>
         #(#cfgs)*
         #command::#variant { #(#names),* } => {
@@ -393,10 +423,11 @@ fn call_method(actor: &Actor, message: &Message, command: &Ident) -> TokenStream
 
     let names: Vec<_> = message.arguments().map(|argument| &argument.name).collect();
     let types = message.arguments().map(|argument| &argument.ty);
+    let reply_type = reply_type(message).ty;
 
-    let (reply_type, _) = reply_type(message);
     let default_doc = format!("Sends the command `{variant}`.");
     let default_doc = docs.is_empty().then(|| quote!(#[doc = #default_doc]));
+
     quote_spanned! {actor.span()=>
         #(#docs)*
         #default_doc

@@ -31,7 +31,13 @@ impl Errors {
 
     /// Returns the value of `result`, or records its error and returns `None`.
     pub(crate) fn ok_or_record<T>(&mut self, result: syn::Result<T>) -> Option<T> {
-        result.map_err(|error| self.push(error)).ok()
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.push(error);
+                None
+            }
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -46,9 +46,11 @@ fn is_stored_as(argument: &Meta) -> bool {
 
 fn parse(argument: &Meta) -> syn::Result<Ident> {
     let usage = "expected the former name of the method: `stored_as = \"expire\"`";
-    let value = argument.require_name_value();
-    let text = value.and_then(|value| syn::parse2::<LitStr>(value.value.to_token_stream()));
-    text.and_then(|text| text.parse_with(Ident::parse_any))
+
+    argument
+        .require_name_value()
+        .and_then(|pair| syn::parse2::<LitStr>(pair.value.to_token_stream()))
+        .and_then(|text| text.parse_with(Ident::parse_any))
         .map_err(|_| syn::Error::new_spanned(argument, usage))
 }
 
@@ -88,5 +90,6 @@ pub(crate) fn handler_list(actor: &Actor) -> TokenStream {
         let name = message.stored_name();
         quote!(#(#cfgs)* #name)
     });
+
     quote!(const HANDLERS: &'static [&'static str] = &[#(#names),*];)
 }

@@ -24,8 +24,9 @@ const ARGUMENTS: [&str; 6] = [
 /// The arguments of a `#[task]`, by name.
 type TaskArguments = Vec<(Ident, Expr)>;
 
+/// A `#[task]` method.
 pub(crate) struct Task {
-    /// Its context is the argument of type `Task`.
+    /// The method, parsed like a handler. Its argument of type `Task` is an `Input::Context`.
     pub(crate) message: Message,
     arguments: TaskArguments,
     pub(crate) output: Box<Type>,
@@ -83,7 +84,7 @@ fn parse_arguments(attribute: &Attribute, errors: &mut Errors) -> TaskArguments 
             return Err(meta.error(text));
         }
 
-        if arguments.iter().any(|(it, _)| it == name) {
+        if arguments.iter().any(|(other, _)| other == name) {
             return Err(meta.error(format!("`{name}` is specified more than once")));
         }
 
@@ -93,8 +94,13 @@ fn parse_arguments(attribute: &Attribute, errors: &mut Errors) -> TaskArguments 
         Ok(())
     });
 
-    let has = |name| arguments.iter().any(|(it, _)| it == name);
-    if errors.ok_or_record(parsed).is_some() && has("max_per_key") && !has("key") {
+    if let Err(error) = parsed {
+        errors.push(error);
+        return arguments;
+    }
+
+    let has = |name| arguments.iter().any(|(argument, _)| argument == name);
+    if has("max_per_key") && !has("key") {
         let text = "`max_per_key` needs a key from the task's arguments: add `key = tenant`";
         errors.push_spanned(attribute, text);
     }
@@ -120,13 +126,15 @@ fn check_value(name: &Ident, value: &Expr) -> syn::Result<()> {
 
 /// Reports any receiver but `&self`, and returns whether it is valid.
 fn check_receiver(signature: &Signature, errors: &mut Errors) -> bool {
-    let is_shared = signature.receiver().is_some_and(|it| match &it.kind {
-        ReceiverKind::Reference(_, _, mutability) => mutability.is_none(),
-        ReceiverKind::Typed(_, ty) => {
-            matches!(&**ty, Type::Reference(it) if it.mutability.is_none())
-        }
-        _ => false,
-    });
+    let is_shared = signature
+        .receiver()
+        .is_some_and(|receiver| match &receiver.kind {
+            ReceiverKind::Reference(_, _, mutability) => mutability.is_none(),
+            ReceiverKind::Typed(_, ty) => {
+                matches!(&**ty, Type::Reference(reference) if reference.mutability.is_none())
+            }
+            _ => false,
+        });
 
     if !is_shared {
         let text = "a task takes `&self`, because each attempt runs on a new instance: to keep a \
@@ -154,17 +162,18 @@ pub(crate) fn extract(
         };
 
         let mut message = actor.messages.remove(index);
+        let takes_context = message
+            .inputs
+            .iter()
+            .any(|input| matches!(input, Input::Context));
+        let takes_task = message.inputs.iter().any(is_task);
+        let ends_with_task = message.inputs.last().is_some_and(is_task);
+
         let text = match &message.output {
-            _ if message
-                .inputs
-                .iter()
-                .any(|input| matches!(input, Input::Context)) =>
-            {
+            _ if takes_context => {
                 "a task runs outside its entity and has no context: pass it what it needs"
             }
-            _ if message.inputs.iter().any(is_task)
-                && !message.inputs.last().is_some_and(is_task) =>
-            {
+            _ if takes_task && !ends_with_task => {
                 "`Task` must be the last argument; if this is a type of your own, import it under \
                  another name"
             }
@@ -193,23 +202,26 @@ pub(crate) fn extract(
 }
 
 fn is_task(input: &Input) -> bool {
-    matches!(input, Input::Argument(it) if types::is_named(&it.ty, "Task"))
+    matches!(input, Input::Argument(argument) if types::is_named(&argument.ty, "Task"))
 }
 
 /// Returns whether `method`, which still has its attributes, can follow `then`.
 pub(crate) fn is_outcome_handler(method: &ImplItemFn) -> bool {
     method.attrs.iter().any(parse::is_message)
-        && parse::typed_inputs(&method.sig).any(|it| types::ok_type(&it.ty, "TaskError").is_some())
+        && parse::typed_inputs(&method.sig)
+            .any(|input| types::ok_type(&input.ty, "TaskError").is_some())
 }
 
 /// Returns the name of the argument of type `Result<T, TaskError>`, and `T`.
 fn outcome_of(message: &Message) -> Option<(&Ident, &Type)> {
-    let mut arguments = message.arguments();
-    arguments
-        .find_map(|argument| Some((&argument.name, types::ok_type(&argument.ty, "TaskError")?)))
+    message.arguments().find_map(|argument| {
+        let value = types::ok_type(&argument.ty, "TaskError")?;
+        Some((&argument.name, value))
+    })
 }
 
 impl Task {
+    /// Generates the arm of `dispatch` that fails if the task is sent as a command.
     pub(crate) fn refusing_arm(&self, command: &Ident) -> TokenStream {
         let Message {
             cfgs,
@@ -260,7 +272,7 @@ impl Task {
             ..
         } = &self.message;
 
-        let [entity, task] = ["entity", "task"].map(|it| Ident::new(it, actor.span()));
+        let [entity, task] = ["entity", "task"].map(|name| Ident::new(name, actor.span()));
         let names = self.message.arguments().map(|argument| &argument.name);
         let inputs = inputs.iter().map(|input| match input {
             Input::Argument(argument) => &argument.name,
@@ -290,21 +302,21 @@ impl Task {
         let entity = &actor.self_type;
         let output = &self.output;
         let kind = self.message.stored_name();
-
         let (names, types): (Vec<_>, Vec<_>) = self
             .message
             .arguments()
             .map(|argument| (&argument.name, &argument.ty))
             .unzip();
-        let key = self.arguments.iter().find(|(name, _)| name == "key");
-        let key = key.map_or_else(
-            || quote!(""),
-            |(_, it)| quote!(&::std::string::ToString::to_string(&(#it))),
-        );
+
+        let key = match self.arguments.iter().find(|(name, _)| name == "key") {
+            Some((_, key)) => quote!(&::std::string::ToString::to_string(&(#key))),
+            None => quote!(""),
+        };
 
         let value = quote_spanned! {output.span().resolved_at(actor.span())=>
             <#output as ::greenroom::durable::TaskResult>::Value
         };
+
         quote_spanned! {actor.span()=>
             #(#docs)* #(#cfgs)*
             fn #method(self #(, #names: #types)*)
@@ -333,10 +345,12 @@ fn outcome_handler(
         ..
     } = message;
 
-    let others = message
+    let (names, types): (Vec<_>, Vec<_>) = message
         .arguments()
-        .filter(|argument| argument.name != *outcome);
-    let (names, types): (Vec<_>, Vec<_>) = others.map(|it| (&it.name, &it.ty)).unzip();
+        .filter(|argument| argument.name != *outcome)
+        .map(|argument| (&argument.name, &argument.ty))
+        .unzip();
+
     let method = quote_spanned! {actor.span()=>
         #(#docs)* #(#cfgs)*
         fn #method(self #(, #names: #types)*) where __R: ::greenroom::durable::Yields<#value> {
@@ -350,19 +364,31 @@ fn outcome_handler(
     let arm = quote_spanned! {actor.span()=>
         #(#cfgs)* #command::#variant { #outcome: argument, .. } => *argument = outcome.decode()?,
     };
+
     Some((method, arm))
 }
 
-/// Returns the items for `DurableEntity`, and the traits that start tasks and name handlers.
+/// The code that is generated for tasks and their outcomes.
+#[derive(Default)]
+pub(crate) struct Generated {
+    /// The items for the implementation of `DurableEntity`.
+    pub(crate) items: TokenStream,
+    /// The traits whose methods start tasks and name the handlers of outcomes.
+    pub(crate) traits: TokenStream,
+}
+
 pub(crate) fn generate(
     actor: &Actor,
     tasks: &[Task],
     command: &Ident,
     visibility: &Visibility,
-) -> (TokenStream, TokenStream) {
-    let (mut items, mut traits) = generate_outcomes(actor, command, visibility);
+) -> Generated {
+    let Generated {
+        mut items,
+        mut traits,
+    } = generate_outcomes(actor, command, visibility);
     if tasks.is_empty() {
-        return (items, traits);
+        return Generated { items, traits };
     }
 
     let entity = &actor.self_type;
@@ -390,7 +416,6 @@ pub(crate) fn generate(
 
     let target = quote!(::greenroom::durable::NewTask<'a, #entity>);
     traits.extend(tasks.iter().flat_map(Task::argument_checks));
-
     traits.extend(quote_spanned! {actor.span()=>
         /// Methods that start a task.
         #[allow(dead_code, missing_docs, clippy::wrong_self_convention, reason = "generated")]
@@ -410,22 +435,17 @@ pub(crate) fn generate(
         };
     });
 
-    (items, traits)
+    Generated { items, traits }
 }
 
-fn generate_outcomes(
-    actor: &Actor,
-    command: &Ident,
-    visibility: &Visibility,
-) -> (TokenStream, TokenStream) {
-    let handlers = actor
+fn generate_outcomes(actor: &Actor, command: &Ident, visibility: &Visibility) -> Generated {
+    let (methods, arms): (Vec<_>, Vec<_>) = actor
         .messages
         .iter()
-        .filter_map(|message| outcome_handler(actor, message, command));
-
-    let (methods, arms): (Vec<_>, Vec<_>) = handlers.unzip();
+        .filter_map(|message| outcome_handler(actor, message, command))
+        .unzip();
     if methods.is_empty() {
-        return Default::default();
+        return Generated::default();
     }
 
     let entity = &actor.self_type;
@@ -455,7 +475,7 @@ fn generate_outcomes(
         impl<'a, __R> #name<'a, __R> for #target {}
     };
 
-    (items, traits)
+    Generated { items, traits }
 }
 
 fn trait_name(command: &Ident, suffix: &str) -> Ident {

@@ -11,6 +11,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let self_type = &actor.self_type;
     let name = &actor.config.enum_name;
     let (parameters, arguments, bounds) = actor.generics.split_for_impl();
+
     let handle = handle(actor);
     let describe = describe(actor);
 
@@ -21,8 +22,8 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             }
         )
     });
-
     let hooks = actor.hooks.iter().map(|hook| expand_hook(actor, hook));
+
     quote_spanned! {actor.span()=>
         #[automatically_derived]
         #[allow(deprecated, reason = "generated code also dispatches to deprecated methods")]
@@ -61,7 +62,6 @@ fn handle(actor: &Actor) -> TokenStream {
 fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
     let span = actor.span();
     let name = &actor.config.enum_name;
-
     let Message {
         cfgs,
         method,
@@ -73,8 +73,8 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
     let bindings: Vec<Ident> = (0..message.arguments().count())
         .map(|index| format_ident!("_{index}", span = span))
         .collect();
-    let mut remaining = bindings.iter();
 
+    let mut remaining = bindings.iter();
     let call_args = message.inputs.iter().filter_map(|input| match input {
         Input::Context => Some(context),
         Input::Reply(_) => Some(&reply),
@@ -82,12 +82,13 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
     });
     let maybe_await = message.is_async.then(|| quote_spanned!(span=> .await));
     let call = quote_spanned!(span=> Self::#method(self, #(#call_args),*) #maybe_await);
+
     let fields: Vec<&Ident> = bindings
         .iter()
         .chain(message.reply_type().map(|_| &reply))
         .collect();
-
     let fields = (!fields.is_empty()).then(|| quote!((#(#fields),*)));
+
     let body = match &message.output {
         Output::Unit => quote_spanned!(span=> #call; ::core::result::Result::Ok(())),
         Output::Result => call,
@@ -114,8 +115,8 @@ fn describe(actor: &Actor) -> TokenStream {
         let text = variant.to_string();
         quote!(#(#cfgs)* #name::#variant { .. } => #text,)
     });
-
     let phantom = phantom::arm(actor);
+
     quote_spanned! {actor.span()=>
         fn describe(message: &Self::Msg) -> &'static str {
             match *message {
@@ -147,6 +148,7 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
         HookInput::Context => &context,
         HookInput::Event => &event,
     });
+
     let maybe_await = hook.is_async.then(|| quote_spanned!(span=> .await));
     let call = quote_spanned!(span=> Self::#method(self, #(#call_args),*) #maybe_await);
     let result = match hook.result {
@@ -154,7 +156,7 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
         None => quote_spanned!(span=> #call; ::core::result::Result::Ok(())),
     };
 
-    let signature = match kind {
+    let function = match kind {
         HookKind::Supervision => quote_spanned! {span=>
             fn supervision() -> ::greenroom::supervision::Strategy { Self::#method() }
         },
@@ -180,5 +182,5 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
         },
     };
 
-    quote!(#(#cfgs)* #signature)
+    quote!(#(#cfgs)* #function)
 }

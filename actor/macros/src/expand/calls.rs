@@ -17,6 +17,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let name = &config.enum_name;
     let generics = &actor.generics;
     let (_, arguments, bounds) = generics.split_for_impl();
+
     let doc = format!("Methods that send a [`{name}`] to an actor reference or a pool.");
     let methods = actor.messages.iter().map(|message| method(actor, message));
 
@@ -24,8 +25,8 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let mut with_target = generics.clone();
     let bound = quote!(::greenroom::Target<Msg = #name #arguments> + ?::core::marker::Sized);
     with_target.params.push(syn::parse_quote!(#target: #bound));
-
     let (parameters, _, _) = with_target.split_for_impl();
+
     quote_spanned! {span=>
         #[doc = #doc]
         #[allow(dead_code, reason = "a message may be sent without its call method")]
@@ -92,26 +93,26 @@ fn message_constructor(actor: &Actor, message: &Message, names: &[&Ident]) -> To
     let reply = message.reply_type().map(|_| Ident::new("reply", span));
     let comma = reply.as_ref().map(|_| Token![,](span));
 
-    let (source, arguments): (_, Vec<_>) = if message.idempotent {
-        let clones = message.arguments().map(|argument| {
-            let type_span = argument.ty.span();
-            let name = &argument.name;
-            quote_spanned!(type_span.resolved_at(span)=> ::core::clone::Clone::clone(#name))
-        });
-        (quote_spanned!(span=> arguments.as_ref()?), clones.collect())
+    let source;
+    let mut fields: Vec<TokenStream>;
+    if message.idempotent {
+        source = quote_spanned!(span=> arguments.as_ref()?);
+        fields = message
+            .arguments()
+            .map(|argument| {
+                let type_span = argument.ty.span();
+                let name = &argument.name;
+                quote_spanned!(type_span.resolved_at(span)=> ::core::clone::Clone::clone(#name))
+            })
+            .collect();
     } else {
-        (
-            quote_spanned!(span=> arguments.take()?),
-            names.iter().map(|name| quote!(#name)).collect(),
-        )
-    };
+        source = quote_spanned!(span=> arguments.take()?);
+        fields = names.iter().map(|name| quote!(#name)).collect();
+    }
 
-    let fields: Vec<_> = arguments
-        .into_iter()
-        .chain(reply.iter().map(|reply| quote!(#reply)))
-        .collect();
-
+    fields.extend(reply.iter().map(|reply| quote!(#reply)));
     let fields = (!fields.is_empty()).then(|| quote!((#(#fields),*)));
+
     quote_spanned! {span=>
         |arguments #comma #reply| {
             let (#(#names,)*) = #source;
@@ -122,13 +123,12 @@ fn message_constructor(actor: &Actor, message: &Message, names: &[&Ident]) -> To
 
 /// Returns a name for the target's type parameter that does not collide with the actor's generics.
 fn unused_type_param(actor: &Actor) -> Ident {
+    let generics = &actor.generics;
     let is_taken = |name: &Ident| {
-        actor
-            .generics
+        generics
             .type_params()
             .any(|parameter| parameter.ident == *name)
-            || actor
-                .generics
+            || generics
                 .const_params()
                 .any(|parameter| parameter.ident == *name)
     };

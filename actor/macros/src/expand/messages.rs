@@ -27,7 +27,8 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
 
     let upgrade_from = &config.upgrade_from;
     let downgrade_to = &config.downgrade_to;
-    let versions = (!upgrade_from.is_empty() || !downgrade_to.is_empty()).then(|| {
+    let has_versions = !upgrade_from.is_empty() || !downgrade_to.is_empty();
+    let versions = has_versions.then(|| {
         quote! {
             fn versions(versions: &mut ::greenroom::remote::Versions<Self>) {
                 #(versions.upgrade_from::<#upgrade_from>();)*
@@ -63,12 +64,14 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
 fn variant(actor: &Actor, message: &Message) -> TokenStream {
     let Message { cfgs, variant, .. } = message;
     let docs = docs(message, &default_doc(actor, message));
+
     let arguments = message.arguments().map(|argument| &argument.ty);
     let reply = message
         .reply_type()
         .map(|reply_type| quote!(::greenroom::Reply<#reply_type>));
     let fields: Vec<_> = arguments.map(|ty| quote!(#ty)).chain(reply).collect();
     let fields = (!fields.is_empty()).then(|| quote!((#(#fields),*)));
+
     quote!(#(#docs)* #(#cfgs)* #variant #fields)
 }
 

@@ -36,8 +36,8 @@ pub(crate) fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let generated = actor.map(|actor| {
         let messages = messages::expand(&actor);
         let calls = calls::expand(&actor);
-        let actor = actor::expand(&actor);
-        quote!(#messages #actor #calls)
+        let actor_impl = actor::expand(&actor);
+        quote!(#messages #actor_impl #calls)
     });
 
     let errors = errors.to_tokens();
@@ -60,5 +60,6 @@ fn docs(message: &Message, default_doc: &str) -> Vec<Attribute> {
     if message.docs.is_empty() {
         return vec![syn::parse_quote!(#[doc = #default_doc])];
     }
+
     message.docs.clone()
 }

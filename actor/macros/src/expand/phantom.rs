@@ -5,7 +5,7 @@ use quote::{quote, quote_spanned};
 use syn::Path;
 use syn::visit::{self, Visit};
 
-use crate::model::Actor;
+use crate::model::{Actor, Message};
 
 /// Generates the variant if one is needed. A `match` on the enum by value can omit it.
 pub(super) fn variant(actor: &Actor) -> Option<TokenStream> {
@@ -27,27 +27,32 @@ pub(super) fn variant(actor: &Actor) -> Option<TokenStream> {
 /// Generates the variant's match arm, which is required when the enum is matched behind a
 /// reference.
 pub(super) fn arm(actor: &Actor) -> Option<TokenStream> {
+    if unused_type_params(actor).is_empty() {
+        return None;
+    }
+
     let name = &actor.config.enum_name;
-    (!unused_type_params(actor).is_empty())
-        .then(|| quote_spanned!(actor.span()=> #name::__Phantom(ref never, _) => match *never {},))
+    Some(quote_spanned!(actor.span()=> #name::__Phantom(ref never, _) => match *never {},))
 }
 
 fn unused_type_params(actor: &Actor) -> Vec<&Ident> {
-    let mut roots = PathRoots(Vec::new());
     // Ignore conditional messages, because `cfg` may remove them.
-    for message in actor
+    let unconditional = actor
         .messages
         .iter()
-        .filter(|message| message.cfgs.is_empty())
-    {
-        message.types().for_each(|ty| roots.visit_type(ty));
+        .filter(|message| message.cfgs.is_empty());
+
+    let mut roots = PathRoots(Vec::new());
+    for ty in unconditional.flat_map(Message::types) {
+        roots.visit_type(ty);
     }
 
-    let parameters = actor
+    actor
         .generics
         .type_params()
-        .map(|parameter| &parameter.ident);
-    parameters.filter(|name| !roots.0.contains(name)).collect()
+        .map(|parameter| &parameter.ident)
+        .filter(|name| !roots.0.contains(name))
+        .collect()
 }
 
 /// The first segment of each path in a type. This includes every type parameter that the type uses.

@@ -14,6 +14,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let mut variants = Vec::new();
     let mut reads = Vec::new();
     let mut writes = Vec::new();
+
     for (index, message) in (0_u32..).zip(&actor.messages) {
         let Message { cfgs, variant, .. } = message;
         let (keys, types): (Vec<_>, Vec<_>) = fields(message).into_iter().unzip();
@@ -23,9 +24,10 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             .map(|position| format_ident!("field{position}"))
             .collect();
         let tuple = (count > 0).then(|| quote!((#(#fields),*)));
-        variants.push(quote!(#(#cfgs)* #variant { #(#[serde(rename = #keys)] #fields: #types),* }));
 
+        variants.push(quote!(#(#cfgs)* #variant { #(#[serde(rename = #keys)] #fields: #types),* }));
         reads.push(quote!(#(#cfgs)* __Named::#variant { #(#fields),* } => Self::#variant #tuple));
+
         let borrowed = (count > 0).then(|| quote!((#(ref #fields),*)));
         writes.push(quote! {
             #(#cfgs)*
@@ -39,6 +41,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
 
     let serde = quote!(::greenroom::remote::serde);
     let result = quote!(::core::result::Result);
+
     quote! {
         #[automatically_derived]
         impl #serde::Serialize for #name {

@@ -52,17 +52,19 @@ pub(crate) const RESERVED: &[&str] = &[
 pub(crate) fn variant(method: &Ident) -> syn::Result<Ident> {
     let snake_case = method.unraw().to_string();
     let name: String = snake_case.split('_').map(capitalize).collect();
-    syn::parse_str::<Ident>(&name)
-        .map(|_| Ident::new(&name, method.span()))
-        .map_err(|_| {
-            let text = format!("cannot derive a variant name from `{method}`: rename the method");
-            syn::Error::new(method.span(), text)
-        })
+
+    if syn::parse_str::<Ident>(&name).is_err() {
+        let text = format!("cannot derive a variant name from `{method}`: rename the method");
+        return Err(syn::Error::new(method.span(), text));
+    }
+
+    Ok(Ident::new(&name, method.span()))
 }
 
 fn capitalize(word: &str) -> String {
     let mut chars = word.chars();
-    chars.next().map_or_else(String::new, |first| {
-        first.to_uppercase().chain(chars).collect()
-    })
+    match chars.next() {
+        Some(first) => first.to_uppercase().chain(chars).collect(),
+        None => String::new(),
+    }
 }

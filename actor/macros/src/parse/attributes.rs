@@ -59,7 +59,7 @@ pub(super) fn take_role(attributes: &mut Vec<Attribute>, errors: &mut Errors) ->
 
 /// Reports and removes a `#[task]` on a method of an actor.
 pub(super) fn reject_task(attributes: &mut Vec<Attribute>, errors: &mut Errors) {
-    for attribute in attributes.extract_if(.., |it| it.path().is_ident("task")) {
+    for attribute in attributes.extract_if(.., |attribute| attribute.path().is_ident("task")) {
         let text = "`#[task]` requires an `#[entity]` block, because tasks are stored: in an \
                     actor, pass the future to `ctx.pipe_to_self`";
         errors.push_spanned(attribute, text);

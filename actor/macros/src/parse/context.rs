@@ -39,6 +39,7 @@ pub(super) fn check(method: &mut ImplItemFn, kind: BlockKind, errors: &mut Error
             _ => continue,
         };
 
-        errors.push_spanned(std::mem::replace(&mut *input.ty, expected), text);
+        let found = std::mem::replace(&mut *input.ty, expected);
+        errors.push_spanned(found, text);
     }
 }

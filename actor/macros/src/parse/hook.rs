@@ -21,6 +21,7 @@ pub(super) fn parse(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) ->
     };
 
     let result = is_fallible(method, kind, &mut method_errors).then(|| method.sig.output.span());
+
     if !method_errors.is_empty() {
         errors.append(method_errors);
         return None;
@@ -100,18 +101,17 @@ fn is_fallible(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> bool
         return false;
     };
 
-    match kind {
-        HookKind::Supervision => false,
-        _ if types::is_unit(output) => false,
-        HookKind::Started | HookKind::Signal | HookKind::Stopped => {
-            if !types::is_result(output) {
-                let text = format!(
-                    "`#[{}]` must return `()`, `ActorResult` or another `Result<(), E>`",
-                    kind.name()
-                );
-                errors.push_spanned(output, text);
-            }
-            true
-        }
+    if kind == HookKind::Supervision || types::is_unit(output) {
+        return false;
     }
+
+    if !types::is_result(output) {
+        let text = format!(
+            "`#[{}]` must return `()`, `ActorResult` or another `Result<(), E>`",
+            kind.name()
+        );
+        errors.push_spanned(output, text);
+    }
+
+    true
 }

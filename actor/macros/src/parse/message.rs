@@ -24,7 +24,7 @@ pub(super) fn parse(
 
     let variant = method_errors.ok_or_record(names::variant(&method.sig.ident));
     let inputs = inputs(method, self_type, &mut method_errors);
-    let output = output(method, options.tell, &inputs, self_type, &mut method_errors);
+    let output = output(method, options, &inputs, self_type, &mut method_errors);
 
     if !method_errors.is_empty() {
         errors.append(method_errors);
@@ -73,12 +73,8 @@ fn inputs(method: &ImplItemFn, self_type: &Type, errors: &mut Errors) -> Vec<Inp
                 errors.push_spanned(input, "a handler can take only one `Reply`");
             }
 
-            inputs.push(Input::Reply(owned_type(
-                reply_type,
-                TypePosition::Reply,
-                self_type,
-                errors,
-            )));
+            let reply_type = owned_type(reply_type, TypePosition::Reply, self_type, errors);
+            inputs.push(Input::Reply(reply_type));
         } else {
             inputs.extend(argument(input, self_type, errors).map(Input::Argument));
         }
@@ -119,13 +115,13 @@ fn argument(input: &PatType, self_type: &Type, errors: &mut Errors) -> Option<Ar
 
 fn output(
     method: &ImplItemFn,
-    is_tell: bool,
+    options: MessageOptions,
     inputs: &[Input],
     self_type: &Type,
     errors: &mut Errors,
 ) -> Output {
     let takes_reply = inputs.iter().any(|input| matches!(input, Input::Reply(_)));
-    if is_tell && takes_reply {
+    if options.tell && takes_reply {
         let text = "a handler that takes a `Reply` is an ask: remove `tell` or the `Reply`";
         errors.push_spanned(&method.sig.ident, text);
     }
@@ -133,6 +129,7 @@ fn output(
     let ReturnType::Type(_, ty) = &method.sig.output else {
         return Output::Unit;
     };
+
     if types::is_unit(ty) {
         return Output::Unit;
     }
@@ -141,11 +138,12 @@ fn output(
         return Output::Result;
     }
 
-    if is_tell || takes_reply {
+    if options.tell || takes_reply {
         if !types::is_result(ty) {
-            let subject = match takes_reply {
-                true => "a handler that takes a `Reply`",
-                false => "a `#[message(tell)]` handler",
+            let subject = if takes_reply {
+                "a handler that takes a `Reply`"
+            } else {
+                "a `#[message(tell)]` handler"
             };
             let text =
                 format!("{subject} must return `()`, `ActorResult` or another `Result<(), E>`");

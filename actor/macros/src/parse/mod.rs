@@ -46,6 +46,7 @@ pub(crate) fn block(item: TokenStream) -> Result<ItemImpl, (TokenStream, syn::Er
                 return Ok(block);
             };
 
+            // The marker attributes would each report another error if they stayed in the block.
             for item in &mut block.items {
                 if let Some(attributes) = attributes_mut(item) {
                     attributes::take_role(attributes, &mut Errors::default());
@@ -71,6 +72,7 @@ pub(crate) fn actor(
 ) -> Option<Actor> {
     let mut messages = Vec::new();
     let mut hooks = Vec::new();
+
     for item in &mut block.items {
         let Some(attributes) = attributes_mut(item) else {
             continue;
@@ -108,6 +110,7 @@ pub(crate) fn actor(
 
     let generics = generics(block, errors)?;
     let config = resolve_config(arguments, block, errors)?;
+
     Some(Actor {
         self_type: (*block.self_ty).clone(),
         generics,
@@ -171,10 +174,19 @@ fn resolve_config(
     let with_suffix = |suffix: &str| Ident::new(&format!("{}{suffix}", name.unraw()), span);
 
     let versions = arguments.upgrade_from.iter().chain(&arguments.downgrade_to);
-    if let (None, Some(version)) = (&arguments.remote, versions.last()) {
+    if arguments.remote.is_none()
+        && let Some(version) = versions.last()
+    {
         let text = "`upgrade_from` and `downgrade_to` require a remote name: \
                     add `remote = \"name@2\"`";
         errors.push_spanned(version, text);
+    }
+
+    let mut remote = arguments.remote;
+    if let Some(name) = &remote
+        && !check_remote(name, block, errors)
+    {
+        remote = None;
     }
 
     Some(ActorConfig {
@@ -182,9 +194,7 @@ fn resolve_config(
         enum_name: arguments.enum_name.unwrap_or_else(|| with_suffix("Msg")),
         trait_name: arguments.trait_name.unwrap_or_else(|| with_suffix("Calls")),
         derive: arguments.derive,
-        remote: arguments
-            .remote
-            .filter(|name| check_remote(name, block, errors)),
+        remote,
         upgrade_from: arguments.upgrade_from,
         downgrade_to: arguments.downgrade_to,
         is_untraced: arguments.is_untraced,
@@ -224,26 +234,37 @@ fn generics(block: &ItemImpl, errors: &mut Errors) -> Option<Generics> {
     Some(generics)
 }
 
+/// A method that a check for duplicates has accepted.
+struct Seen<K> {
+    /// What must be unique: the variant of a message, or the kind of a hook.
+    key: K,
+    method: Ident,
+    has_cfg: bool,
+}
+
 /// Reports and removes messages whose variant name is already in use. If both messages have `cfg`
 /// attributes, the check is left to the compiler.
 fn remove_duplicate_variants(messages: &mut Vec<Message>, errors: &mut Errors) {
-    let mut seen: Vec<(Ident, Ident, bool)> = Vec::new();
+    let mut seen: Vec<Seen<Ident>> = Vec::new();
     messages.retain(|message| {
-        let conditional = !message.cfgs.is_empty();
-        let duplicate = seen.iter().find(|(variant, _, other_conditional)| {
-            *variant == message.variant && !(conditional && *other_conditional)
-        });
-        if let Some((variant, other, _)) = duplicate {
+        let has_cfg = !message.cfgs.is_empty();
+        let duplicate = seen
+            .iter()
+            .find(|other| other.key == message.variant && !(has_cfg && other.has_cfg));
+        if let Some(other) = duplicate {
             let text = format!(
-                "`{}` and `{other}` both map to the variant `{variant}`: rename one of the \
-                 methods",
-                message.method
+                "`{}` and `{}` both map to the variant `{}`: rename one of the methods",
+                message.method, other.method, other.key
             );
             errors.push_spanned(&message.method, text);
             return false;
         }
 
-        seen.push((message.variant.clone(), message.method.clone(), conditional));
+        seen.push(Seen {
+            key: message.variant.clone(),
+            method: message.method.clone(),
+            has_cfg,
+        });
         true
     });
 }
@@ -251,22 +272,27 @@ fn remove_duplicate_variants(messages: &mut Vec<Message>, errors: &mut Errors) {
 /// Reports and removes hooks of a kind that is already defined. If both hooks have `cfg`
 /// attributes, the check is left to the compiler.
 fn remove_duplicate_hooks(hooks: &mut Vec<Hook>, errors: &mut Errors) {
-    let mut seen: Vec<(HookKind, Ident, bool)> = Vec::new();
+    let mut seen: Vec<Seen<HookKind>> = Vec::new();
     hooks.retain(|hook| {
-        let conditional = !hook.cfgs.is_empty();
-        let duplicate = seen.iter().find(|(kind, _, other_conditional)| {
-            *kind == hook.kind && !(conditional && *other_conditional)
-        });
-        if let Some((kind, other, _)) = duplicate {
+        let has_cfg = !hook.cfgs.is_empty();
+        let duplicate = seen
+            .iter()
+            .find(|other| other.key == hook.kind && !(has_cfg && other.has_cfg));
+        if let Some(other) = duplicate {
             let text = format!(
-                "an actor can have only one `#[{}]` hook, and `{other}` is already marked as one",
-                kind.name()
+                "an actor can have only one `#[{}]` hook, and `{}` is already marked as one",
+                hook.kind.name(),
+                other.method
             );
             errors.push_spanned(&hook.method, text);
             return false;
         }
 
-        seen.push((hook.kind, hook.method.clone(), conditional));
+        seen.push(Seen {
+            key: hook.kind,
+            method: hook.method.clone(),
+            has_cfg,
+        });
         true
     });
 }

@@ -29,30 +29,18 @@ pub(super) fn check(method: &ImplItemFn, errors: &mut Errors) {
         errors.push(error);
     }
 
-    let (generics, text) = if signature.generics.type_params().next().is_some()
-        || signature.generics.const_params().next().is_some()
-    {
+    let generics = &signature.generics;
+    if generics.type_params().next().is_some() || generics.const_params().next().is_some() {
         let text = "a handler or hook cannot be generic: use a concrete type or a \
                     `Box<dyn Trait>`, or make the actor generic";
-        (Some(&signature.generics), text)
-    } else {
+        errors.push_spanned(generics, text);
+    } else if generics.lifetimes().next().is_some() {
         let text = "a handler or hook cannot have lifetime parameters, because messages are queued \
                     and cannot borrow: remove the lifetime";
-        (
-            signature
-                .generics
-                .lifetimes()
-                .next()
-                .map(|_| &signature.generics),
-            text,
-        )
-    };
-
-    if let Some(generics) = generics {
         errors.push_spanned(generics, text);
     }
 
-    if let Some(clause) = &signature.generics.where_clause {
+    if let Some(clause) = &generics.where_clause {
         errors.push_spanned(
             clause,
             "a handler or hook cannot have a `where` clause: move the bounds to the `impl` block",

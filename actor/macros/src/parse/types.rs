@@ -30,7 +30,7 @@ pub(crate) fn last_segment(ty: &Type) -> Option<&PathSegment> {
 pub(super) fn is_context(ty: &Type) -> bool {
     match ungroup(ty) {
         Type::Reference(reference) => last_segment(&reference.elem)
-            .is_some_and(|it| it.ident == "Context" || it.ident == "EntityContext"),
+            .is_some_and(|segment| segment.ident == "Context" || segment.ident == "EntityContext"),
         _ => false,
     }
 }
@@ -42,14 +42,20 @@ pub(super) fn is_context_by_value(ty: &Type) -> bool {
 
 /// Returns whether `ty` is a reference to `EntityContext<Self>`.
 pub(crate) fn is_own_entity_context(ty: &Type) -> bool {
-    matches!(ungroup(ty), Type::Reference(reference)
-        if name_if_generic_over_self(&reference.elem).is_some_and(|it| it == "EntityContext"))
+    let Type::Reference(reference) = ungroup(ty) else {
+        return false;
+    };
+
+    name_if_generic_over_self(&reference.elem).is_some_and(|name| name == "EntityContext")
 }
 
 /// Returns `Name` if `ty` is `Name<Self>`.
 pub(super) fn name_if_generic_over_self(ty: &Type) -> Option<&Ident> {
     let segment = last_segment(ty)?;
-    matches!(type_arguments(segment)[..], [inner] if is_self(inner)).then_some(&segment.ident)
+    match type_arguments(segment)[..] {
+        [argument] if is_self(argument) => Some(&segment.ident),
+        _ => None,
+    }
 }
 
 fn type_arguments(segment: &PathSegment) -> Vec<&Type> {
@@ -57,11 +63,13 @@ fn type_arguments(segment: &PathSegment) -> Vec<&Type> {
         return Vec::new();
     };
 
-    let types = list.args.iter().filter_map(|argument| match argument {
-        GenericArgument::Type(ty) => Some(ty),
-        _ => None,
-    });
-    types.collect()
+    list.args
+        .iter()
+        .filter_map(|argument| match argument {
+            GenericArgument::Type(ty) => Some(ty),
+            _ => None,
+        })
+        .collect()
 }
 
 /// Returns whether the last segment of `ty` is `name`.
@@ -69,9 +77,16 @@ pub(crate) fn is_named(ty: &Type, name: &str) -> bool {
     last_segment(ty).is_some_and(|segment| segment.ident == name)
 }
 
+/// Returns the type arguments of `ty` if it is named `Result`.
+fn result_arguments(ty: &Type) -> Option<Vec<&Type>> {
+    last_segment(ty)
+        .filter(|segment| segment.ident == "Result")
+        .map(type_arguments)
+}
+
 /// Returns `T` if `ty` is `Result<T, E>`, and `E` is named `error_name`.
 pub(crate) fn ok_type<'t>(ty: &'t Type, error_name: &str) -> Option<&'t Type> {
-    match type_arguments(last_segment(ty).filter(|it| it.ident == "Result")?)[..] {
+    match result_arguments(ty)?[..] {
         [value, error] if is_named(error, error_name) => Some(value),
         _ => None,
     }
@@ -80,8 +95,9 @@ pub(crate) fn ok_type<'t>(ty: &'t Type, error_name: &str) -> Option<&'t Type> {
 /// Returns `T` if `ty` is spelled `anyhow::Result<T>` or `Result<T, anyhow::Error>`.
 pub(crate) fn anyhow_ok_type(ty: &Type) -> Option<&Type> {
     let is_from_anyhow =
-        |ty| matches!(ungroup(ty), Type::Path(it) if it.path.segments[0].ident == "anyhow");
-    match type_arguments(last_segment(ty).filter(|it| it.ident == "Result")?)[..] {
+        |ty| matches!(ungroup(ty), Type::Path(path) if path.path.segments[0].ident == "anyhow");
+
+    match result_arguments(ty)?[..] {
         [value] if is_from_anyhow(ty) => Some(value),
         [value, error] if is_from_anyhow(error) => Some(value),
         _ => None,
@@ -151,7 +167,8 @@ impl OwnershipChecker<'_> {
 impl<'ast> Visit<'ast> for OwnershipChecker<'_> {
     fn visit_type_reference(&mut self, reference: &'ast TypeReference) {
         if reference.lifetime.as_ref().is_some_and(is_static) {
-            return self.visit_type(&reference.elem);
+            self.visit_type(&reference.elem);
+            return;
         }
 
         let owned = match ungroup(&reference.elem) {
@@ -234,6 +251,7 @@ impl VisitMut for ReplaceSelf<'_> {
             *ty = self.0.clone();
             return;
         }
+
         visit_mut::visit_type_mut(self, ty);
     }
 
