@@ -82,10 +82,11 @@ impl<'de> Deserializer<'de> {
 
     fn enter(&mut self) -> Result {
         self.depth += 1;
-        match self.depth > MAX_DEPTH {
-            true => Err(Error::too_deep()),
-            false => Ok(()),
+        if self.depth > MAX_DEPTH {
+            return Err(Error::too_deep());
         }
+
+        Ok(())
     }
 
     fn nested<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value> {
@@ -106,10 +107,16 @@ impl<'de> Deserializer<'de> {
     /// Consumes `None`, or the tag of a `Some` if it has one. Returns whether a value follows.
     fn option(&mut self) -> Result<bool> {
         match self.cbor.datatype()? {
-            Type::Null => return Ok(self.cbor.null().map(|()| false)?),
-            Type::Tag if self.cbor.probe().tag()? == SOME => _ = self.cbor.tag()?,
+            Type::Null => {
+                self.cbor.null()?;
+                return Ok(false);
+            }
+            Type::Tag if self.cbor.probe().tag()? == SOME => {
+                self.cbor.tag()?;
+            }
             _ => {}
         }
+
         Ok(true)
     }
 
@@ -117,9 +124,12 @@ impl<'de> Deserializer<'de> {
     fn bytes(&mut self) -> Result<Option<&'de [u8]>> {
         match self.cbor.datatype()? {
             Type::Bytes => {}
-            Type::Tag if self.cbor.probe().tag()? == U8_ARRAY => _ = self.cbor.tag()?,
+            Type::Tag if self.cbor.probe().tag()? == U8_ARRAY => {
+                self.cbor.tag()?;
+            }
             _ => return Ok(None),
         }
+
         Ok(Some(self.cbor.bytes()?))
     }
 
@@ -151,11 +161,13 @@ impl<'de> Deserializer<'de> {
         })
     }
 
+    /// Returns the address of the next item, which identifies it in [`Marks`].
     fn address(&self) -> usize {
         self.cbor.input().as_ptr().addr() + self.cbor.position()
     }
 
-    /// Has no type parameters, so that the user's crate does not compile the map.
+    /// Marks the item at `address`. This function has no type parameters, so that the code of the
+    /// `BTreeMap` is not compiled again in the user's crate.
     fn mark(&mut self, address: usize, mark: Mark) {
         self.marks.insert(address, mark);
     }
@@ -164,15 +176,18 @@ impl<'de> Deserializer<'de> {
     /// or buffered content for the later check that decoding lost no field.
     fn entries<V: Visitor<'de>>(&mut self, fields: Option<usize>, visitor: V) -> Result<V::Value> {
         let address = self.address();
-        let marks = self.marks.len();
-        let reads = self.untyped_reads;
+        let marks_before = self.marks.len();
+        let reads_before = self.untyped_reads;
+
         let mut items = self.map()?;
         let value = visitor.visit_map(&mut items)?;
         items.finish()?;
 
         match fields {
-            Some(fields) if self.marks.len() > marks => self.mark(address, Mark::Struct(fields)),
-            None if self.untyped_reads > reads => self.mark(address, Mark::Buffered),
+            Some(fields) if self.marks.len() > marks_before => {
+                self.mark(address, Mark::Struct(fields))
+            }
+            None if self.untyped_reads > reads_before => self.mark(address, Mark::Buffered),
             _ => {}
         }
 
@@ -376,13 +391,16 @@ struct Items<'a, 'de> {
     /// The number of elements or entries in the array or map being read. For an indefinite-length
     /// one, `None` until its end is reached.
     len: Option<u64>,
+    /// The number of elements or entries that have been started.
     count: usize,
+    /// The elements, if this is a sequence of `u8` that was packed into a byte string.
     packed: Option<&'de [u8]>,
     /// The input offset of the map key that was read last, to name the field in error messages.
     key: usize,
 }
 
 impl Items<'_, '_> {
+    /// Moves to the next element or entry, and returns whether there is one.
     fn advance(&mut self) -> Result<bool> {
         let cbor = &mut self.deserializer.cbor;
         if self.len.is_none() && cbor.datatype()? == Type::Break {
@@ -390,17 +408,21 @@ impl Items<'_, '_> {
             self.len = Some(self.count as u64);
         }
 
-        let has_next = !matches!(self.len, Some(len) if len == self.count as u64);
-        self.count += usize::from(has_next);
+        let has_next = self.len != Some(self.count as u64);
+        if has_next {
+            self.count += 1;
+        }
+
         self.key = cbor.position();
         Ok(has_next)
     }
 
     fn finish(mut self) -> Result {
-        match self.advance()? {
-            true => Err(Error::new(&"the type has no such element").in_element(self.count - 1)),
-            false => Ok(()),
+        if self.advance()? {
+            return Err(Error::new(&"the type has no such element").in_element(self.count - 1));
         }
+
+        Ok(())
     }
 
     #[cold]
@@ -442,7 +464,8 @@ impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
         let available = self
             .packed
             .map_or_else(|| self.deserializer.remaining(), <[u8]>::len);
-        Some((usize::try_from(self.len?).ok()? - self.count).min(available))
+        let len = usize::try_from(self.len?).ok()?;
+        Some((len - self.count).min(available))
     }
 }
 
@@ -450,10 +473,11 @@ impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
     type Error = Error;
 
     fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>> {
-        match self.advance()? {
-            true => Ok(Some(self.deserializer.nested(seed)?)),
-            false => Ok(None),
+        if !self.advance()? {
+            return Ok(None);
         }
+
+        Ok(Some(self.deserializer.nested(seed)?))
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value> {
@@ -471,10 +495,11 @@ struct Variant<'a, 'de> {
 
 impl Variant<'_, '_> {
     fn expect_data(&self) -> Result {
-        match self.has_data {
-            true => Ok(()),
-            false => Err(Error::new(&"expected a variant with data").in_field(self.name)),
+        if !self.has_data {
+            return Err(Error::new(&"expected a variant with data").in_field(self.name));
         }
+
+        Ok(())
     }
 }
 
@@ -483,10 +508,8 @@ impl<'de> de::EnumAccess<'de> for Variant<'_, 'de> {
     type Variant = Self;
 
     fn variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<(T::Value, Self)> {
-        Ok((
-            seed.deserialize(BorrowedStrDeserializer::<Error>::new(self.name))?,
-            self,
-        ))
+        let variant = seed.deserialize(BorrowedStrDeserializer::<Error>::new(self.name))?;
+        Ok((variant, self))
     }
 }
 
@@ -497,7 +520,9 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
         if !self.has_data {
             return Ok(());
         }
+
         note!(self.deserializer, wanted = Wanted::UnitVariant);
+
         // A newer release may have added fields to this variant.
         check_unset(self.deserializer.skip()?).map_err(|error| error.in_field(self.name))
     }
@@ -524,12 +549,14 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     ) -> Result<V::Value> {
         note!(self.deserializer, wanted = Wanted::Struct(fields));
 
-        // A unit variant may have gained defaulted fields, so it reads as an empty map.
         let fields = Some(fields.len());
-        let value = match self.has_data {
-            true => self.deserializer.entries(fields, visitor),
-            false => Deserializer::new(b"\xa0").entries(fields, visitor),
+        let value = if self.has_data {
+            self.deserializer.entries(fields, visitor)
+        } else {
+            // A unit variant may have gained defaulted fields, so it reads as an empty map.
+            Deserializer::new(b"\xa0").entries(fields, visitor)
         };
+
         value.map_err(|error| error.in_field(self.name))
     }
 }

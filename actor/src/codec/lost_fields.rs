@@ -37,22 +37,29 @@ pub(super) enum Mark {
     Struct(usize),
 }
 
+/// Whether decoding may drop an unknown field whose value is zero or empty.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum UnsetFields {
+    /// It may, because a newer release can have added the field without using it yet.
+    MayBeDropped,
+    MustBeKept,
+}
+
+/// Compares the input of the decoder with the encoding of the decoded value.
 #[derive(Clone, Copy)]
 pub(super) struct Comparison<'a> {
     marks: &'a Marks,
-    /// Whether decoding may drop an unknown field whose value is zero or empty, as when a newer
-    /// release has added the field but does not use it yet.
-    allows_zero: bool,
+    unset_fields: UnsetFields,
     /// Whether input values must equal their re-encoded counterparts. In a map that serde buffered,
     /// equal values are the only evidence that a field was read under an alias.
     is_exact: bool,
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn new(marks: &'a Marks, allows_zero: bool) -> Self {
+    pub(super) fn new(marks: &'a Marks, unset_fields: UnsetFields) -> Self {
         Self {
             marks,
-            allows_zero,
+            unset_fields,
             is_exact: false,
         }
     }
@@ -70,7 +77,8 @@ impl<'a> Comparison<'a> {
             .range(start..start + input.len())
             .next()
             .is_some();
-        if !is_marked && !self.is_exact || input == retained {
+        let needs_comparison = is_marked || self.is_exact;
+        if !needs_comparison || input == retained {
             return Ok(());
         }
 
@@ -79,11 +87,12 @@ impl<'a> Comparison<'a> {
             (Item::Map(old), Item::Map(new)) => self.check_map(self.mark(input), &old, &new),
             (Item::Array(old), Item::Set(new)) => self.check_set(&old, &new),
             (Item::Array(old), Item::Array(new)) if old.len() == new.len() => {
-                let mut pairs = old.into_iter().zip(new).enumerate();
-                pairs.try_for_each(|(index, (old, new))| {
+                for (index, (old, new)) in old.into_iter().zip(new).enumerate() {
                     self.check(old, new)
-                        .map_err(|error| error.in_element(index))
-                })
+                        .map_err(|error| error.in_element(index))?;
+                }
+
+                Ok(())
             }
             _ if self.is_exact => Err(Error::new(&LOST_FIELD_MESSAGE)),
             // A custom `Deserialize` has changed the shape, so only ignored values can be found.
@@ -103,33 +112,41 @@ impl<'a> Comparison<'a> {
     /// Checks that one of the re-encoded `candidates` retains all fields of `input`. Tries those of
     /// the same enum variant or, if there are none, of the same CBOR major type.
     fn check_any(self, input: &[u8], candidates: &[&[u8]]) -> Result {
-        let mut result = None;
-        if candidates.len() <= MAX_CANDIDATES {
-            let name = variant(input).filter(|name| {
-                candidates
-                    .iter()
-                    .any(|candidate| variant(candidate) == Some(name))
-            });
-            let is_similar = |candidate: &[u8]| match name {
-                Some(_) => variant(candidate) == name,
-                None => candidate[0] >> 5 == input[0] >> 5,
-            };
+        if candidates.len() > MAX_CANDIDATES {
+            return self.check(input, &[]);
+        }
 
-            for candidate in candidates.iter().filter(|candidate| is_similar(candidate)) {
-                if result.insert(self.check(input, candidate)).is_ok() {
-                    break;
-                }
+        let name = variant(input).filter(|name| {
+            candidates
+                .iter()
+                .any(|candidate| variant(candidate) == Some(name))
+        });
+        let is_similar = |candidate: &[u8]| match name {
+            Some(_) => variant(candidate) == name,
+            None => major_type(candidate) == major_type(input),
+        };
+
+        let mut last_error = None;
+        for candidate in candidates.iter().filter(|candidate| is_similar(candidate)) {
+            match self.check(input, candidate) {
+                Ok(()) => return Ok(()),
+                Err(error) => last_error = Some(error),
             }
         }
 
-        result.unwrap_or_else(|| self.check(input, &[]))
+        match last_error {
+            Some(error) => Err(error),
+            None => self.check(input, &[]),
+        }
     }
 
     fn check_map(self, mark: Option<Mark>, old: &Entries<'_>, new: &Entries<'_>) -> Result {
         let is_ignored = |value: &[u8]| self.mark(value) == Some(Mark::Ignored);
-        let added = new.iter().filter(|(key, _)| !old.contains_key(*key));
-        let (added_keys, mut added): (Vec<_>, Vec<_>) =
-            added.map(|(key, value)| (*key, *value)).unzip();
+        let (added_keys, mut added): (Vec<_>, Vec<_>) = new
+            .iter()
+            .filter(|(key, _)| !old.contains_key(*key))
+            .map(|(key, value)| (*key, *value))
+            .unzip();
 
         // If the type has a field that the input lacks, an unknown field may be its former name.
         let is_complete = match mark {
@@ -142,13 +159,16 @@ impl<'a> Comparison<'a> {
         let defaults = defaults(old, new, &added);
         let is_unset = |value: &[u8]| {
             let is_replaced = || defaults.iter().any(|default| replaces(default, value));
-            match is_complete {
-                true => is_empty(value) || is_zero(value),
-                false => is_empty(value) && !is_replaced(),
+            if is_complete {
+                is_empty(value) || is_zero(value)
+            } else {
+                is_empty(value) && !is_replaced()
             }
         };
 
+        let may_drop_unset = self.unset_fields == UnsetFields::MayBeDropped;
         let is_buffered = self.is_exact || mark == Some(Mark::Buffered);
+
         for (key, value) in old {
             let name = Decoder::new(key).str().ok();
             if name.is_none() && !new.contains_key(key) {
@@ -161,7 +181,7 @@ impl<'a> Comparison<'a> {
                 // The type writes this field and never reads it, like the tag of a struct.
                 Some(_) if is_ignored(value) => Ok(()),
                 Some(retained) => self.check(value, retained),
-                None if self.allows_zero && is_unset(value) => Ok(()),
+                None if may_drop_unset && is_unset(value) => Ok(()),
                 None if is_ignored(value) => Err(Error::new(&LOST_FIELD_MESSAGE)),
                 None if is_buffered && name.is_some() => self.take_alias(value, &mut added),
                 // The type has read it, and writes it under another name or not at all.
@@ -174,14 +194,17 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
+    /// Removes the value that equals `value` from `added`: the same field under its current name.
+    /// Fails if there is none.
     fn take_alias(mut self, value: &[u8], added: &mut Vec<&[u8]>) -> Result {
         self.is_exact = true;
         let alias = added
             .iter()
             .take(MAX_CANDIDATES)
-            .position(|candidate| self.check(value, candidate).is_ok());
-        added.swap_remove(alias.ok_or_else(|| Error::new(&LOST_FIELD_MESSAGE))?);
+            .position(|candidate| self.check(value, candidate).is_ok())
+            .ok_or_else(|| Error::new(&LOST_FIELD_MESSAGE))?;
 
+        added.swap_remove(alias);
         Ok(())
     }
 }
@@ -193,10 +216,18 @@ fn defaults<'a>(old: &Entries<'_>, new: &Entries<'_>, added: &[&'a [u8]]) -> Vec
         return Vec::new();
     }
 
-    let removed = old.iter().filter(|(key, _)| !new.contains_key(*key));
-    let removed: BTreeSet<_> = removed.map(|(_, value)| *value).collect();
-    let defaults = added.iter().copied().filter(|it| !removed.contains(it));
-    defaults.take(MAX_CANDIDATES).collect()
+    let removed: BTreeSet<_> = old
+        .iter()
+        .filter(|(key, _)| !new.contains_key(*key))
+        .map(|(_, value)| *value)
+        .collect();
+
+    added
+        .iter()
+        .copied()
+        .filter(|value| !removed.contains(value))
+        .take(MAX_CANDIDATES)
+        .collect()
 }
 
 /// Returns whether an unknown input field with the value `empty` may have been renamed to a field
@@ -216,12 +247,19 @@ pub(super) fn check_unset(item: &[u8]) -> Result {
         return Err(Error::new(&"expected a unit variant"));
     };
 
-    fields
-        .into_iter()
-        .try_for_each(|(key, value)| match Decoder::new(key).str() {
-            Ok(_) if is_empty(value) || is_zero(value) => Ok(()),
-            name => Err(Error::new(&LOST_FIELD_MESSAGE).in_field(name.unwrap_or("*"))),
-        })
+    for (key, value) in fields {
+        match Decoder::new(key).str() {
+            Ok(_) if is_empty(value) || is_zero(value) => {}
+            name => return Err(Error::new(&LOST_FIELD_MESSAGE).in_field(name.unwrap_or("*"))),
+        }
+    }
+
+    Ok(())
+}
+
+/// Returns the major type of the CBOR `item`, which is in the top three bits of its first byte.
+fn major_type(item: &[u8]) -> u8 {
+    item[0] >> 5
 }
 
 /// Returns the only key of a map, which for an enum is the name of the variant.

@@ -25,6 +25,7 @@ use de::Deserializer;
 pub use error::CodecError;
 use error::Error;
 pub use key_text::{decode_key, encode_key};
+use lost_fields::UnsetFields;
 pub use raw_value::RawValue;
 #[doc(hidden)]
 pub use repeat::is_repeat;
@@ -75,8 +76,9 @@ pub fn round_trip<T: Serialize + DeserializeOwned>(
     value: &T,
 ) -> Result<(Vec<u8>, T), CodecError> {
     let record = encode_unverified(version, value)?;
+
     // The record was written by the same type, so not even an unset field may be lost.
-    let value = read_checked(Stored::parse(&record)?.value, false)?;
+    let value = read_checked(Stored::parse(&record)?.value, UnsetFields::MustBeKept)?;
     Ok((record, value))
 }
 
@@ -104,9 +106,10 @@ pub fn decode<T: Serialize + DeserializeOwned>(
     migrate: impl FnOnce(Stored<'_>) -> Result<T, CodecError>,
 ) -> Result<T, CodecError> {
     let stored = Stored::parse(record)?;
-    match stored.version == version {
-        true => stored.decode(),
-        false => migrate(stored),
+    if stored.version == version {
+        stored.decode()
+    } else {
+        migrate(stored)
     }
 }
 
@@ -143,6 +146,7 @@ impl<'a> Stored<'a> {
                 "unknown record format; read it with the release of Greenroom that wrote it",
             )
         })?;
+
         let value = &rest[header.position()..];
         Ok(Self { version, value })
     }
@@ -185,8 +189,8 @@ impl<'a> Stored<'a> {
 
 /// Tells a missing migration from a failed one.
 pub trait StoredExt {
-    /// Returns whether `error` comes from [`unsupported`](Stored::unsupported), for any type. The
-    /// text decides, because an error is stored and sent as nothing else.
+    /// Returns whether `error` comes from [`unsupported`](Stored::unsupported), for any type. It
+    /// compares the text, because that is all that is stored and sent of an error.
     #[must_use]
     fn is_unsupported(&self, error: &CodecError) -> bool;
 }
@@ -204,18 +208,19 @@ pub(crate) fn write<T: Serialize>(value: &T, output: &mut Vec<u8>) -> Result<(),
 }
 
 fn serialize<T: Serialize>(value: &T, mode: Mode, output: &mut Vec<u8>) -> Result<(), CodecError> {
-    let result = value.serialize(&mut Serializer::new(output, mode));
-    result.map_err(|error| error.into_public("encode", type_name::<T>()))
+    value
+        .serialize(&mut Serializer::new(output, mode))
+        .map_err(|error| error.into_public("encode", type_name::<T>()))
 }
 
 /// Decodes the output of [`write`].
 pub(crate) fn read<T: Serialize + DeserializeOwned>(input: &[u8]) -> Result<T, CodecError> {
-    read_checked(input, true)
+    read_checked(input, UnsetFields::MayBeDropped)
 }
 
 fn read_checked<T: Serialize + DeserializeOwned>(
     input: &[u8],
-    allows_zero: bool,
+    unset_fields: UnsetFields,
 ) -> Result<T, CodecError> {
     let public = |error: Error| error.into_public("decode", type_name::<T>());
     let mut deserializer = Deserializer::new(input);
@@ -225,7 +230,7 @@ fn read_checked<T: Serialize + DeserializeOwned>(
     if !deserializer.marks.is_empty() {
         let mut retained = Vec::with_capacity(input.len());
         serialize(&value, Mode::Inspect, &mut retained)?;
-        lost_fields::Comparison::new(&deserializer.marks, allows_zero)
+        lost_fields::Comparison::new(&deserializer.marks, unset_fields)
             .check(input, &retained)
             .map_err(public)?;
     }

@@ -28,26 +28,33 @@ pub fn is_repeat<T: Serialize>(
     let converted = |record| canonical(&decode(record)?);
     let later = converted(new)?;
     let earlier =
-        converted(stored).map_err(|error| error.in_record("the earlier request with this ID"));
-    Ok(is_same(stored, &earlier?, &later))
+        converted(stored).map_err(|error| error.in_record("the earlier request with this ID"))?;
+
+    Ok(is_same(stored, &earlier, &later))
 }
 
 /// Compares the canonical form `earlier` of the record `stored` with `later`.
 fn is_same(stored: &[u8], earlier: &[u8], later: &[u8]) -> bool {
-    let narrow = items(stored).filter_map(|item| Decoder::new(item).f32().ok());
-    let narrow: BTreeSet<_> = narrow.map(|it| f64::from(it).to_bits()).collect();
+    let stored_f32s: BTreeSet<_> = items(stored)
+        .filter_map(|item| Decoder::new(item).f32().ok())
+        .map(|float| f64::from(float).to_bits())
+        .collect();
 
     // A field that has become an `f64` gets digits that the stored `f32` has lost.
     let is_widened = |earlier: &[u8], later: &[u8]| {
-        let [earlier, later] = [earlier, later].map(|it| Decoder::new(it).f64().ok());
-        let rounded = later.map(|it| f64::from(it as f32).to_bits());
-        rounded.is_some_and(|rounded| {
-            Some(rounded) == earlier.map(f64::to_bits) && narrow.contains(&rounded)
-        })
+        let [earlier, later] = [earlier, later].map(|item| Decoder::new(item).f64().ok());
+        let (Some(earlier), Some(later)) = (earlier, later) else {
+            return false;
+        };
+
+        let rounded = f64::from(later as f32).to_bits();
+        rounded == earlier.to_bits() && stored_f32s.contains(&rounded)
     };
 
-    let mut pairs = items(earlier).zip(items(later));
-    earlier.len() == later.len() && pairs.all(|(a, b)| a == b || is_widened(a, b))
+    earlier.len() == later.len()
+        && items(earlier)
+            .zip(items(later))
+            .all(|(earlier, later)| earlier == later || is_widened(earlier, later))
 }
 
 /// Splits `cbor` into its scalars and the heads of its containers.

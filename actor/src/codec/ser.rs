@@ -97,11 +97,16 @@ impl<'o> Serializer<'o> {
     /// Inserts a CBOR tag before the content of a `Some`, written at output offset `start`, if it
     /// would otherwise read back as `None`.
     fn mark_some(&mut self, start: usize) -> Result {
-        let mut value = Decoder::new(&self.cbor.writer().0[start..]);
-        let kind = value.datatype()?;
-        if kind == Type::Null || kind == Type::Tag && value.tag()? == SOME {
-            let value = self.cbor.writer_mut().0.split_off(start);
-            self.cbor.tag(SOME)?.writer_mut().0.extend(value);
+        let mut decoder = Decoder::new(&self.cbor.writer().0[start..]);
+        let needs_tag = match decoder.datatype()? {
+            Type::Null => true,
+            Type::Tag => decoder.tag()? == SOME,
+            _ => false,
+        };
+
+        if needs_tag {
+            let content = self.cbor.writer_mut().0.split_off(start);
+            self.cbor.tag(SOME)?.writer_mut().0.extend(content);
         }
 
         Ok(())
@@ -111,11 +116,8 @@ impl<'o> Serializer<'o> {
     /// `RawValue` is embedded as it is.
     fn splice_raw(&mut self, start: usize) -> Result {
         let string = self.cbor.writer_mut().0.split_off(start);
-        self.cbor
-            .writer_mut()
-            .0
-            .extend(Decoder::new(&string).bytes()?);
-
+        let content = Decoder::new(&string).bytes()?;
+        self.cbor.writer_mut().0.extend(content);
         Ok(())
     }
 }
@@ -235,6 +237,7 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
         let items = items.into_iter();
         let (min, max) = items.size_hint();
         let mut sequence = self.begin(kind, max.filter(|max| *max == min))?;
+
         for item in items {
             sequence.element(&item)?;
         }
@@ -303,8 +306,9 @@ enum Kind {
 pub(super) struct Compound<'s, 'o> {
     serializer: &'s mut Serializer<'o>,
     kind: Kind,
-    /// The output offset of the array's or map's CBOR header. `body` is that of its first item.
+    /// The output offset of the array's or map's CBOR header.
     start: usize,
+    /// The output offset of the first item.
     body: usize,
     len: Option<usize>,
     count: usize,
@@ -348,13 +352,15 @@ impl Compound<'_, '_> {
         let body = output.split_off(self.body);
         let mut decoder = Decoder::new(&body);
         let mut items = Vec::new();
+
         for _ in 0..self.count {
             let start = decoder.position();
             decoder.skip()?;
-
             if self.kind == Kind::Map {
+                // An entry is a key followed by a value.
                 decoder.skip()?;
             }
+
             items.push(&body[start..decoder.position()]);
         }
 
@@ -369,6 +375,8 @@ impl Compound<'_, '_> {
         let cbor = &mut self.serializer.cbor;
         let mut rest = &cbor.writer().0[self.body..];
         let mut bytes = Vec::new();
+
+        // CBOR encodes an integer below 0x18 as itself, and any other `u8` after the byte 0x18.
         while let [byte @ 0..0x18, tail @ ..] | [0x18, byte, tail @ ..] = rest {
             bytes.push(*byte);
             rest = tail;
