@@ -56,10 +56,11 @@ impl MessageType {
             },
             recall: |cell| {
                 let actor = cell.into_any_ref().downcast::<ActorRef<M>>();
-                let recalled = actor.map(|it| it.inner().recall()).unwrap_or_default();
-                recalled
+                actor
+                    .map(|actor| actor.inner().recall())
+                    .unwrap_or_default()
                     .into_iter()
-                    .map(|it| map_envelope(it, erase))
+                    .map(|envelope| map_envelope(envelope, erase))
                     .collect()
             },
             dead_letter: |environment, path, reason, message| {
@@ -108,6 +109,8 @@ pub(super) fn map_undelivered<M, N>(error: Undelivered<M>, convert: fn(M) -> N) 
     }
 }
 
+/// Returns a reference to `target` that converts each message with `forward`, and a refused one
+/// with `back`.
 fn convert<N: Send + 'static, M: Send + 'static>(
     target: &ActorRef<M>,
     forward: fn(N) -> M,
@@ -144,8 +147,9 @@ impl<N, M> Forwarder for Converted<N, M> {
 
 impl<N: Send + 'static, M: 'static> Deliver<N> for Converted<N, M> {
     fn push(&self, envelope: Envelope<N>) -> Result<(), Undelivered<N>> {
-        let pushed = self.target.push(map_envelope(envelope, self.forward));
-        pushed.map_err(|error| map_undelivered(error, self.back))
+        self.target
+            .push(map_envelope(envelope, self.forward))
+            .map_err(|error| map_undelivered(error, self.back))
     }
 
     fn poll_reserve(
@@ -162,8 +166,9 @@ impl<N: Send + 'static, M: 'static> Deliver<N> for Converted<N, M> {
         envelope: Envelope<N>,
     ) -> Result<(), Undelivered<N>> {
         let envelope = map_envelope(envelope, self.forward);
-        let pushed = self.target.push_reserved(reservation, envelope);
-        pushed.map_err(|error| map_undelivered(error, self.back))
+        self.target
+            .push_reserved(reservation, envelope)
+            .map_err(|error| map_undelivered(error, self.back))
     }
 
     fn release(&self, reservation: &mut Reservation) {

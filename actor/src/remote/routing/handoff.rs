@@ -51,6 +51,7 @@ enum Listing {
     Done,
 }
 
+/// An actor of the moving shard.
 struct Resident {
     cell: Arc<dyn AnyCell>,
     /// When the actor was first asked to stop.
@@ -60,16 +61,21 @@ struct Resident {
 }
 
 impl Resident {
+    fn has_messages(&self) -> bool {
+        let (len, _) = self.cell.len_and_capacity();
+        len > 0
+    }
+
     /// Takes the next step to stop an actor that gets no messages.
     fn stop(&mut self, handoff_timeout: Duration, now: Instant) {
-        let cell = &self.cell;
         let header = self.cell.header();
         let since = self.stopping_since.unwrap_or(now);
 
-        // Without a message to handle, it waits for its tasks, its stash or its `stopped` hook.
-        let limit = match header.stats.is_active() || cell.len_and_capacity().0 > 0 {
-            true => handoff_timeout,
-            false => header.stop_grace() + (self.active_at.max(since) - since),
+        let limit = if header.stats.is_active() || self.has_messages() {
+            handoff_timeout
+        } else {
+            // Without a message to handle, it waits for its tasks, its stash or its `stopped` hook.
+            header.stop_grace() + (self.active_at.max(since) - since)
         };
 
         if header.stats.is_active() {
@@ -79,18 +85,21 @@ impl Resident {
         self.stop_within(limit, now);
     }
 
+    /// Asks the actor to passivate, and stops it once it has. Kills it if that has not succeeded
+    /// within `limit` of the first request.
     fn stop_within(&mut self, limit: Duration, now: Instant) {
         let cell = &self.cell;
         let header = self.cell.header();
         let since = *self.stopping_since.get_or_insert(now);
         let is_passivated = header.stats.state() == ActorState::Passivated;
+
         if now - since >= limit && !header.has_flag(flag::KILL) {
             tracing::warn!(
                 actor = %cell.path(), ?limit,
                 "killing an actor that did not stop in time while its shard is moving"
             );
             Arc::clone(cell).kill();
-        } else if is_passivated && cell.len_and_capacity().0 == 0 {
+        } else if is_passivated && !self.has_messages() {
             Arc::clone(cell).stop();
         } else if header.set_flags(flag::PASSIVATE) == 0 {
             // A new instance does not inherit the request.
@@ -106,46 +115,46 @@ impl Handoff {
     }
 
     pub(super) fn add(&mut self, key: &str, cell: Arc<dyn AnyCell>) {
-        if self
+        let is_known = self
             .residents
             .get(key)
-            .is_none_or(|resident| resident.cell.id() != cell.id())
-        {
-            let stopping_since = None;
-            let active_at = Instant::now();
-            self.residents.insert(
-                key.to_owned(),
-                Resident {
-                    cell,
-                    stopping_since,
-                    active_at,
-                },
-            );
+            .is_some_and(|resident| resident.cell.id() == cell.id());
+        if is_known {
+            return;
         }
+
+        let resident = Resident {
+            cell,
+            stopping_since: None,
+            active_at: Instant::now(),
+        };
+        self.residents.insert(key.to_owned(), resident);
     }
 
     /// Waits for the blocked actors. Returns `true` once the shard should be paused.
     fn wait_for_blocked(&mut self, handoff_timeout: Duration, now: Instant) -> bool {
-        if !self
+        let is_any_running = self
             .blocked
             .iter()
-            .any(|key| self.residents.contains_key(key))
-        {
+            .any(|key| self.residents.contains_key(key));
+        if !is_any_running {
             return true;
         }
 
         let mut is_asking = false;
         for key in &self.blocked {
-            if let Some(resident) = self.residents.get_mut(key) {
-                resident.stop(handoff_timeout, now);
-                is_asking |= !resident.cell.wait_targets().is_empty();
+            let Some(resident) = self.residents.get_mut(key) else {
+                continue;
+            };
 
-                if resident
-                    .stopping_since
-                    .is_some_and(|stopping_since| now - stopping_since > FIRST_PAUSE)
-                {
-                    self.slow.insert(key.clone());
-                }
+            resident.stop(handoff_timeout, now);
+            is_asking |= !resident.cell.wait_targets().is_empty();
+
+            let is_slow = resident
+                .stopping_since
+                .is_some_and(|since| now - since > FIRST_PAUSE);
+            if is_slow {
+                self.slow.insert(key.clone());
             }
         }
 
@@ -164,10 +173,12 @@ impl Handoff {
         let is_busy = |resident: &Resident| resident.cell.load() > 0;
         // The idle actors keep their state unless this pause is likely to succeed.
         let is_quiet = !self.residents.values().any(is_busy);
+
         if self.paused_until.is_some_and(|until| until <= now) {
-            let busy = self.residents.iter();
-            let busy = busy.filter(|(_, it)| is_busy(it) || it.stopping_since.is_some());
-            self.blocked = busy
+            self.blocked = self
+                .residents
+                .iter()
+                .filter(|(_, resident)| is_busy(resident) || resident.stopping_since.is_some())
                 .map(|(key, _)| key)
                 .chain(&self.slow)
                 .cloned()
@@ -193,13 +204,14 @@ impl Host {
 
         let timeout = router.config.handoff_timeout;
         let now = Instant::now();
-        let residents = &mut handoff.residents;
-        residents.retain(|_, it| it.cell.header().stop_reason().is_none());
+        handoff
+            .residents
+            .retain(|_, resident| resident.cell.header().stop_reason().is_none());
 
         let forced_limit = *router.forced_handoff_limit.lock();
-        if handoff.paused_until.is_none()
-            && (forced_limit.is_some() || handoff.wait_for_blocked(timeout, now))
-        {
+        let should_pause = handoff.paused_until.is_none()
+            && (forced_limit.is_some() || handoff.wait_for_blocked(timeout, now));
+        if should_pause {
             let longest = FIRST_PAUSE.saturating_mul(1 << handoff.pauses.min(16));
             // Of two shards that wait for each other, one must resume first.
             let jitter = 0.5 + router.environment().jitter() / 2.0;
@@ -214,8 +226,9 @@ impl Host {
         let is_done = handoff.paused_until.is_some() && handoff.residents.is_empty();
         if let Some(limit) = forced_limit {
             // The pause does not end, because each further message could block another actor.
-            let residents = handoff.residents.values_mut();
-            residents.for_each(|resident| resident.stop_within(limit, now));
+            for resident in handoff.residents.values_mut() {
+                resident.stop_within(limit, now);
+            }
         } else if handoff.paused_until.is_some() {
             handoff.stop_residents(timeout, now);
         }
@@ -235,8 +248,10 @@ impl Router {
             }
 
             self.list_residents(&moving);
-            let released = moving.into_iter();
-            let released: Vec<_> = released.filter_map(|shard| self.advance(shard)).collect();
+            let released: Vec<_> = moving
+                .into_iter()
+                .filter_map(|shard| self.advance(shard))
+                .collect();
             if !released.is_empty() {
                 return Some(released);
             }
@@ -251,11 +266,11 @@ impl Router {
     fn list_residents(&self, moving: &[u32]) {
         let with_handoff = |shard: u32, change: &mut dyn FnMut(&mut Handoff)| {
             let mut shard = self.shards[shard as usize].lock();
-            let handoff = shard
-                .host
-                .as_mut()
-                .and_then(|host| host.handoff.as_deref_mut());
-            handoff.into_iter().for_each(change);
+            if let Some(host) = &mut shard.host
+                && let Some(handoff) = &mut host.handoff
+            {
+                change(handoff);
+            }
         };
 
         let mut found = BTreeMap::<u32, Vec<_>>::new();
@@ -284,9 +299,10 @@ impl Router {
                 if handoff.listing == Listing::Started {
                     // An actor that a message has added since is the newer one.
                     cells.retain(|(key, _)| !handoff.residents.contains_key(key));
-                    cells
-                        .drain(..)
-                        .for_each(|(key, cell)| handoff.add(&key, cell));
+                    for (key, cell) in cells.drain(..) {
+                        handoff.add(&key, cell);
+                    }
+
                     handoff.listing = Listing::Done;
                 }
             });
@@ -302,11 +318,11 @@ impl Router {
             return None;
         };
 
-        let is_done = host.advance_handoff(self);
+        let is_empty = host.advance_handoff(self);
         let epoch = host.epoch;
 
         // This node's marker must not find the shard released, and queue up behind itself.
-        let is_done = is_done && shard.link.is_none();
+        let is_done = is_empty && shard.link.is_none();
         if is_done {
             shard.release();
         }

@@ -32,6 +32,13 @@ pub(super) enum Admission {
     Accepted,
 }
 
+/// Whether this node may use its routes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lease {
+    Valid,
+    Expired,
+}
+
 /// A buffered message.
 pub(super) struct Queued<T> {
     pub(super) envelope: Envelope<T>,
@@ -172,9 +179,9 @@ impl Host {
         key: &str,
         mut envelope: Envelope<M>,
         admission: Admission,
-        has_lease: bool,
+        lease: Lease,
     ) -> Result<(), Undelivered<M>> {
-        let is_open = has_lease
+        let is_open = lease == Lease::Valid
             && self
                 .handoff
                 .as_ref()
@@ -190,14 +197,12 @@ impl Host {
                 limit_wait(&mut envelope, router.environment());
             }
 
-            let Refused {
-                envelope: it,
-                reason,
-            } = match actor.inner().push(envelope) {
+            let refused = match actor.inner().push(envelope) {
                 Err(Undelivered::Refused(refused)) => refused,
                 result => return result,
             };
-            envelope = it;
+            let reason = refused.reason;
+            envelope = refused.envelope;
 
             let can_wait = match reason {
                 RefusalReason::Full { may_wait } => {
@@ -217,11 +222,8 @@ impl Host {
 
         if admission == Admission::Refusable && !self.has_room(router, key) {
             router.buffer_full.fetch_add(1, Ordering::Relaxed);
-            return Err(Refused {
-                envelope,
-                reason: FULL,
-            }
-            .into());
+            let reason = FULL;
+            return Err(Refused { envelope, reason }.into());
         }
 
         let envelope = map_envelope(envelope, mailboxes.erase);
@@ -230,6 +232,7 @@ impl Host {
         Ok(())
     }
 
+    /// Returns the actor `key`, and creates it if necessary. A running handoff learns of it.
     fn actor<M: Send + 'static>(
         handoff: &mut Option<Box<Handoff>>,
         router: &Router,
@@ -258,7 +261,10 @@ impl Host {
     /// Takes the messages that the actor `key` has not started back out of its mailbox.
     pub(super) fn recall(&mut self, router: &Router, key: &str, cell: &Arc<dyn AnyCell>) {
         // A pending wait would be granted the capacity, and keep the actor from passivating.
-        self.held.get_mut(key).and_then(|held| held.outlet.take());
+        if let Some(held) = self.held.get_mut(key) {
+            held.outlet = None;
+        }
+
         let recalled = (router.messages.recall)(Arc::clone(cell));
         self.len += recalled.len();
 
@@ -278,8 +284,11 @@ impl Host {
         let mut must_retry = false;
         let handoff = &mut self.handoff;
         let len = &mut self.len;
+
         self.held.retain(|key, held| {
-            if !router.has_lease() || handoff.as_ref().is_some_and(|handoff| !handoff.admits(key)) {
+            let is_open =
+                router.has_lease() && handoff.as_ref().is_none_or(|handoff| handoff.admits(key));
+            if !is_open {
                 held.outlet = None;
                 return !held.messages.is_empty();
             }
@@ -291,35 +300,35 @@ impl Host {
                         .map(Outlet::new),
                 };
 
-                let ready =
-                    outlet.and_then(|outlet| match held.outlet.insert(outlet).poll_ready(cx) {
-                        Poll::Ready(result) => result.map(|()| true),
-                        Poll::Pending => Ok(false),
-                    });
+                let ready = match outlet {
+                    Ok(outlet) => held.outlet.insert(outlet).poll_ready(cx),
+                    Err(reason) => Poll::Ready(Err(reason)),
+                };
+                let Poll::Ready(reserved) = ready else {
+                    break;
+                };
 
-                match ready {
-                    Ok(false) => break,
-                    Err(RefusalReason::Stopped) if !router.is_stopping() => {
-                        held.outlet = None;
-                        must_retry = true;
-                        break;
-                    }
-                    _ => *len -= 1,
+                // The next actor with this key can be created once this one has terminated.
+                if reserved == Err(RefusalReason::Stopped) && !router.is_stopping() {
+                    held.outlet = None;
+                    must_retry = true;
+                    break;
                 }
 
+                *len -= 1;
                 let queued = held.messages.pop_front().expect("the queue is not empty");
-                let failed = match (ready, &mut held.outlet) {
-                    (Ok(_), Some(outlet)) => outlet.send(queued),
-                    (ready, _) => Some(Refused {
+                let failed = match (reserved, &mut held.outlet) {
+                    (Ok(()), Some(outlet)) => outlet.send(queued),
+                    _ => Some(Refused {
                         envelope: queued.envelope,
-                        reason: ready.err().unwrap_or(RefusalReason::Stopped),
+                        reason: reserved.err().unwrap_or(RefusalReason::Stopped),
                     }),
                 };
 
-                refused.extend(failed.map(|Refused { envelope, reason }| Refused {
-                    envelope: with_key(key, envelope),
-                    reason,
-                }));
+                if let Some(Refused { envelope, reason }) = failed {
+                    let envelope = with_key(key, envelope);
+                    refused.push(Refused { envelope, reason });
+                }
             }
 
             !held.messages.is_empty()
@@ -385,9 +394,10 @@ impl Attachment for StartBy {
     }
 
     fn on_start(&self, instance: u32) -> StartDecision {
-        match Instant::now() < self.start_by {
-            true => self.inner.on_start(instance),
-            false => StartDecision::Expired,
+        if Instant::now() < self.start_by {
+            self.inner.on_start(instance)
+        } else {
+            StartDecision::Expired
         }
     }
 }

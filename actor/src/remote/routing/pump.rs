@@ -25,8 +25,11 @@ use crate::remote::node::Peer;
 /// The interval at which expired messages are removed from the buffers.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The first and the longest delay before the next attempt to reach an owner or an actor.
-const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(100)];
+/// The first delay before the next attempt to reach an owner or an actor.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(5);
+
+/// The longest delay before the next attempt to reach an owner.
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The time after which a lookup is repeated, because it may have been lost with a connection.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,11 +40,25 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 /// The new link of a shard, which is `None` if its owner is on this node.
 type Connected = Result<Option<Box<Link>>, RemoteLookupError>;
 
+/// A change of the link that is in progress.
+struct Connecting {
+    /// The epoch of the owner that the new link leads to.
+    epoch: u64,
+    future: BoxFuture<'static, Connected>,
+}
+
+/// The link on which a shard's earlier messages were sent.
+#[derive(Clone)]
+struct PreviousLink {
+    peer: Peer,
+    epoch: u64,
+    endpoint: ActorRef<Routed<AnyMessage>>,
+}
+
 struct Pump {
     router: Arc<Router>,
     shard: u32,
-    /// The change of the link that is in progress, and the epoch of the owner that it leads to.
-    connecting: Option<(u64, BoxFuture<'static, Connected>)>,
+    connecting: Option<Connecting>,
     expiry: Pin<Box<Sleep>>,
     retry: Option<Pin<Box<Sleep>>>,
     /// The last time at which the queue was empty or got shorter.
@@ -56,6 +73,7 @@ impl Shard {
         } else if self.has_work()
             && let Some(runtime) = router.environment().runtime()
         {
+            // A placeholder marks the task as running until its first poll stores the real waker.
             self.pump = Some(Waker::noop().clone());
             let task = Box::pin(Pump::run(Arc::clone(router), self.number));
             router.environment().spawner.spawn(runtime, task);
@@ -79,26 +97,30 @@ impl Pump {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let router = Arc::clone(&self.router);
         let connected = match &mut self.connecting {
-            Some((_, connecting)) => connecting.poll_unpin(cx),
+            Some(connecting) => connecting.future.poll_unpin(cx),
             None => Poll::Pending,
         };
+
         let mut refused = Vec::new();
         let mut shard = router.shards[self.shard as usize].lock();
-
         if router.is_closed() {
             return Poll::Ready(());
         }
 
-        let before = (shard.queue.len(), shard.buffered());
+        let queued_before = shard.queue.len();
+        let buffered_before = shard.buffered();
+
         if let Poll::Ready(connected) = connected
             && let Err(error) = self.finish_connecting(&mut shard, connected)
         {
             let queue = std::mem::take(&mut shard.queue);
             drop(shard);
+
             let failure = Failure::from(error);
-            queue
-                .into_iter()
-                .for_each(|it| router.fail(it.envelope, &failure));
+            for queued in queue {
+                router.fail(queued.envelope, &failure);
+            }
+
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -122,20 +144,23 @@ impl Pump {
             must_retry |= pump_host(&mut shard, &mut refused, cx);
         }
 
-        if shard.queue.is_empty() || shard.queue.len() < before.0 {
+        if shard.queue.is_empty() || shard.queue.len() < queued_before {
             self.progress_at = Instant::now();
         }
 
         self.poll_timers(&mut shard, must_retry, &mut refused, cx);
-        let has_moved = shard.queue.len() < before.0 || shard.buffered() < before.1;
-        if self.start_connecting(&shard) || (has_moved && !shard.queue.is_empty()) {
+
+        let has_moved = shard.queue.len() < queued_before || shard.buffered() < buffered_before;
+        let has_started_connecting = self.start_connecting(&shard);
+        if has_started_connecting || (has_moved && !shard.queue.is_empty()) {
             cx.waker().wake_by_ref();
         }
 
-        let mut waiters = Vec::new();
-        if shard.queue.len() < router.config.buffer_size {
-            waiters = shard.waiters.take_all_wakers();
-        }
+        let waiters = if shard.queue.len() < router.config.buffer_size {
+            shard.waiters.take_all_wakers()
+        } else {
+            Vec::new()
+        };
 
         let is_done = !shard.has_work() && self.connecting.is_none();
         shard.pump = (!is_done).then(|| cx.waker().clone());
@@ -148,9 +173,10 @@ impl Pump {
             router.refuse(envelope, reason);
         }
 
-        match is_done {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if is_done {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     }
 
@@ -161,14 +187,16 @@ impl Pump {
         refused: &mut Vec<Refused<Routed<AnyMessage>>>,
         cx: &mut Context<'_>,
     ) {
-        self.retry
-            .take_if(|retry| !must_retry || retry.poll_unpin(cx).is_ready());
+        if let Some(retry) = &mut self.retry
+            && (!must_retry || retry.poll_unpin(cx).is_ready())
+        {
+            self.retry = None;
+        }
 
         if must_retry && self.retry.is_none() {
-            _ = self
-                .retry
-                .insert(Box::pin(sleep(RETRY_DELAYS[0])))
-                .poll_unpin(cx);
+            // Polling the new timer registers the waker.
+            let retry = self.retry.insert(Box::pin(sleep(FIRST_RETRY_DELAY)));
+            let _ = retry.poll_unpin(cx);
         }
 
         while self.expiry.poll_unpin(cx).is_ready() {
@@ -199,8 +227,11 @@ impl Pump {
         shard: &mut Shard,
         connected: Connected,
     ) -> Result<(), RemoteLookupError> {
-        let epoch = self.connecting.take().map(|(epoch, _)| epoch);
+        let epoch = self.connecting.take().map(|connecting| connecting.epoch);
+
+        // An error from an earlier owner says nothing about the current one.
         if connected.is_ok() || epoch == Some(shard.epoch()) {
+            // The old link is removed even if there is no new one.
             shard.link = None;
             shard.link = connected?;
         }
@@ -210,8 +241,11 @@ impl Pump {
 
     /// Starts to replace the link if it cannot be used. Returns whether it did.
     fn start_connecting(&mut self, shard: &Shard) -> bool {
-        self.connecting
-            .take_if(|(epoch, _)| *epoch != shard.epoch());
+        if let Some(connecting) = &self.connecting
+            && connecting.epoch != shard.epoch()
+        {
+            self.connecting = None;
+        }
 
         let Some(owner) = shard.route.owner.clone() else {
             return false;
@@ -223,12 +257,16 @@ impl Pump {
             return false;
         }
 
-        let previous = shard.link.as_ref();
-        let previous = previous.map(|it| (it.peer.clone(), it.epoch, it.outlet.actor.clone()));
-        let epoch = owner.epoch;
+        let previous = shard.link.as_ref().map(|link| PreviousLink {
+            peer: link.peer.clone(),
+            epoch: link.epoch,
+            endpoint: link.outlet.actor.clone(),
+        });
         let router = Arc::clone(&self.router);
-        let connect = router.connect(self.shard, previous, owner);
-        self.connecting = Some((epoch, Box::pin(connect)));
+        self.connecting = Some(Connecting {
+            epoch: owner.epoch,
+            future: Box::pin(router.connect(self.shard, previous, owner)),
+        });
 
         true
     }
@@ -239,12 +277,15 @@ impl Router {
     async fn connect(
         self: Arc<Self>,
         shard: u32,
-        previous: Option<(Peer, u64, ActorRef<Routed<AnyMessage>>)>,
+        previous: Option<PreviousLink>,
         owner: ShardOwner,
     ) -> Connected {
-        let mut delay = RETRY_DELAYS[0];
         let mut is_needed = true;
-        if let Some((peer, epoch, endpoint)) = &previous
+        if let Some(PreviousLink {
+            peer,
+            epoch,
+            endpoint,
+        }) = &previous
             && *epoch < owner.epoch
         {
             is_needed = false;
@@ -270,8 +311,13 @@ impl Router {
             return Ok(None);
         }
 
+        let mut delay = FIRST_RETRY_DELAY;
         loop {
-            if let Some((peer, epoch, endpoint)) = previous.clone()
+            if let Some(PreviousLink {
+                peer,
+                epoch,
+                endpoint,
+            }) = previous.clone()
                 && epoch >= owner.epoch
             {
                 // Another reference to the same shard would not keep the order.
@@ -291,7 +337,7 @@ impl Router {
             }
 
             sleep(delay).await;
-            delay = RETRY_DELAYS[1].min(delay * 2);
+            delay = MAX_RETRY_DELAY.min(delay * 2);
         }
     }
 

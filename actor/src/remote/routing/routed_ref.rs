@@ -56,6 +56,7 @@ impl<M: RemoteMessage> RoutedRef<M> {
         epoch: u64,
     ) -> ActorRef<Routed<M>> {
         router.endpoints[shard as usize].fetch_add(1, Ordering::AcqRel);
+
         let id = router.environment().next_id();
         ActorRef::new(Arc::new(Self {
             router: Arc::clone(router),
@@ -145,6 +146,7 @@ impl<M: RemoteMessage> Deliver<M> for RoutedRef<M> {
             let reason = RefusalReason::MustYield;
             return Err(Refused { envelope, reason }.into());
         }
+
         self.send(envelope, Admission::Refusable)
     }
 
@@ -161,13 +163,14 @@ impl<M: RemoteMessage> Deliver<M> for RoutedRef<M> {
         reservation: &mut Reservation,
         envelope: Envelope<M>,
     ) -> Result<(), Undelivered<M>> {
-        let is_granted = *reservation == Reservation::Granted;
-        self.cancel_wait(reservation);
+        let admission = if *reservation == Reservation::Granted {
+            Admission::Accepted
+        } else {
+            Admission::Refusable
+        };
 
-        match is_granted {
-            true => self.send(envelope, Admission::Accepted),
-            false => self.send(envelope, Admission::Refusable),
-        }
+        self.cancel_wait(reservation);
+        self.send(envelope, admission)
     }
 
     fn release(&self, reservation: &mut Reservation) {
@@ -198,8 +201,9 @@ impl<M: RemoteMessage> Deliver<Routed<M>> for RoutedRef<M> {
         }
 
         let envelope = map_envelope(envelope, erase_routed);
-        let received = shard.receive(&self.router, endpoint.epoch, envelope);
-        received.map_err(|refused| map_undelivered(refused.into(), restore_routed))
+        shard
+            .receive(&self.router, endpoint.epoch, envelope)
+            .map_err(|refused| map_undelivered(refused.into(), restore_routed))
     }
 
     fn poll_reserve(
@@ -226,10 +230,10 @@ impl<M: RemoteMessage> Deliver<Routed<M>> for RoutedRef<M> {
 
 impl<M: RemoteMessage> AnyActor for RoutedRef<M> {
     fn id(&self) -> ActorId {
-        let of_key = || self.router.id_of(&self.key);
-        self.endpoint
-            .as_ref()
-            .map_or_else(of_key, |endpoint| endpoint.id)
+        match &self.endpoint {
+            Some(endpoint) => endpoint.id,
+            None => self.router.id_of(&self.key),
+        }
     }
 
     fn owner_id(&self) -> ActorId {
@@ -267,7 +271,8 @@ impl<M: RemoteMessage> AnyActor for RoutedRef<M> {
         (None, 0)
     }
 
-    /// Returns that of the mailbox if the actor is on this node, or else that of the buffer.
+    /// Returns the utilization of the mailbox if the actor is on this node, and otherwise that of
+    /// the shard's buffer.
     fn utilization(&self) -> f64 {
         let buffered = self.router.shards[self.shard as usize].lock().queue.len();
         let buffer = (buffered as f64 / self.router.config.buffer_size as f64).min(1.0);

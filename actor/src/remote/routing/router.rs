@@ -146,7 +146,7 @@ pub(super) struct Router {
 ///
 /// # Cancel safety
 ///
-/// If cancelled, nothing is left running.
+/// If canceled, nothing is left running.
 pub async fn route_keyed_actors<K, A>(
     node: &Node,
     actors: SpawnKeyedActors<'_, K, A>,
@@ -171,7 +171,7 @@ where
             }
             result => {
                 let actor_type = local.name();
-                let error = result.map(|it| it.map(Result::err));
+                let error = result.map(|decoded| decoded.map(Result::err));
                 tracing::error!(actor_type, ?error, "cannot create a sharded actor");
                 Err(RefusalReason::ClosurePanicked)
             }
@@ -197,10 +197,11 @@ where
             encode_key(key).map_err(|error| KeyedActorError::KeyRejected(error.to_string()))?;
         check_key(&text)?;
 
-        match shared.is_closed() {
-            true => Err(SpawnError::ShuttingDown.into()),
-            false => Ok(RoutedRef::for_key(&shared, Arc::clone(&get_local), text)),
+        if shared.is_closed() {
+            return Err(SpawnError::ShuttingDown.into());
         }
+
+        Ok(RoutedRef::for_key(&shared, Arc::clone(&get_local), text))
     }));
 
     Ok((actors, router))
@@ -233,12 +234,12 @@ impl Router {
             config,
         });
 
-        let owner = Arc::clone(&router);
         let environment = router.environment();
         if router.messages.is_loss_tolerant {
             environment.dead_letters.tolerate_loss(router.messages.name);
         }
 
+        let owner = Arc::clone(&router);
         router.supervisor.watch(Watcher {
             id: WatcherId::new(environment, environment.next_id()),
             callback: Box::new(move |_| owner.close()),
@@ -271,10 +272,11 @@ impl Router {
         self.moving_changed.notify_one();
 
         for shard in &self.shards {
-            let (queued, wakers) = shard.lock().close();
-            for queued in queued {
+            let (messages, wakers) = shard.lock().close();
+            for queued in messages {
                 self.refuse(queued.envelope, RefusalReason::Stopped);
             }
+
             wakers.for_each(std::task::Waker::wake);
         }
 
@@ -289,15 +291,21 @@ impl Router {
         if let Some(attachment) = &envelope.attachment {
             attachment.on_refused(refusal);
         }
+
         self.dead_letter(envelope.message, refusal.dead_letter_reason());
     }
 
     /// Like `refuse`, but an ask fails as if its handler had, so that its caller gets the cause.
     pub(super) fn fail(&self, envelope: Envelope<Routed<AnyMessage>>, failure: &Failure) {
-        let attachment = envelope.attachment;
-        let attachment = attachment.filter(|it| it.on_start(0) == StartDecision::Proceed);
+        // No actor instance handles the message, so the instance number has no meaning.
+        let started = envelope
+            .attachment
+            .filter(|attachment| attachment.on_start(0) == StartDecision::Proceed);
         self.dead_letter(envelope.message, DeadLetterReason::Failed(failure.clone()));
-        attachment.inspect(|it| it.on_poll_end(&HandlerStatus::Failed(failure.clone())));
+
+        if let Some(attachment) = started {
+            attachment.on_poll_end(&HandlerStatus::Failed(failure.clone()));
+        }
     }
 
     fn dead_letter(&self, routed: Routed<AnyMessage>, reason: DeadLetterReason) {
@@ -331,7 +339,8 @@ impl Router {
 
     /// Reads the clock, because that is how a process that was paused notices an expired lease.
     pub(super) fn has_lease(&self) -> bool {
-        (self.environment().uptime().as_micros() as u64) < self.lease_expiry.load(Ordering::Acquire)
+        let now = self.environment().uptime().as_micros() as u64;
+        now < self.lease_expiry.load(Ordering::Acquire)
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -345,23 +354,29 @@ impl Router {
 
     /// Returns the actors on this node, in no particular order.
     pub(super) fn cells(&self) -> Vec<Arc<dyn AnyCell>> {
-        let cells = self.supervisor.header().with_children(|it| it.unordered());
-        cells.unwrap_or_default()
+        self.supervisor
+            .header()
+            .with_children(|children| children.unordered())
+            .unwrap_or_default()
     }
 
     pub(super) fn cell(&self, key: &str) -> Option<Arc<dyn AnyCell>> {
-        (self.supervisor.header()).with_children(|it| it.find(&escape(key)))?
+        self.supervisor
+            .header()
+            .with_children(|children| children.find(&escape(key)))?
     }
 
     pub(super) fn watch(&self, id: ActorId, watcher: Watcher) {
         let mut watchers = self.watchers.lock();
         if self.is_closed() {
             drop(watchers);
-            return (watcher.callback)(self.terminated(id));
+            (watcher.callback)(self.terminated(id));
+            return;
         }
 
         let replaced = watchers.insert((id, watcher.id), watcher.callback);
-        drop((watchers, replaced));
+        drop(watchers);
+        drop(replaced);
     }
 
     pub(super) fn unwatch(&self, id: ActorId, watcher: WatcherId) {
@@ -388,8 +403,12 @@ impl ShardRouter for Router {
         for ((number, shard), route) in (0..).zip(&self.shards).zip(routes) {
             let is_moving = route.is_moving;
             shard.lock().set_route(&self, route);
-            if is_moving && self.moving.lock().insert(number) {
-                self.moving_changed.notify_one();
+
+            if is_moving {
+                let is_new = self.moving.lock().insert(number);
+                if is_new {
+                    self.moving_changed.notify_one();
+                }
             }
         }
     }
@@ -401,9 +420,9 @@ impl ShardRouter for Router {
             .store(expiry.as_micros() as u64, Ordering::Release);
 
         if !had_lease && self.has_lease() {
-            self.shards
-                .iter()
-                .for_each(|shard| shard.lock().wake_pump(&self));
+            for shard in &self.shards {
+                shard.lock().wake_pump(&self);
+            }
         }
     }
 
@@ -458,18 +477,22 @@ impl ShardRouter for Router {
             }
 
             // What a peer has received but not yet delivered is dropped when this node leaves.
-            let links = self.shards.iter().filter_map(|shard| {
-                let shard = shard.lock();
-                let link = shard.link.as_ref().filter(|it| it.is_connected())?;
-                Some((link.peer.clone(), link.outlet.actor.clone()))
-            });
-            let links: Vec<_> = links.filter(|_| self.has_lease()).collect();
-            let flushes = links.iter();
+            let links: Vec<_> = self
+                .shards
+                .iter()
+                .filter_map(|shard| {
+                    let shard = shard.lock();
+                    let link = shard.link.as_ref().filter(|link| link.is_connected())?;
+                    Some((link.peer.clone(), link.outlet.actor.clone()))
+                })
+                .filter(|_| self.has_lease())
+                .collect();
+
             let limit = self.config.handoff_timeout;
-            join_all(
-                flushes.map(|(peer, link)| self.flush(peer.clone(), link, Routed::Ping, limit)),
-            )
-            .await;
+            let flushes = links
+                .iter()
+                .map(|(peer, endpoint)| self.flush(peer.clone(), endpoint, Routed::Ping, limit));
+            join_all(flushes).await;
         })
     }
 

@@ -8,7 +8,8 @@ use std::task::{Context, Poll, Waker};
 
 use super::any_message::{AnyMessage, GetFn, erase, map_envelope, map_undelivered, restore};
 use super::host::{
-    Admission, FULL, Host, Mailboxes, Outlet, Queued, is_ask, is_over, take_expired, with_key,
+    Admission, FULL, Host, Lease, Mailboxes, Outlet, Queued, is_ask, is_over, take_expired,
+    with_key,
 };
 use super::router::{Router, ShardRoute};
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Waiters};
@@ -117,9 +118,11 @@ impl Shard {
         }
 
         if let Some(host) = &mut self.host {
-            host.handoff = route
-                .is_moving
-                .then(|| host.handoff.take().unwrap_or_default());
+            if route.is_moving {
+                host.handoff.get_or_insert_default();
+            } else {
+                host.handoff = None;
+            }
         }
 
         self.route = route;
@@ -128,10 +131,15 @@ impl Shard {
 
     /// Stops forwarding for earlier ownerships. The current one continues if the lease is renewed.
     pub(super) fn expire_lease(&mut self) {
-        let has_host = u64::from(self.host.is_some());
-        self.lost_epoch = self.epoch().saturating_sub(has_host);
-        let queue = take(&mut self.queue).into_iter();
-        let (relayed, own): (VecDeque<_>, _) = queue.partition(|it| it.is_relayed);
+        self.lost_epoch = if self.host.is_some() {
+            self.epoch().saturating_sub(1)
+        } else {
+            self.epoch()
+        };
+
+        let (relayed, own): (VecDeque<_>, _) = take(&mut self.queue)
+            .into_iter()
+            .partition(|queued| queued.is_relayed);
         self.discarded.extend(relayed);
         self.queue = own;
     }
@@ -182,14 +190,14 @@ impl Shard {
     /// Returns the host, unless the sender has addressed an earlier ownership by this node. Its
     /// messages must then follow those that were forwarded.
     fn host_in(&mut self, epoch: u64) -> Option<&mut Host> {
-        let host = self.host.as_mut();
-        host.filter(|host| host.epoch == epoch)
+        self.host.as_mut().filter(|host| host.epoch == epoch)
     }
 
     fn usable_link(&mut self, router: &Router) -> Option<&mut Link> {
         let epoch = self.epoch();
-        let link = self.link.as_deref_mut();
-        link.filter(|link| link.epoch >= epoch && link.is_connected() && router.has_lease())
+        self.link
+            .as_deref_mut()
+            .filter(|link| link.epoch >= epoch && link.is_connected() && router.has_lease())
     }
 
     pub(super) fn can_send(&mut self, router: &Router, key: &str) -> bool {
@@ -217,13 +225,13 @@ impl Shard {
     ) -> Result<(), Undelivered<M>> {
         if let Some(host) = self.direct_host(router) {
             let mailboxes = Mailboxes { get_local, erase };
-            let result = host.deliver(router, &mailboxes, key, envelope, admission, true);
+            let result = host.deliver(router, &mailboxes, key, envelope, admission, Lease::Valid);
             self.start_pump(router);
             return result;
         }
 
-        let result = self.forward(router, key, map_envelope(envelope, erase), admission);
-        result.map_err(|error| map_undelivered(error, restore))
+        self.forward(router, key, map_envelope(envelope, erase), admission)
+            .map_err(|error| map_undelivered(error, restore))
     }
 
     /// Sends a message of this node on the link, or queues it.
@@ -249,6 +257,8 @@ impl Shard {
                 Err(Undelivered::Lost(reason)) => return Err(Undelivered::Lost(reason)),
                 Err(Undelivered::Refused(refused)) => refused,
             };
+
+            // Any other refusal by the link may be temporary, so the message waits in the queue.
             if refused.reason != RefusalReason::ClosurePanicked {
                 refused.reason = FULL;
             }
@@ -259,6 +269,7 @@ impl Shard {
                 self.enqueue(router, Queued::new(refused.envelope));
                 return Ok(());
             }
+
             router.buffer_full.fetch_add(1, Ordering::Relaxed);
         }
 
@@ -315,9 +326,10 @@ impl Shard {
         };
 
         // Holding an ask for a flooded actor would block the connection to the whole shard.
-        let admission = match is_ask(&envelope) {
-            true => Admission::Refusable,
-            false => Admission::Accepted,
+        let admission = if is_ask(&envelope) {
+            Admission::Refusable
+        } else {
+            Admission::Accepted
         };
         let result = host.handle(router, envelope, admission);
         self.start_pump(router);
@@ -334,11 +346,10 @@ impl Shard {
 
     /// Wakes the pump if the host has begun to hold the messages of another actor.
     fn start_pump(&mut self, router: &Arc<Router>) {
-        if self
-            .host
-            .as_mut()
-            .is_some_and(|host| take(&mut host.has_new_key))
+        if let Some(host) = &mut self.host
+            && host.has_new_key
         {
+            host.has_new_key = false;
             self.wake_pump(router);
         }
     }
@@ -350,16 +361,16 @@ impl Shard {
         refused: &mut Vec<Refused<Routed<AnyMessage>>>,
         cx: &mut Context<'_>,
     ) {
-        if let (Some(host), None) = (&mut self.host, &self.link) {
+        if let Some(host) = &mut self.host
+            && self.link.is_none()
+        {
             while host.len < router.config.buffer_size
                 && router.has_lease()
                 && let Some(queued) = self.queue.pop_front()
             {
                 let _entered = queued.span.enter();
-                refused.extend(
-                    host.handle(router, queued.envelope, Admission::Accepted)
-                        .err(),
-                );
+                let result = host.handle(router, queued.envelope, Admission::Accepted);
+                refused.extend(result.err());
             }
 
             return;
@@ -410,6 +421,7 @@ impl Shard {
     /// Moves the expired messages to `refused`, so that they do not fill the buffer.
     pub(super) fn remove_expired(&mut self, refused: &mut Vec<Refused<Routed<AnyMessage>>>) {
         self.relayed_asks.retain(|ask| !is_over(&**ask));
+
         let expired = take_expired(&mut self.queue).into_iter();
         refused.extend(expired.map(|queued| Refused {
             envelope: queued.envelope,
@@ -441,14 +453,14 @@ impl Host {
                     erase: std::convert::identity,
                 };
 
-                if let Err(Undelivered::Refused(Refused { envelope, reason })) = self.deliver(
-                    router,
-                    &mailboxes,
-                    &key,
-                    envelope,
-                    admission,
-                    router.has_lease(),
-                ) {
+                let lease = if router.has_lease() {
+                    Lease::Valid
+                } else {
+                    Lease::Expired
+                };
+
+                let result = self.deliver(router, &mailboxes, &key, envelope, admission, lease);
+                if let Err(Undelivered::Refused(Refused { envelope, reason })) = result {
                     let envelope = with_key(&key, envelope);
                     return Err(Refused { envelope, reason });
                 }
