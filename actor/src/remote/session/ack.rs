@@ -41,26 +41,30 @@ impl<P: SessionPacket> AckTracker<P> {
         self.unacked.push_back(packet);
     }
 
+    /// Returns the sequence number of the last packet that the peer has acknowledged.
+    fn acked_seq(&self) -> u64 {
+        self.sent_seq - self.unacked.len() as u64
+    }
+
     /// Removes the packets up to and including `ack_seq`, and returns their total size in bytes.
     pub(super) fn handle_ack(&mut self, ack_seq: u64) -> Result<u64, InvalidAck> {
-        let acked_seq = self.sent_seq - self.unacked.len() as u64;
         if ack_seq > self.sent_seq {
             return Err(InvalidAck);
         }
 
-        let newly_acked = ack_seq.saturating_sub(acked_seq) as usize;
-        Ok(self
+        let newly_acked = ack_seq.saturating_sub(self.acked_seq()) as usize;
+        let size = self
             .unacked
             .drain(..newly_acked)
             .map(|packet| packet.buffered_size())
-            .sum())
+            .sum();
+        Ok(size)
     }
 
     /// Resumes on a new connection, given that the peer has received packets up to `ack_seq`.
     /// Returns the later packets, whose sequence numbers are reused.
     pub(super) fn resume(&mut self, ack_seq: u64) -> Result<VecDeque<P>, InvalidAck> {
-        let acked_seq = self.sent_seq - self.unacked.len() as u64;
-        if ack_seq < acked_seq {
+        if ack_seq < self.acked_seq() {
             return Err(InvalidAck);
         }
 

@@ -20,9 +20,11 @@ pub(in crate::remote) struct SessionConfig {
     /// The connection is closed after this long without packets, if the peer agrees, and is
     /// reopened on demand.
     pub(super) idle_timeout: Option<Duration>,
-    /// An acknowledgment is sent after this delay or this many packets, whichever comes first.
-    /// Large packets are acknowledged sooner.
-    pub(super) delayed_ack: (Duration, u64),
+    /// The longest time for which an acknowledgment is delayed.
+    pub(super) ack_delay: Duration,
+    /// The number of received packets that are acknowledged without further delay. Large packets
+    /// are acknowledged sooner.
+    pub(super) max_pending_acks: u64,
     /// How long a leaving node waits for the next acknowledgment of its remaining packets.
     pub(super) leave_timeout: Duration,
     /// The number of unacknowledged bytes above which senders wait. A fast enough connection never
@@ -46,7 +48,8 @@ impl Default for SessionConfig {
             heartbeat_timeout: secs(8),
             down_after: secs(10),
             idle_timeout: None,
-            delayed_ack: (Duration::from_millis(20), 256),
+            ack_delay: Duration::from_millis(20),
+            max_pending_acks: 256,
             leave_timeout: secs(5),
             backpressure_threshold: 64 << 20,
             max_unacked_bytes: 512 << 20,
@@ -80,7 +83,7 @@ impl SessionConfig {
     /// Returns the settings of the control connection. Its heartbeats are frequent enough to carry
     /// the acknowledgments, and nobody waits for the outcome of its packets.
     pub(in crate::remote) fn for_control_channel(mut self) -> Self {
-        self.delayed_ack.0 = Duration::from_millis(200);
+        self.ack_delay = Duration::from_millis(200);
         self
     }
 

@@ -80,7 +80,11 @@ impl NodeIdentity {
             return Some(HandshakeRefusal::ClusterMismatch(clusters));
         }
 
-        (self.name == other.name).then(|| HandshakeRefusal::SameName(self.name.clone()))
+        if self.name == other.name {
+            return Some(HandshakeRefusal::SameName(self.name.clone()));
+        }
+
+        None
     }
 }
 

@@ -53,7 +53,8 @@ pub(in crate::remote) struct Session<P> {
     pending: VecDeque<P>,
     /// The total size of the pending and unacknowledged packets.
     unacked_bytes: u64,
-    /// When the first of them was sent, or the peer last acknowledged a packet, whichever is later.
+    /// When the oldest outstanding packet was sent, the peer last acknowledged one, or the
+    /// connection was established, whichever is latest.
     waiting_since: Duration,
     timers: Timers<Timer>,
     last_received_at: Duration,
@@ -155,15 +156,22 @@ impl<P: SessionPacket> Session<P> {
         let size = packet.buffered_size();
         self.wake_from_idle(now);
 
+        if self.is_leaving {
+            self.fail_packet(packet, DeliveryOutcome::Unreachable);
+            return;
+        }
+
         match self.phase {
-            _ if self.is_leaving => return self.fail_packet(packet, DeliveryOutcome::Unreachable),
             Phase::Established if !self.idle.is_close_agreed => self.transmit(now, packet),
             Phase::Disconnected | Phase::Handshaking | Phase::Established
                 if self.peer.is_some() =>
             {
                 self.pending.push_back(packet);
             }
-            _ => return self.fail_packet(packet, DeliveryOutcome::Unreachable),
+            _ => {
+                self.fail_packet(packet, DeliveryOutcome::Unreachable);
+                return;
+            }
         }
 
         if self.unacked_bytes == 0 {
@@ -187,6 +195,7 @@ impl<P: SessionPacket> Session<P> {
         for packet in std::mem::take(&mut self.pending) {
             self.transmit(now, packet);
         }
+
         self.maybe_send_goodbye(now);
     }
 
@@ -204,6 +213,7 @@ impl<P: SessionPacket> Session<P> {
         for packet in std::mem::take(&mut self.pending) {
             self.fail_packet(packet, DeliveryOutcome::Unreachable);
         }
+
         self.unacked_bytes = 0;
     }
 
@@ -211,17 +221,18 @@ impl<P: SessionPacket> Session<P> {
         self.acks.record_received(&packet);
         self.outputs.push_back(Output::Received(packet));
 
-        let (delay, max_pending_acks) = self.config.delayed_ack;
-        if self.acks.pending_acks() >= max_pending_acks
+        if self.acks.pending_acks() >= self.config.max_pending_acks
             || self.acks.pending_bytes() >= MAX_PENDING_ACK_BYTES
         {
             self.send_ack(now);
         } else if self.acks.pending_acks() == 1 {
-            self.timers.set(Timer::DelayedAck, now + delay);
+            self.timers
+                .set(Timer::DelayedAck, now + self.config.ack_delay);
         }
 
-        let idle = std::mem::replace(&mut self.idle, IdleState::active_at(now));
-        if idle.is_close_agreed {
+        let was_close_agreed = self.idle.is_close_agreed;
+        self.idle = IdleState::active_at(now);
+        if was_close_agreed {
             // This packet cancels the idle close, so send the packets that were waiting for it.
             self.flush_pending(now);
         }
@@ -235,6 +246,26 @@ impl<P: SessionPacket> Session<P> {
         }
     }
 
+    fn handle_ack(&mut self, now: Duration, ack_seq: u64) {
+        let Ok(size) = self.acks.handle_ack(ack_seq) else {
+            self.close_on_violation("invalid acknowledgment number");
+            return;
+        };
+
+        self.unacked_bytes -= size;
+        if size > 0 {
+            self.waiting_since = now;
+        }
+
+        if self.is_leaving && size > 0 {
+            // The peer is making progress, so extend the timeout.
+            self.timers
+                .set(Timer::LeaveTimeout, now + self.config.leave_timeout);
+        }
+
+        self.maybe_send_goodbye(now);
+    }
+
     fn handle_frame(&mut self, now: Duration, frame: Frame<P>) {
         self.last_received_at = now;
         match (self.phase, frame) {
@@ -244,23 +275,7 @@ impl<P: SessionPacket> Session<P> {
                 self.close(DeliveryOutcome::Unknown);
             }
             (Phase::Established, Frame::Packet(packet)) => self.handle_packet(now, packet),
-            (Phase::Established, Frame::Ack(ack_seq)) => match self.acks.handle_ack(ack_seq) {
-                Ok(size) => {
-                    self.unacked_bytes -= size;
-                    if size > 0 {
-                        self.waiting_since = now;
-                    }
-
-                    if self.is_leaving && size > 0 {
-                        // The peer is making progress, so extend the timeout.
-                        self.timers
-                            .set(Timer::LeaveTimeout, now + self.config.leave_timeout);
-                    }
-
-                    self.maybe_send_goodbye(now);
-                }
-                Err(_) => self.close_on_violation("invalid acknowledgment number"),
-            },
+            (Phase::Established, Frame::Ack(ack_seq)) => self.handle_ack(now, ack_seq),
             // The peer acknowledged all it received before `Goodbye`, and accepts nothing after it.
             (Phase::Established | Phase::Closing, Frame::Goodbye) => {
                 self.closed_gracefully = true;
@@ -301,18 +316,22 @@ impl<P: SessionPacket> Session<P> {
         // An idle connection is reopened to send `Goodbye`, or is being reopened already.
         let is_reconnecting =
             !self.pending.is_empty() && self.timers.get(&Timer::PeerLost).is_none();
-        if self.wake_from_idle(now) || self.phase == Phase::Established || is_reconnecting {
-            self.timers
-                .set(Timer::LeaveTimeout, now + self.config.leave_timeout);
-
-            if self.phase == Phase::Established && !self.acks.is_all_acked() {
-                // Spares the wait for a delayed acknowledgment.
-                self.write_frame(now, Frame::Heartbeat);
-            }
-            self.maybe_send_goodbye(now);
-        } else {
+        let was_idle = self.wake_from_idle(now);
+        let can_say_goodbye = was_idle || self.phase == Phase::Established || is_reconnecting;
+        if !can_say_goodbye {
             self.close(DeliveryOutcome::Unknown);
+            return;
         }
+
+        self.timers
+            .set(Timer::LeaveTimeout, now + self.config.leave_timeout);
+
+        if self.phase == Phase::Established && !self.acks.is_all_acked() {
+            // The peer acknowledges at once when it gets a heartbeat, instead of after a delay.
+            self.write_frame(now, Frame::Heartbeat);
+        }
+
+        self.maybe_send_goodbye(now);
     }
 
     fn maybe_send_goodbye(&mut self, now: Duration) {
@@ -337,15 +356,21 @@ impl<P: SessionPacket> Session<P> {
     fn handle_disconnect(&mut self, now: Duration) {
         match self.phase {
             // A dial has failed.
-            Phase::Disconnected => return self.schedule_reconnect(now),
-            Phase::Closed => return,
-            Phase::Closing => return self.close(DeliveryOutcome::Unknown),
-            Phase::Established if self.idle.is_close_agreed => return self.enter_idle(now),
-            Phase::Established if self.is_leaving => return self.close(DeliveryOutcome::Unknown),
-            Phase::Established => self.emit(Event::Disconnected),
-            Phase::Handshaking => {}
+            Phase::Disconnected => self.schedule_reconnect(now),
+            Phase::Closed => {}
+            Phase::Closing => self.close(DeliveryOutcome::Unknown),
+            Phase::Established if self.idle.is_close_agreed => self.enter_idle(now),
+            Phase::Established if self.is_leaving => self.close(DeliveryOutcome::Unknown),
+            Phase::Established => {
+                self.emit(Event::Disconnected);
+                self.enter_disconnected(now);
+            }
+            Phase::Handshaking => self.enter_disconnected(now),
         }
+    }
 
+    /// Stops the timers of the lost connection, and waits for the next one.
+    fn enter_disconnected(&mut self, now: Duration) {
         self.phase = Phase::Disconnected;
         for timer in [
             Timer::HandshakeTimeout,
@@ -365,15 +390,13 @@ impl<P: SessionPacket> Session<P> {
     }
 
     fn schedule_reconnect(&mut self, now: Duration) {
-        if !self.can_dial && self.peer.is_none() {
-            self.expect_connection(now);
-        }
-
         if self.can_dial {
             let backoff = &self.config.reconnect_backoff;
             let delay = backoff.delay_with_rng(self.dial_failures, None, &mut self.rng);
             self.dial_failures = self.dial_failures.saturating_add(1);
             self.timers.set(Timer::Dial, now + delay);
+        } else if self.peer.is_none() {
+            self.expect_connection(now);
         }
     }
 
@@ -409,7 +432,7 @@ impl<P: SessionPacket> Session<P> {
                     .set(Timer::Dial, now + self.config.handshake_timeout);
             }
             Timer::HandshakeTimeout if self.phase == Phase::Disconnected => {
-                self.close(DeliveryOutcome::Unreachable)
+                self.close(DeliveryOutcome::Unreachable);
             }
             Timer::HandshakeTimeout => self.disconnect(now),
             Timer::Heartbeat => {
@@ -424,9 +447,11 @@ impl<P: SessionPacket> Session<P> {
                 );
             }
             Timer::HeartbeatTimeout => {
-                match self.last_received_at + self.config.heartbeat_timeout {
-                    deadline if deadline <= now => self.disconnect(now),
-                    deadline => self.timers.set(Timer::HeartbeatTimeout, deadline),
+                let deadline = self.last_received_at + self.config.heartbeat_timeout;
+                if deadline <= now {
+                    self.disconnect(now);
+                } else {
+                    self.timers.set(Timer::HeartbeatTimeout, deadline);
                 }
             }
             Timer::DelayedAck => self.send_ack(now),
@@ -453,7 +478,7 @@ impl<P: SessionPacket> Machine for Session<P> {
                 }
             }
             Input::Connected if self.phase == Phase::Closed => {
-                self.outputs.push_back(Output::Close)
+                self.outputs.push_back(Output::Close);
             }
             Input::Connected => {
                 self.handle_disconnect(now);
@@ -514,7 +539,8 @@ impl<P: SessionPacket> Session<P> {
     /// starts a new one.
     fn handle_hello(&mut self, now: Duration, hello: Hello) {
         if let Some(refusal) = self.identity.incompatibility_with(&hello.identity) {
-            return self.refuse(now, refusal);
+            self.refuse(now, refusal);
+            return;
         }
 
         let NodeIdentity {
@@ -525,27 +551,33 @@ impl<P: SessionPacket> Session<P> {
             generation,
             association_id: hello.association_id,
         };
+
         let is_known = self.peer.as_ref() == Some(&peer);
+        let resume = hello
+            .resume
+            .filter(|resume| is_known && resume.association_id == self.association_id);
 
-        let resume = hello.resume;
-        let resume =
-            resume.filter(|resume| is_known && resume.association_id == self.association_id);
-        let unacked = resume.map(|resume| self.acks.resume(resume.ack_seq));
-        let Ok(unacked) = unacked.transpose() else {
-            return self.close_on_violation("invalid acknowledgment number");
-        };
+        let mut unacked = None;
+        if let Some(resume) = resume {
+            let Ok(packets) = self.acks.resume(resume.ack_seq) else {
+                self.close_on_violation("invalid acknowledgment number");
+                return;
+            };
+            unacked = Some(packets);
+        }
 
-        if unacked.is_none() && self.peer.is_some() {
+        let resumed = unacked.is_some();
+        if !resumed && self.peer.is_some() {
             self.fail_all_packets(DeliveryOutcome::Unknown);
             self.emit(Event::PeerLost);
         }
 
         self.establish(now);
         self.peer = Some(peer.clone());
-        let resumed = unacked.is_some();
         self.emit(Event::Established { peer, resumed });
-        self.unacked_bytes = self.pending.iter().map(SessionPacket::buffered_size).sum();
 
+        // Of the packets that the peer has not received, only the reliable ones are sent again.
+        self.unacked_bytes = self.pending.iter().map(SessionPacket::buffered_size).sum();
         for packet in unacked.into_iter().flatten() {
             if packet.is_reliable() {
                 self.unacked_bytes += packet.buffered_size();
@@ -606,6 +638,7 @@ impl<P: SessionPacket> Session<P> {
         let has_elapsed = |idle_timeout: Duration| {
             self.idle.last_packet_at + idle_timeout.mul_f64(fraction) <= now
         };
+
         self.can_dial
             && !self.is_leaving
             && self.acks.is_all_acked()
@@ -615,8 +648,9 @@ impl<P: SessionPacket> Session<P> {
     /// Returns `true` if this node offers and performs the close of an idle connection, which the
     /// node with the smaller name does. The other node's `IdleClose` is then always an agreement.
     fn initiates_idle_close(&self) -> bool {
-        let peer = self.peer.as_ref();
-        peer.is_some_and(|peer| self.identity.name < peer.name)
+        self.peer
+            .as_ref()
+            .is_some_and(|peer| self.identity.name < peer.name)
     }
 
     /// Offers to close the connection if the idle timeout has elapsed.
@@ -662,6 +696,7 @@ impl<P: SessionPacket> Session<P> {
         if was_idle {
             self.timers.set(Timer::Dial, now);
         }
+
         was_idle
     }
 }

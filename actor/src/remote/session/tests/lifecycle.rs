@@ -244,11 +244,14 @@ fn quiet_control_connection_sends_acknowledgments_with_its_packets() {
 
     for (at, input, expected) in steps {
         session.handle_timeout(ms(at));
-        input.into_iter().for_each(|it| session.handle(ms(at), it));
-        let written = std::iter::from_fn(|| session.poll_output()).filter_map(|it| match it {
-            Output::Write(frame) => Some(frame),
-            _ => None,
-        });
+        if let Some(input) = input {
+            session.handle(ms(at), input);
+        }
+        let written =
+            std::iter::from_fn(|| session.poll_output()).filter_map(|output| match output {
+                Output::Write(frame) => Some(frame),
+                _ => None,
+            });
         assert_eq!(written.collect::<Vec<_>>(), expected, "at {at} ms");
     }
 }
