@@ -40,7 +40,10 @@ impl<M> Endpoint<M> {
             state.error.get_or_insert(error);
             state.receiver.take()
         };
-        receiver.into_iter().for_each(Waker::wake);
+
+        if let Some(receiver) = receiver {
+            receiver.wake();
+        }
     }
 }
 
@@ -94,7 +97,10 @@ impl<M: Send + 'static> Receiver<M> {
         if let Some(message) = state.message.take() {
             let sender = state.sender.take();
             drop(state);
-            sender.into_iter().for_each(Waker::wake);
+
+            if let Some(sender) = sender {
+                sender.wake();
+            }
             return Poll::Ready(Ok(message));
         }
 
@@ -113,9 +119,14 @@ impl<M> Drop for Receiver<M> {
         let mut state = self.0.state.lock();
         state.is_discarding = true;
         let sender = state.sender.take();
+        // The binding keeps the message until the lock is released, because its `Drop` is user
+        // code.
         let _message = state.message.take();
         drop(state);
-        sender.into_iter().for_each(Waker::wake);
+
+        if let Some(sender) = sender {
+            sender.wake();
+        }
     }
 }
 
@@ -127,7 +138,10 @@ impl<M: Send + 'static> Deliver<M> for Endpoint<M> {
             state.message = Some(envelope.message);
             let receiver = state.receiver.take();
             drop(state);
-            receiver.into_iter().for_each(Waker::wake);
+
+            if let Some(receiver) = receiver {
+                receiver.wake();
+            }
         }
 
         Ok(())

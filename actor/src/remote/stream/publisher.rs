@@ -31,14 +31,14 @@ pub(super) fn export<T: Message>(
     let wire_ref = association.encode_ref(&receiver.actor_ref())?;
 
     let active = ActiveStream::new(environment);
-    let task = run(active, receiver, Arc::clone(source), subscribe_timeout);
+    let serve = run(active, receiver, Arc::clone(source), subscribe_timeout);
     let association = Arc::clone(association);
     let task = async move {
         tokio::select! {
             biased;
             // After a peer has left, its exports remain until all of its streams are drained.
             () = association.closed() => {}
-            () = task => {}
+            () = serve => {}
         }
     };
 
@@ -92,9 +92,10 @@ async fn run<T: Message>(
         return;
     };
 
-    let source = match is_late {
-        true => Source::failed(StreamError::SubscribeTimeout),
-        false => source.take(),
+    let source = if is_late {
+        Source::failed(StreamError::SubscribeTimeout)
+    } else {
+        source.take()
     };
     let subscriber = subscriber.reliable();
     receiver.watch(&subscriber);
@@ -116,6 +117,7 @@ async fn publish<T: Message>(
     let items_sent = &environment.totals.streams.items_sent;
     for index in 0.. {
         consume_budget().await;
+
         let mut is_item = false;
         let next = async {
             let item = source.next().await;
@@ -130,8 +132,10 @@ async fn publish<T: Message>(
 
         if let Err(error) = send(subscriber, next).await {
             drop(source);
+
             // If this fails too, the subscriber's node is gone.
-            return drop(send(subscriber, ready(SubscriberMsg::Failed(error))).await);
+            let _ = send(subscriber, ready(SubscriberMsg::Failed(error))).await;
+            return;
         }
 
         if !is_item {

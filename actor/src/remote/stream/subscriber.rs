@@ -55,6 +55,7 @@ impl<T: Message> Subscriber<T> {
             SubscriberMsg::End(count) => (count, None),
             SubscriberMsg::Failed(error) => return Err(error),
         };
+
         if received != expected {
             return Err(StreamError::OutOfSequence { expected, received });
         }

@@ -56,9 +56,10 @@ fn verify_svid(leaf: &CertificateDer<'_>, expected: &str) -> io::Result<()> {
         ));
     }
 
-    let names = fields.get::<SubjectAltName>().map_err(io::Error::other)?;
-    let names = names.iter().flat_map(|(_, names)| &names.0);
-    let uris: Vec<&str> = names
+    let extension = fields.get::<SubjectAltName>().map_err(io::Error::other)?;
+    let uris: Vec<&str> = extension
+        .iter()
+        .flat_map(|(_, names)| &names.0)
         .filter_map(|name| match name {
             GeneralName::UniformResourceIdentifier(uri) => Some(uri.as_str()),
             _ => None,
@@ -76,11 +77,15 @@ fn verify_svid(leaf: &CertificateDer<'_>, expected: &str) -> io::Result<()> {
 
 /// Checks that `template` gives each node its own valid SPIFFE ID, all in one trust domain.
 pub(super) fn validate_spiffe_template(template: &str) -> Result<(), &'static str> {
-    let id = template.strip_prefix("spiffe://");
-    let id = id.ok_or("it must start with spiffe://")?;
+    let id = template
+        .strip_prefix("spiffe://")
+        .ok_or("it must start with spiffe://")?;
     let (trust_domain, path) = id.split_once('/').unwrap_or((id, ""));
+
     let is_word = |text: &str| {
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+        let is_allowed = |character: char| {
+            character.is_ascii_alphanumeric() || matches!(character, '.' | '-' | '_')
+        };
         !text.is_empty() && text.chars().all(is_allowed)
     };
 
@@ -93,11 +98,12 @@ pub(super) fn validate_spiffe_template(template: &str) -> Result<(), &'static st
     }
 
     let is_segment = |segment: &str| is_word(segment) && !matches!(segment, "." | "..");
-    match path.replace(PLACEHOLDER, "node").split('/').all(is_segment) {
-        true => Ok(()),
-        false => Err(
+    if !path.replace(PLACEHOLDER, "node").split('/').all(is_segment) {
+        return Err(
             "each path segment must consist of letters, digits, '.', '-' and '_', and must not be \
              empty, '.' or '..'",
-        ),
+        );
     }
+
+    Ok(())
 }

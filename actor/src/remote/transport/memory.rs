@@ -34,13 +34,14 @@ use crate::sync::Mutex;
 /// # #[actor(remote = "shop/counter@1")]
 /// # impl Counter { #[message] fn add(&mut self, n: u64) -> u64 { self.0 += n; self.0 } }
 /// testkit::run(7, async |shop| {
-///     let (network, till) = (MemoryNetwork::default(), System::new("till"));
-///     let server = Node::builder("shop-1", "shop").with_network(&network);
-///     let server = server.start(&shop).await.unwrap();
+///     let network = MemoryNetwork::default();
+///     let builder = Node::builder("shop-1", "shop").with_network(&network);
+///     let server = builder.start(&shop).await.unwrap();
 ///     server.publish("counter", &shop.spawn("counter", Counter::default).await.unwrap());
 ///
-///     let client = Node::builder("till-1", "till").with_network(&network);
-///     let client = client.start(&till).await.unwrap();
+///     let till = System::new("till");
+///     let builder = Node::builder("till-1", "till").with_network(&network);
+///     let client = builder.start(&till).await.unwrap();
 ///     let mut peer = client.connect("shop").await.unwrap();
 ///     let counter: ActorRef<CounterMsg> = peer.lookup("counter").await.unwrap();
 ///     assert_eq!(counter.add(3).await.unwrap(), 3);
@@ -175,20 +176,23 @@ impl MemoryNetwork {
     fn open(&self, address: &str) -> io::Result<OpenedStream> {
         let state = &mut *self.state.lock();
         let (client, client_side) = duplex(BUFFER_SIZE);
-
         let (server_side, server) = duplex(BUFFER_SIZE);
-        let accepted = state.listeners.get(address).map(|listener| {
-            listener.send((
-                unverified_stream(server),
-                self.local_address.as_ref().to_owned(),
-            ))
-        });
 
-        let Some(Ok(())) = accepted else {
+        let listener = state
+            .listeners
+            .get(address)
+            .ok_or(io::ErrorKind::ConnectionRefused)?;
+        let accepted = (
+            unverified_stream(server),
+            self.local_address.as_ref().to_owned(),
+        );
+        if listener.send(accepted).is_err() {
             return Err(io::ErrorKind::ConnectionRefused.into());
-        };
+        }
 
+        // Free the tasks of the connections that have closed.
         while state.streams.try_join_next().is_some() {}
+
         let from = state.host(&self.local_address);
         let to = state.host(address);
         let relay = self.links.relay(&from, &to, [client_side, server_side]);
@@ -229,9 +233,8 @@ impl LinkModel for IdealLinks {
 impl Transport for MemoryNetwork {
     fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
         let records = self.state.lock().dns_records.get(address).cloned();
-        Box::pin(ready(Ok(
-            records.unwrap_or_else(|| vec![address.to_owned()])
-        )))
+        let endpoints = records.unwrap_or_else(|| vec![address.to_owned()]);
+        Box::pin(ready(Ok(endpoints)))
     }
 
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<OpenedStream>> {
@@ -247,8 +250,8 @@ impl Transport for MemoryNetwork {
 
                 (state.host(&network.local_address), state.host(&address))
             };
-            network.links.connect_delay(&from, &to).await;
 
+            network.links.connect_delay(&from, &to).await;
             network.open(&address)
         })
     }
@@ -267,8 +270,7 @@ pub(in crate::remote) struct MemoryListener(UnboundedReceiver<(OpenedStream, Str
 impl Listener for MemoryListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Handshake, String)>> {
         Box::pin(async {
-            let opened = self.0.recv().await;
-            let (opened, host) = opened.ok_or(io::ErrorKind::AddrNotAvailable)?;
+            let (opened, host) = self.0.recv().await.ok_or(io::ErrorKind::AddrNotAvailable)?;
             Ok((Box::pin(ready(Ok(opened))) as Handshake, host))
         })
     }

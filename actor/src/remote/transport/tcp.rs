@@ -46,10 +46,11 @@ impl Transport for TcpTransport {
             stream.set_nodelay(true)?;
 
             let Some(identity) = identity else {
-                return match is_insecure || stream.peer_addr()?.ip().is_loopback() {
-                    true => Ok(plaintext_stream(stream)),
-                    false => Err(io::Error::other(TLS_REQUIRED)),
-                };
+                if !is_insecure && !stream.peer_addr()?.ip().is_loopback() {
+                    return Err(io::Error::other(TLS_REQUIRED));
+                }
+
+                return Ok(plaintext_stream(stream));
             };
 
             let stream = BufReader::with_capacity(READ_BUFFER_SIZE, stream);
@@ -57,7 +58,9 @@ impl Transport for TcpTransport {
             let stream = connector
                 .connect(TlsIdentity::placeholder_server_name(), stream)
                 .await?;
-            let certificates = stream.get_ref().1.peer_certificates();
+
+            let (_, session) = stream.get_ref();
+            let certificates = session.peer_certificates();
             Ok(OpenedStream {
                 verify_name: identity.name_verifier(certificates),
                 stream: Box::new(stream),
@@ -98,7 +101,9 @@ impl Listener for TcpAcceptor {
                 let stream = TlsAcceptor::from(identity.server_config())
                     .accept(stream)
                     .await?;
-                let certificates = stream.get_ref().1.peer_certificates();
+
+                let (_, session) = stream.get_ref();
+                let certificates = session.peer_certificates();
                 Ok(OpenedStream {
                     verify_name: identity.name_verifier(certificates),
                     stream: Box::new(stream),

@@ -47,8 +47,10 @@ impl TestCa {
     pub fn new() -> io::Result<Self> {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let issuer = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key));
-        issuer.map(Self).map_err(io::Error::other)
+
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let issuer = CertifiedIssuer::self_signed(params, key).map_err(io::Error::other)?;
+        Ok(Self(issuer))
     }
 
     /// Issues a certificate for the node named `node`.
@@ -83,8 +85,8 @@ impl IssuedCertificate {
     /// Panics if the fields were modified and no longer hold valid certificates and a matching key.
     #[must_use]
     pub fn identity(&self) -> TlsIdentity {
-        let identity = TlsIdentity::from_pem(&self.certificate, &self.key, &self.ca_certificate);
-        identity.expect("the issued certificates and key are valid")
+        TlsIdentity::from_pem(&self.certificate, &self.key, &self.ca_certificate)
+            .expect("the issued certificates and key are valid")
     }
 }
 

@@ -134,11 +134,11 @@ impl TlsIdentity {
         ca_certificates: impl AsRef<[u8]>,
     ) -> Result<Self, IdentityError> {
         let chain = parse_certificates("certificate", certificate.as_ref())?;
-        let key = PrivateKeyDer::from_pem_slice(key.as_ref());
-        let key = key.map_err(|error| IdentityError::Pem {
-            input: "key",
-            error: error.into(),
-        })?;
+        let key =
+            PrivateKeyDer::from_pem_slice(key.as_ref()).map_err(|error| IdentityError::Pem {
+                input: "key",
+                error: error.into(),
+            })?;
 
         let invalid = |error: rustls::Error| IdentityError::InvalidCertificateOrKey(error.into());
         let mut roots = RootCertStore::empty();
@@ -148,11 +148,11 @@ impl TlsIdentity {
 
         let roots = Arc::new(roots);
         let provider = Arc::new(aws_lc_rs::default_provider());
-        let verifier_builder =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
-        let client_verifier = verifier_builder
-            .build()
-            .map_err(|error| IdentityError::InvalidCa(error.into()))?;
+
+        let client_verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
+                .build()
+                .map_err(|error| IdentityError::InvalidCa(error.into()))?;
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])
             .map_err(invalid)?
@@ -162,11 +162,11 @@ impl TlsIdentity {
 
         // Disable resumption, so that each reconnect rechecks a certificate that may have expired.
         server.send_tls13_tickets = 0;
+
         let server_verifier = Arc::new(ClusterCertVerifier {
             roots,
             provider: Arc::clone(&provider),
         });
-
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(invalid)?
@@ -203,8 +203,7 @@ impl TlsIdentity {
     ///
     /// # Errors
     ///
-    /// Returns an error unless `template` is a SPIFFE ID whose path
-    /// contains `{node}` exactly once.
+    /// Returns an error unless `template` is a SPIFFE ID whose path contains `{node}` exactly once.
     ///
     /// # Examples
     ///
@@ -273,8 +272,9 @@ impl TlsIdentity {
         let periods = chain.iter().map(|certificate| {
             let certificate = Certificate::from_der(certificate).ok()?;
             let validity = certificate.tbs_certificate.validity;
-            let [start, end] = [validity.not_before, validity.not_after];
-            Some((start.to_system_time(), end.to_system_time()))
+            let start = validity.not_before.to_system_time();
+            let end = validity.not_after.to_system_time();
+            Some((start, end))
         });
 
         let (starts, ends): (Vec<_>, Vec<_>) = periods.collect::<Option<_>>()?;
@@ -308,8 +308,9 @@ impl TlsIdentity {
 
     /// Returns a verifier that accepts only the nodes that the peer's leaf certificate identifies.
     pub(super) fn name_verifier(&self, chain: Option<&[CertificateDer<'_>]>) -> NameVerifier {
-        let leaf = chain.and_then(|chain| chain.first());
-        let leaf = leaf.map(|certificate| certificate.clone().into_owned());
+        let leaf = chain
+            .and_then(|chain| chain.first())
+            .map(|certificate| certificate.clone().into_owned());
         let spiffe_template = self.spiffe_template.clone();
         Box::new(move |node| {
             let leaf = leaf.ok_or_else(|| io::Error::other("the peer sent no certificate"))?;

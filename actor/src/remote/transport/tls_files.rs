@@ -75,11 +75,14 @@ impl TlsIdentity {
             return pending().await;
         };
 
-        let path = files[0].display();
+        let [certificate, ..] = &**files;
+        let path = certificate.display();
+
         let mut has_failed = false;
         let mut warnings = WarningLimiter::default();
         loop {
             sleep(self.reload_interval).await;
+
             let identity = self.clone();
             let files = Arc::clone(files);
             let Ok(result) = spawn_blocking(move || identity.rotate(&load(&files)?)).await else {
@@ -113,6 +116,7 @@ fn load(files: &[PathBuf; 3]) -> Result<TlsIdentity, IdentityError> {
             error,
         })
     });
+
     TlsIdentity::from_pem(certificate?, key?, ca_certificates?)
 }
 
@@ -124,8 +128,10 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 
     let mut contents = Vec::new();
     let mut file = File::open(path)?.take(MAX_FILE_SIZE + 1);
-    match file.read_to_end(&mut contents)? as u64 > MAX_FILE_SIZE {
-        true => Err(io::Error::other("the file is larger than 1 MiB")),
-        false => Ok(contents),
+    let len = file.read_to_end(&mut contents)?;
+    if len as u64 > MAX_FILE_SIZE {
+        return Err(io::Error::other("the file is larger than 1 MiB"));
     }
+
+    Ok(contents)
 }

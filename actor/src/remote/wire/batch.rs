@@ -18,8 +18,9 @@ impl BatchEntry<'_> {
     pub(in crate::remote) fn encode(&self, batch: &mut Vec<u8>) -> u64 {
         let start = batch.len();
         batch.reserve(MAX_ENTRY_HEADER_SIZE + self.body.len());
-        let entry_header = postcard::to_io(&(&self.metadata, self.body.len()), &mut *batch);
-        entry_header.expect("writing to a `Vec` cannot fail");
+
+        let entry_header = (&self.metadata, self.body.len());
+        postcard::to_io(&entry_header, &mut *batch).expect("writing to a `Vec` cannot fail");
         batch.extend_from_slice(self.body);
 
         (batch.len() - start) as u64
@@ -51,5 +52,6 @@ pub(in crate::remote) fn measure_batch(batch: &[u8]) -> Option<Credit> {
     for (_, size) in decode_batch(batch).take(MAX_WINDOW as usize) {
         total.add_message(size);
     }
+
     (total.messages > 0 && total.bytes == batch.len() as u64).then_some(total)
 }

@@ -79,12 +79,14 @@ pub(in crate::remote) fn encode(frame: &Frame<Packet>, dst: &mut BytesMut) {
     match postcard::to_slice(&wire_frame, &mut stack_buf) {
         Ok(header) => dst.extend_from_slice(header),
         Err(_) => {
-            let result = postcard::to_io(&wire_frame, dst.writer());
-            result.expect("every header is serializable, and writing to memory cannot fail");
+            postcard::to_io(&wire_frame, dst.writer())
+                .expect("every header is serializable, and writing to memory cannot fail");
         }
     }
 
-    dst.extend_from_slice(body.map_or(&[], |body| body));
+    if let Some(body) = body {
+        dst.extend_from_slice(body);
+    }
 }
 
 /// Decodes one frame. Trailing bytes after the header of a frame without a body are ignored, so
@@ -92,6 +94,7 @@ pub(in crate::remote) fn encode(frame: &Frame<Packet>, dst: &mut BytesMut) {
 pub(in crate::remote) fn decode(mut bytes: Bytes) -> Result<Frame<Packet>, FrameDecodeError> {
     let (wire_frame, rest) =
         postcard::take_from_bytes(&bytes).map_err(FrameDecodeError::InvalidHeader)?;
+
     Ok(match wire_frame {
         WireFrame::Hello(hello) => Frame::Hello(hello.try_into()?),
         WireFrame::Refused(refusal) => Frame::Refused(refusal.try_into()?),
@@ -145,11 +148,10 @@ impl TryFrom<WireHello<'_>> for Hello {
             generation: NodeGeneration::new(hello.generation, previous, hello.nonce),
         };
 
-        let resume = hello.resume;
         Ok(Self {
             identity,
             association_id: hello.association_id,
-            resume: resume.map(|(association_id, ack_seq)| Resume {
+            resume: hello.resume.map(|(association_id, ack_seq)| Resume {
                 association_id,
                 ack_seq,
             }),

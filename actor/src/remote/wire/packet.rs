@@ -217,15 +217,17 @@ impl session::SessionPacket for Packet {
     }
 
     fn retained_copy(&self) -> Self {
-        match self.is_reliable() {
-            true => self.clone(),
-            false => Self {
-                header: self.header,
-                body: Bytes::new(),
-                descriptors: self.descriptors.clone(),
-                recipient: self.recipient.clone(),
-                ..*self
-            },
+        if self.is_reliable() {
+            return self.clone();
+        }
+
+        // The packet is never sent again, so its body is not needed.
+        Self {
+            header: self.header,
+            body: Bytes::new(),
+            descriptors: self.descriptors.clone(),
+            recipient: self.recipient.clone(),
+            ..*self
         }
     }
 }
