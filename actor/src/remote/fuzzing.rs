@@ -60,9 +60,10 @@ fn check_batch_round_trip(bytes: &[u8]) {
 
 /// Feeds arbitrary frames to a session. The first byte sets the time between frames.
 pub fn handshake(mut bytes: &[u8]) {
-    let step = match bytes.is_empty() {
-        true => 0,
-        false => u64::from(bytes.get_u8()),
+    let step = if bytes.is_empty() {
+        0
+    } else {
+        u64::from(bytes.get_u8())
     };
 
     let identity = NodeIdentity {
@@ -76,17 +77,20 @@ pub fn handshake(mut bytes: &[u8]) {
     };
 
     let rng = ChaCha8Rng::seed_from_u64(step);
-    let mut session = Session::new(SessionConfig::default(), identity, step % 2 == 0, rng);
+    let can_dial = step % 2 == 0;
+    let mut session = Session::new(SessionConfig::default(), identity, can_dial, rng);
     let mut now = Duration::ZERO;
+
     let inputs = decode_frames(bytes).map(Input::Frame);
     for input in [Input::Connected].into_iter().chain(inputs) {
         session.handle(now, input);
         now += Duration::from_millis(step * 10);
         session.handle_timeout(now);
 
-        let mut outputs = std::iter::from_fn(|| session.poll_output());
-        let is_closed = outputs.any(|output| matches!(output, Output::Close));
-        outputs.for_each(drop);
+        let mut is_closed = false;
+        while let Some(output) = session.poll_output() {
+            is_closed |= matches!(output, Output::Close);
+        }
 
         if is_closed {
             return;
@@ -156,11 +160,9 @@ mod tests {
         for _ in 0..random_below(4) {
             let index = random_below(mixed.len());
             let byte = random_below(256) as u8;
-            mixed
-                .iter_mut()
-                .skip(index)
-                .take(1)
-                .for_each(|target| *target = byte);
+            if let Some(target) = mixed.get_mut(index) {
+                *target = byte;
+            }
         }
 
         mixed
@@ -181,6 +183,7 @@ mod tests {
             assert!(corpus.len() >= 25, "{name}: only {} inputs", corpus.len());
 
             corpus.iter().for_each(|bytes| target(bytes));
+
             let mut rng = ChaCha8Rng::seed_from_u64(7);
             for _ in 0..20_000 {
                 target(&mutate(&corpus, &mut rng));

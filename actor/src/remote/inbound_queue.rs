@@ -103,7 +103,10 @@ impl InboundQueue {
         // The waker calls this method again when the mailbox has capacity.
         let waker = Waker::from(Arc::clone(self));
         let cx = &mut Context::from_waker(&waker);
+
         loop {
+            // The state is taken out so that the lock is not held during delivery. `flush_requests`
+            // keeps other threads out of this loop.
             let mut delivery = std::mem::take(&mut *self.delivery.lock());
             while self.deliver_pending(&mut delivery, cx) {}
             *self.delivery.lock() = delivery;
@@ -133,6 +136,7 @@ impl InboundQueue {
                     break;
                 }
             }
+
             delivery.items.pop_front();
         }
 
@@ -189,17 +193,21 @@ impl InboundQueue {
     /// Drops the received messages in `delivery` and records them as dead letters. Returns `false`
     /// if `delivery` was empty.
     fn discard_pending(&self, delivery: &mut DeliveryState) -> bool {
-        let is_empty = delivery.items.is_empty();
+        let had_items = !delivery.items.is_empty();
         self.actor.release(&mut delivery.reservation);
-        let dropped = delivery.items.drain(..).map(|item| match item {
-            QueueItem::Messages(batch) => decode_batch(&batch.bytes).count() as u64,
-            QueueItem::Barrier(_) => 0,
-        });
-        let count = dropped.sum();
+
+        let count = delivery
+            .items
+            .drain(..)
+            .map(|item| match item {
+                QueueItem::Messages(batch) => decode_batch(&batch.bytes).count() as u64,
+                QueueItem::Barrier(_) => 0,
+            })
+            .sum();
         self.association
             .record_lost(&self.recipient(), &DeadLetterReason::NodeLost, count);
 
-        !is_empty
+        had_items
     }
 
     /// Returns a lower bound on the number of the peer's messages that the actor has handled. It is
@@ -239,7 +247,7 @@ impl InboundQueue {
             .map(NonZeroU64::get);
         scope.loss_count = batch.loss_count;
 
-        let (message, mut scope) = scope.decode_with(body, decode);
+        let (decoded, mut scope) = scope.decode_with(body, decode);
         let inner = metadata
             .map(|metadata| metadata.into_attachment(batch.sent_at, scope.attachment.take()));
         let attachment = match scope.trace {
@@ -247,7 +255,7 @@ impl InboundQueue {
             None => inner,
         };
 
-        match message {
+        match decoded {
             Ok(()) => attachment,
             Err(error) => {
                 let target = self.actor.any_actor().path();
@@ -291,6 +299,7 @@ impl AnyInboundQueue for InboundQueue {
             sent_at: now.checked_sub(queue_time).unwrap_or(now),
             loss_count: self.association.inbound_asks.loss_count(),
         });
+
         self.buffer.lock().push(item, amount, credit_state)
     }
 
@@ -305,10 +314,11 @@ impl AnyInboundQueue for InboundQueue {
 
     fn report_progress(&self) -> bool {
         let handled = self.handled_count();
-        if handled > self.buffer.lock().reported_handled().0 {
+        if handled > self.buffer.lock().reported_handled() {
             self.send_grant(handled);
         }
-        self.buffer.lock().reported_handled().1
+
+        self.buffer.lock().is_all_reported()
     }
 
     fn hold_barrier(&self, barrier: &Arc<DropBarrier>) {
@@ -405,7 +415,8 @@ impl<M: Message> ErasedActorRef for ActorRef<M> {
             let dead_letters = &queue.association.environment.dead_letters;
             let path = || self.path();
             dead_letters.record::<M>(path, "", DeadLetterReason::Lost, None);
-            return self.inner().release(reservation);
+            self.inner().release(reservation);
+            return;
         };
 
         let envelope = Envelope {

@@ -53,8 +53,8 @@ impl RemoteRef {
     fn scope(&self, attachment: Option<&Arc<dyn Attachment>>) -> Box<CodecScope> {
         let mut scope = CodecScope::new(&self.association);
         scope.attachment = attachment.cloned();
-        let tracer = &self.association.environment.tracer;
 
+        let tracer = &self.association.environment.tracer;
         // A message that was relayed or buffered keeps the context of its original sender.
         let trace = match attachment.and_then(|attachment| attachment.cause()) {
             Some(Cause::Detached(trace)) => Some(*trace),
@@ -86,6 +86,7 @@ impl RemoteRef {
         };
 
         self.association.mark_replies_sent(&scope.descriptors);
+
         let metadata = attachment.map(|attachment| {
             MessageMetadata::new(&**attachment, scope.ask_reply_id, self.environment())
         });
@@ -102,7 +103,6 @@ impl RemoteRef {
             self.association
                 .send_command(LinkCommand::BatchReady(Arc::clone(&self.import)))
         };
-
         if let Some(Err(unsent)) = self.import.enqueue(&message, notify_link) {
             self.association.fail_unsent(unsent);
         }
@@ -153,6 +153,7 @@ impl<M: Message> Deliver<M> for RemoteRef {
         if *reservation != Reservation::Granted {
             return self.push(envelope);
         }
+
         *reservation = Reservation::Idle;
         self.encode_and_send(envelope)
     }
@@ -221,11 +222,12 @@ impl AnyActor for RemoteRef {
     /// Returns 1 if a send would have to wait and 0 otherwise, as a stand-in for the remote actor's
     /// mailbox length, which is unknown on this node.
     fn utilization(&self) -> f64 {
-        let reserved = self.import.reserve();
-        if reserved.is_ok() {
-            self.import.release(&mut Reservation::Granted);
+        if self.import.reserve().is_err() {
+            return 1.0;
         }
-        f64::from(u8::from(reserved.is_err()))
+
+        self.import.release(&mut Reservation::Granted);
+        0.0
     }
 
     fn watch(&self, watcher: Watcher) {
@@ -259,6 +261,7 @@ impl Association {
             // Each request is an ask, so its caller gets the error.
             is_loss_tolerant: true,
         });
+
         ActorRef::new(Arc::new(RemoteRef::new(self, actor)))
     }
 }

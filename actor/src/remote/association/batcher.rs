@@ -44,10 +44,8 @@ impl MessageBatcher {
     /// Appends `message`, consuming reserved credit. Returns `true` if it starts a new batch.
     pub(super) fn push(&mut self, message: &OutgoingMessage<'_>, window: &mut SendWindow) -> bool {
         let length = message.entry.body.len();
-        if self
-            .current
-            .as_ref()
-            .is_some_and(|batch| !batch.has_capacity(length))
+        if let Some(batch) = &self.current
+            && !batch.has_capacity(length)
         {
             self.seal();
         }
@@ -76,8 +74,11 @@ impl MessageBatcher {
 
     /// Returns the number of buffered messages.
     pub(super) fn len(&self) -> u64 {
-        let batches = self.sealed.iter().chain(&self.current);
-        batches.map(|batch| u64::from(batch.message_count)).sum()
+        self.sealed
+            .iter()
+            .chain(&self.current)
+            .map(|batch| u64::from(batch.message_count))
+            .sum()
     }
 }
 

@@ -53,6 +53,8 @@ pub(in crate::remote) struct EncodedBody(Vec<u8>);
 impl EncodedBody {
     /// Replaces the empty descriptor list at the start of the body, without a second buffer.
     fn set_descriptors(&mut self, descriptors: &VecDeque<Descriptor>) -> Result<(), CodecError> {
+        debug_assert_eq!(self.0[0], 0, "the body starts with an empty list");
+
         let end = self.0.len();
         postcard::to_io(descriptors, &mut self.0).map_err(codec_error)?;
 
@@ -74,9 +76,10 @@ impl Deref for EncodedBody {
 
 impl From<EncodedBody> for Bytes {
     fn from(mut body: EncodedBody) -> Self {
-        match body.0.capacity() > MAX_REUSED_BUFFER_SIZE {
-            true => mem::take(&mut body.0).into(),
-            false => Self::copy_from_slice(&body),
+        if body.0.capacity() > MAX_REUSED_BUFFER_SIZE {
+            mem::take(&mut body.0).into()
+        } else {
+            Self::copy_from_slice(&body)
         }
     }
 }
@@ -161,24 +164,25 @@ impl CodecScope {
 
         // Start with an empty descriptor list, which is correct for most messages.
         body.0.push(0);
-        let write = || encode(&mut body.0);
 
         // `Serialize` implementations are user code and may panic.
-        let (encoded, scope) = self.enter(|| catch_panic(write));
-        let encoded = encoded.map_err(codec_error).flatten();
+        let (outcome, scope) = self.enter(|| catch_panic(|| encode(&mut body.0)));
+        let encoded = outcome.map_err(codec_error).flatten();
+
         let body = encoded.and_then(|()| {
             if !scope.descriptors.is_empty() {
                 body.set_descriptors(&scope.descriptors)?;
             }
 
-            match body.len() as u64 > scope.association.config.max_message_size() {
-                true => Err(codec_error(format_args!(
-                    "the encoded message is {} bytes, which exceeds the limit of {} bytes",
-                    body.len(),
-                    scope.association.config.max_message_size()
-                ))),
-                false => Ok(body),
+            let limit = scope.association.config.max_message_size();
+            if body.len() as u64 > limit {
+                return Err(codec_error(format_args!(
+                    "the encoded message is {} bytes, which exceeds the limit of {limit} bytes",
+                    body.len()
+                )));
             }
+
+            Ok(body)
         });
 
         (body, scope)
@@ -190,11 +194,14 @@ impl CodecScope {
         self: Box<Self>,
         body: &[u8],
     ) -> (Result<M, CodecError>, Box<Self>) {
+        // This placeholder is never returned: either the closure replaces it, or `decoded` is an
+        // error.
         let mut message = Err(CodecError::new(""));
         let (decoded, scope) = self.decode_with(body, &mut |bytes| {
             message = Ok(codec::read(bytes)?);
             Ok(())
         });
+
         (decoded.and(message), scope)
     }
 
@@ -208,10 +215,11 @@ impl CodecScope {
             Ok(message) => message,
             Err(error) => return (Err(error), self),
         };
-        self.is_reading = true;
 
-        let (decoded, mut scope) = self.enter(|| catch_panic(|| decode(message)));
-        let decoded = decoded.map_err(codec_error).flatten();
+        self.is_reading = true;
+        let (outcome, mut scope) = self.enter(|| catch_panic(|| decode(message)));
+        let decoded = outcome.map_err(codec_error).flatten();
+
         if !scope.descriptors.is_empty() || !scope.skipped.is_empty() {
             let error = match &decoded {
                 Ok(()) => AskError::NoReply,
@@ -269,7 +277,8 @@ impl CodecScope {
     #[cfg(feature = "testkit")]
     pub(in crate::remote) fn inspect(mut self: Box<Self>, decode: &mut dyn FnMut()) -> Box<Self> {
         self.is_reading = true;
-        self.enter(decode).1
+        let ((), scope) = self.enter(decode);
+        scope
     }
 
     /// Runs `f` with `self` as the thread's `CodecScope`, where serde implementations can reach it.
@@ -295,8 +304,9 @@ impl CodecScope {
 /// Returns the descriptors of an encoded message, which list its actor references and replies,
 /// without decoding the message itself.
 pub(in crate::remote) fn peek_descriptors(body: &[u8]) -> Vec<Descriptor> {
-    let descriptors = postcard::take_from_bytes(body).map(|(descriptors, _)| descriptors);
-    descriptors.unwrap_or_default()
+    postcard::take_from_bytes(body)
+        .map(|(descriptors, _)| descriptors)
+        .unwrap_or_default()
 }
 
 /// Serializes an actor reference and adds its descriptor to the message being encoded.
@@ -327,6 +337,7 @@ pub(in crate::remote) fn with_side_effects<S: Serializer, T: Serialize>(
             if with_current(|scope| scope.is_reading) == Some(true) {
                 return serializer.serialize_unit();
             }
+
             (self.0)().map_err(S::Error::custom)?.serialize(serializer)
         }
     }

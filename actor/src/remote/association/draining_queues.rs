@@ -22,7 +22,8 @@ impl DrainingQueues {
 
     /// Drops the remaining messages and records them as dead letters.
     pub(in crate::remote) fn discard(self) {
-        let queues = self.0.iter().filter_map(Weak::upgrade);
-        queues.for_each(|queue| queue.discard());
+        for queue in self.0.iter().filter_map(Weak::upgrade) {
+            queue.discard();
+        }
     }
 }

@@ -17,6 +17,8 @@ impl DropBarrier {
 impl Drop for DropBarrier {
     fn drop(&mut self) {
         let action = self.0.lock().take();
-        action.into_iter().for_each(|action| action());
+        if let Some(action) = action {
+            action();
+        }
     }
 }

@@ -114,10 +114,16 @@ impl ExportTable {
     pub(in crate::remote) fn insert(
         &mut self,
         id: TypedActorId,
-        [owner, watcher_id]: [WatcherId; 2],
+        owner: WatcherId,
+        watcher_id: WatcherId,
         number: u64,
         make_queue: impl FnOnce(ExportId) -> Arc<dyn AnyInboundQueue>,
     ) -> ExportId {
+        debug_assert!(
+            !self.ids_by_actor.contains_key(&id),
+            "the actor is already exported"
+        );
+
         let key = self.key_rng.next_u64();
         let export_id = ExportId { number, key };
         let queue = make_queue(export_id);
@@ -170,9 +176,11 @@ impl ExportTable {
 
     /// Returns all inbound queues that deliver to the mailbox of `owner`.
     pub(in crate::remote) fn queues_for(&self, owner: WatcherId) -> Vec<Arc<dyn AnyInboundQueue>> {
-        let queues = self.queues.range((owner, ExportId::NULL)..);
-        let queues = queues.take_while(|((queue_owner, _), _)| *queue_owner == owner);
-        queues.map(|(_, queue)| Arc::clone(queue)).collect()
+        self.queues
+            .range((owner, ExportId::NULL)..)
+            .take_while(|((queue_owner, _), _)| *queue_owner == owner)
+            .map(|(_, queue)| Arc::clone(queue))
+            .collect()
     }
 
     /// Unregisters and returns the drained inbound queue of an exported actor.
@@ -218,8 +226,9 @@ impl ExportTable {
 
     /// Returns `true` if the peer holds no reference to the export and none is in flight.
     pub(in crate::remote) fn is_unreferenced(&self, export_id: &ExportId) -> bool {
-        let export = self.exports.get(export_id);
-        export.is_some_and(|export| (export.sent_refs, export.returning_refs) == (0, 0))
+        self.exports
+            .get(export_id)
+            .is_some_and(|export| export.sent_refs == 0 && export.returning_refs == 0)
     }
 
     /// Removes and returns the export if it is unreferenced.
@@ -237,7 +246,10 @@ impl ExportTable {
     /// Removes an export. The caller must drop it after releasing the table's lock.
     pub(in crate::remote) fn remove(&mut self, export_id: &ExportId) -> Option<Export> {
         let export = self.exports.remove(export_id)?;
-        export.actor_id.and_then(|id| self.ids_by_actor.remove(&id));
+        if let Some(id) = &export.actor_id {
+            self.ids_by_actor.remove(id);
+        }
+
         Some(export)
     }
 
@@ -245,9 +257,11 @@ impl ExportTable {
     /// be in flight.
     pub(in crate::remote) fn remove_terminated(&mut self, export_id: ExportId) -> Option<Export> {
         let export = self.remove(&export_id)?;
+
         self.terminated.truncate(MAX_TERMINATED - 1);
         let recipient = Arc::new(export.queue.recipient());
         self.terminated.push_front((export_id, recipient));
+
         Some(export)
     }
 
@@ -265,9 +279,10 @@ impl ExportTable {
     pub(in crate::remote) fn remove_all(&mut self) -> (Vec<Export>, Vec<Arc<dyn AnyInboundQueue>>) {
         self.ids_by_actor.clear();
         self.released.clear();
+
         let exports = std::mem::take(&mut self.exports).into_values().collect();
-        let queues = std::mem::take(&mut self.queues).into_values();
-        (exports, queues.collect())
+        let queues = std::mem::take(&mut self.queues).into_values().collect();
+        (exports, queues)
     }
 }
 
@@ -285,10 +300,13 @@ impl Export {
     ) {
         let owner = self.owner;
         let association = Arc::downgrade(association);
+
         self.queue.hold_barrier(&DropBarrier::new(move || {
             let queue = association
                 .upgrade()
                 .map(|association| association.exports.lock().remove_queue(owner, export_id));
+            // The queue holds the actor and its messages, so it is dropped after the lock is
+            // released.
             drop(queue);
         }));
     }

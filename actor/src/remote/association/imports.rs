@@ -60,6 +60,11 @@ impl ImportTable {
 
     /// Adds an actor whose reference was received for the first time.
     pub(in crate::remote) fn insert(&mut self, id: TypedActorId, actor: &Arc<Import>) {
+        debug_assert!(
+            !self.entries.contains_key(&actor.export_id),
+            "the actor is already imported"
+        );
+
         let entry = ImportEntry {
             id,
             actor: Arc::clone(actor),
@@ -95,8 +100,9 @@ impl ImportTable {
 
     /// Decrements an imported actor's count of local references after one is dropped.
     pub(in crate::remote) fn drop_ref(&mut self, actor: &Arc<Import>) {
-        let entry = self.entries.get_mut(&actor.export_id);
-        if let Some(entry) = entry.filter(|entry| Arc::ptr_eq(&entry.actor, actor)) {
+        if let Some(entry) = self.entries.get_mut(&actor.export_id)
+            && Arc::ptr_eq(&entry.actor, actor)
+        {
             entry.ref_count -= 1;
         }
     }
@@ -111,9 +117,13 @@ impl ImportTable {
         export_id: &ExportId,
     ) -> Option<ReleaseCounts> {
         let entry = self.entries.get_mut(export_id)?;
+
         // The directory is never released.
-        let is_unreferenced = entry.ref_count == 0 && *export_id != ExportId::DIRECTORY;
-        let counts = is_unreferenced.then(|| mem::take(&mut entry.release_counts))?;
+        if entry.ref_count > 0 || *export_id == ExportId::DIRECTORY {
+            return None;
+        }
+
+        let counts = mem::take(&mut entry.release_counts);
         (counts != ReleaseCounts::default()).then_some(counts)
     }
 
@@ -128,14 +138,18 @@ impl ImportTable {
     }
 
     pub(in crate::remote) fn to_vec(&self) -> Vec<Arc<Import>> {
-        let entries = self.entries.values();
-        entries.map(|entry| Arc::clone(&entry.actor)).collect()
+        self.entries
+            .values()
+            .map(|entry| Arc::clone(&entry.actor))
+            .collect()
     }
 
     pub(in crate::remote) fn remove_all(&mut self) -> Vec<Arc<Import>> {
         self.ids_by_actor.clear();
-        let entries = mem::take(&mut self.entries).into_values();
-        entries.map(|entry| entry.actor).collect()
+        mem::take(&mut self.entries)
+            .into_values()
+            .map(|entry| entry.actor)
+            .collect()
     }
 }
 
@@ -197,10 +211,11 @@ impl Import {
             return Err(RefusalReason::Stopped);
         }
 
-        match !state.waiters.has_waiting() && state.reserve() {
-            true => Ok(()),
-            false => Err(RefusalReason::Full { may_wait: true }),
+        if state.waiters.has_waiting() || !state.reserve() {
+            return Err(RefusalReason::Full { may_wait: true });
         }
+
+        Ok(())
     }
 
     pub(in crate::remote) fn poll_reserve(
@@ -210,6 +225,7 @@ impl Import {
     ) -> Poll<Result<(), RefusalReason>> {
         // Wakers can run user code, so clone before taking the lock and drop after releasing it.
         let mut waker = cx.waker().clone();
+
         let mut state = self.state.lock();
         if state.stop_reason.is_some() {
             drop(state);
@@ -233,8 +249,8 @@ impl Import {
                 has_credit
             }
         };
-
         drop(state);
+
         if !has_credit {
             return Poll::Pending;
         }
@@ -259,6 +275,7 @@ impl Import {
             waker
         });
 
+        // Dropping a waker can run user code, so it happens after the lock is released.
         drop(removed_waker);
     }
 
@@ -274,10 +291,12 @@ impl Import {
         notify_link: impl FnOnce() -> T,
     ) -> Option<T> {
         self.update(|state| {
-            state
-                .batcher
-                .push(message, &mut state.window)
-                .then(notify_link)
+            let starts_batch = state.batcher.push(message, &mut state.window);
+            if starts_batch {
+                Some(notify_link())
+            } else {
+                None
+            }
         })
     }
 
@@ -325,10 +344,10 @@ impl Import {
         let result = {
             let state = &mut *self.state.lock();
             let result = f(state);
-
             while state.waiters.has_waiting() && state.reserve() {
                 granted.extend(state.waiters.grant());
             }
+
             result
         };
 
@@ -338,38 +357,36 @@ impl Import {
 
     /// Returns the number of messages that were sent but are not yet reported as handled.
     pub(in crate::remote) fn in_flight(&self) -> u64 {
-        match self.export_id {
-            // The directory only receives asks, and their callers already get an error.
-            ExportId::DIRECTORY => 0,
-            _ => {
-                let state = self.state.lock();
-                state.window.in_flight().saturating_sub(state.batcher.len())
-            }
+        // The directory only receives asks, and their callers already get an error.
+        if self.export_id == ExportId::DIRECTORY {
+            return 0;
         }
+
+        let state = self.state.lock();
+        state.window.in_flight().saturating_sub(state.batcher.len())
     }
 
     /// Marks the actor as terminated or lost and wakes the senders that wait for credit. Returns
     /// the watchers, which the caller must notify.
     pub(in crate::remote) fn terminate(&self, reason: &StopReason) -> Watchers {
-        let (waiting, watchers) = {
-            let mut state = self.state.lock();
-            state.stop_reason.get_or_insert_with(|| reason.clone());
-            (
-                state.waiters.take_all_wakers(),
-                mem::take(&mut state.watchers),
-            )
-        };
-        waiting.into_iter().for_each(Waker::wake);
+        let mut state = self.state.lock();
+        state.stop_reason.get_or_insert_with(|| reason.clone());
+        let waiting = state.waiters.take_all_wakers();
+        let watchers = mem::take(&mut state.watchers);
+        drop(state);
 
+        waiting.into_iter().for_each(Waker::wake);
         watchers
     }
 
     pub(in crate::remote) fn watch(&self, watcher: Watcher) {
+        // Callbacks are neither called nor dropped under the lock, because both can run other code.
         let mut state = self.state.lock();
         let Some(reason) = state.stop_reason.clone() else {
             let replaced = state.watchers.insert(watcher.id, watcher.callback);
             drop(state);
-            return drop(replaced);
+            drop(replaced);
+            return;
         };
 
         drop(state);

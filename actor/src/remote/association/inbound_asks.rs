@@ -58,16 +58,18 @@ impl RemoteReply {
             .pending
             .fetch_add(1, Ordering::Relaxed);
 
+        // The reply is created even above the limit, because dropping it undoes the increment.
         let reply = Self {
             association: Arc::clone(association),
             reply_id,
             loss_count,
         };
 
-        match pending < MAX_INBOUND_ASKS {
-            true => Ok(reply),
-            false => Err(TOO_MANY_ASKS),
+        if pending >= MAX_INBOUND_ASKS {
+            return Err(TOO_MANY_ASKS);
         }
+
+        Ok(reply)
     }
 
     fn is_peer_alive(&self) -> bool {

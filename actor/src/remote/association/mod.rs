@@ -67,6 +67,15 @@ impl AssociationConfig {
     }
 }
 
+/// How an association has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Closure {
+    /// The session was closed in an orderly way. Received messages are still delivered.
+    Graceful,
+    /// The peer was lost. Unhandled messages in both directions become dead letters.
+    PeerLost,
+}
+
 /// The local state of one channel to a peer: export and import tables, and pending asks.
 pub(super) struct Association {
     pub(super) environment: Arc<Environment>,
@@ -98,6 +107,7 @@ impl Association {
     ) -> Arc<Self> {
         // Start the timers even if the system has no actors: blocked senders need timeouts.
         environment.runtime();
+
         let mut seed = [0; 32];
         for chunk in seed.chunks_mut(8) {
             chunk.copy_from_slice(&environment.random().to_le_bytes());
@@ -132,8 +142,8 @@ impl Association {
             LinkCommand::BatchReady(import) => import.take_packet()?,
             other => return Some(other),
         };
-        self.handle_undelivered(&packet, DeliveryOutcome::Unreachable);
 
+        self.handle_undelivered(&packet, DeliveryOutcome::Unreachable);
         None
     }
 
@@ -178,7 +188,8 @@ impl Association {
         let (body, scope) = CodecScope::new(self).encode(&reply);
         let descriptors = scope.descriptors;
         let header = Header::Reply(reply_id);
-        self.send(match body {
+
+        let packet = match body {
             Ok(body) => {
                 self.mark_replies_sent(&descriptors);
                 Packet {
@@ -191,7 +202,9 @@ impl Association {
                 self.rollback_descriptors(&descriptors, None);
                 self.no_reply_packet(header)
             }
-        });
+        };
+
+        self.send(packet);
     }
 
     /// Builds a `NoReply` packet to send in place of a reply that cannot be sent.
@@ -211,6 +224,7 @@ impl Association {
     pub(super) fn reject_batch(self: &Arc<Self>, export_id: ExportId, batch: &[u8]) {
         let recipient = self.exports.lock().terminated(export_id);
         let recipient = recipient.unwrap_or_else(|| Arc::new(Recipient::unknown()));
+
         for (message, _) in decode_batch(batch) {
             let descriptors = codec_scope::peek_descriptors(message.body);
             self.reject_descriptors(&descriptors, &AskError::Stopped);
@@ -230,7 +244,9 @@ impl Association {
             },
             Header::Credit(export_id, grant) => {
                 let actor = self.imports.lock().get(&export_id);
-                actor.inspect(|actor| actor.apply_grant(grant));
+                if let Some(actor) = actor {
+                    actor.apply_grant(grant);
+                }
             }
             Header::Terminated(export_id) => {
                 let reason = postcard::from_bytes(&packet.body).unwrap_or(WireStopReason::Stopped);
@@ -263,14 +279,16 @@ impl Association {
     /// the messages received before it; a kill takes effect immediately.
     fn handle_stop(&self, export_id: &ExportId, mode: StopMode) {
         let queue = self.exports.lock().queue(export_id);
+
         // The directory serves all peers, so none may stop it.
         let may_stop = self.config.is_trusted && *export_id != ExportId::DIRECTORY;
         let Some(queue) = queue.filter(|_| may_stop) else {
-            return tracing::warn!(
+            tracing::warn!(
                 node = %self.config.peer_name,
                 "denied a stop request: the peer is not trusted, or the target is unknown or is \
                  the directory"
             );
+            return;
         };
 
         match mode {
@@ -297,7 +315,9 @@ impl Association {
             let terminated = actor.terminated_signal(reason.clone());
             let barrier = DropBarrier::new(move || notify(terminated));
             let queues = self.exports.lock().queues_for(watcher);
-            queues.iter().for_each(|queue| queue.hold_barrier(&barrier));
+            for queue in &queues {
+                queue.hold_barrier(&barrier);
+            }
         }
     }
 
@@ -313,13 +333,16 @@ impl Association {
         let export_id = match packet.header {
             Header::Messages { to, .. } => to,
             Header::Watch(export_id) => {
-                return self.handle_terminated(export_id, &StopReason::NodeLost);
+                self.handle_terminated(export_id, &StopReason::NodeLost);
+                return;
             }
             _ => return,
         };
 
-        let recipient = packet.recipient.clone();
-        let recipient = recipient.unwrap_or_else(|| Arc::new(Recipient::unknown()));
+        let recipient = packet
+            .recipient
+            .clone()
+            .unwrap_or_else(|| Arc::new(Recipient::unknown()));
         let actor = self.imports.lock().get(&export_id);
 
         // A different recipient means that the original import is gone, and its credit with it.
@@ -337,9 +360,9 @@ impl Association {
     /// Blocks or unblocks the senders to all imported actors.
     pub(super) fn set_backpressure(&self, is_backpressured: bool) {
         let imports = self.imports.lock().to_vec();
-        imports
-            .iter()
-            .for_each(|actor| actor.set_backpressure(is_backpressured));
+        for actor in &imports {
+            actor.set_backpressure(is_backpressured);
+        }
     }
 
     /// Removes all exports and returns their inbound queues.
@@ -350,26 +373,30 @@ impl Association {
     }
 
     /// Cleans up after the peer has left or been lost: fails pending asks and `unsent` packets, and
-    /// terminates all imports. If `is_lost`, unhandled messages in both directions become dead
-    /// letters.
-    pub(super) fn close(self: &Arc<Self>, unsent: impl Iterator<Item = Packet>, is_lost: bool) {
-        unsent.for_each(|packet| self.handle_undelivered(&packet, DeliveryOutcome::Unreachable));
+    /// terminates all imports.
+    pub(super) fn close(self: &Arc<Self>, unsent: impl Iterator<Item = Packet>, closure: Closure) {
+        for packet in unsent {
+            self.handle_undelivered(&packet, DeliveryOutcome::Unreachable);
+        }
 
         // Do this first: a caller that sees the failure may look the peer up again immediately.
         self.inbound_asks.record_peer_loss();
         self.outbound_asks.fail_all(&AskError::NodeLost);
 
-        if is_lost {
+        if closure == Closure::PeerLost {
             // If the peer is alive, it counts these as lost too, and may reconnect and send more.
-            self.clear_exports()
-                .into_iter()
-                .for_each(AnyInboundQueue::discard);
+            for queue in self.clear_exports() {
+                queue.discard();
+            }
         } else {
             // Keep the exports until the queues drain: buffered messages may refer to them.
             let association = Arc::clone(self);
             let barrier = DropBarrier::new(move || drop(association.clear_exports()));
             let queues = self.exports.lock().queues();
-            queues.iter().for_each(|queue| queue.hold_barrier(&barrier));
+            for queue in &queues {
+                queue.hold_barrier(&barrier);
+            }
+
             self.draining_queues
                 .lock()
                 .extend(queues.iter().map(Arc::downgrade));
@@ -381,7 +408,7 @@ impl Association {
                 notify(actor.terminated_signal(StopReason::NodeLost));
             }
 
-            if is_lost {
+            if closure == Closure::PeerLost {
                 self.record_lost(
                     &actor.recipient,
                     &DeadLetterReason::NodeLost,

@@ -28,6 +28,7 @@ impl OutboundAsks {
     /// generation of this node does not match an ask of this one.
     pub(in crate::remote) const fn new(random: u64) -> Self {
         Self(SpinLock::new(State {
+            // Halving leaves room for the IDs to grow without overflowing.
             last_id: random >> 1,
             slots: HashTable::new(),
             sweep_threshold: MIN_SWEEP_THRESHOLD,
@@ -45,8 +46,9 @@ impl OutboundAsks {
 
         state.last_id += 1;
         let reply_id = state.last_id;
-        let slots = &mut state.slots;
-        slots.insert_unique(hash(reply_id), (reply_id, slot), |(id, _)| hash(*id));
+        state
+            .slots
+            .insert_unique(hash(reply_id), (reply_id, slot), |(id, _)| hash(*id));
 
         reply_id
     }
@@ -59,7 +61,10 @@ impl OutboundAsks {
             .find(hash(reply_id), |(id, _)| *id == reply_id)
             .cloned();
         drop(state);
-        entry.inspect(|(_, slot)| slot.mark_sent());
+
+        if let Some((_, slot)) = entry {
+            slot.mark_sent();
+        }
     }
 
     /// Removes and returns a pending reply. Any later response with this ID is ignored.

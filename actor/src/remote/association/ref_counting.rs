@@ -48,10 +48,10 @@ impl From<&WireRef> for Descriptor {
 /// The local identity of an actor and the fingerprint of a message type. An actor that accepts
 /// several message versions is exported once per version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::remote) struct TypedActorId(
-    pub(in crate::remote) WatcherId,
-    pub(in crate::remote) u64,
-);
+pub(in crate::remote) struct TypedActorId {
+    pub(in crate::remote) actor: WatcherId,
+    pub(in crate::remote) fingerprint: u64,
+}
 
 impl Association {
     pub(in crate::remote) fn import(
@@ -68,7 +68,11 @@ impl Association {
 
             let id = self.environment.next_id();
             let actor = Arc::new(Import::new(id, export_id, recipient()));
-            imports.insert(TypedActorId(self.watcher_id(id), fingerprint), &actor);
+            let typed_id = TypedActorId {
+                actor: self.watcher_id(id),
+                fingerprint,
+            };
+            imports.insert(typed_id, &actor);
             actor
         };
 
@@ -87,10 +91,8 @@ impl Association {
     fn release_import(self: &Arc<Self>, export_id: ExportId) {
         let released = self.imports.lock().take_release_counts(&export_id);
         if let Some(counts) = released {
-            self.send(Packet::new(
-                Header::Release(export_id, counts),
-                Bytes::new(),
-            ));
+            let header = Header::Release(export_id, counts);
+            self.send(Packet::new(header, Bytes::new()));
         }
     }
 
@@ -99,7 +101,11 @@ impl Association {
     /// Removal is deferred until all the peer's messages to the actor are handled. Until then the
     /// peer needs its import to track credit and to count those messages if this node is lost.
     pub(in crate::remote) fn release_export(self: &Arc<Self>, export_id: ExportId) {
-        if self.exports.lock().is_unreferenced(&export_id) && !self.try_remove_export(export_id) {
+        if !self.exports.lock().is_unreferenced(&export_id) {
+            return;
+        }
+
+        if !self.try_remove_export(export_id) {
             self.exports.lock().released_mut().insert(export_id);
         }
     }
@@ -114,7 +120,8 @@ impl Association {
     /// Removes an export if it is unreferenced. Returns `false` if it has unhandled messages.
     fn try_remove_export(self: &Arc<Self>, export_id: ExportId) -> bool {
         let queue = self.exports.lock().queue(&export_id);
-        if queue.is_some_and(|queue| !queue.report_progress()) {
+        let is_all_handled = queue.is_none_or(|queue| queue.report_progress());
+        if !is_all_handled {
             return false;
         }
 
@@ -151,8 +158,11 @@ impl Association {
             match descriptor {
                 Descriptor::Reply(reply_id) => {
                     let slot = self.outbound_asks.remove(*reply_id);
-                    slot.zip(error)
-                        .inspect(|(slot, error)| slot.fail((*error).clone()));
+                    if let Some(slot) = slot
+                        && let Some(error) = error
+                    {
+                        slot.fail(error.clone());
+                    }
                 }
                 Descriptor::SenderHosted(export_id) => {
                     self.exports.lock().rollback_sent_ref(export_id);

@@ -49,6 +49,14 @@ pub(in crate::remote) enum Channel {
 /// The suffix that the dialing node appends to its name in the preamble of a control connection.
 const CONTROL_SUFFIX: &str = "/control";
 
+/// What ends a wait on a [`Connection`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::remote) enum WaitFor {
+    Frame,
+    /// A frame, or capacity in the write buffer, whichever comes first.
+    FrameOrCapacity,
+}
+
 /// A framed connection with its read and write buffers.
 pub(in crate::remote) struct Connection {
     reader: ReadHalf<Box<dyn ByteStream>>,
@@ -97,25 +105,26 @@ impl Connection {
         let preamble = format!("{local_name}{suffix} {instance}");
         connection.write_length_prefixed(|dst| dst.extend_from_slice(preamble.as_bytes()))?;
 
-        let peer_preamble = connection
-            .next_frame_bytes(false)
+        let received = connection
+            .next_frame_bytes(WaitFor::Frame)
             .await
-            .map_err(explain_preamble)?;
-        let peer_preamble = peer_preamble.unwrap_or_default();
-        let peer_preamble = from_utf8(&peer_preamble).map_err(io::Error::other)?;
-        let (peer_name, instance) = peer_preamble.split_once(' ').unwrap_or_default();
-        connection.peer_instance = Instance::parse(instance, remote_address).ok_or_else(|| {
-            io::Error::other("invalid preamble: check that the peer is a Greenroom node")
-        })?;
+            .map_err(explain_preamble)?
+            .unwrap_or_default();
+        let peer_preamble = from_utf8(&received).map_err(io::Error::other)?;
+        let (peer_name, peer_instance) = peer_preamble.split_once(' ').unwrap_or_default();
+        connection.peer_instance =
+            Instance::parse(peer_instance, remote_address).ok_or_else(|| {
+                io::Error::other("invalid preamble: check that the peer is a Greenroom node")
+            })?;
 
-        let (peer_name, channel) = match peer_name.strip_suffix(CONTROL_SUFFIX) {
+        let (peer_name, peer_channel) = match peer_name.strip_suffix(CONTROL_SUFFIX) {
             Some(peer_name) => (peer_name, Channel::Control),
             None => (peer_name, Channel::Main),
         };
         let peer_name = peer_name.parse().map_err(io::Error::other)?;
-        connection.codec.set_max_frame_length(MAX_FRAME_SIZE);
 
-        Ok((connection, peer_name, channel))
+        connection.codec.set_max_frame_length(MAX_FRAME_SIZE);
+        Ok((connection, peer_name, peer_channel))
     }
 
     /// Returns `true` if the write buffer is small enough that adding a fragment will not delay
@@ -175,11 +184,11 @@ impl Connection {
     pub(in crate::remote) async fn refuse(mut self, refusal: HandshakeRefusal) -> io::Result<()> {
         self.write_frame(&Frame::Refused(refusal))?;
         loop {
-            self.next_frame(false).await?;
+            self.next_frame(WaitFor::Frame).await?;
         }
     }
 
-    /// Waits for the next frame while writing buffered data. If `return_on_capacity` is set,
+    /// Waits for the next frame while writing buffered data. With [`WaitFor::FrameOrCapacity`],
     /// returns `None` as soon as the write buffer has capacity.
     ///
     /// # Cancel safety
@@ -187,16 +196,18 @@ impl Connection {
     /// This method is cancel safe.
     pub(in crate::remote) async fn next_frame(
         &mut self,
-        return_on_capacity: bool,
+        wait_for: WaitFor,
     ) -> io::Result<Option<Frame<Packet>>> {
-        let frame = self.next_frame_bytes(return_on_capacity).await?;
-        let frame = frame.map(wire::decode).transpose();
-        frame.map_err(io::Error::other)
+        let bytes = self.next_frame_bytes(wait_for).await?;
+        bytes
+            .map(wire::decode)
+            .transpose()
+            .map_err(io::Error::other)
     }
 
     /// Reads and writes concurrently until a frame arrives or, optionally, there is write capacity.
     /// Doing both at once prevents a deadlock between two nodes that are both writing.
-    async fn next_frame_bytes(&mut self, return_on_capacity: bool) -> io::Result<Option<Bytes>> {
+    async fn next_frame_bytes(&mut self, wait_for: WaitFor) -> io::Result<Option<Bytes>> {
         loop {
             if let Some(frame) = self.codec.decode(&mut self.read_buf)? {
                 return Ok(Some(frame.freeze()));
@@ -206,7 +217,7 @@ impl Connection {
                 return Err(error);
             }
 
-            if return_on_capacity && self.has_capacity() {
+            if wait_for == WaitFor::FrameOrCapacity && self.has_capacity() {
                 return Ok(None);
             }
 
@@ -277,15 +288,18 @@ mod tests {
         there.flush_now().await;
         drop(there);
         assert_eq!(
-            here.next_frame(false).await.unwrap(),
+            here.next_frame(WaitFor::Frame).await.unwrap(),
             Some(Frame::Heartbeat)
         );
 
         here.write_frame(&Frame::Heartbeat).unwrap();
         here.flush_now().await;
-        assert_eq!(here.next_frame(true).await.unwrap(), Some(Frame::Goodbye));
+        assert_eq!(
+            here.next_frame(WaitFor::FrameOrCapacity).await.unwrap(),
+            Some(Frame::Goodbye)
+        );
 
-        let error = here.next_frame(true).await.unwrap_err();
+        let error = here.next_frame(WaitFor::FrameOrCapacity).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::BrokenPipe);
     }
 }

@@ -19,17 +19,19 @@ impl Instance {
     pub(super) fn parse(text: &str, remote: &str) -> Option<Self> {
         let mut fields = text.split(' ');
         let generation_number: u64 = fields.next()?.parse().ok()?;
+        let nonce = fields.next()?.parse().ok()?;
+        let address = fields.next()?;
+
         let generation = NodeGeneration::new(
             generation_number,
             generation_number.saturating_sub(1),
-            fields.next()?.parse().ok()?,
+            nonce,
         );
-        let address = fields.next()?;
+
         let ip = remote
             .parse::<SocketAddr>()
             .map(|remote| remote.ip())
             .or_else(|_| remote.parse());
-
         let address = match (address.parse::<SocketAddr>(), ip) {
             (Ok(bound), Ok(ip)) if bound.ip().is_unspecified() => {
                 SocketAddr::new(ip, bound.port()).to_string()

@@ -134,8 +134,11 @@ impl SendWindow {
             messages: self.sent.messages + self.reserved,
             bytes: self.sent.bytes + self.reserved * BYTES_PER_RESERVATION,
         };
+
         let has_credit = used.is_below(self.granted.limit);
-        self.reserved += u64::from(has_credit);
+        if has_credit {
+            self.reserved += 1;
+        }
 
         has_credit
     }
@@ -151,9 +154,10 @@ impl SendWindow {
         self.reserved -= 1;
         self.sent.add_message(bytes);
 
-        match self.sent.is_below(self.granted.limit) {
-            true => CreditState::Available,
-            false => CreditState::Exhausted,
+        if self.sent.is_below(self.granted.limit) {
+            CreditState::Available
+        } else {
+            CreditState::Exhausted
         }
     }
 
@@ -194,12 +198,19 @@ pub(in crate::remote) struct RecvBuffer<T> {
     delivered: Credit,
     /// The flow control credit that was last granted to the sending node.
     last_grant: CreditGrant,
-    /// An earlier snapshot of two message totals: those delivered from this buffer, and those that
-    /// the mailbox had queued from all senders. Once the actor has handled the second total, the
-    /// first is known to be handled too.
-    checkpoint: (u64, u64),
+    checkpoint: Checkpoint,
     /// Whether the sender has run out of credit since the buffer was last empty.
     was_exhausted: bool,
+}
+
+/// An earlier snapshot of two message totals. Once the actor has handled `queued` messages, the
+/// `delivered` ones are known to be among them.
+#[derive(Debug, Clone, Copy)]
+struct Checkpoint {
+    /// The messages that the receive buffer had moved into the mailbox.
+    delivered: u64,
+    /// The messages that the mailbox had queued, from all senders.
+    queued: u64,
 }
 
 impl<T> RecvBuffer<T> {
@@ -214,7 +225,10 @@ impl<T> RecvBuffer<T> {
             received: Credit::ZERO,
             delivered: Credit::ZERO,
             last_grant: SendWindow::new().granted,
-            checkpoint: (0, 0),
+            checkpoint: Checkpoint {
+                delivered: 0,
+                queued: 0,
+            },
             was_exhausted: false,
         }
     }
@@ -227,8 +241,9 @@ impl<T> RecvBuffer<T> {
         credit_state: CreditState,
     ) -> Result<(), FlowControlError> {
         let limit = self.last_grant.limit;
-        let has_credit = self.received.messages + amount.messages <= limit.messages;
-        if !has_credit || self.received.bytes >= limit.bytes + MAX_OVERSHOOT_BYTES {
+        let exceeds_messages = self.received.messages + amount.messages > limit.messages;
+        let exceeds_bytes = self.received.bytes >= limit.bytes + MAX_OVERSHOOT_BYTES;
+        if exceeds_messages || exceeds_bytes {
             return Err(FlowControlError);
         }
 
@@ -253,6 +268,7 @@ impl<T> RecvBuffer<T> {
 
     /// Takes all queued items by swapping the queue with `empty`.
     pub(in crate::remote) fn swap_queue(&mut self, empty: &mut VecDeque<T>) {
+        debug_assert!(empty.is_empty(), "the swap would reorder messages");
         std::mem::swap(&mut self.queue, empty);
     }
 
@@ -260,10 +276,14 @@ impl<T> RecvBuffer<T> {
     /// sent: enough of the window, in messages or bytes, is free again, or the sender is blocked.
     pub(in crate::remote) fn record_delivered(&mut self, delivered: Credit) -> bool {
         self.delivered += delivered;
-        let is_busy = self.delivered.messages >= self.window * WINDOW_GROWTH_ROUNDS;
-        if !self.has_pending() && (std::mem::take(&mut self.was_exhausted) || is_busy) {
-            // The mailbox drains faster than the link delivers, so grow the window.
-            self.window = self.max_window.min(self.window * 2);
+
+        if !self.has_pending() {
+            let was_exhausted = std::mem::take(&mut self.was_exhausted);
+            let is_busy = self.delivered.messages >= self.window * WINDOW_GROWTH_ROUNDS;
+            if was_exhausted || is_busy {
+                // The mailbox drains faster than the link delivers, so grow the window.
+                self.window = self.max_window.min(self.window * 2);
+            }
         }
 
         let new_limit = Credit {
@@ -309,10 +329,10 @@ impl<T> RecvBuffer<T> {
         // before a checkpoint that the actor has passed.
         let mut handled = delivered.saturating_sub(unhandled);
         if let Some(queued) = queued
-            && queued.saturating_sub(unhandled) >= self.checkpoint.1
+            && queued.saturating_sub(unhandled) >= self.checkpoint.queued
         {
-            handled = handled.max(self.checkpoint.0);
-            self.checkpoint = (delivered, queued);
+            handled = handled.max(self.checkpoint.delivered);
+            self.checkpoint = Checkpoint { delivered, queued };
         }
 
         handled
@@ -324,11 +344,14 @@ impl<T> RecvBuffer<T> {
         self.last_grant
     }
 
-    /// Returns the handled count last reported to the peer, and whether it covers all received
-    /// messages.
-    pub(in crate::remote) const fn reported_handled(&self) -> (u64, bool) {
-        let reported = self.last_grant.handled;
-        (reported, reported == self.received.messages)
+    /// Returns the handled count that was last reported to the peer.
+    pub(in crate::remote) const fn reported_handled(&self) -> u64 {
+        self.last_grant.handled
+    }
+
+    /// Returns `true` if every received message was reported to the peer as handled.
+    pub(in crate::remote) const fn is_all_reported(&self) -> bool {
+        self.last_grant.handled == self.received.messages
     }
 }
 

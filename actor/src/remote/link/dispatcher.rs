@@ -41,7 +41,8 @@ impl InboundDispatcher {
     /// Handles a received packet. The error describes a protocol violation by the peer.
     pub(in crate::remote) fn handle_packet(&mut self, packet: Packet) -> Result<(), &'static str> {
         if let Header::Fragment(destination) = packet.header {
-            return Ok(self.reassembler.add_fragment(destination, &packet.body)?);
+            self.reassembler.add_fragment(destination, &packet.body)?;
+            return Ok(());
         }
 
         let packet = self.reassembler.reassemble(packet)?;
@@ -51,9 +52,9 @@ impl InboundDispatcher {
                 credit_state,
                 queued_micros,
             } => {
-                if packet.body.len() as u64
-                    > self.association.config.max_message_size() + MAX_ENTRY_HEADER_SIZE as u64
-                {
+                let max_size =
+                    self.association.config.max_message_size() + MAX_ENTRY_HEADER_SIZE as u64;
+                if packet.body.len() as u64 > max_size {
                     return Err(FlowControlError.into());
                 }
 
@@ -76,7 +77,6 @@ impl InboundDispatcher {
             .ready
             .last()
             .is_some_and(|(last, _)| *last == export_id);
-
         if !is_last {
             let queue = self.association.exports.lock().queue(&export_id)?;
             self.ready.push((export_id, queue));

@@ -21,11 +21,11 @@ use super::peer_state::{LinkObserver, PeerState};
 use super::reply_group::ReplyGroup;
 use super::write_coalescer::WriteCoalescer;
 use crate::refs::ActorRef;
-use crate::remote::association::Association;
 use crate::remote::association::codec_scope::Message;
 use crate::remote::association::command::{Dialer, LinkCommand};
 use crate::remote::association::drop_barrier::DropBarrier;
-use crate::remote::connection::{Channel, Connection};
+use crate::remote::association::{Association, Closure};
+use crate::remote::connection::{Channel, Connection, WaitFor};
 use crate::remote::session::{
     Event, Frame, Hello, Input, NodeIdentity, Output, Session, SessionConfig,
 };
@@ -55,8 +55,8 @@ pub(in crate::remote) struct Link {
     fragmenter: Fragmenter,
     /// Whether senders are blocked until the peer acknowledges more data.
     is_backpressured: bool,
-    /// Whether this node opened the current connection.
-    is_outbound: bool,
+    /// Which node opened the current connection.
+    direction: Direction,
     /// Whether this node's connection is kept when both nodes dial at the same time.
     wins_tie_break: bool,
 }
@@ -69,6 +69,15 @@ enum Wakeup {
     Frame(io::Result<Frame<Packet>>),
     Dialed(io::Result<Connection>),
     Command(Option<LinkCommand>),
+}
+
+/// Which node opened a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    /// The peer dialed.
+    Inbound,
+    /// This node dialed.
+    Outbound,
 }
 
 /// Whether the link takes frames from the read buffer while it processes commands.
@@ -116,13 +125,14 @@ impl Link {
             replies: ReplyGroup::default(),
             fragmenter: Fragmenter::default(),
             is_backpressured: false,
-            is_outbound: false,
+            direction: Direction::Inbound,
         }
     }
 
     /// Exports `directory` to the peer and runs until the session is closed.
     pub(in crate::remote) async fn run(mut self, directory: ActorRef<impl Message>) {
         self.association.export_directory(&directory);
+
         let mut is_closed = self.handle_outputs(&directory);
         while !is_closed {
             let wakeup = self.next_wakeup().await;
@@ -132,7 +142,9 @@ impl Link {
                 Wakeup::Timeout | Wakeup::Writable => {}
                 Wakeup::Frame(frame) => self.handle_read(frame),
                 Wakeup::Command(command) => self.handle_command(command),
-                Wakeup::Dialed(Ok(connection)) => self.set_connection(connection, true),
+                Wakeup::Dialed(Ok(connection)) => {
+                    self.set_connection(connection, Direction::Outbound)
+                }
                 // The session schedules the next attempt.
                 Wakeup::Dialed(Err(error)) => {
                     tracing::debug!(%error, "failed to dial a peer; retrying");
@@ -148,9 +160,14 @@ impl Link {
 
             self.update_backpressure();
             is_closed = self.process_and_coalesce(&directory).await;
-            let since = self.session.waiting_since();
-            let since = since.map_or(u64::MAX, |since| since.as_micros() as u64);
-            (self.association.waiting_since_micros).store(since, Ordering::Relaxed);
+
+            let since_micros = self
+                .session
+                .waiting_since()
+                .map_or(u64::MAX, |since| since.as_micros() as u64);
+            self.association
+                .waiting_since_micros
+                .store(since_micros, Ordering::Relaxed);
         }
     }
 
@@ -176,9 +193,16 @@ impl Link {
                 if let Some(connection) = &mut self.connection {
                     connection.flush_now().await;
                 }
-            } else if !self.should_coalesce()
-                || !self.coalescer.yield_for_more(&self.commands).await
-            {
+
+                continue;
+            }
+
+            if !self.should_coalesce() {
+                return false;
+            }
+
+            let has_more = self.coalescer.yield_for_more(&self.commands).await;
+            if !has_more {
                 return false;
             }
         }
@@ -204,14 +228,18 @@ impl Link {
             let may_read = reading == Reading::Allowed && !self.replies.is_complete(pending_asks);
             let connection = self.connection.as_mut().filter(|_| may_read);
             let frame = connection.and_then(Connection::try_next_frame);
-            let is_idle = frame.is_none() && !self.write_next_fragment();
 
-            if let Some(frame) = frame {
-                self.handle_read(frame);
-                if self.handle_outputs(directory) {
-                    return true;
+            let is_idle = match frame {
+                Some(frame) => {
+                    self.handle_read(frame);
+                    if self.handle_outputs(directory) {
+                        return true;
+                    }
+
+                    false
                 }
-            }
+                None => !self.write_next_fragment(),
+            };
 
             match self.commands.try_recv() {
                 Ok(command) => self.handle_command(Some(command)),
@@ -224,18 +252,28 @@ impl Link {
     }
 
     async fn next_wakeup(&mut self) -> Wakeup {
-        let deadline = self.session.poll_timeout();
-        if let Some(deadline) =
-            deadline.map(|deadline| self.association.environment.origin + deadline)
+        let origin = self.association.environment.origin;
+        let deadline = self
+            .session
+            .poll_timeout()
+            .map(|deadline| origin + deadline);
+
+        // A timer that is set too early is left alone, which is harmless and cheaper than a reset.
+        if let Some(deadline) = deadline
             && (deadline < self.timer.deadline() || self.timer.is_elapsed())
         {
-            // Otherwise leave the timer alone: firing early is harmless and cheaper than a reset.
             self.timer.as_mut().reset(deadline);
         }
 
+        let wait_for = if self.fragmenter.is_empty() {
+            WaitFor::Frame
+        } else {
+            WaitFor::FrameOrCapacity
+        };
+
         tokio::select! {
             biased;
-            frame = read_frame(&mut self.connection, !self.fragmenter.is_empty()) => {
+            frame = read_frame(&mut self.connection, wait_for) => {
                 frame.transpose().map_or(Wakeup::Writable, Wakeup::Frame)
             }
             command = self.commands.recv() => Wakeup::Command(command),
@@ -251,12 +289,13 @@ impl Link {
         let now = self.now;
         match command {
             Some(LinkCommand::Send(packet)) => self.send(packet),
-            Some(LinkCommand::BatchReady(import)) => import
-                .take_packet()
-                .into_iter()
-                .for_each(|packet| self.send(packet)),
+            Some(LinkCommand::BatchReady(import)) => {
+                if let Some(packet) = import.take_packet() {
+                    self.send(packet);
+                }
+            }
             Some(LinkCommand::SendDeferred(packet)) => {
-                self.session.handle(now, Input::Send(packet))
+                self.session.handle(now, Input::Send(packet));
             }
             Some(LinkCommand::SetDialer(dialer)) => {
                 self.dialer = Some(dialer);
@@ -264,18 +303,27 @@ impl Link {
             }
             // Another connection was established in the meantime and may be in use already.
             Some(LinkCommand::Dialed(_)) if self.connection.is_some() => {}
-            Some(LinkCommand::Dialed(connection)) => self.set_connection(*connection, true),
-            Some(LinkCommand::Accepted(accepted)) => self.handle_accepted(accepted.0, accepted.1),
-            // The verdict on an earlier generation can arrive after its successor has connected.
-            Some(LinkCommand::MarkDown(generation))
-                if self
+            Some(LinkCommand::Dialed(connection)) => {
+                self.set_connection(*connection, Direction::Outbound)
+            }
+            Some(LinkCommand::Accepted(accepted)) => {
+                let (connection, hello) = *accepted;
+                self.handle_accepted(connection, hello);
+            }
+            Some(LinkCommand::MarkDown(generation)) => {
+                // An earlier generation can be marked down after its successor has connected.
+                let is_outdated = self
                     .peer_generation
-                    .is_some_and(|current| current.number() > generation.number()) => {}
-            Some(LinkCommand::MarkDown(_)) => self.session.handle(now, Input::MarkDown),
+                    .is_some_and(|current| current.number() > generation.number());
+                if !is_outdated {
+                    self.session.handle(now, Input::MarkDown);
+                }
+            }
             Some(LinkCommand::Leave) | None => {
                 while let Some(fragment) = self.fragmenter.pop() {
                     self.session.handle(now, Input::Send(fragment));
                 }
+
                 self.session.handle(now, Input::Leave);
             }
         }
@@ -287,11 +335,12 @@ impl Link {
         let is_known = self
             .peer_generation
             .is_none_or(|generation| generation == hello.identity.generation);
-        if self.wins_tie_break && self.is_outbound && self.connection.is_some() && is_known {
+        let has_dialed = self.direction == Direction::Outbound && self.connection.is_some();
+        if self.wins_tie_break && has_dialed && is_known {
             return;
         }
 
-        self.set_connection(connection, false);
+        self.set_connection(connection, Direction::Inbound);
         self.handle_frame(Frame::Hello(hello));
     }
 
@@ -314,18 +363,19 @@ impl Link {
                 found = %hello.identity.name,
                 "closing the connection: the node name in the handshake is not the expected one"
             );
-            return self.disconnect();
+            self.disconnect();
+            return;
         }
 
         self.session.handle(self.now, Input::Frame(frame));
     }
 
     /// Replaces the current connection, discarding any unread data from the previous one.
-    fn set_connection(&mut self, connection: Connection, is_outbound: bool) {
+    fn set_connection(&mut self, connection: Connection, direction: Direction) {
         self.disconnect();
         self.pending_dial = None;
         self.connection = Some(connection);
-        self.is_outbound = is_outbound;
+        self.direction = direction;
         self.session.handle(self.now, Input::Connected);
     }
 
@@ -346,12 +396,9 @@ impl Link {
                         packet.stamp_queue_time(self.now);
                     }
 
-                    let written = self
-                        .connection
-                        .as_mut()
-                        .map(|connection| connection.write_frame(&frame));
-
-                    if let Some(Err(error)) = written {
+                    if let Some(connection) = &mut self.connection
+                        && let Err(error) = connection.write_frame(&frame)
+                    {
                         tracing::error!(%error, "failed to write a frame; closing the connection");
                         self.disconnect();
                     }
@@ -369,7 +416,7 @@ impl Link {
                     }
                 }
                 Output::Undelivered(packet, outcome) => {
-                    self.association.handle_undelivered(&packet, outcome)
+                    self.association.handle_undelivered(&packet, outcome);
                 }
                 Output::Event(Event::Closed) => return true,
                 Output::Event(event) => {
@@ -407,11 +454,11 @@ impl Link {
             }
             Event::PeerLost => {
                 self.dispatcher.reset();
-                let other_commands = self.close_association(true);
+                let other_commands = self.close_association(Closure::PeerLost);
                 self.association.export_directory(directory);
-                other_commands
-                    .into_iter()
-                    .for_each(|command| self.handle_command(Some(command)));
+                for command in other_commands {
+                    self.handle_command(Some(command));
+                }
 
                 PeerState::Lost
             }
@@ -458,13 +505,13 @@ impl Link {
 
     /// Fails all unsent packets and closes the association. Returns the queued commands that were
     /// not sends.
-    fn close_association(&mut self, is_lost: bool) -> Vec<LinkCommand> {
+    fn close_association(&mut self, closure: Closure) -> Vec<LinkCommand> {
         let mut other_commands = Vec::new();
         while let Ok(command) = self.commands.try_recv() {
             other_commands.extend(self.association.fail_unsent(command));
         }
 
-        self.association.close(self.fragmenter.take_all(), is_lost);
+        self.association.close(self.fragmenter.take_all(), closure);
         other_commands
     }
 
@@ -475,7 +522,8 @@ impl Link {
             let barrier = DropBarrier::new(move || {
                 drop(association.send_command(LinkCommand::SendDeferred(packet)))
             });
-            return self.fragmenter.hold_barrier(&barrier);
+            self.fragmenter.hold_barrier(&barrier);
+            return;
         }
 
         if matches!(packet.header, Header::Reply(_))
@@ -499,19 +547,20 @@ impl Link {
     /// Sends the next fragment if there is one and the connection has capacity. Returns whether it
     /// did.
     fn write_next_fragment(&mut self) -> bool {
-        let has_capacity = self
+        if !self
             .connection
             .as_ref()
-            .is_some_and(|connection| connection.has_capacity());
+            .is_some_and(Connection::has_capacity)
+        {
+            return false;
+        }
 
-        let fragment = if has_capacity {
-            self.fragmenter.pop()
-        } else {
-            None
+        let Some(fragment) = self.fragmenter.pop() else {
+            return false;
         };
-        let fragment =
-            fragment.map(|fragment| self.session.handle(self.now, Input::Send(fragment)));
-        fragment.is_some()
+
+        self.session.handle(self.now, Input::Send(fragment));
+        true
     }
 
     /// Returns the number of bytes held for the peer, both unacknowledged and not yet sent.
@@ -524,14 +573,15 @@ impl Link {
     /// session if it exceeds the hard limit, as when a peer sends requests but never reads.
     fn update_backpressure(&mut self) {
         let unacked_bytes = self.unacked_bytes();
-        let threshold = self.config.backpressure_threshold;
-        let is_backpressured = unacked_bytes
-            > if self.is_backpressured {
-                threshold / 2
-            } else {
-                threshold
-            };
 
+        // Blocked senders resume only at half the threshold, so that the state does not flap.
+        let threshold = if self.is_backpressured {
+            self.config.backpressure_threshold / 2
+        } else {
+            self.config.backpressure_threshold
+        };
+
+        let is_backpressured = unacked_bytes > threshold;
         if is_backpressured != self.is_backpressured {
             self.is_backpressured = is_backpressured;
             self.association.set_backpressure(is_backpressured);
@@ -550,16 +600,22 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         self.commands.close();
-        self.close_association(!self.session.closed_gracefully());
+
+        let closure = if self.session.closed_gracefully() {
+            Closure::Graceful
+        } else {
+            Closure::PeerLost
+        };
+        self.close_association(closure);
     }
 }
 
 async fn read_frame(
     connection: &mut Option<Connection>,
-    return_on_capacity: bool,
+    wait_for: WaitFor,
 ) -> io::Result<Option<Frame<Packet>>> {
     match connection {
-        Some(connection) => connection.next_frame(return_on_capacity).await,
+        Some(connection) => connection.next_frame(wait_for).await,
         None => pending().await,
     }
 }

@@ -47,6 +47,7 @@ impl Fragmenter {
         let Some(destination) = packet.destination() else {
             return Some(packet);
         };
+
         if !needs_fragmenting && !self.queues.contains_key(&destination) {
             return Some(packet);
         }
@@ -66,26 +67,23 @@ impl Fragmenter {
         let destination = self.round_robin.pop_front()?;
         let queue = self.queues.get_mut(&destination)?;
         let first = queue.front_mut()?;
+
         let next = if first.body.len() > MAX_FRAGMENT_SIZE {
             // Once a fragment is sent, the rest must follow, even after a reconnect.
             first.is_reliable = true;
-            Some(Packet::new(
-                Header::Fragment(destination),
-                first.body.split_to(MAX_FRAGMENT_SIZE),
-            ))
+            let fragment = first.body.split_to(MAX_FRAGMENT_SIZE);
+            Some(Packet::new(Header::Fragment(destination), fragment))
         } else {
             queue.pop_front()
         };
 
-        match queue.is_empty() {
-            true => drop((
-                self.queues.remove(&destination),
-                self.barriers.remove(&destination),
-            )),
-            false => self.round_robin.insert(
-                self.round_robin.len().min(MAX_INTERLEAVED_BODIES - 1),
-                destination,
-            ),
+        if queue.is_empty() {
+            self.queues.remove(&destination);
+            self.barriers.remove(&destination);
+        } else {
+            // Stay among the destinations that have started, so that no more than the limit start.
+            let position = self.round_robin.len().min(MAX_INTERLEAVED_BODIES - 1);
+            self.round_robin.insert(position, destination);
         }
 
         self.queued_bytes -= next.as_ref().map_or(0, |next| next.body.len());
@@ -146,13 +144,15 @@ impl Reassembler {
             // A peer must not be able to occupy a whole buffer with a few bytes.
             _ => BytesMut::new(),
         };
+
         let body = self.partial.entry(destination).or_insert_with(new_body);
         body.extend_from_slice(fragment);
 
-        match body.len() as u64 > MAX_MESSAGE_SIZE + MAX_ENTRY_HEADER_SIZE as u64 {
-            true => Err(FlowControlError),
-            false => Ok(()),
+        if body.len() as u64 > MAX_MESSAGE_SIZE + MAX_ENTRY_HEADER_SIZE as u64 {
+            return Err(FlowControlError);
         }
+
+        Ok(())
     }
 
     /// Prepends the fragments received for the packet's destination, if any, to its body.
@@ -172,9 +172,9 @@ impl Reassembler {
         };
 
         self.add_fragment(destination, &packet.body)?;
-        let body = self.partial.remove(&destination).unwrap_or_default();
-        let is_reusable = body.capacity() == BUFFER_SIZE;
-        let body = body.freeze();
+        let buffer = self.partial.remove(&destination).unwrap_or_default();
+        let is_reusable = buffer.capacity() == BUFFER_SIZE;
+        let body = buffer.freeze();
         if is_reusable && self.pool.len() < MAX_POOLED_BUFFERS {
             self.pool.push(body.clone());
         }
@@ -185,7 +185,8 @@ impl Reassembler {
 
     /// Empties the pool, unless a body was completed since the previous call.
     pub(in crate::remote) fn release_idle_buffers(&mut self) {
-        if !std::mem::take(&mut self.is_active) {
+        let was_active = std::mem::take(&mut self.is_active);
+        if !was_active {
             self.release_buffers();
         }
     }
@@ -233,7 +234,8 @@ mod tests {
         fn fragmented_packets_are_reassembled_in_order(
             lengths in prop::collection::vec((0..60_u64, 0..5 * MAX_FRAGMENT_SIZE), 1..40)
         ) {
-            let (mut fragmenter, mut reassembler) = (Fragmenter::default(), Reassembler::default());
+            let mut fragmenter = Fragmenter::default();
+            let mut reassembler = Reassembler::default();
             let mut arrived: BTreeMap<_, Vec<_>> = BTreeMap::new();
             let mut sent = arrived.clone();
             let mut arrive = |packet: Packet| {

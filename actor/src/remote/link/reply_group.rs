@@ -20,23 +20,26 @@ const MIN_GROUP_SIZE: usize = 16;
 
 /// The number of replies that the link has delivered since it last stopped reading.
 #[derive(Default)]
-pub(super) struct ReplyGroup(usize);
+pub(super) struct ReplyGroup {
+    size: usize,
+}
 
 impl ReplyGroup {
     /// Counts a delivered reply.
     pub(super) fn add(&mut self) {
-        self.0 += 1;
+        self.size += 1;
     }
 
     /// Returns whether the link should stop reading. `pending_asks` returns the number of asks that
     /// still await a reply.
     pub(super) fn is_complete(&self, pending_asks: impl FnOnce() -> usize) -> bool {
-        self.0 >= MIN_GROUP_SIZE && 2 * self.0 >= pending_asks()
+        // The answered asks are no longer pending, so this is a third of the original number.
+        self.size >= MIN_GROUP_SIZE && 2 * self.size >= pending_asks()
     }
 
     /// Starts a new group, and returns whether the link should yield to the callers of the last.
     pub(super) fn take_woke_callers(&mut self) -> bool {
-        std::mem::take(&mut self.0) >= MIN_REPLIES_TO_YIELD
+        std::mem::take(&mut self.size) >= MIN_REPLIES_TO_YIELD
     }
 }
 

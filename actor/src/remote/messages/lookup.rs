@@ -33,9 +33,8 @@ pub(in crate::remote) async fn lookup<M: RemoteMessage>(
 
     if let Err(LookupFailure::TypeMismatch(type_names)) = &found {
         let mut downgrades = Versions::<M>::declared().downgrades.into_iter();
-        if let Some(downgrade) =
-            downgrades.find(|downgrade| type_names.contains(&downgrade.type_name))
-        {
+        let accepted = downgrades.find(|downgrade| type_names.contains(&downgrade.type_name));
+        if let Some(downgrade) = accepted {
             return (downgrade.lookup)(peer, name).await;
         }
     }

@@ -64,13 +64,13 @@ impl<M: RemoteMessage> Serialize for ActorRef<M> {
 
 impl<'de, M: RemoteMessage> Deserialize<'de> for ActorRef<M> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let wire_ref = WireRef::deserialize(deserializer);
+        let decoded = WireRef::deserialize(deserializer);
         #[cfg(feature = "testkit")]
-        if wire_ref.is_err() {
+        if decoded.is_err() {
             note_embedded(Embedded::Actor(MessageType::of::<M>));
         }
 
-        let wire_ref = wire_ref?;
+        let wire_ref = decoded?;
         let actor = codec_scope::try_with_current(|scope| {
             let descriptor = Descriptor::from(&wire_ref);
             if !scope.claim_descriptor(descriptor) {
@@ -99,13 +99,13 @@ impl<R: Message> Serialize for Reply<R> {
 
 impl<'de, R: Message> Deserialize<'de> for Reply<R> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let reply_id = Option::<u64>::deserialize(deserializer);
+        let decoded = Option::<u64>::deserialize(deserializer);
         #[cfg(feature = "testkit")]
-        if reply_id.is_err() {
+        if decoded.is_err() {
             note_embedded(Embedded::Reply(StoredType::of::<R>));
         }
 
-        let Some(reply_id) = reply_id? else {
+        let Some(reply_id) = decoded? else {
             return Ok(Self::detached());
         };
 
@@ -115,8 +115,15 @@ impl<'de, R: Message> Deserialize<'de> for Reply<R> {
                 return Err(codec_scope::UNLISTED_DESCRIPTOR);
             }
 
-            let remote_reply = RemoteReply::new(&scope.association, reply_id, scope.loss_count);
-            let remote_reply = remote_reply.inspect_err(|_| scope.skipped.push(descriptor))?;
+            let remote_reply =
+                match RemoteReply::new(&scope.association, reply_id, scope.loss_count) {
+                    Ok(remote_reply) => remote_reply,
+                    Err(error) => {
+                        scope.skipped.push(descriptor);
+                        return Err(error);
+                    }
+                };
+
             let (reply, slot) = Self::with_sink(remote_reply);
             if scope.ask_reply_id == Some(reply_id) {
                 scope.attachment = Some(slot);
@@ -141,9 +148,9 @@ fn export_reply(slot: Option<Arc<dyn PendingReply>>) -> Result<Option<u64>, &'st
         let reply_id = scope.association.outbound_asks.register(slot);
         scope.descriptors.push_back(Descriptor::Reply(reply_id));
 
-        let attachment = scope.attachment.as_deref();
         // The ask's reply slot may be wrapped in other attachments.
-        let mut attachments = successors(attachment, |attachment| attachment.inner());
+        let mut attachments =
+            successors(scope.attachment.as_deref(), |attachment| attachment.inner());
         if attachments.any(|attachment| from_ref(attachment).addr() == address) {
             scope.ask_reply_id = Some(reply_id);
         }
@@ -161,7 +168,11 @@ impl Association {
     ) -> Result<WireRef, &'static str> {
         let port = actor.inner();
         let fingerprint = fingerprint::<M>();
-        let id = TypedActorId(WatcherId::new(port.environment(), port.id()), fingerprint);
+        let id = TypedActorId {
+            actor: WatcherId::new(port.environment(), port.id()),
+            fingerprint,
+        };
+
         if let Some(export_id) = self.imports.lock().record_ref_sent_back(&id) {
             return Ok(WireRef::ReceiverHosted(export_id));
         }
@@ -184,7 +195,7 @@ impl Association {
             }
 
             let make_queue = |export_id| InboundQueue::new(self, export_id, actor) as _;
-            exports.insert(id, [owner, watcher_id], port.id().as_u64(), make_queue)
+            exports.insert(id, owner, watcher_id, port.id().as_u64(), make_queue)
         };
 
         let association = Arc::downgrade(self);
@@ -232,8 +243,11 @@ impl Association {
                     return Ok(self.dead_ref());
                 };
 
-                let actor = queue.actor().downcast::<ActorRef<M>>();
-                let actor = actor.map_err(|_| "the referenced actor has another message type")?;
+                let actor = queue
+                    .actor()
+                    .downcast::<ActorRef<M>>()
+                    .map_err(|_| "the referenced actor has another message type")?;
+
                 self.exports.lock().record_ref_returned(&export_id);
                 self.release_export(export_id);
 
@@ -272,6 +286,9 @@ fn handle_export_terminated(
     };
 
     let export = association.exports.lock().remove_terminated(export_id);
-    export.inspect(|export| export.remove_queue_when_drained(export_id, &association));
+    if let Some(export) = export {
+        export.remove_queue_when_drained(export_id, &association);
+    }
+
     association.send_terminated(export_id, reason);
 }

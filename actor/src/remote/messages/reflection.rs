@@ -51,6 +51,7 @@ impl Default for DetachedPeer {
             is_trusted: false,
         };
         let (commands, _) = unbounded_channel();
+
         Self {
             association: Association::new(System::new("schema").environment(), config, commands),
             actor_ref: codec::canonical(&STOPPED_ACTOR).expect("a reference is serializable"),
@@ -59,7 +60,8 @@ impl Default for DetachedPeer {
 }
 
 impl DetachedPeer {
-    /// Runs `decode` for a message of `len` bytes. Returns the part at which it has failed.
+    /// Runs `decode` for a message of `len` bytes. Returns the reference or reply at which it
+    /// failed, if any.
     pub fn receive(&self, len: usize, decode: &mut dyn FnMut()) -> Option<Embedded> {
         let mut scope = CodecScope::new(&self.association);
         let max_refs = len / self.actor_ref.len();

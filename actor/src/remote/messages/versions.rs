@@ -137,10 +137,8 @@ impl<M: RemoteMessage> Versions<M> {
         #[cfg(feature = "testkit")]
         self.accepted_types.push(MessageType::of::<Other>);
         self.accepted.push(|actor, channel| {
-            PublishedActor::new(
-                &adapt_ref(actor, |other: Other| Ok(M::from(other))),
-                channel,
-            )
+            let convert = |other: Other| Ok(M::from(other));
+            PublishedActor::new(&adapt_ref(actor, convert), channel)
         });
 
         self.routed_accepted.push(|shard, channel| {
@@ -159,6 +157,7 @@ impl<M: RemoteMessage> Versions<M> {
     {
         #[cfg(feature = "testkit")]
         self.sent_types.push(MessageType::of::<Other>);
+
         self.downgrades.push(Downgrade {
             type_name: TypeName::of::<Other>(),
             lookup: |peer, name| {
@@ -175,8 +174,9 @@ impl<M: RemoteMessage> Versions<M> {
                 Box::pin(async move {
                     let other: ActorRef<Routed<Other>> = lookup(peer, name).await?;
                     Ok(adapt_ref(&other, |routed: Routed<M>| {
-                        let converted = routed.try_map(Other::try_from);
-                        converted.map_err(|error| Failure::message(error.to_string()))
+                        routed
+                            .try_map(Other::try_from)
+                            .map_err(|error| Failure::message(error.to_string()))
                     }))
                 })
             },
@@ -196,8 +196,7 @@ impl<M: RemoteMessage> ActorRef<M> {
         M: TryFrom<N, Error: fmt::Display>,
     {
         adapt_ref(self, |message| {
-            let converted = M::try_from(message);
-            converted.map_err(|error| Failure::message(error.to_string()))
+            M::try_from(message).map_err(|error| Failure::message(error.to_string()))
         })
     }
 }

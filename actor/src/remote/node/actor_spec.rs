@@ -94,8 +94,12 @@ async fn spawn_from_spec<S: ActorSpec>(
 ) -> Result<PublishedActor, SpawnFailure> {
     let spec: S = codec::decode(&spec, 1, |stored| stored.unsupported())
         .map_err(|error| SpawnFailure::Failed(error.to_string()))?;
-    let spawned = system.spawn(name, move || spec.create()).await;
-    let actor = spawned.map_err(|error| SpawnFailure::Failed(error.to_string()))?;
+
+    let actor = system
+        .spawn(name, move || spec.create())
+        .await
+        .map_err(|error| SpawnFailure::Failed(error.to_string()))?;
+
     Ok(PublishedActor::new(&actor, Channel::Main))
 }
 

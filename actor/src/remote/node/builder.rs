@@ -199,9 +199,13 @@ impl NodeBuilder {
         }
 
         let (listener, address) = self.bind_listener().await?;
+
         // Only the wall clock can order the generations of a node across restarts.
-        let since_epoch = system.wall_time().duration_since(UNIX_EPOCH);
-        let since_epoch = since_epoch.unwrap_or_default();
+        let since_epoch = system
+            .wall_time()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+
         Ok(BoundTransport {
             transport: Box::new(TcpTransport {
                 identity: self.identity.clone(),
@@ -223,25 +227,29 @@ impl NodeBuilder {
             self.check_loopback().await?;
         }
 
-        let listener = TcpAcceptor::bind(&self.address, self.identity.clone()).await;
-        let (listener, address) = listener.map_err(|error| NodeError::Bind {
-            address: self.address.clone(),
-            error,
-        })?;
+        let (listener, address) = TcpAcceptor::bind(&self.address, self.identity.clone())
+            .await
+            .map_err(|error| NodeError::Bind {
+                address: self.address.clone(),
+                error,
+            })?;
+
         Ok((Box::new(listener), address))
     }
 
     async fn check_loopback(&self) -> Result<(), NodeError> {
-        let addresses = lookup_host(&self.address).await;
-        let mut addresses = addresses.map_err(|error| NodeError::Bind {
-            address: self.address.clone(),
-            error,
-        })?;
+        let mut addresses = lookup_host(&self.address)
+            .await
+            .map_err(|error| NodeError::Bind {
+                address: self.address.clone(),
+                error,
+            })?;
 
-        match addresses.all(|address| address.ip().is_loopback()) {
-            true => Ok(()),
-            false => Err(NodeError::Insecure(self.address.clone())),
+        if !addresses.all(|address| address.ip().is_loopback()) {
+            return Err(NodeError::Insecure(self.address.clone()));
         }
+
+        Ok(())
     }
 }
 
@@ -289,13 +297,15 @@ async fn start(
 ) -> Result<Node, NodeError> {
     let registry = Arc::new(Mutex::new(DirectoryRegistry::default()));
     let directory_registry = Arc::clone(&registry);
-    let directory = system.spawn(format!("directory-of-{name}"), move || {
-        Directory(Arc::clone(&directory_registry))
-    });
-    let directory = directory.await?;
+    let directory = system
+        .spawn(format!("directory-of-{name}"), move || {
+            Directory(Arc::clone(&directory_registry))
+        })
+        .await?;
 
-    // Each of these is a request, whose sender gets an error.
+    // Every message to the directory is a request, whose sender gets an error if it is lost.
     system.tolerate_loss::<DirectoryMsg<PublishedActor>>();
+
     let events = system.topic(&format!("peer-events-of-{name}"))?;
     let event_sender = spawn_event_publisher(system, events.clone());
 

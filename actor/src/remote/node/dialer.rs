@@ -135,7 +135,9 @@ impl Shared {
         let key = (peer.to_owned(), cause);
 
         // A node is usually one of its own seeds.
-        if cause != FailureCause::OwnAddress && self.warnings.lock().admit_key(key).is_some() {
+        let should_warn =
+            cause != FailureCause::OwnAddress && self.warnings.lock().admit_key(key).is_some();
+        if should_warn {
             tracing::warn!(%node, peer, %error, "connection failed");
         } else {
             tracing::debug!(%node, peer, %error, "connection failed");
@@ -159,8 +161,8 @@ impl Shared {
                 Ok(Err(error)) => error,
                 Err(_) => io::Error::other("name resolution timed out"),
             };
-            self.warn(address, FailureCause::Unresolved, &error);
 
+            self.warn(address, FailureCause::Unresolved, &error);
             Err(ConnectError::Unreachable {
                 address: address.to_owned(),
                 error,
@@ -185,6 +187,8 @@ impl Shared {
 
             let command = LinkCommand::Dialed(Box::new(connection));
             let mut peer = self.add_connection(&name, Channel::Main, Some(&target), command)?;
+
+            // Whether or not the wait times out, the state tells the result.
             let _ = timeout(
                 HANDSHAKE_TIMEOUT,
                 peer.main.state.wait_for(PeerState::is_handshake_done),
@@ -216,12 +220,15 @@ impl Shared {
         channel: Channel,
     ) -> Result<OutboundConnection, ConnectError> {
         let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+
+        // With many targets, the delay shrinks so that all start within half of the timeout.
         let delay = ATTEMPT_DELAY.min(HANDSHAKE_TIMEOUT.div_f64(2.0 * targets.len() as f64));
         let label = targets[0].to_string();
 
         let mut targets = targets.into_iter();
         let mut attempts = FuturesUnordered::new();
         let mut errors = Vec::new();
+
         loop {
             if let Some(target) = targets.next() {
                 attempts.push(async move {
@@ -236,6 +243,7 @@ impl Shared {
                 Ok(Some(Ok(outbound))) => return Ok(outbound),
                 Ok(Some(Err(error))) => errors.push(error),
                 Ok(None) => break,
+                // The delay has passed, so start the next attempt.
                 Err(_) => {}
             }
         }
@@ -254,8 +262,11 @@ impl Shared {
         expected: Option<&str>,
         channel: Channel,
     ) -> Result<OutboundConnection, ConnectError> {
-        let opened = self.open(&target.endpoint, channel).await;
-        let (connection, name) = opened.map_err(|error| target.unreachable(error))?;
+        let (connection, name) = self
+            .open(&target.endpoint, channel)
+            .await
+            .map_err(|error| target.unreachable(error))?;
+
         if let Some(expected) = expected
             && expected != name.as_str()
         {
@@ -297,8 +308,8 @@ impl Shared {
             channel,
         )
         .await?;
-        verify_name(&name)?;
 
+        verify_name(&name)?;
         Ok((connection, name))
     }
 
@@ -337,6 +348,7 @@ impl Shared {
         targets.insert(0, known);
 
         let outbound = self.dial(targets, Some(name.as_str()), channel).await?;
+
         // The control link must lead to the same process as the main link.
         if channel == Channel::Control {
             self.check_outbound(name, &outbound.connection.peer_instance)
@@ -383,9 +395,10 @@ impl DialTarget {
 
 impl fmt::Display for DialTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.address == self.endpoint {
-            true => f.write_str(&self.address),
-            false => write!(f, "{} ({})", self.address, self.endpoint),
+        if self.address == self.endpoint {
+            f.write_str(&self.address)
+        } else {
+            write!(f, "{} ({})", self.address, self.endpoint)
         }
     }
 }

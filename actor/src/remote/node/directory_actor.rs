@@ -85,22 +85,26 @@ impl Directory {
         type_name: &TypeName,
         channel: Channel,
     ) -> Result<PublishedActor, LookupFailure> {
-        let found = self.0.lock().published.get(name).cloned();
-        let found = found.or_else(|| self.resolve_prefix(name));
-        let found = found.ok_or(LookupFailure::NotPublished)?;
-        let other = found
+        // This is a statement of its own, because `resolve_prefix` takes the lock again.
+        let by_name = self.0.lock().published.get(name).cloned();
+        let published = by_name
+            .or_else(|| self.resolve_prefix(name))
+            .ok_or(LookupFailure::NotPublished)?;
+
+        let other = published
             .other_versions
             .iter()
             .find(|other| other.type_name == *type_name);
-
         let found = match other {
             Some(other) => other.clone(),
-            None if found.type_name == *type_name => found,
+            None if published.type_name == *type_name => published,
             None => {
-                let versions = [&found].into_iter().chain(found.other_versions.iter());
-                return Err(LookupFailure::TypeMismatch(
-                    versions.map(|version| version.type_name.clone()).collect(),
-                ));
+                let type_names = [&published]
+                    .into_iter()
+                    .chain(published.other_versions.iter())
+                    .map(|version| version.type_name.clone())
+                    .collect();
+                return Err(LookupFailure::TypeMismatch(type_names));
             }
         };
 

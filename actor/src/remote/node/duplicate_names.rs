@@ -7,12 +7,11 @@ use std::io;
 use std::time::Duration;
 
 use greenroom_machine::NodeName;
-use tokio::task::AbortHandle;
 
 use super::dialer::FailureCause;
 use super::{ConnectError, Shared};
-use crate::remote::connection::Connection;
 use crate::remote::connection::node_instance::Instance;
+use crate::remote::connection::{Connection, WaitFor};
 use crate::remote::link::peer_state::PeerState;
 use crate::remote::messages::directory_protocol::{DirectoryMsg, PublishedActor};
 use crate::remote::session::{DuplicateName, Frame, HandshakeRefusal, Hello};
@@ -35,7 +34,9 @@ impl Shared {
                 .filter(|known| known.generation != candidate.generation)
         };
 
+        // There is nothing to probe unless another process is known under the name.
         holder()?;
+
         let probe = async {
             let directory = association.directory::<DirectoryMsg<PublishedActor>>();
             directory
@@ -78,9 +79,10 @@ impl Shared {
         hello: &Hello,
     ) -> Option<HandshakeRefusal> {
         let is_own_name = *name == self.identity.name;
-        let holder = match is_own_name {
-            true => self.instance.clone(),
-            false => self.running_holder(name, caller).await?,
+        let holder = if is_own_name {
+            self.instance.clone()
+        } else {
+            self.running_holder(name, caller).await?
         };
 
         let is_superseded = holder.is_newer_than(caller);
@@ -113,9 +115,9 @@ impl Shared {
             resume: None,
         }))?;
 
-        match connection.next_frame(false).await? {
+        match connection.next_frame(WaitFor::Frame).await? {
             Some(Frame::Refused(HandshakeRefusal::DuplicateName(duplicate))) => {
-                self.handle_duplicate_refusal(&duplicate)
+                self.handle_duplicate_refusal(&duplicate);
             }
             Some(Frame::Refused(HandshakeRefusal::SameName(_))) => {}
             Some(Frame::Refused(refusal)) => return Err(io::Error::other(refusal.to_string())),
@@ -133,22 +135,26 @@ impl Shared {
     /// of the two and is connected to another node. That node stops the older process, so peers
     /// that disagree do not stop both.
     pub(super) fn handle_duplicate_refusal(&self, duplicate: &DuplicateName) {
-        let (known, listener_task) = {
-            let mut peers = self.peers.lock();
-            let is_admitted = peers
-                .active()
-                .values()
-                .any(|peer| peer.state() == PeerState::Connected);
-            if is_admitted && !duplicate.is_superseded {
-                return;
-            }
+        let mut peers = self.peers.lock();
+        let is_admitted = peers
+            .active()
+            .values()
+            .any(|peer| peer.state() == PeerState::Connected);
+        if is_admitted && !duplicate.is_superseded {
+            return;
+        }
 
-            (peers.leave(), peers.listener_task.take())
-        };
+        let known_peers = peers.leave();
+        let listener_task = peers.listener_task.take();
+        drop(peers);
 
         // Disconnect now, so that no other node admits this process while it shuts down.
-        listener_task.inspect(AbortHandle::abort);
-        known.for_each(|peer| peer.start_leave());
+        if let Some(task) = listener_task {
+            task.abort();
+        }
+        for peer in known_peers {
+            peer.start_leave();
+        }
 
         if self.system.is_running() {
             self.system.fail(duplicate.clone());

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::dialer::FailureCause;
 use super::{HANDSHAKE_TIMEOUT, Shared};
 use crate::remote::association::command::LinkCommand;
-use crate::remote::connection::{Channel, Connection};
+use crate::remote::connection::{Channel, Connection, WaitFor};
 use crate::remote::session::{Frame, HandshakeRefusal};
 use crate::remote::transport::{Handshake, Listener, OpenedStream};
 
@@ -36,8 +36,10 @@ pub(super) async fn listen(node: Weak<Shared>, mut listener: Box<dyn Listener>) 
         let Some(node) = node.upgrade() else { return };
 
         handshakes.retain(|task| !task.is_finished());
-        if handshakes.len() >= MAX_PENDING_HANDSHAKES {
-            handshakes.pop_front().inspect(AbortHandle::abort);
+        if handshakes.len() >= MAX_PENDING_HANDSHAKES
+            && let Some(oldest) = handshakes.pop_front()
+        {
+            oldest.abort();
         }
 
         let system = node.system.clone();
@@ -76,7 +78,7 @@ async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) ->
         verify_name,
     } = handshake.await?;
 
-    let opened = Connection::open(
+    let (mut connection, name, channel) = Connection::open(
         stream,
         host,
         &node.identity.name,
@@ -85,27 +87,23 @@ async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) ->
     )
     .await?;
 
-    let (mut connection, name, channel) = opened;
-    let refusal = match verify_name(&name) {
-        Err(error) => {
-            let refusal = HandshakeRefusal::CertificateMismatch(name.clone());
-            let reason = format!("{refusal}: {error}");
-            node.warn(name.as_str(), FailureCause::Refused, &reason);
-            return connection.refuse(refusal).await;
-        }
-        Ok(()) if name == node.identity.name => None,
-        Ok(()) => {
-            (!node.peers.lock().make_room_for(&name)).then_some(HandshakeRefusal::TooManyPeers)
-        }
-    };
+    if let Err(error) = verify_name(&name) {
+        let refusal = HandshakeRefusal::CertificateMismatch(name.clone());
+        let reason = format!("{refusal}: {error}");
+        node.warn(name.as_str(), FailureCause::Refused, &reason);
+        return connection.refuse(refusal).await;
+    }
 
-    if let Some(refusal) = refusal {
+    // A process with this node's name never becomes a peer, so it needs no room.
+    let has_room = name == node.identity.name || node.peers.lock().make_room_for(&name);
+    if !has_room {
+        let refusal = HandshakeRefusal::TooManyPeers;
         node.warn(name.as_str(), FailureCause::Refused, &refusal);
         return connection.refuse(refusal).await;
     }
 
     // The dialing node sends `Hello` first, unless it already has a connection to this node.
-    let Some(Frame::Hello(hello)) = connection.next_frame(false).await? else {
+    let Some(Frame::Hello(hello)) = connection.next_frame(WaitFor::Frame).await? else {
         return Err(io::Error::other("the peer's first frame was not `Hello`"));
     };
 
@@ -123,6 +121,7 @@ async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) ->
     }
 
     let command = LinkCommand::Accepted(Box::new((connection, hello)));
+
     node.add_connection(&name, channel, None, command)
         .map_err(io::Error::other)?;
     Ok(())

@@ -24,10 +24,8 @@ use std::time::Duration;
 use futures::future::{join_all, select};
 use greenroom_machine::{NodeGeneration, NodeName};
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::task::AbortHandle;
 
 use super::association::command::LinkCommand;
-use super::association::draining_queues::DrainingQueues;
 use super::association::{Association, AssociationConfig};
 use super::connection::Channel;
 use super::connection::node_instance::Instance;
@@ -163,6 +161,7 @@ impl Node {
             .lock()
             .resolvers
             .insert(prefix.into(), resolver);
+        // Dropping the resolver can run user code, so it happens after the lock is released.
         drop(previous);
     }
 
@@ -244,11 +243,11 @@ impl Node {
     #[doc(alias = "quarantine")]
     pub fn mark_down(&self, node: &str, generation: NodeGeneration) {
         let mut peers = self.shared.peers.lock();
-        let peer = peers.active().values().find(|peer| peer.name() == node);
-        for link_handle in peer
-            .into_iter()
-            .flat_map(|peer| [&peer.control, &peer.main])
-        {
+        let Some(peer) = peers.active().values().find(|peer| peer.name() == node) else {
+            return;
+        };
+
+        for link_handle in [&peer.control, &peer.main] {
             // A link that has already ended needs no action.
             let _ = link_handle
                 .association
@@ -304,9 +303,10 @@ impl Shared {
         // Replace a closed control link. If it is only about to close, the peer dials again.
         if channel == Channel::Control && peer.control.association.is_closed() {
             let (control, link) = self.create_link(name, channel, is_trusted, target);
-            let [main, association] =
-                [&peer.main, &control].map(|link_handle| Arc::clone(&link_handle.association));
+            let main = Arc::clone(&peer.main.association);
+            let association = Arc::clone(&control.association);
             let node = Arc::downgrade(self);
+
             self.system.spawn_task(async move {
                 select(Box::pin(link), pin!(main.closed())).await;
                 Self::handle_link_closed(&node, &association);
@@ -343,9 +343,10 @@ impl Shared {
             // Abort it like a lost connection: the peer may reconnect on both channels.
             control_link.abort();
             let _ = control_link.await;
-            associations
-                .iter()
-                .for_each(|association| Self::handle_link_closed(&node, association));
+
+            for association in &associations {
+                Self::handle_link_closed(&node, association);
+            }
         });
 
         Peer {
@@ -361,10 +362,10 @@ impl Shared {
         let evicted = node
             .upgrade()
             .map(|node| node.peers.lock().handle_link_closed(association));
-        evicted
-            .into_iter()
-            .flatten()
-            .for_each(DrainingQueues::discard);
+
+        for queues in evicted.into_iter().flatten() {
+            queues.discard();
+        }
     }
 
     /// Creates the link for one channel to a peer. Returns its handle and the future that runs it.
@@ -404,7 +405,10 @@ impl Shared {
             let mut peers = self.peers.lock();
             (peers.leave(), peers.listener_task.take())
         };
-        listener_task.inspect(AbortHandle::abort);
+
+        if let Some(task) = listener_task {
+            task.abort();
+        }
 
         let leaving = known_peers.map(|mut peer| async move {
             peer.control.leave().await;

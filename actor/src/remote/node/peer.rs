@@ -53,6 +53,7 @@ impl LinkObserver for StateReporter {
             && let Some(shared) = self.shared.upgrade()
         {
             shared.handle_duplicate_refusal(duplicate);
+
             // Only a new main link opens another control link.
             if channel == Channel::Control
                 && let Some(peer) = shared.peer(self.node.as_str())
@@ -74,11 +75,12 @@ impl LinkObserver for StateReporter {
         }
 
         self.state.replace(state.clone());
-        let node = self.node.to_string();
-        let events = self.events.as_ref();
 
-        // The publisher task may have ended already.
-        let _ = events.map(|events| events.send(PeerEvent { node, state }));
+        if let Some(events) = &self.events {
+            let node = self.node.to_string();
+            // The publisher task may have ended already.
+            let _ = events.send(PeerEvent { node, state });
+        }
     }
 }
 
@@ -119,6 +121,7 @@ impl LinkHandle {
             association: Association::new(shared.system.environment(), config, command_sender),
             state: state_receiver,
         };
+
         (link_handle, commands, reporter)
     }
 
@@ -196,7 +199,12 @@ impl Peer {
     pub fn unacknowledged_for(&self) -> Duration {
         let association = &self.main.association;
         let since = association.waiting_since_micros.load(Ordering::Relaxed);
-        (association.environment.uptime()).saturating_sub(Duration::from_micros(since))
+
+        // If nothing waits, `since` is `u64::MAX`, so the difference saturates at zero.
+        association
+            .environment
+            .uptime()
+            .saturating_sub(Duration::from_micros(since))
     }
 
     /// Waits for the peer's state to change and returns the new state. After the final state has
@@ -211,6 +219,7 @@ impl Peer {
         if changed.is_err() {
             std::future::pending::<()>().await;
         }
+
         self.state()
     }
 
@@ -248,6 +257,7 @@ impl Peer {
         let type_name = TypeName::of_spec::<S>();
         let name = name.into();
         let spec = codec::encode(1, &spec).map_err(RemoteSpawnError::Encode)?;
+
         let spawned = directory.ask(|reply| DirectoryMsg::Spawn {
             name,
             type_name,

@@ -40,9 +40,12 @@ impl PeerTable {
         }
 
         let mut lost = peers.extract_if(.., |_, peer| peer.state() == PeerState::Lost);
-        lost.next()
-            .inspect(|(_, lost)| lost.start_leave())
-            .is_some()
+        let Some((_, evicted)) = lost.next() else {
+            return false;
+        };
+
+        evicted.start_leave();
+        true
     }
 
     /// Stores the backlog of a closed association: its received messages that still wait for

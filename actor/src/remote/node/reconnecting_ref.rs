@@ -81,8 +81,10 @@ impl<M: RemoteMessage> ReconnectingRef<M> {
     /// Returns whether the named node is a [connected](PeerState::Connected) peer. Does no I/O.
     #[must_use]
     pub fn is_connected(&self) -> bool {
-        let peer = self.node.shared.peer(&self.peer);
-        peer.is_some_and(|peer| peer.state() == PeerState::Connected)
+        self.node
+            .shared
+            .peer(&self.peer)
+            .is_some_and(|peer| peer.state() == PeerState::Connected)
     }
 
     /// Returns the actor. The result is cached while the actor runs and its node is connected.
@@ -114,6 +116,7 @@ impl<M: RemoteMessage> ReconnectingRef<M> {
         };
 
         let actor = peer.lookup::<M>(&self.actor).await?;
+        // The binding keeps the previous entry until the lock is released.
         let _previous = self.cached.lock().replace((peer, actor.clone()));
         Ok(actor)
     }

@@ -287,9 +287,10 @@ async fn callers_run_before_a_burst_of_replies_is_fully_read() {
         });
         delivered_per_poll.push(before - asks.len());
 
-        match asks.is_empty() {
-            true => std::task::Poll::Ready(()),
-            false => std::task::Poll::Pending,
+        if asks.is_empty() {
+            std::task::Poll::Ready(())
+        } else {
+            std::task::Poll::Pending
         }
     })
     .await;

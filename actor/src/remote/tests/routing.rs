@@ -20,7 +20,8 @@ async fn route(TestNode { system, node }: &TestNode) -> (ActorRef<Msg>, Arc<dyn 
     };
 
     let actors = system.keyed_actors("sums", |_: &u32| Counter::default());
-    let routed = route_keyed_actors(node, actors.mailbox(|it| it.capacity(1)), config).await;
+    let routed =
+        route_keyed_actors(node, actors.mailbox(|mailbox| mailbox.capacity(1)), config).await;
     let (actors, router) = routed.expect("the actors start");
 
     let route = ShardRoute {

@@ -32,8 +32,8 @@ impl Node {
 
         // A peer that returns gets the whole listing again.
         self.shared.system.tolerate_loss::<SharingMsg<Actors<M>>>();
-        let name = format!("greenroom/service/{}", key.name());
 
+        let name = format!("greenroom/service/{}", key.name());
         let resource = SharedListing {
             key: ServiceKey::<M>::new(key.name()),
             receptionist: self.shared.system.receptionist(),
@@ -42,6 +42,7 @@ impl Node {
                 remote: BTreeMap::new(),
             }),
         };
+
         self.start_sharing(name, SlowSubscriber::Wait, resource)
             .await
     }
@@ -66,18 +67,21 @@ impl<M: RemoteMessage> SharedResource for SharedListing<M> {
     type Update = Actors<M>;
 
     fn subscribe_local(&self, ctx: &mut Context<UpdatePublisher<Self>>) -> ActorResult {
-        match self.receptionist.subscribe(&self.key, &ctx.myself()) {
-            true => Ok(()),
-            false => Err(Failure::message(
+        let is_subscribed = self.receptionist.subscribe(&self.key, &ctx.myself());
+        if !is_subscribed {
+            return Err(Failure::message(
                 "cannot subscribe to the service key: the system's name limit is reached",
-            )),
+            ));
         }
+
+        Ok(())
     }
 
     fn update_for(&self, listing: Listing<M>) -> Option<Actors<M>> {
         let mut listed = listing.actors;
         // Check each reference itself: the recorded remote actors may be newer than this listing.
         listed.retain(|actor| !actor.inner().is_remote());
+
         let previous = std::mem::replace(&mut self.registrations.lock().local, listed.clone());
         (previous != listed).then_some(listed)
     }

@@ -86,9 +86,12 @@ impl<C: SharedResource> Actor for UpdateReceiver<C> {
 
     async fn handle(&mut self, msg: Self::Msg, _: &mut Context<Self>) -> ActorResult {
         match msg {
-            SharingMsg::Join(node, peer) => self.0.add(node.0, &peer.reliable()),
-            SharingMsg::Update(node, update) => self.0.resource.apply_update(node.0, update).await,
+            SharingMsg::Join(SenderName(node), peer) => self.0.add(node, &peer.reliable()),
+            SharingMsg::Update(SenderName(node), update) => {
+                self.0.resource.apply_update(node, update).await
+            }
         }
+
         Ok(())
     }
 
@@ -113,6 +116,7 @@ impl<C: SharedResource> Actor for UpdatePublisher<C> {
             let update = SharingMsg::Update(SenderName::default(), update);
             self.0.updates.publish(update).await;
         }
+
         Ok(())
     }
 
@@ -143,25 +147,27 @@ impl Node {
             slow_subscriber,
         });
 
-        let [receiver_peers, publisher_peers, watcher_peers] =
-            [(); 3].map(|()| Arc::clone(&peer_set));
         let id = system.environment().next_id().as_u64();
-        let spawn_receiver = system.spawn(format!("sharing-{id}"), move || {
-            UpdateReceiver(Arc::clone(&receiver_peers))
-        });
-        let receiver = spawn_receiver.await?;
+
+        let receiver_peers = Arc::clone(&peer_set);
+        let make_receiver = move || UpdateReceiver(Arc::clone(&receiver_peers));
+        let receiver = system.spawn(format!("sharing-{id}"), make_receiver).await?;
         self.publish(name, &receiver);
 
-        let publisher = system.spawn(format!("sharing-{id}-publisher"), move || {
-            UpdatePublisher(Arc::clone(&publisher_peers))
-        });
-        publisher.await?;
+        let publisher_peers = Arc::clone(&peer_set);
+        let make_publisher = move || UpdatePublisher(Arc::clone(&publisher_peers));
+        system
+            .spawn(format!("sharing-{id}-publisher"), make_publisher)
+            .await?;
 
-        let watcher = system.spawn(format!("sharing-{id}-watcher"), move || PeerWatcher {
+        let watcher_peers = Arc::clone(&peer_set);
+        let make_watcher = move || PeerWatcher {
             peer_set: Arc::clone(&watcher_peers),
             receiver: receiver.clone(),
-        });
-        watcher.await?;
+        };
+        system
+            .spawn(format!("sharing-{id}-watcher"), make_watcher)
+            .await?;
 
         Ok(())
     }

@@ -33,7 +33,8 @@ impl<C: SharedResource> PeerSet<C> {
             // The peer does not share the resource, or is gone and is rediscovered on its return.
             Err(RemoteLookupError::NotFound { .. } | RemoteLookupError::NoResponse(_)) => return,
             Err(error) => {
-                return tracing::error!(%error, "failed to share {:?} with a peer", self.name);
+                tracing::error!(%error, "failed to share {:?} with a peer", self.name);
+                return;
             }
         };
 
@@ -104,6 +105,7 @@ impl<C: SharedResource> Actor for PeerWatcher<C> {
             state if state.is_terminal() => self.peer_set.remove(&event.node),
             _ => {}
         }
+
         Ok(())
     }
 
@@ -123,6 +125,7 @@ impl<C: SharedResource> PeerWatcher<C> {
             let receiver = self.receiver.clone();
             ctx.spawn_task(async move { peer_set.discover(peer, receiver).await })?;
         }
+
         Ok(())
     }
 }

@@ -47,6 +47,7 @@ impl Node {
             slow_subscriber,
             publisher_id: Mutex::default(),
         };
+
         self.start_sharing(name, slow_subscriber, resource).await
     }
 }
