@@ -208,8 +208,9 @@ pub(crate) enum RefusalReason {
     Expired,
     /// The message was dropped by load shedding because it was queued for too long.
     Shed,
-    /// A closure of the mailbox configuration or of an adapter panicked on this message.
-    ClosurePanicked,
+    /// The message cannot be processed: a closure of the mailbox configuration or of an adapter
+    /// failed on it, it cannot be encoded, or its key does not lead to a sharded actor.
+    Unprocessable,
 }
 
 impl RefusalReason {
@@ -217,7 +218,7 @@ impl RefusalReason {
     pub(crate) fn dead_letter_reason(self) -> DeadLetterReason {
         match self {
             Self::Stopped => DeadLetterReason::Stopped,
-            Self::ClosurePanicked => DeadLetterReason::Lost,
+            Self::Unprocessable => DeadLetterReason::Lost,
             Self::Full { .. } | Self::Overflow | Self::MustYield => DeadLetterReason::Overflow,
             Self::Displaced => DeadLetterReason::Displaced,
             Self::Expired => DeadLetterReason::Expired,

@@ -347,7 +347,7 @@ impl<M> Mailbox<M> {
                 };
                 classifier
                     .classify(&envelope.message, criticality)
-                    .ok_or(RefusalReason::ClosurePanicked)
+                    .ok_or(RefusalReason::Unprocessable)
             }
         }
     }

@@ -174,7 +174,7 @@ where
             Err(failure) => {
                 self.target.release(reservation);
                 tracing::error!(target = %self.path(), %failure, "adapter conversion failed");
-                return self.record_lost(attachment.as_deref(), RefusalReason::ClosurePanicked);
+                return self.record_lost(attachment.as_deref(), RefusalReason::Unprocessable);
             }
         };
 

@@ -67,7 +67,7 @@ impl<M> SendError<M> {
     pub(super) fn from_refusal(message: M, reason: RefusalReason) -> Self {
         match reason {
             RefusalReason::Stopped => Self::Stopped(message),
-            RefusalReason::ClosurePanicked => Self::Unprocessable(message),
+            RefusalReason::Unprocessable => Self::Unprocessable(message),
             RefusalReason::Full { .. }
             | RefusalReason::Overflow
             | RefusalReason::MustYield
@@ -292,7 +292,7 @@ impl From<RefusalReason> for AskError {
             RefusalReason::Displaced => Self::Displaced,
             RefusalReason::Expired => Self::Expired,
             RefusalReason::Shed => Self::Shed,
-            RefusalReason::ClosurePanicked => Self::Unprocessable,
+            RefusalReason::Unprocessable => Self::Unprocessable,
         }
     }
 }

@@ -81,7 +81,7 @@ impl RemoteRef {
                 self.association
                     .rollback_descriptors(&scope.descriptors, None);
                 self.import.release(&mut Reservation::Granted);
-                return Err(RefusalReason::ClosurePanicked);
+                return Err(RefusalReason::Unprocessable);
             }
         };
 

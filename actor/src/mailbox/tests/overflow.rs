@@ -214,7 +214,7 @@ fn panicking_classifier_refuses_and_returns_the_message() {
 
     for configure in configs {
         let mailbox = mailbox(configure);
-        assert_eq!(push(&mailbox, 7), Err((7, RefusalReason::ClosurePanicked)));
+        assert_eq!(push(&mailbox, 7), Err((7, RefusalReason::Unprocessable)));
         assert_eq!(mailbox.len_and_capacity().0, 0);
     }
 }

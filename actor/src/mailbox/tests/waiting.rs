@@ -164,7 +164,7 @@ fn refused_reserved_push_frees_its_slot() {
     let refused = mailbox
         .push_reserved(&mut reservation, Envelope::new(13))
         .err();
-    assert_eq!(refused.unwrap().reason, RefusalReason::ClosurePanicked);
+    assert_eq!(refused.unwrap().reason, RefusalReason::Unprocessable);
     assert_eq!(reservation, Reservation::Idle);
     assert_eq!(next.wakeups.count(), 1);
 }

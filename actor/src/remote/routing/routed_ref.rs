@@ -184,7 +184,7 @@ impl<M: RemoteMessage> Deliver<Routed<M>> for RoutedRef<M> {
         if let Routed::Message(key, _) | Routed::Stop(key, _) = &envelope.message
             && self.router.shard_of(key) != self.shard
         {
-            let reason = RefusalReason::ClosurePanicked;
+            let reason = RefusalReason::Unprocessable;
             return Err(Refused { envelope, reason }.into());
         }
 

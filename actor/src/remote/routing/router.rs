@@ -173,7 +173,7 @@ where
                 let actor_type = local.name();
                 let error = result.map(|decoded| decoded.map(Result::err));
                 tracing::error!(actor_type, ?error, "cannot create a sharded actor");
-                Err(RefusalReason::ClosurePanicked)
+                Err(RefusalReason::Unprocessable)
             }
         }
     };

@@ -259,7 +259,7 @@ impl Shard {
             };
 
             // Any other refusal by the link may be temporary, so the message waits in the queue.
-            if refused.reason != RefusalReason::ClosurePanicked {
+            if refused.reason != RefusalReason::Unprocessable {
                 refused.reason = FULL;
             }
         }
