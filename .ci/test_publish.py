@@ -11,7 +11,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 RESULTS = "benches/results/actors.json"
 OUTPUTS = ["README.md", "benches/README.md", "benches/services.md", "docs/compare.svg", "docs/savina.svg"]
-OUTPUTS += [it.relative_to(ROOT) for it in ROOT.glob("benches/results/*.json")]
+OUTPUTS += [path.relative_to(ROOT) for path in ROOT.glob("benches/results/*.json")]
 INPUTS = ["publish", "chart.css", "compare/Cargo.toml", "compare/Cargo.lock", "restate/package.json"]
 COMMIT = "git -c user.name=test -c user.email=test@example.com commit -q --allow-empty -m test"
 PROGRAMS = {
@@ -44,7 +44,7 @@ REFUSED = [
 class Publish(unittest.TestCase):
     def create_copy(self):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        for name in [f"benches/{it}" for it in INPUTS] + OUTPUTS:
+        for name in [f"benches/{file}" for file in INPUTS] + OUTPUTS:
             (self.root / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, self.root / name)
         (self.root / "bin").mkdir()
@@ -52,7 +52,7 @@ class Publish(unittest.TestCase):
             (self.root / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
         for group in ["actors", "sql"]:
             rows = json.loads((ROOT / RESULTS).with_stem(group).read_text())["rows"]
-            (self.root / group).write_text("".join(json.dumps(it) + "\n" for it in rows))
+            (self.root / group).write_text("".join(json.dumps(row) + "\n" for row in rows))
         self.shell(f"chmod +x bin/* && git init -q && git add . && {COMMIT}")
 
     def shell(self, command, status=0):

@@ -198,11 +198,18 @@ fn report(requests: &[Request], start: Instant, end: Instant) -> String {
             .iter()
             .filter(|request| request.start + request.latency >= start)
     };
-    let failed = during().filter(|it| it.result.is_err()).count();
-    let slowest = during().map(|it| it.latency).max().unwrap_or_default();
+    let failed = during().filter(|request| request.result.is_err()).count();
+    let slowest = during()
+        .map(|request| request.latency)
+        .max()
+        .unwrap_or_default();
 
-    let affected = during().filter(|it| it.result.is_err() || it.latency > MAX_PAUSE);
-    let recovered = match affected.map(|it| (it.start + it.latency, it.start)).max() {
+    let affected =
+        during().filter(|request| request.result.is_err() || request.latency > MAX_PAUSE);
+    let recovered = match affected
+        .map(|request| (request.start + request.latency, request.start))
+        .max()
+    {
         None => "no pause".to_owned(),
         Some((_, last)) if last + WARM_UP > end => "-".to_owned(),
         Some((at, _)) => format!("{:.1} s", (at - start).as_secs_f64()),
@@ -210,7 +217,7 @@ fn report(requests: &[Request], start: Instant, end: Instant) -> String {
 
     let median = |is_selected: &dyn Fn(&Request) -> bool| {
         let selected = requests.iter().filter(|request| is_selected(request));
-        let mut latencies: Vec<_> = selected.map(|it| it.latency).collect();
+        let mut latencies: Vec<_> = selected.map(|request| request.latency).collect();
         latencies.sort_unstable();
         let median = latencies.get(latencies.len() / 2).copied();
         format!("{:.1} ms", median.unwrap_or_default().as_secs_f64() * 1e3)
@@ -220,8 +227,8 @@ fn report(requests: &[Request], start: Instant, end: Instant) -> String {
         "{failed} of {} | {} ms | {recovered} | {} | {}",
         during().count(),
         slowest.as_millis(),
-        median(&|it| it.start < start),
-        median(&|it| it.start >= start + SETTLE_TIME),
+        median(&|request| request.start < start),
+        median(&|request| request.start >= start + SETTLE_TIME),
     )
 }
 
