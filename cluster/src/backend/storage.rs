@@ -22,7 +22,6 @@ use greenroom_protocols::journal::{
 use greenroom_protocols::replicated_log::NodeName;
 use tokio::task::spawn_blocking;
 
-use crate::backup::Store;
 use crate::bootstrap::BOOTSTRAP_JOURNAL;
 use crate::config::Config;
 use crate::error::ClusterError;
@@ -47,6 +46,15 @@ const OWNER_KEYSPACE: u8 = u8::MAX;
 
 /// How long to wait for a previous process, which may still be exiting, to release a file.
 const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The part of a node's data that a backup contains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Store {
+    /// All replicated logs, which hold the state of the cluster. Only voters have them all.
+    Replicated,
+    /// The [node-local journals](crate::Cluster::journal), which only this node has.
+    Local,
+}
 
 /// The journals of a node. They are stored separately, so that an operator can empty the replicas
 /// without losing the data that only this node has.
@@ -300,7 +308,6 @@ pub(crate) async fn reassign(
     }
 
     // The voters that `cluster.expected_voters` has recorded are those of the old cluster.
-
     let mut batch = WriteBatch::default();
     batch.delete_range(0, ..);
     Ok(store.journal(BOOTSTRAP_JOURNAL).write(batch).await?)

@@ -13,4 +13,5 @@ pub use greenroom_protocols::backup::transfer::{Transfer, TransferProgress, Tran
 #[doc(no_inline)]
 pub use greenroom_protocols::backup::{BackupInfo, RecoveredLog, verify};
 pub use offline::{Recovery, force_new_cluster, restore};
-pub use online::Store;
+
+pub use crate::backend::storage::Store;

@@ -5,16 +5,8 @@ use greenroom_protocols::journal::JournalStore;
 use tokio::io::AsyncWrite;
 
 use super::error::ClusterBackupError;
+use crate::backend::storage::Store;
 use crate::cluster::Cluster;
-
-/// The part of a node's data that a backup contains.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Store {
-    /// All replicated logs, which hold the state of the cluster. Only voters have them all.
-    Replicated,
-    /// The [node-local journals](Cluster::journal), which only this node has.
-    Local,
-}
 
 impl Cluster {
     /// Streams a backup of `store` to `writer`, while the node keeps serving. It has every write
