@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2154
-# Runs the steps of `.ci/run`, which defines `target`, the three tiers and a function for each step.
+# Runs the steps of `.ci/run`, which defines `target`, `first_seed`, the three tiers and a function
+# for each step.
 #
 # The result of each step is a file, so that a tier can resume after a failure or an interruption.
 
@@ -8,33 +9,40 @@ fail() {
     exit 2
 }
 
-# Sets `steps` and `results` for the command line $@.
+# Starts a run of the steps $2..., whose results go into the directory $1.
+start_run() {
+    results=$target/ci/$1
+    rm -rf "$results"
+    mkdir -p "$results"
+    echo "${@:2}" >"$results/steps"
+    echo "$first_seed" >"$results/first_seed"
+}
+
+# Sets `steps`, `results` and `first_seed` for the command line $@.
+#
+# Only the gate and the full tier can resume. The commands that one runs while fixing a failure leave
+# their results alone.
 select_steps() {
-    results=$target/ci/tier
     case "${*:-gate}" in
-        quick | gate | full)
-            local -n tier=${1:-gate}
-            steps=("${tier[@]}")
-            rm -rf "$results"
-            mkdir -p "$results"
-            echo "${steps[*]}" >"$results/steps"
-            ;;
+        gate) start_run resumable "${gate[@]}" ;;
+        full) start_run resumable "${full[@]}" ;;
+        quick) start_run other "${quick[@]}" ;;
         resume)
+            results=$target/ci/resumable
             [ -f "$results/steps" ] || fail "there is no run to resume; start one with \`.ci/run full\`"
-            read -ra steps <"$results/steps"
             ;;
         *)
-            steps=("$@")
-            for step in "${steps[@]}"; do
+            for step; do
                 declare -F "step_$step" >/dev/null ||
                     fail "unknown step \"$step\"; give quick, full, resume, or some of: ${full[*]}"
             done
-            # Repeating one step leaves the results of the last tier alone.
-            results=$target/ci/steps
-            rm -rf "$results"
-            mkdir -p "$results"
+            start_run other "$@"
             ;;
     esac
+
+    read -ra steps <"$results/steps"
+    # With new seeds, a resumed simulation could pass although its bug is still there.
+    read -r first_seed <"$results/first_seed"
 }
 
 has_passed() {
@@ -71,6 +79,7 @@ summarize() {
 
     if [ ${#missing[@]} -gt 0 ]; then
         echo "FAILED after $SECONDS s: ${missing[*]}"
+        [ -d "$target/conda" ] || echo "if a tool or a server is missing, run \`.ci/run install\`"
         exit 1
     fi
     echo "PASSED in $SECONDS s"
