@@ -21,10 +21,9 @@ jobs:
   check:
     # The image has rustup, Python, g++, Chrome and chromedriver.
     runs-on: ubuntu-24.04
-    # A tag, the nightly run and a manual run select the full tier.
-    timeout-minutes: ${{ (github.event_name == 'pull_request' || (github.event_name == 'push' && github.ref_type != 'tag')) && 90 || 360 }}
+    timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 90 || 360 }}
     env:
-      TIER: ${{ (github.event_name == 'pull_request' || (github.event_name == 'push' && github.ref_type != 'tag')) && 'gate' || 'full' }}
+      TIER: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 'gate' || 'full' }}
     steps:
       - uses: actions/checkout@v6
         with:
@@ -39,7 +38,7 @@ jobs:
           printf '#!/bin/sh\nexit 101\n' | sudo install /dev/stdin /usr/sbin/policy-rc.d
           sudo apt-get update -q
           sudo apt-get install -y -q --no-install-recommends dnsmasq-base libprotobuf-dev \
-            nats-server pgbouncer postgresql prometheus protobuf-compiler python3-venv
+            nats-server pgbouncer postgresql prometheus protobuf-compiler python3-venv wrk
 
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -47,6 +46,8 @@ jobs:
 
       - run: .ci/run "$TIER"
 
+      - if: github.ref_type == 'tag'
+        run: .ci/run docs book package
       - if: github.ref_type == 'tag'
         uses: actions/upload-pages-artifact@v4
         with:

@@ -19,7 +19,7 @@ jobs:
           persist-credentials: false
       - run: .ci/check_release "$GITHUB_REF_NAME"
 
-  # For a tag, this runs the full tier, which also tests the archives and builds the book.
+  # For a tag, this also tests the archives and builds the book.
   checks:
     needs: metadata
     uses: ./.github/workflows/ci.yml
