@@ -65,9 +65,10 @@ impl Namespaces {
 
     /// Blocks or unblocks packets from `from` to `to`.
     pub fn set_blocked(&mut self, from: usize, to: usize, is_blocked: bool) -> io::Result<()> {
-        let has_changed = match is_blocked {
-            true => self.blocked_links.insert((from, to)),
-            false => self.blocked_links.remove(&(from, to)),
+        let has_changed = if is_blocked {
+            self.blocked_links.insert((from, to))
+        } else {
+            self.blocked_links.remove(&(from, to))
         };
         if from == to || !has_changed {
             return Ok(());
@@ -75,18 +76,20 @@ impl Namespaces {
 
         let target = self.address(to);
         let bridge = &self.prefix;
-        let device = match from == self.count {
-            true => format!("neigh replace {target} dev {bridge}"),
-            false => format!(
+        let device = if from == self.count {
+            format!("neigh replace {target} dev {bridge}")
+        } else {
+            format!(
                 "-n {} neigh replace {target} dev eth0",
                 self.namespace_name(from)
-            ),
+            )
         };
 
-        match is_blocked {
+        if is_blocked {
             // Map the target to an unused MAC address, so that its packets are dropped.
-            true => ip(&format!("{device} lladdr 02:00:00:00:00:01 nud permanent")),
-            false => ip(&device.replace("replace", "del")),
+            ip(&format!("{device} lladdr 02:00:00:00:00:01 nud permanent"))
+        } else {
+            ip(&device.replace("replace", "del"))
         }
     }
 }

@@ -10,18 +10,20 @@ pub(super) fn set_paused(pid: u32, is_paused: bool) -> io::Result<()> {
     use rustix::process::{Pid, Signal, kill_process};
 
     let pid = Pid::from_raw(pid as i32).ok_or(io::ErrorKind::NotFound)?;
-    let signal = match is_paused {
-        true => Signal::STOP,
-        false => Signal::CONT,
+    let signal = if is_paused {
+        Signal::STOP
+    } else {
+        Signal::CONT
     };
     Ok(kill_process(pid, signal)?)
 }
 
 #[cfg(not(unix))]
 pub(super) fn set_paused(_pid: u32, is_paused: bool) -> io::Result<()> {
-    match is_paused {
-        true => Err(io::Error::other("pausing a process needs Unix")),
-        false => Ok(()),
+    if is_paused {
+        Err(io::Error::other("pausing a process needs Unix"))
+    } else {
+        Ok(())
     }
 }
 
