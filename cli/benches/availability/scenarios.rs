@@ -147,7 +147,8 @@ async fn measure(args: &Args, fault: Fault, backend: Backend) -> String {
     let configure = |rig: &mut Rig| {
         args.configure(rig);
         if matches!(fault, Fault::RoundTrip(201..)) {
-            (rig.settings).extend(LONG_TIMEOUTS.map(|(key, value)| (key, value.to_owned())));
+            rig.settings
+                .extend(LONG_TIMEOUTS.map(|(key, value)| (key, value.to_owned())));
         }
     };
 
@@ -237,7 +238,8 @@ async fn soak(args: &Args, name: &str, backend: Backend, duration: Duration) {
     let configure = |rig: &mut Rig| {
         args.configure(rig);
         // Each fault is a relapse, so a node would soon wait minutes for its shards.
-        (rig.settings).insert("health.recovery_duration", "100ms".to_owned());
+        rig.settings
+            .insert("health.recovery_duration", "100ms".to_owned());
     };
     let mut testbed = Testbed::start(backend, configure).await;
     testbed.start_traffic(args.rate);

@@ -61,7 +61,8 @@ async fn check_handover(testbed: &Testbed, node: usize, failure: GrayFailure, wh
 /// Starts nodes that take their work back sooner than by default.
 async fn start(backend: Backend) -> Testbed {
     let configure = |rig: &mut Rig| {
-        (rig.settings).insert("health.recovery_duration", "500ms".to_owned());
+        rig.settings
+            .insert("health.recovery_duration", "500ms".to_owned());
     };
     let mut testbed = Testbed::start(backend, configure).await;
     testbed.start_traffic(RATE);
@@ -155,7 +156,10 @@ async fn release_with_new_components_and_timeouts_is_rolled_out_and_back_one_nod
     // The second rollout finds the journal of the new log, which the other nodes do not run.
     for upgraded in [3, 1] {
         testbed.rig.program = program("test_node_2");
-        (testbed.rig.settings).extend(LONG_TIMEOUTS.map(|(key, value)| (key, value.to_owned())));
+        testbed
+            .rig
+            .settings
+            .extend(LONG_TIMEOUTS.map(|(key, value)| (key, value.to_owned())));
 
         for (node, name) in NODES.into_iter().enumerate().take(upgraded) {
             testbed.restart(node, Signal::TERM, Duration::ZERO).await;
@@ -184,7 +188,10 @@ async fn release_with_new_components_and_timeouts_is_rolled_out_and_back_one_nod
         testbed.rig.settings = first_settings.clone();
 
         // The first release lacks the type that has stored the visits.
-        (testbed.rig.settings).insert("health.allow_stranded", "true".to_owned());
+        testbed
+            .rig
+            .settings
+            .insert("health.allow_stranded", "true".to_owned());
         for node in 0..upgraded {
             testbed.restart(node, Signal::TERM, Duration::ZERO).await;
         }
@@ -316,7 +323,8 @@ async fn check_tls_is_refused(testbed: &mut Testbed, remedy: &str) {
         ("tls.key", "n3.key"),
         ("tls.ca", "ca.pem"),
     ];
-    (rig.settings).extend(files.map(|(key, file)| (key, format!("{directory}/{file}"))));
+    rig.settings
+        .extend(files.map(|(key, file)| (key, format!("{directory}/{file}"))));
     assert!(rig.stop("n3", Signal::TERM).await);
 
     rig.spawn("n3");
@@ -342,7 +350,7 @@ async fn settings_that_need_a_full_stop_are_refused_with_the_remedy() {
 
     std::fs::remove_dir_all(rig.data_dir("n3")).unwrap();
     rig.settings.remove("etcd.endpoints");
-    (rig.settings).extend([
+    rig.settings.extend([
         ("cluster.voters", voters),
         ("sharding.shard_count", "8".to_owned()),
     ]);

@@ -207,13 +207,14 @@ fn pgbench(server: &Server, count: u64, clients: u64) -> Result<(), BoxError> {
         .arg(server.connection_string())
         .output()?;
 
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!(
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!(
             "pgbench failed: {}",
             String::from_utf8_lossy(&output.stderr)
         )
-        .into()),
+        .into())
     }
 }
 

@@ -65,9 +65,10 @@ impl Running {
                         return outcomes;
                     }
 
-                    let index = match is_growing {
-                        true => ledger::growing_index(number),
-                        false => number % ACTIVE,
+                    let index = if is_growing {
+                        ledger::growing_index(number)
+                    } else {
+                        number % ACTIVE
                     };
 
                     let ledger = ledgers.get(&ledger::key(index));

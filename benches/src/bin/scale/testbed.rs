@@ -275,9 +275,10 @@ impl Testbed {
     pub fn verify(&self) -> Result<u64, BoxError> {
         let events = self.nodes[0].call(&Request::CountEvents(self.entities))?;
         let Outcomes { appended, failed } = self.total;
-        match (appended..=appended + failed).contains(&events) {
-            true => Ok(events),
-            false => Err(format!("{events} events for {appended} appends, {failed} failed").into()),
+        if (appended..=appended + failed).contains(&events) {
+            Ok(events)
+        } else {
+            Err(format!("{events} events for {appended} appends, {failed} failed").into())
         }
     }
 }

@@ -187,9 +187,10 @@ impl Workloads {
             log: cluster.log("plain").await?,
             tickers: cluster.durable(ticker).await?,
             projected,
-            types: match has_many_types {
-                true => start_types!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19),
-                false => Vec::new(),
+            types: if has_many_types {
+                start_types!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19)
+            } else {
+                Vec::new()
             },
             handled,
         }))

@@ -121,7 +121,9 @@ impl Testbed {
     }
 
     fn spawn(&mut self, node: usize) {
-        (self.rig.settings).insert("node.advertise", self.proxies[node].clone());
+        self.rig
+            .settings
+            .insert("node.advertise", self.proxies[node].clone());
         self.rig.spawn(NODES[node]);
     }
 
@@ -202,7 +204,9 @@ impl Testbed {
     /// Raises the timeouts one node at a time, and lowers them again.
     pub(crate) async fn raise_and_lower_timeouts(&mut self) {
         let before = self.rig.settings.clone();
-        (self.rig.settings).extend(LONG_TIMEOUTS.map(|(key, value)| (key, value.to_owned())));
+        self.rig
+            .settings
+            .extend(LONG_TIMEOUTS.map(|(key, value)| (key, value.to_owned())));
 
         if before.contains_key("etcd.endpoints") {
             self.rig.settings.insert("etcd.lease_ttl", "8s".to_owned());
