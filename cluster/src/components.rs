@@ -243,7 +243,9 @@ impl Cluster {
     pub(crate) fn host_shards(&self, sharding: Sharding, actor_type: &str) {
         let health = &self.registry().health;
         health.update(|status| status.hosts_shards = true);
-        let check = first_shard_check(sharding, actor_type, self.0.config.weight > 0);
+
+        let takes_shards = self.0.config.weight > 0;
+        let check = first_shard_check(sharding, actor_type, takes_shards);
         self.registry().add_check(check);
     }
 

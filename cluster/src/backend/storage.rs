@@ -44,6 +44,10 @@ pub(super) const SHARD_COUNT: &str = "greenroom/shard-count";
 /// The keyspace in which a journal records its owner.
 const OWNER_KEYSPACE: u8 = u8::MAX;
 
+/// The records in [`OWNER_KEYSPACE`] that hold the journal's name and its owner.
+const NAME_INDEX: u64 = 0;
+const OWNER_INDEX: u64 = 1;
+
 /// How long to wait for a previous process, which may still be exiting, to release a file.
 const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -302,8 +306,8 @@ pub(crate) async fn reassign(
 
     for (journal, owner) in owners.into_iter().flatten() {
         let mut batch = WriteBatch::default();
-        batch.put(OWNER_KEYSPACE, 0, journal.into());
-        batch.put(OWNER_KEYSPACE, 1, owner.into_bytes());
+        batch.put(OWNER_KEYSPACE, NAME_INDEX, journal.into());
+        batch.put(OWNER_KEYSPACE, OWNER_INDEX, owner.into_bytes());
         store.journal(journal).write(batch).await?;
     }
 
@@ -314,7 +318,8 @@ pub(crate) async fn reassign(
 }
 
 pub(super) async fn recorded_owner(store: &JournalStore, journal: &str) -> Option<String> {
-    let records = store.journal(journal).read(OWNER_KEYSPACE, 1..=1).await;
+    let range = OWNER_INDEX..=OWNER_INDEX;
+    let records = store.journal(journal).read(OWNER_KEYSPACE, range).await;
     let (_, owner) = records.ok()?.pop()?;
     String::from_utf8(owner).ok()
 }

@@ -186,7 +186,7 @@ async fn disk_failure_makes_the_node_unhealthy() {
     let mut deployment = Deployment::default();
     let nodes = deployment.start_all(&VOTERS).await;
     wait_until_ready(&nodes).await;
-    deployment.disks["n1"].0.fail_next_write(false);
+    deployment.disks["n1"].0.fail_next_write();
     nodes[1].coordinator().await.unwrap();
     eventually("it fails", async || {
         get(&nodes[0], "/healthz").await.0 == 503

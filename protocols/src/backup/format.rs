@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::BackupError;
 use super::frames::{FrameReader, MAX_RECORD_BYTES, encode_frame};
-use crate::journal::{OWNER_KEYSPACE, RecordKey, WriteOp};
+use crate::journal::{NAME_INDEX, OWNER_INDEX, OWNER_KEYSPACE, RecordKey, WriteOp};
 
 const MAGIC: &[u8; 8] = b"GROOMBAK";
 pub(super) const VERSION: u32 = 1;
@@ -52,8 +52,8 @@ impl Summary {
     fn observe(&mut self, frame: &Frame<'_>) {
         let text = |record: &[u8]| String::from_utf8_lossy(record).into_owned();
         match (frame, self.name.take()) {
-            (Frame::Put(_, OWNER_KEYSPACE, 0, name), _) => self.name = Some(text(name)),
-            (Frame::Put(journal, OWNER_KEYSPACE, 1, owner), Some(name))
+            (Frame::Put(_, OWNER_KEYSPACE, NAME_INDEX, name), _) => self.name = Some(text(name)),
+            (Frame::Put(journal, OWNER_KEYSPACE, OWNER_INDEX, owner), Some(name))
                 if RecordKey::new(&name, 0, 0).journal == *journal =>
             {
                 self.info.journals.insert(name, text(owner));

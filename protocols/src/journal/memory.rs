@@ -26,19 +26,28 @@ pub struct MemoryDisk(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     records: BTreeMap<RecordKey, Vec<u8>>,
-    /// An injected fault. If `Some`, the next write returns an error; with `Some(true)`, that write
-    /// still takes effect.
-    next_write_fault: Option<bool>,
+    next_write_fault: Option<WriteFault>,
     latency: Duration,
     is_full: bool,
     refused_writes: u64,
 }
 
+/// What becomes of a write that returns an injected error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WriteFault {
+    Lost,
+    Applied,
+}
+
 impl MemoryDisk {
-    /// Makes the next write return an error. If `is_applied` is true, the write takes effect
-    /// anyway.
-    pub fn fail_next_write(&self, is_applied: bool) {
-        self.0.lock().next_write_fault = Some(is_applied);
+    /// Makes the next write return an error, and have no effect.
+    pub fn fail_next_write(&self) {
+        self.0.lock().next_write_fault = Some(WriteFault::Lost);
+    }
+
+    /// Makes the next write take effect and still return an error, as a failed sync can.
+    pub fn fail_after_next_write(&self) {
+        self.0.lock().next_write_fault = Some(WriteFault::Applied);
     }
 
     /// Sets the [time that a write takes](Storage::simulated_latency). Default: zero.
@@ -127,7 +136,7 @@ impl Storage for MemoryStorage {
         }
 
         let fault = state.next_write_fault.take();
-        if fault == Some(false) {
+        if fault == Some(WriteFault::Lost) {
             return Err(StorageError::new("injected disk failure"));
         }
 

@@ -54,5 +54,5 @@ pub use record_format::{CorruptRecord, CorruptionKind};
 pub(crate) use scan::{MAX_SCAN_BACKLOG, Page, Scan};
 pub(crate) use state_directory::StateDirectory;
 pub use storage::{RecordKey, Storage, StorageError, WriteOp};
-pub(crate) use store::{CLUSTER_ID_INDEX, OWNER_KEYSPACE, REPLICA_INDEX};
+pub(crate) use store::{CLUSTER_ID_INDEX, NAME_INDEX, OWNER_INDEX, OWNER_KEYSPACE, REPLICA_INDEX};
 pub use store::{Journal, JournalError, JournalExt, JournalStore, PendingWrite, WriteBatch};

@@ -15,8 +15,10 @@ use tokio_postgres::{Client, Row};
 
 use super::record_format::verify_and_strip_trailer;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
-use super::store::OWNER_KEYSPACE;
-use crate::postgres_client::{Postgres, PostgresError, PostgresPool, PostgresTransaction, retry};
+use super::store::{NAME_INDEX, OWNER_KEYSPACE};
+use crate::postgres_client::{
+    Moves, Postgres, PostgresError, PostgresPool, PostgresTransaction, retry,
+};
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_journal (
@@ -197,14 +199,13 @@ impl PostgresStorage {
         Ok(row.try_get(1)?)
     }
 
-    /// Fails if the journals have moved to another database. With `locks`, they cannot move until
-    /// `transaction` ends.
+    /// Fails if the journals have moved to another database.
     async fn check_shard(
         &self,
         transaction: &PostgresTransaction,
-        locks: bool,
+        moves: Moves,
     ) -> Result<(), PostgresError> {
-        let unfenced = self.pool.unfenced_shards(transaction, locks).await?;
+        let unfenced = self.pool.unfenced_shards(transaction, moves).await?;
         if unfenced.contains(&0) {
             return Ok(());
         }
@@ -226,7 +227,7 @@ impl PostgresStorage {
         let shard = 0_i64;
         let transaction = self.pool.begin().await?;
 
-        self.check_shard(&transaction, true).await?;
+        self.check_shard(&transaction, Moves::Blocked).await?;
         transaction
             .execute_typed(REGISTER, &[(&journal, Type::INT8), (&shard, Type::INT8)])
             .await?;
@@ -242,7 +243,9 @@ impl PostgresStorage {
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, PostgresError> {
         let transaction = self.pool.begin().await?;
         let rows = transaction.query_typed(query, parameters).err_into();
-        let (rows, ()) = try_join(rows, self.check_shard(&transaction, false)).await?;
+        let check = self.check_shard(&transaction, Moves::Allowed);
+        let (rows, ()) = try_join(rows, check).await?;
+
         transaction.finish("ROLLBACK").await?;
         Ok(rows.iter().map(decode_row).collect::<Result<_, _>>()?)
     }
@@ -332,7 +335,7 @@ impl PostgresStorage {
             let journal: &str = row.try_get(0)?;
             let sequence: i64 = row.try_get(1)?;
             if sequence != self.sequences[journal] + 1 {
-                self.check_shard(&transaction, false).await?;
+                self.check_shard(&transaction, Moves::Allowed).await?;
                 transaction.finish("ROLLBACK").await?;
 
                 let observed = self.read_owner(journal).await?;
@@ -379,7 +382,7 @@ impl PostgresStorage {
         let name_key = RecordKey {
             journal,
             keyspace: OWNER_KEYSPACE,
-            index: 0,
+            index: NAME_INDEX,
         };
 
         let record = self.read_range(&(name_key..=name_key), 0).await?.pop();

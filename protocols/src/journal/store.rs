@@ -32,6 +32,12 @@ const STORAGE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 /// The reserved keyspace (namespace within a journal) that stores the journal's name and owner.
 pub(crate) const OWNER_KEYSPACE: u8 = u8::MAX;
 
+/// The record in [`OWNER_KEYSPACE`] that holds the journal's name.
+pub(crate) const NAME_INDEX: u64 = 0;
+
+/// The record in [`OWNER_KEYSPACE`] that holds the journal's owner.
+pub(crate) const OWNER_INDEX: u64 = 1;
+
 /// The record in [`OWNER_KEYSPACE`] that holds the cluster ID under which the journal was restored.
 pub(crate) const CLUSTER_ID_INDEX: u64 = 2;
 
@@ -356,8 +362,8 @@ impl Journal {
             }
 
             // Written even if unchanged: on a shared storage, this fences the previous process.
-            batch.put(OWNER_KEYSPACE, 0, self.name.as_bytes().to_vec());
-            batch.put(OWNER_KEYSPACE, 1, owner.as_bytes().to_vec());
+            batch.put(OWNER_KEYSPACE, NAME_INDEX, self.name.as_bytes().to_vec());
+            batch.put(OWNER_KEYSPACE, OWNER_INDEX, owner.as_bytes().to_vec());
             self.write(batch).await?;
 
             Ok(Self {

@@ -27,6 +27,15 @@ const DETACHED_WAIT: Duration = Duration::from_secs(10);
 /// A connection that returns to its pool when it is dropped.
 pub(crate) type PooledConnection = Object<Connector>;
 
+/// Whether a move can fence shards while the transaction that has checked them is still open.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Moves {
+    /// A move waits until the transaction ends.
+    Blocked,
+    /// The check takes no lock.
+    Allowed,
+}
+
 /// The connections of one component. Components do not share a pool, so that transactions waiting
 /// for locks cannot starve the journal write that would release them.
 ///
@@ -269,21 +278,20 @@ impl PostgresPool {
         self.connections.retain(|_, _| false);
     }
 
-    /// Returns the shards that the database may serve, as `transaction` sees them. With `locks`, no
-    /// move can fence them until it ends. Takes one statement, or none unless the pool is lazy.
+    /// Returns the shards that the database may serve, as `transaction` sees them. Takes one
+    /// statement, or none unless the pool is lazy.
     pub(crate) async fn unfenced_shards(
         &self,
         transaction: &PostgresTransaction,
-        locks: bool,
+        moves: Moves,
     ) -> Result<Range<u32>, PostgresError> {
         let Some(placement) = &self.placement else {
             return Ok(0..u32::MAX);
         };
 
-        let record = if locks {
-            Record::lock(transaction).await?
-        } else {
-            Record::read(transaction).await?
+        let record = match moves {
+            Moves::Blocked => Record::lock(transaction).await?,
+            Moves::Allowed => Record::read(transaction).await?,
         };
         placement.verify(Some(&record))?;
 

@@ -18,7 +18,7 @@ use super::recovery::StoppedReplica;
 use super::snapshot_file::extend_digest;
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
 use super::state_machine::{StateMachine, apply_command, read_state};
-use crate::journal::{OWNER_KEYSPACE, OfflineStore, REPLICA_INDEX, RecordKey, WriteOp};
+use crate::journal::{NAME_INDEX, OWNER_KEYSPACE, OfflineStore, REPLICA_INDEX, RecordKey, WriteOp};
 
 /// The entry that the snapshot of a created replica stands for.
 const FIRST_ENTRY: EntryId = EntryId { term: 1, index: 1 };
@@ -191,7 +191,7 @@ impl StoppedReplica {
         let members = [(node.clone(), MemberKind::Voter)].into();
         let mut batch =
             Self(StoredReplica::unwritten(log, state)).recover(cluster_id, node, &members)?;
-        batch.put(OWNER_KEYSPACE, 0, log.into());
+        batch.put(OWNER_KEYSPACE, NAME_INDEX, log.into());
         batch.put(OWNER_KEYSPACE, REPLICA_INDEX, Vec::new());
         store.stage_batch(RecordKey::new(log, 0, 0).journal, batch);
 

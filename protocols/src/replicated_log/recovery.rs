@@ -29,7 +29,7 @@ use super::handle::read_with_retry;
 use super::journal::{Retention, StoredReplica, describe_replica};
 use super::raft_handle::RaftHandle;
 use crate::journal::{
-    Journal, OWNER_KEYSPACE, OfflineStore, WriteBatch, cluster_id_of, token_floor,
+    Journal, OWNER_INDEX, OWNER_KEYSPACE, OfflineStore, WriteBatch, cluster_id_of, token_floor,
 };
 
 /// Makes each backup wait for a linearizable read of `log`, and for the writes of the entries
@@ -38,6 +38,7 @@ pub(super) fn set_backup_barrier(journal: &Journal, log: Arc<RaftHandle>) {
     journal.set_barrier(Arc::new(move || {
         let log = Arc::clone(&log);
         async move {
+            // Only the read's barrier matters, so its query returns nothing.
             read_with_retry(&*log, Box::new(|| Box::new(|_| Box::new(())))).await?;
             log.wait_until_persisted().await?;
             Ok::<_, Failure>(())
@@ -119,7 +120,7 @@ impl StoppedReplica {
 
         let owner = describe_replica(&self.0.log, node);
         let mut batch = self.0.move_to_group(group, replica(node), members, term);
-        batch.put(OWNER_KEYSPACE, 1, owner.into_bytes());
+        batch.put(OWNER_KEYSPACE, OWNER_INDEX, owner.into_bytes());
 
         Ok(batch)
     }

@@ -87,8 +87,8 @@ impl Session {
     pub(super) async fn round(&mut self) -> Result<Round, StoreError> {
         let name_taken_since = self.name_taken_since.take();
         let (lease, valid_until) = self.renew().await?;
-        let shared = Arc::clone(&self.shared);
 
+        let shared = Arc::clone(&self.shared);
         let client = &shared.client;
         let own_key = client.key(format_args!("members/{}", self.node));
         let prefix = || GetOptions::new().with_prefix();
@@ -108,6 +108,7 @@ impl Session {
 
         let Leaderships { held, vacant } = self.observe_leaders(&leaders, lease, valid_until);
         match own {
+            // This session has registered the name.
             Some(own) if own.lease() == lease => {
                 let wanted = split_by_yielding(vacant).await?.wanted;
                 let keys = wanted.into_iter().map(|(_, key)| key).collect();
@@ -115,9 +116,11 @@ impl Session {
                 self.advertise(lease).await?;
                 self.hand_over(held).await?;
             }
+            // Another session, perhaps of an earlier process, still has the name.
             Some(other) if other.lease() != 0 => {
                 return Ok(self.name_is_taken(name_taken_since, &text(&other)));
             }
+            // The name is free.
             stored => {
                 if let Err(error) = self.share_settings(lease).await? {
                     return Ok(Round::Refused(error));

@@ -81,7 +81,7 @@ async fn inject(hosts: &Hosts, seed: u64) -> Vec<&'static str> {
             }
             Fault::OldCopy => world.restart(victim).await,
             Fault::DuplicateName => hosts.start("twin", victim).await,
-            Fault::FullDisk => hosts.disk(victim).fail_next_write(false),
+            Fault::FullDisk => hosts.disk(victim).fail_next_write(),
         }
     };
 

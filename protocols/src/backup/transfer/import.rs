@@ -14,7 +14,10 @@ use crate::durable::store::BulkDatabases;
 use crate::durable::store::EntityStoreState;
 use crate::durable::store::bulk::{BulkRead, BulkWrite, all_keys};
 use crate::durable::{Resharder, SHARD_BITS};
-use crate::journal::{OWNER_KEYSPACE, OfflineStore, RESTORE_MARKER, RecordKey, Storage, WriteOp};
+use crate::journal::{
+    NAME_INDEX, OWNER_INDEX, OWNER_KEYSPACE, OfflineStore, RESTORE_MARKER, RecordKey, Storage,
+    WriteOp,
+};
 #[cfg(feature = "postgres")]
 use crate::postgres_client::{Postgres, ShardRange};
 use crate::release::CATALOG_TYPE;
@@ -111,7 +114,7 @@ impl Import {
 }
 
 fn stage_claim(store: &mut OfflineStore<'_>, journal: &str, owner: &str) {
-    for (index, text) in (0..).zip([journal, owner]) {
+    for (index, text) in [(NAME_INDEX, journal), (OWNER_INDEX, owner)] {
         let key = RecordKey::new(journal, OWNER_KEYSPACE, index);
         store.stage(WriteOp::Put(key, text.into()));
     }

@@ -79,7 +79,12 @@ fn failed_write_rejects_further_writes_until_reopen() {
             let store = JournalStore::open(&system, "first", MemoryStorage::with_disk(&disk)).await;
             let journal = store.expect("the store opens").journal(5);
             write(&journal, 1).await.expect("the write succeeds");
-            disk.fail_next_write(is_durable);
+
+            if is_durable {
+                disk.fail_after_next_write();
+            } else {
+                disk.fail_next_write();
+            }
 
             for index in 2..5 {
                 let error = write(&journal, index)

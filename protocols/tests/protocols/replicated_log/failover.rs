@@ -55,7 +55,13 @@ fn replica_with_failed_disk_stops_and_the_others_continue() {
             let leader = replicas.wait_for_leader().await;
 
             // A write whose sync failed may or may not have reached the disk.
-            replicas.disk(leader).fail_next_write(seed % 2 == 0);
+            let disk = replicas.disk(leader);
+            if seed % 2 == 0 {
+                disk.fail_after_next_write();
+            } else {
+                disk.fail_next_write();
+            }
+
             let other = NODES.into_iter().find(|name| *name != leader);
             let other = replicas.log(other.expect("there are three nodes"));
             let mut sum = 0;

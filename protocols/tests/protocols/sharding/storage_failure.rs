@@ -60,7 +60,7 @@ fn node_with_failed_disk_gives_up_shards_and_leadership() {
             assert!((0..100).any(|key| sharding.is_local("idle", &key)));
 
             // The shard log is idle, and does not notice the failure by itself.
-            disk.fail_next_write(false);
+            disk.fail_next_write();
             let mut batch = WriteBatch::default();
             batch.put(0, 0, vec![1]);
             store.journal("events").write(batch).await.unwrap_err();

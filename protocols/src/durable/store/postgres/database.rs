@@ -18,7 +18,9 @@ use super::{CONNECTIONS, SCHEMA_SQL};
 use crate::durable::store::records::successor;
 use crate::durable::store::{Owner, Page, Rejection, Scan, ShardWrite, UNKNOWN_FORMAT, has_tail};
 use crate::postgres_client::placement::{self, Placement};
-use crate::postgres_client::{Postgres, PostgresError, PostgresPool, PostgresTransaction, retry};
+use crate::postgres_client::{
+    Moves, Postgres, PostgresError, PostgresPool, PostgresTransaction, retry,
+};
 
 /// The size of a response after which a read adds no more records.
 const MAX_READ_SIZE: i64 = 4 << 20;
@@ -135,7 +137,10 @@ impl Database {
     ) -> Result<Vec<Result<u64, Rejection>>, PostgresError> {
         let turn = self.exclusive_turn().await?;
         let transaction = self.begin().await?;
-        let unfenced = self.pool.unfenced_shards(&transaction, true).await?;
+        let unfenced = self
+            .pool
+            .unfenced_shards(&transaction, Moves::Blocked)
+            .await?;
         let allowed = claims.iter().filter(|(shard, _)| unfenced.contains(shard));
         let allowed: Vec<_> = allowed.copied().collect();
         let purpose = Purpose::Claim {
