@@ -134,7 +134,7 @@ impl Behavior for Sorter {
                 results,
             } => {
                 *previous = value;
-                *sum = *sum + value;
+                *sum += value;
                 if self.left == 0 {
                     results.report(*sum)?;
                 }
