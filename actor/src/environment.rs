@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use rand_chacha::ChaCha12Rng;
@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::dead_letters::DeadLetterSink;
 use crate::failure::{Failure, catch_panic};
 use crate::id::{ActorId, ActorPath};
+use crate::lost_work::Losses;
 use crate::process::TaskSpawner;
 use crate::service_registry::ServiceRegistry;
 use crate::shutdown_hooks::ShutdownState;
@@ -29,10 +30,11 @@ pub(crate) struct Environment {
     pub(crate) timer_driver: Arc<TimerDriver>,
     pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) dead_letters: DeadLetterSink,
-    /// The time a graceful stop may take before the actor is killed.
+    /// The time that an actor has to finish its work in a graceful stop.
     pub(crate) stop_grace: Duration,
     /// The time a killed actor may take to reach its next await point before it is abandoned.
     pub(crate) kill_grace: Duration,
+    pub(crate) limits: Limits,
     /// The receptionist's services and the topics, by type and name.
     pub(crate) services: ServiceRegistry,
     pub(crate) origin: Instant,
@@ -43,16 +45,59 @@ pub(crate) struct Environment {
     /// The spawns that needed no wait, since the last one that waited for its actor to run anyway.
     pub(crate) unawaited_spawns: AtomicU64,
     runtime: OnceLock<Handle>,
+    pub(crate) runtime_choice: RuntimeChoice,
     pub(crate) spawner: TaskSpawner,
     /// A callback that runs once the system is bound to a runtime.
     on_runtime_ready: Mutex<Option<RuntimeReadyHook>>,
     /// Actors that did not terminate when killed and whose tasks are still running.
     pub(crate) abandoned: Mutex<Vec<(ActorId, ActorPath)>>,
+    /// The number of `System` values that refer to this system.
+    pub(crate) handles: AtomicUsize,
     pub(crate) shutdown: Mutex<ShutdownState>,
+    /// Starts the shutdown. It is a callback, because the shutdown is in a higher layer.
+    pub(crate) start_shutdown: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    pub(crate) losses: Losses,
     /// The first failure passed to `System::fail`, which marks the whole system as failed.
     pub(crate) fatal: watch_channel::Sender<Option<Failure>>,
     pub(crate) shutdown_on_fatal_error: bool,
     pub(crate) totals: Totals,
+}
+
+/// The limits that the builder of a system sets, with their defaults.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) shutdown_timeout: Duration,
+    pub(crate) max_timers: usize,
+    pub(crate) max_tasks: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            shutdown_timeout: Duration::from_secs(25),
+            max_timers: 100_000,
+            max_tasks: 100_000,
+        }
+    }
+}
+
+/// Which runtime a system binds to when it is first used.
+#[derive(Debug)]
+pub(crate) enum RuntimeChoice {
+    Given(Handle),
+    /// The runtime of the first use. Outside of any, the one in which the system was created.
+    Current {
+        created_in: Option<Handle>,
+    },
+}
+
+impl RuntimeChoice {
+    fn handle(&self) -> Option<Handle> {
+        match self {
+            Self::Given(handle) => Some(handle.clone()),
+            Self::Current { created_in } => Handle::try_current().ok().or(created_in.clone()),
+        }
+    }
 }
 
 /// System-wide counters. Terminated actors add their counts here, so the totals never decrease.
@@ -62,6 +107,8 @@ pub(crate) struct Totals {
     pub(crate) handled: AtomicU64,
     pub(crate) failed: AtomicU64,
     pub(crate) restarts: AtomicU64,
+    /// The timers and tasks that were refused because their actor was at its limit.
+    pub(crate) limit_refusals: AtomicU64,
     #[cfg(feature = "remote")]
     pub(crate) streams: StreamTotals,
 }
@@ -118,6 +165,7 @@ impl Environment {
             dead_letters: DeadLetterSink::default(),
             stop_grace,
             kill_grace,
+            limits: Limits::default(),
             services: ServiceRegistry::default(),
             origin,
             wall_clock: WallClock::default(),
@@ -126,21 +174,29 @@ impl Environment {
             next_id: AtomicU64::new(0),
             unawaited_spawns: AtomicU64::new(0),
             runtime: OnceLock::new(),
+            runtime_choice: RuntimeChoice::Current {
+                created_in: Handle::try_current().ok(),
+            },
             spawner,
             on_runtime_ready: Mutex::new(None),
             abandoned: Mutex::new(Vec::new()),
+            handles: AtomicUsize::new(0),
             shutdown: Mutex::new(ShutdownState::default()),
+            start_shutdown: OnceLock::new(),
+            losses: Losses::default(),
             fatal,
             shutdown_on_fatal_error: true,
             totals: Totals::default(),
         }
     }
 
-    /// Returns the system's runtime. The system binds to the first runtime with timers enabled that
-    /// it is used in.
+    /// Returns the system's runtime. The system binds to it on the first call that finds one with
+    /// timers enabled.
     pub(crate) fn runtime(&self) -> Option<&Handle> {
         if self.runtime.get().is_none() {
-            let handle = Handle::try_current().ok()?;
+            let handle = self.runtime_choice.handle()?;
+            let _entered = handle.enter();
+
             // Creating a timer is the only way to detect the time driver: it panics without one.
             catch_panic(|| drop(sleep(Duration::ZERO))).ok()?;
 
@@ -159,6 +215,35 @@ impl Environment {
     /// Sets the callback that runs once the system is bound to a runtime.
     pub(crate) fn set_on_runtime_ready(&self, hook: impl FnOnce(&Handle) + Send + 'static) {
         *self.on_runtime_ready.lock() = Some(Box::new(hook));
+    }
+
+    /// Records a fatal error, unless there is one already, and starts the shutdown.
+    pub(crate) fn fail(&self, failure: Failure) {
+        {
+            // The lock makes the check and the update one step.
+            let _shutdown = self.shutdown.lock();
+            if self.fatal.get().is_some() {
+                return;
+            }
+            self.fatal.replace(Some(failure.clone()));
+        }
+
+        let next = if self.shutdown_on_fatal_error {
+            "shutting down the system"
+        } else {
+            "the system keeps running because `shutdown_on_fatal_error` is disabled"
+        };
+        tracing::error!(
+            system = self.name,
+            failure = format_args!("{failure:#}"),
+            "fatal error; {next}"
+        );
+
+        if self.shutdown_on_fatal_error
+            && let Some(start_shutdown) = self.start_shutdown.get()
+        {
+            start_shutdown();
+        }
     }
 
     pub(crate) fn next_id(&self) -> ActorId {

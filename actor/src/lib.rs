@@ -20,6 +20,7 @@ mod id;
 mod inspect;
 mod keyed;
 mod log_limiter;
+mod lost_work;
 mod mailbox;
 mod pool;
 mod process;
@@ -61,6 +62,7 @@ pub use inspect::{ActorInfo, Snapshot};
 #[cfg(feature = "axum")]
 pub use inspect::{AdminToken, DashboardExt};
 pub use keyed::{KeyedActorError, KeyedActors, SpawnKeyedActors};
+pub use lost_work::LostWork;
 pub use mailbox::{MailboxConfig, Overflow};
 pub use pool::{Autoscale, BroadcastReport, Pool, PoolError, Routing, SpawnPool};
 pub use refs::{

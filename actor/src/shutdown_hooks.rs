@@ -8,12 +8,16 @@ use std::time::Duration;
 use futures::future::join_all;
 use thiserror::Error;
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::failure::Failure;
 use crate::id::ActorPath;
+use crate::lost_work::LostWork;
 use crate::process::TaskSpawner;
 use crate::watch_channel;
+
+/// The number of actors that the text of a [`ShutdownError`] names for lost work.
+const MAX_NAMED_ACTORS: usize = 10;
 
 /// The shutdown phase in which a hook runs. Phases run in order, and the hooks of one phase run
 /// concurrently.
@@ -42,8 +46,27 @@ pub struct ShutdownError {
     /// busy. Check the handlers for busy loops and blocking calls, and move blocking work to
     /// `spawn_blocking_actor`.
     pub abandoned: Vec<ActorPath>,
-    /// The names of the hooks that timed out or panicked.
+    /// The actors that did not finish the work that they had accepted, in the order of their paths.
+    /// Give them more time with [`stop_grace`](crate::Spawn::stop_grace), or see the log for their
+    /// failures.
+    pub lost_work: Vec<LostWork>,
+    /// The names of the shutdown hooks that timed out, panicked or were skipped.
     pub failed_hooks: Vec<String>,
+    /// Whether actors were killed to meet the
+    /// [`shutdown_timeout`](crate::SystemBuilder::shutdown_timeout).
+    pub timed_out: bool,
+}
+
+impl ShutdownError {
+    /// Returns `Ok` if there was no problem.
+    pub(crate) fn into_result(self) -> Result<(), Self> {
+        let is_clean = self.failure.is_none()
+            && self.abandoned.is_empty()
+            && self.lost_work.is_empty()
+            && self.failed_hooks.is_empty()
+            && !self.timed_out;
+        if is_clean { Ok(()) } else { Err(self) }
+    }
 }
 
 impl fmt::Display for ShutdownError {
@@ -61,9 +84,24 @@ impl fmt::Display for ShutdownError {
             ));
         }
 
+        if self.timed_out {
+            parts.push("the remaining actors were killed at the `shutdown_timeout`".to_owned());
+        }
+
+        if !self.lost_work.is_empty() {
+            let named = self.lost_work.iter().take(MAX_NAMED_ACTORS);
+            let mut actors: Vec<_> = named.map(LostWork::to_string).collect();
+            if self.lost_work.len() > actors.len() {
+                actors.push(format!("and {} more", self.lost_work.len() - actors.len()));
+            }
+            parts.push(format!("actors lost work: {}", actors.join(", ")));
+        }
+
         if !self.failed_hooks.is_empty() {
             let hooks = self.failed_hooks.join(", ");
-            parts.push(format!("shutdown hooks timed out or panicked: {hooks}"));
+            parts.push(format!(
+                "shutdown hooks timed out, panicked or were skipped: {hooks}"
+            ));
         }
 
         f.write_str(&parts.join("; "))
@@ -94,14 +132,11 @@ impl ShutdownHook {
         }
     }
 
-    /// Runs the hook. Returns its name if it timed out or panicked.
-    async fn execute(self, spawner: &TaskSpawner) -> Option<String> {
-        let Self {
-            name,
-            timeout: hook_timeout,
-            run,
-            ..
-        } = self;
+    /// Runs the hook, at most until `deadline`. Returns its name if it did not complete.
+    async fn execute(self, spawner: &TaskSpawner, deadline: Instant) -> Option<String> {
+        let Self { name, run, .. } = self;
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        let hook_timeout = self.timeout.min(time_left);
 
         // Run each hook in its own task to isolate panics.
         let run = async move { run().await };
@@ -125,8 +160,36 @@ impl ShutdownHook {
 /// The registered shutdown hooks, and the result channel once a shutdown has started.
 #[derive(Default)]
 pub(crate) struct ShutdownState {
-    pub(crate) hooks: Vec<ShutdownHook>,
-    pub(crate) result: Option<watch_channel::Receiver<Option<Result<(), ShutdownError>>>>,
+    hooks: Vec<ShutdownHook>,
+    /// The last phase that has started.
+    phase: Option<ShutdownPhase>,
+    /// The names of the hooks that were registered after their phase had started.
+    pub(crate) skipped_hooks: Vec<String>,
+    pub(crate) result: Option<ShutdownResult>,
+}
+
+/// Yields the result of the shutdown once it has ended.
+pub(crate) type ShutdownResult = watch_channel::Receiver<Option<Result<(), ShutdownError>>>;
+
+impl ShutdownState {
+    /// Adds `hook`, or returns it if its phase has started already.
+    pub(crate) fn register(&mut self, hook: ShutdownHook) -> Option<ShutdownHook> {
+        if self.phase >= Some(hook.phase) {
+            self.skipped_hooks.push(hook.name.clone());
+            return Some(hook);
+        }
+
+        self.hooks.push(hook);
+        None
+    }
+
+    /// Removes and returns the hooks of `phase`.
+    pub(crate) fn start_phase(&mut self, phase: ShutdownPhase) -> Vec<ShutdownHook> {
+        self.phase = Some(phase);
+        self.hooks
+            .extract_if(.., |hook| hook.phase == phase)
+            .collect()
+    }
 }
 
 impl fmt::Debug for ShutdownState {
@@ -137,18 +200,15 @@ impl fmt::Debug for ShutdownState {
     }
 }
 
-/// Removes the hooks of `phase` from `hooks` and runs them concurrently. Returns the names of those
-/// that timed out or panicked.
-pub(crate) async fn run_phase(
-    phase: ShutdownPhase,
-    hooks: &mut Vec<ShutdownHook>,
+/// Runs `hooks` concurrently, at most until `deadline`. Returns the names of those that timed out
+/// or panicked.
+pub(crate) async fn run_hooks(
+    hooks: Vec<ShutdownHook>,
     spawner: &TaskSpawner,
+    deadline: Instant,
 ) -> Vec<String> {
-    let (current, remaining): (Vec<_>, _) = std::mem::take(hooks)
+    let futures = hooks
         .into_iter()
-        .partition(|hook| hook.phase == phase);
-    *hooks = remaining;
-
-    let futures = current.into_iter().map(|hook| hook.execute(spawner));
+        .map(|hook| hook.execute(spawner, deadline));
     join_all(futures).await.into_iter().flatten().collect()
 }

@@ -12,19 +12,17 @@ pub enum StopReason {
     /// The actor was stopped on request, after handling the messages queued before the request.
     ///
     /// `stopped` also receives this reason when an instance is stopped for a restart caused by a
-    /// sibling. An actor that is asked to stop between the two instances of such a restart
-    /// terminates with this reason too, and its queued messages become dead letters.
+    /// sibling.
     Stopped,
-    /// The actor stopped itself. It first handled its queued messages, unless a sibling's failure
-    /// stopped it earlier.
+    /// The actor stopped itself, with [`stop`](crate::Context::stop) or
+    /// [`drain`](crate::Context::drain).
     Finished,
-    /// The actor was killed, and its running handler was canceled.
+    /// The actor was killed, or a handler outlasted its stop grace period. The handler was canceled.
     Killed,
-    /// The actor failed and was not restarted, because its supervisor decided to stop it, it was
-    /// already stopping, or it was asked to stop during restart backoff. Its queued messages became
-    /// dead letters.
+    /// The actor failed and was not restarted, or did not finish its work within its stop grace
+    /// period. Its queued messages became dead letters.
     ///
-    /// For a system, this means that a failure escalated to the root.
+    /// For a system, this means that it had a [fatal error](crate::System::fail).
     Failed(Failure),
     /// The actor could not be killed because its handler does not yield, so the runtime abandoned
     /// it.
@@ -93,8 +91,9 @@ pub enum Signal {
         /// The number of restarts since the previous `ChildRestarted` signal for this child.
         count: u32,
     },
-    /// A child has terminated and will not be restarted. This signal may overtake messages that the
-    /// child sent earlier. If the order matters, watch the child.
+    /// A child has terminated and will not be restarted. The signal follows all the messages that
+    /// the child sent to its parent. A parent that is stopping is not told of the children that it
+    /// stops.
     ChildStopped {
         /// The child's path.
         path: ActorPath,

@@ -46,6 +46,9 @@ pub(crate) trait Monitored: Send + Sync {
     fn reported_path(&self) -> ActorPath;
 
     fn watchdog(&self) -> &Arc<Watchdog>;
+
+    /// Returns the actor's own threshold for slow handlers, if it has one. Must take no lock.
+    fn slow_handler_threshold(&self) -> Option<Duration>;
 }
 
 /// How to find out that an actor blocks its thread.
@@ -298,7 +301,7 @@ impl Watchdog {
             && has_just_exceeded(in_poll, self.thresholds.blocked);
 
         let is_unreported = is_running(handler) && handler != state.reported_handler;
-        let is_slow = is_unreported && in_handler >= self.thresholds.slow;
+        let is_slow = is_unreported && in_handler >= self.slow_threshold(&state);
         if is_slow {
             state.reported_handler = handler;
         }
@@ -317,6 +320,20 @@ impl Watchdog {
         }
 
         is_listed
+    }
+
+    /// Returns how long a handler of the actor with `state` may run before it is reported.
+    fn slow_threshold(&self, state: &State) -> Duration {
+        let own = state
+            .actor
+            .as_ref()
+            .and_then(|actor| actor.slow_handler_threshold());
+
+        own.unwrap_or(match state.check {
+            // Long handlers are what a dedicated thread is for.
+            BlockingCheck::Disabled => Duration::MAX,
+            BlockingCheck::Sampled | BlockingCheck::Timed => self.thresholds.slow,
+        })
     }
 }
 

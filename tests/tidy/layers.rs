@@ -23,6 +23,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "watchdog",
     "dead_letters",
     "service_registry",
+    "lost_work",
     "shutdown_hooks",
     "environment",
     "mailbox",

@@ -6,7 +6,7 @@
 //! belongs to the parent's type and is needed before an instance exists.
 
 use std::any::type_name;
-use std::future::{Future, ready};
+use std::future::Future;
 use std::pin::Pin;
 use std::task::{self, Poll};
 
@@ -14,6 +14,7 @@ use super::context::Context;
 use crate::failure::ActorResult;
 use crate::signal::{Signal, StopReason};
 use crate::supervision::Strategy;
+use crate::tree::Hooks;
 
 /// A type that owns its state and handles messages one at a time.
 ///
@@ -81,7 +82,7 @@ pub trait Actor: Sized + Send + 'static {
     /// See [`handle`](Self::handle).
     fn started(&mut self, ctx: &mut Context<Self>) -> impl Future<Output = ActorResult> + Send {
         let _ = ctx;
-        NoStartedHook
+        NoHook
     }
 
     /// Handles one message.
@@ -98,9 +99,9 @@ pub trait Actor: Sized + Send + 'static {
     ///
     /// # Cancel safety
     ///
-    /// The future is dropped at an await point if the actor is killed, or if its grace period
-    /// expires while it is being restarted with a sibling. The instance is dropped too, so only
-    /// externally visible state has to be consistent at each await point.
+    /// The future is dropped at an await point if the actor is killed, or if it runs for a whole
+    /// stop grace period while the actor is stopping or restarting. The instance is dropped too, so
+    /// only externally visible state has to be consistent at each await point.
     fn handle(
         &mut self,
         message: Self::Msg,
@@ -123,7 +124,30 @@ pub trait Actor: Sized + Send + 'static {
         ctx: &mut Context<Self>,
     ) -> impl Future<Output = ActorResult> + Send {
         let _ = (signal, ctx);
-        ready(Ok(()))
+        NoHook
+    }
+
+    /// Finishes the instance's work while its children are still running, such as by flushing a
+    /// buffer to one of them. It runs before each [`stopped`](Self::stopped).
+    ///
+    /// In a graceful stop, it runs once the mailbox is empty and the results of all tasks have been
+    /// handled. The actor then goes on handling the messages that it sends itself here, and those
+    /// that its children send while they stop.
+    ///
+    /// # Errors
+    ///
+    /// An error or a panic in this hook is logged, and makes a shutdown return an error.
+    ///
+    /// # Cancel safety
+    ///
+    /// The future is dropped at an await point after a stop grace period of its own.
+    fn stopping(
+        &mut self,
+        reason: StopReason,
+        ctx: &mut Context<Self>,
+    ) -> impl Future<Output = ActorResult> + Send {
+        let _ = (reason, ctx);
+        NoHook
     }
 
     /// Cleans up when an instance stops gracefully. It runs after a stop or after a hook returned
@@ -131,18 +155,18 @@ pub trait Actor: Sized + Send + 'static {
     ///
     /// # Errors
     ///
-    /// An error or a panic in this hook is logged and otherwise ignored.
+    /// An error or a panic in this hook is logged, and makes a shutdown return an error.
     ///
     /// # Cancel safety
     ///
-    /// The future is dropped at an await point when the actor's stop grace period expires.
+    /// The future is dropped at an await point after a stop grace period of its own.
     fn stopped(
         &mut self,
         reason: StopReason,
         ctx: &mut Context<Self>,
     ) -> impl Future<Output = ActorResult> + Send {
         let _ = (reason, ctx);
-        ready(Ok(()))
+        NoHook
     }
 
     /// Returns the strategy for supervising this actor's children. [`Context::supervise`] overrides
@@ -168,10 +192,10 @@ pub trait Actor: Sized + Send + 'static {
     }
 }
 
-/// The future of the default [`Actor::started`].
-struct NoStartedHook;
+/// The future of a hook that the actor does not override.
+struct NoHook;
 
-impl Future for NoStartedHook {
+impl Future for NoHook {
     type Output = ActorResult;
 
     fn poll(self: Pin<&mut Self>, _: &mut task::Context<'_>) -> Poll<ActorResult> {
@@ -181,10 +205,27 @@ impl Future for NoStartedHook {
 
 /// Returns whether `A` overrides [`Actor::started`].
 pub(crate) fn has_started_hook<A: Actor>() -> bool {
-    // The future borrows the actor, so it has no `TypeId`.
-    fn future_name<T, C, F>(_hook: impl Fn(T, C) -> F) -> &'static str {
-        type_name::<F>()
+    fn is_overridden<T, C, F>(_hook: impl Fn(T, C) -> F) -> bool {
+        !is_no_hook::<F>()
     }
 
-    future_name(A::started) != type_name::<NoStartedHook>()
+    is_overridden(A::started)
+}
+
+/// Returns which of the other hooks `A` overrides.
+pub(crate) fn hooks_of<A: Actor>() -> Hooks {
+    fn is_overridden<T, E, C, F>(_hook: impl Fn(T, E, C) -> F) -> bool {
+        !is_no_hook::<F>()
+    }
+
+    Hooks {
+        has_signal: is_overridden(A::signal),
+        has_stopping: is_overridden(A::stopping),
+        has_stopped: is_overridden(A::stopped),
+    }
+}
+
+fn is_no_hook<F>() -> bool {
+    // The future borrows the actor, so it has no `TypeId`.
+    type_name::<F>() == type_name::<NoHook>()
 }

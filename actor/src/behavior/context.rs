@@ -15,36 +15,47 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
+use std::task::{self, Poll, ready};
 
 use super::actor::Actor;
+use super::after_queued::AfterQueued;
 use super::stash::Stash;
+use super::streams::Streams;
 use super::tasks::Tasks;
 use super::timers::Timers;
 use super::watches::Watches;
 use crate::id::ActorPath;
 use crate::mailbox::{Batch, Envelope, QueuedSignal, SignalPayload};
 use crate::refs::{ActorRef, Adapter, AnyActor, Branch, Watcher, WatcherId};
-use crate::signal::Terminated;
+use crate::signal::{Signal, StopReason, Terminated};
 use crate::supervision::RestartType;
-use crate::tree::ActorCell;
+use crate::tree::{ActorCell, flag};
 
 /// The way in which an actor has asked to stop itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SelfStop {
-    /// Stop after the current message and leave the mailbox open. Used when an actor with
-    /// `RestartType::Permanent` calls `Context::stop`, because its supervisor will restart it.
+    /// Stop after the current message.
     Immediate,
-    /// Stop after handling the messages that are already queued.
-    AfterDrain,
     /// Stop only the current instance, as soon as it is idle.
-    Passivate,
+    Passivate(Passivation),
+}
+
+/// Why an instance is passivated. Each reason waits for less than the one before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Passivation {
+    /// It is not in use. Waits for its tasks, its streams and the timers that fire once.
+    Idle,
+    /// Too many actors are active. Waits for its tasks and streams.
+    Evict,
+    /// Its shard is moving. Waits for the tasks that return a result, as a graceful stop does.
+    Move,
 }
 
 /// An actor's handle to itself and to the runtime, passed to every hook.
 ///
 /// - Identity and lifecycle: [`myself`](Self::myself), [`path`](Self::path),
-///   [`system`](Self::system), [`stop`](Self::stop), [`passivate`](Self::passivate),
-///   [`adapt`](Self::adapt).
+///   [`system`](Self::system), [`stop`](Self::stop), [`drain`](Self::drain),
+///   [`passivate`](Self::passivate), [`adapt`](Self::adapt).
 /// - Children: [`spawn`](Self::spawn), [`spawn_blocking_actor`](Self::spawn_blocking_actor),
 ///   [`pool`](Self::pool), [`supervise`](Self::supervise).
 /// - Death watch: [`watch`](Self::watch), [`watch_with`](Self::watch_with),
@@ -52,9 +63,11 @@ pub(crate) enum SelfStop {
 /// - Timers: [`set_timer`](Self::set_timer), [`set_interval`](Self::set_interval),
 ///   [`cancel_timer`](Self::cancel_timer), [`has_timer`](Self::has_timer).
 /// - Background tasks and streams: [`spawn_task`](Self::spawn_task),
-///   [`pipe_to_self`](Self::pipe_to_self), [`attach_stream`](Self::attach_stream).
-/// - Deferring messages: [`stash`](Self::stash), [`unstash_all`](Self::unstash_all),
-///   [`stash_len`](Self::stash_len), [`set_stash_capacity`](Self::set_stash_capacity).
+///   [`pipe_to_self`](Self::pipe_to_self), [`pipe_until_stop`](Self::pipe_until_stop),
+///   [`attach_stream`](Self::attach_stream).
+/// - Deferring messages: [`after_queued`](Self::after_queued), [`stash`](Self::stash),
+///   [`unstash_all`](Self::unstash_all), [`stash_len`](Self::stash_len),
+///   [`set_stash_capacity`](Self::set_stash_capacity).
 #[doc(alias = "ActorContext")]
 pub struct Context<A: Actor> {
     pub(crate) cell: Arc<ActorCell<A::Msg>>,
@@ -74,6 +87,8 @@ pub(crate) struct Extras<A: Actor> {
     pub(crate) stash: Stash<A::Msg>,
     pub(crate) timers: Timers<A::Msg>,
     pub(crate) tasks: Tasks,
+    pub(crate) streams: Option<Streams<A::Msg>>,
+    pub(crate) after_queued: AfterQueued,
 }
 
 impl<A: Actor> Default for Extras<A> {
@@ -84,6 +99,8 @@ impl<A: Actor> Default for Extras<A> {
             stash: Stash::default(),
             timers: Timers::default(),
             tasks: Tasks::default(),
+            streams: None,
+            after_queued: AfterQueued::default(),
         }
     }
 }
@@ -99,15 +116,67 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// Cancels the current instance's timers, tasks and watches of its descendants, and clears its
-    /// request to stop.
+    /// Cancels the current instance's timers, tasks, streams and watches of its descendants, and
+    /// clears its request to stop.
     pub(crate) fn clear_instance_state(&mut self) {
         self.self_stop = None;
+        let Some(extras) = &mut self.extras else {
+            return;
+        };
+
+        extras.tasks.abort_all(&self.cell.header);
+        extras.after_queued.cancel_all();
+        self.drop_streams();
         self.cancel_timers();
-        self.abort_tasks();
 
         let id = self.cell.header.id;
         self.cancel_watches(&|branch, _| branch.child == id && branch.is_descendant);
+    }
+
+    /// Returns whether a tick or an item of a stream may be ready.
+    #[inline]
+    pub(crate) fn has_other_sources(&self) -> bool {
+        self.extras
+            .as_ref()
+            .is_some_and(|extras| extras.timers.is_firing() || extras.streams.is_some())
+    }
+
+    /// Asks for the passivation of this instance, unless it is stopping or is to wait for less.
+    pub(crate) fn request_passivation(&mut self, passivation: Passivation) {
+        self.self_stop = Some(match self.self_stop {
+            None => SelfStop::Passivate(passivation),
+            Some(SelfStop::Passivate(earlier)) => SelfStop::Passivate(earlier.max(passivation)),
+            Some(SelfStop::Immediate) => SelfStop::Immediate,
+        });
+    }
+
+    /// Waits until nothing but its mailbox keeps this instance from being passivated. The end of a
+    /// timer or a stream needs no wakeup, because it is a message.
+    pub(crate) fn poll_passivation(
+        &mut self,
+        passivation: Passivation,
+        cx: &mut task::Context<'_>,
+    ) -> Poll<()> {
+        if self.stash_len() > 0 {
+            return Poll::Pending;
+        }
+
+        let Some(extras) = &mut self.extras else {
+            return Poll::Ready(());
+        };
+
+        ready!(extras.tasks.poll_awaited(cx));
+        if passivation == Passivation::Move {
+            return Poll::Ready(());
+        }
+
+        ready!(extras.tasks.poll_others(cx));
+        let awaits_timer = passivation == Passivation::Idle && extras.timers.has_one_shot();
+        if awaits_timer || extras.streams.is_some() {
+            return Poll::Pending;
+        }
+
+        Poll::Ready(())
     }
 
     /// Cancels the watches that match `predicate`. See [`Watches::cancel`].
@@ -149,25 +218,9 @@ impl<A: Actor> Context<A> {
         Arc::clone(&self.cell).into_ref()
     }
 
-    /// Returns the number of messages that wait behind the current one, without stashed ones. An
-    /// actor can use it to put off work until it has handled a burst.
-    ///
-    /// ```
-    /// # use greenroom::prelude::*;
-    /// struct Writer(Vec<String>);
-    ///
-    /// impl Actor for Writer {
-    ///     type Msg = String;
-    ///
-    ///     async fn handle(&mut self, line: String, ctx: &mut Context<Self>) -> ActorResult {
-    ///         self.0.push(line);
-    ///         if ctx.mailbox_len() == 0 || self.0.len() == 100 {
-    ///             println!("{}", std::mem::take(&mut self.0).join("\n"));
-    ///         }
-    ///         Ok(())
-    ///     }
-    /// }
-    /// ```
+    /// Returns the number of messages that wait behind the current one, without stashed ones. It
+    /// includes asks that will expire instead of being handled. To flush a batch after a burst, use
+    /// [`after_queued`](Self::after_queued).
     #[must_use]
     #[doc(alias = "message_queue_len")]
     pub fn mailbox_len(&self) -> usize {
@@ -181,15 +234,15 @@ impl<A: Actor> Context<A> {
         self.cell.path()
     }
 
-    /// Stops this actor after it has handled the messages that are already queued. A permanent
-    /// child instead stops after the current message, and its supervisor restarts it.
-    ///
-    /// If the actor fails after this call, in the same handler or a later one, it terminates
-    /// immediately, unless it is permanent or its supervisor resumes it.
+    /// Stops this actor after the current message. Its `stopping` and `stopped` hooks run, its
+    /// tasks are canceled, and its queued messages become dead letters. To finish those first, call
+    /// [`drain`](Self::drain).
     ///
     /// Later sends are refused with `Stopped`, so the sender can safely resend the message to
-    /// another actor. To terminate a permanent child without a restart, call [`ActorRef::stop`] on
-    /// [`myself`](Self::myself).
+    /// another actor. A failure of the current handler does not restart the actor.
+    ///
+    /// A [permanent](RestartType::Permanent) child instead keeps its mailbox, and its supervisor
+    /// restarts it. To terminate it for good, call [`ActorRef::stop`] on [`myself`](Self::myself).
     ///
     /// ```
     /// # use greenroom::prelude::*;
@@ -210,21 +263,34 @@ impl<A: Actor> Context<A> {
     /// # Ok(()) }
     /// ```
     pub fn stop(&mut self) {
-        if self.cell.header.restart == RestartType::Permanent {
-            self.self_stop = Some(SelfStop::Immediate);
-        } else {
-            self.self_stop = Some(SelfStop::AfterDrain);
+        self.self_stop = Some(SelfStop::Immediate);
+        if self.cell.header.restart != RestartType::Permanent {
             self.cell.mailbox.close();
         }
     }
 
+    /// Stops this actor once it has finished the work that it has accepted, as [`ActorRef::stop`]
+    /// does. It terminates as [`Finished`](StopReason::Finished).
+    ///
+    /// For a [permanent](RestartType::Permanent) child, this is the same as [`stop`](Self::stop),
+    /// because its next instance handles the queued messages.
+    pub fn drain(&mut self) {
+        if self.cell.header.restart == RestartType::Permanent {
+            self.stop();
+        } else {
+            self.cell.header.set_flags(flag::SELF_STOP);
+            self.myself().stop();
+        }
+    }
+
     /// Drops this instance as soon as it is idle, that is, when no message is queued or stashed and
-    /// none of its [tasks](Self::spawn_task) is running. The next message creates a new instance.
+    /// it has no task, no stream and no timer that fires once. The next message creates a new
+    /// instance.
     ///
     /// The actor keeps its reference, mailbox, name and watches, so no message is lost, and senders
     /// notice only the time that `started` takes. The instance stops as it does in a restart: its
-    /// timers are canceled, its children are unwatched and stopped, and `stopped` is called with
-    /// [`Finished`](crate::StopReason::Finished).
+    /// intervals are canceled, its children are unwatched and stopped, and `stopped` is called with
+    /// [`Finished`](StopReason::Finished).
     ///
     /// Use this for actors that load their state in `started`. [`KeyedActors`](crate::KeyedActors)
     /// passivates idle actors automatically.
@@ -261,12 +327,12 @@ impl<A: Actor> Context<A> {
     /// ```
     #[doc(alias = "DeactivateOnIdle")]
     pub fn passivate(&mut self) {
-        self.self_stop.get_or_insert(SelfStop::Passivate);
+        self.request_passivation(Passivation::Idle);
     }
 
     /// Watches `other` for termination.
     ///
-    /// This actor receives one [`Signal::Terminated`](crate::Signal::Terminated) when `other`
+    /// This actor receives one [`Signal::Terminated`] when `other`
     /// terminates, or right away if it already has. The signal is delivered after all the messages
     /// that `other` put in this actor's mailbox.
     ///
@@ -274,12 +340,13 @@ impl<A: Actor> Context<A> {
     /// as it does a child. Watching the same actor again replaces the watch, so it is safe to call
     /// this from `started`.
     ///
-    /// A parent receives [`Signal::ChildStopped`](crate::Signal::ChildStopped) without watching its
-    /// children, but that signal is not ordered with the child's messages.
+    /// A parent receives [`Signal::ChildStopped`] without watching its children.
     #[doc(alias = "monitor", alias = "DeathWatch")]
     pub fn watch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
         let target = other.to_any_actor().into_owner();
-        self.register_watch(&target, SignalPayload::Terminated);
+        self.register_watch(&target, |terminated| {
+            SignalPayload::Lifecycle(Box::new(Signal::Terminated(terminated)))
+        });
     }
 
     /// Watches `other` like [`watch`](Self::watch), but delivers `message` to `handle` instead of a
@@ -314,12 +381,19 @@ impl<A: Actor> Context<A> {
         let superseded = self.extras_mut().watches.insert(target, branch);
 
         let cell = Arc::downgrade(&self.cell);
-        let callback = move |terminated| {
-            if let Some(cell) = cell.upgrade() {
-                let payload = make_payload(terminated);
+        let callback = move |terminated: Terminated| {
+            let Some(cell) = cell.upgrade() else {
+                return;
+            };
+
+            // An instance is not told of the terminations that it has asked for.
+            let is_requested = branch.is_some_and(|branch| branch.child == cell.header.id)
+                && cell.header.has_flag(flag::STOPPING_CHILDREN)
+                && matches!(terminated.reason, StopReason::Stopped);
+            if !is_requested {
                 cell.push_signal(QueuedSignal {
-                    payload,
-                    superseded,
+                    payload: make_payload(terminated),
+                    superseded: Some(superseded),
                 });
             }
         };

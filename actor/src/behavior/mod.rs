@@ -4,6 +4,7 @@
 //! and none outlives the actor.
 
 mod actor;
+mod after_queued;
 mod context;
 mod stash;
 mod streams;
@@ -12,10 +13,11 @@ mod timers;
 mod watches;
 
 pub use actor::Actor;
-pub(crate) use actor::has_started_hook;
-pub(crate) use context::SelfStop;
+pub(crate) use actor::{has_started_hook, hooks_of};
 pub use context::{AdapterError, Context};
+pub(crate) use context::{Passivation, SelfStop};
 pub use stash::StashFull;
 pub use streams::StreamEvent;
+pub(crate) use tasks::Tasks;
 pub use tasks::TooManyTasks;
 pub use timers::TimerError;

@@ -1,15 +1,26 @@
-//! Streams as a source of messages, with backpressure from the mailbox.
+//! Streams as a source of messages, which take turns with the mailbox.
+//!
+//! # Design
+//!
+//! The actor's own task polls its streams between messages, so each has a window of one item. A
+//! task that forwarded them to the mailbox would read ahead, lose those items in a restart, and
+//! stall behind the senders of a full mailbox. For a connection, that stall is a deadlock: the peer
+//! stops reading until we read, and our handler waits to write.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::task::{self, Poll};
 
-use futures::{FutureExt, Stream, StreamExt};
-use tokio::task::{AbortHandle, coop};
+use futures::stream::{self, AbortHandle, BoxStream, SelectAll, abortable};
+use futures::{Stream, StreamExt};
 
 use super::actor::Actor;
 use super::context::Context;
-use super::tasks::{TooManyTasks, deliver_result};
-use crate::failure::Failure;
-use crate::refs::Permit;
+use super::tasks::{InstanceTag, TooManyTasks, log_failure};
+use crate::failure::{Failure, catch_panic, suppress_panic};
+use crate::mailbox::{Attachment, Envelope};
+use crate::refs::current_actor;
+use crate::tree::flag;
 
 /// An event from a stream that was attached with [`Context::attach_stream`].
 #[derive(Debug)]
@@ -23,20 +34,52 @@ pub enum StreamEvent<T> {
     Failed(Failure),
 }
 
+/// The attached streams of one instance, at least one of which has not ended.
+pub(crate) struct Streams<M> {
+    /// A trait object, so that only actors with streams compile the code that merges them.
+    merged: Box<dyn Merge<M>>,
+    /// Keeps an item that the actor stashes from reaching a later instance.
+    tag: Arc<dyn Attachment>,
+    is_mailbox_next: bool,
+}
+
+trait Merge<M>: Stream<Item = M> + Send + Unpin {
+    fn add(&mut self, stream: BoxStream<'static, M>);
+
+    fn count(&self) -> usize;
+}
+
+impl<M> Merge<M> for SelectAll<BoxStream<'static, M>> {
+    fn add(&mut self, stream: BoxStream<'static, M>) {
+        self.push(stream);
+    }
+
+    fn count(&self) -> usize {
+        self.len()
+    }
+}
+
+impl<M> Streams<M> {
+    pub(super) fn len(&self) -> usize {
+        Merge::count(&*self.merged)
+    }
+}
+
 impl<A: Actor> Context<A> {
-    /// Forwards the items of `stream`, and then its completion, to this actor. `map` converts each
+    /// Delivers the items of `stream`, and then its completion, to this actor. `map` converts each
     /// event into a message.
     ///
-    /// The stream is polled only while the mailbox has free capacity. If another sender takes that
-    /// capacity first, the item waits, regardless of the overflow policy. A slow actor therefore
-    /// applies backpressure to the stream, and an item never displaces a queued message.
+    /// The stream has a window of one item: the next is read only when the actor is ready to handle
+    /// it. A slow actor therefore applies backpressure to the stream, and a restart loses no item
+    /// that was read ahead. Items use no mailbox capacity, and take turns with queued messages.
     ///
-    /// The stream belongs to this instance and is dropped when the instance stops. Items that are
-    /// queued or waiting for capacity at that point are counted as dead letters.
+    /// The stream belongs to this instance. It is dropped when the instance stops or is asked to,
+    /// or through the returned handle.
     ///
     /// # Errors
     ///
-    /// Returns [`TooManyTasks`] if the instance already runs 10,000 tasks and streams.
+    /// Returns [`TooManyTasks`] if the instance has reached its
+    /// [limit](crate::Spawn::max_tasks) of tasks and streams.
     ///
     /// # Examples
     ///
@@ -59,42 +102,77 @@ impl<A: Actor> Context<A> {
         S: Stream + Send + 'static,
         S::Item: Send,
     {
-        let myself = self.myself();
-        let instance = self.instance;
-        self.start_task(async move {
-            let mut stream = std::pin::pin!(stream);
-            loop {
-                // An unbounded mailbox and an always-ready stream would otherwise starve other
-                // tasks.
-                coop::consume_budget().await;
-                if Permit::new(&**myself.inner()).reserve().await.is_err() {
-                    // The actor has stopped.
-                    return;
-                }
+        self.check_task_limit()?;
 
-                let event = match AssertUnwindSafe(stream.next()).catch_unwind().await {
-                    Ok(Some(item)) => StreamEvent::Item(item),
-                    Ok(None) => StreamEvent::Finished,
-                    Err(payload) => StreamEvent::Failed(Failure::from_panic(payload)),
-                };
-                let is_last = !matches!(event, StreamEvent::Item(_));
+        let path = self.path();
+        let mut items = Some(AssertUnwindSafe(stream).catch_unwind().boxed());
+        let messages = stream::poll_fn(move |cx| {
+            let Some(open) = &mut items else {
+                return Poll::Ready(None);
+            };
 
-                match crate::failure::catch_panic(|| map(event)) {
-                    Ok(message) => deliver_result(&**myself.inner(), message, instance).await,
-                    Err(failure) => {
-                        tracing::error!(
-                            actor = %myself.path(),
-                            %failure,
-                            "`attach_stream` map function panicked; dropping the stream"
-                        );
-                        return;
-                    }
-                }
-
-                if is_last {
-                    return;
-                }
+            let event = match std::task::ready!(open.poll_next_unpin(cx)) {
+                Some(Ok(item)) => StreamEvent::Item(item),
+                Some(Err(payload)) => StreamEvent::Failed(Failure::from_panic(payload)),
+                None => StreamEvent::Finished,
+            };
+            if !matches!(event, StreamEvent::Item(_)) {
+                items = None;
             }
-        })
+
+            let message = catch_panic(|| map(event)).inspect_err(|failure| {
+                let text = "`attach_stream` map function panicked; dropping the stream";
+                log_failure(&path, failure, text);
+            });
+            Poll::Ready(message.ok())
+        });
+
+        let (messages, handle) = abortable(messages);
+        let instance = self.instance;
+        let streams = self.extras_mut().streams.get_or_insert_with(|| Streams {
+            merged: Box::new(SelectAll::<BoxStream<'static, A::Msg>>::new()),
+            tag: Arc::new(InstanceTag(instance)),
+            is_mailbox_next: false,
+        });
+        streams.merged.add(messages.boxed());
+
+        Ok(handle)
+    }
+
+    /// Returns the next item of a stream, if one is ready and it is not the mailbox's turn.
+    pub(crate) fn next_item(&mut self, cx: &mut task::Context<'_>) -> Option<Envelope<A::Msg>> {
+        if self.cell.header.has_flag(flag::STOP) {
+            self.drop_streams();
+        }
+
+        let slot = &mut self.extras.as_mut()?.streams;
+        let streams = slot.as_mut()?;
+
+        let is_mailbox_next = std::mem::take(&mut streams.is_mailbox_next);
+        if is_mailbox_next && (self.batch.len() > 0 || !self.cell.mailbox.is_empty()) {
+            return None;
+        }
+
+        // The actor can handle messages while a stream waits, so the stream's asks are not its own.
+        match current_actor::enter(&mut None, || streams.merged.poll_next_unpin(cx)) {
+            Poll::Ready(Some(message)) => {
+                streams.is_mailbox_next = true;
+                Some(Envelope {
+                    message,
+                    attachment: Some(Arc::clone(&streams.tag)),
+                })
+            }
+            Poll::Ready(None) => {
+                *slot = None;
+                None
+            }
+            Poll::Pending => None,
+        }
+    }
+
+    pub(super) fn drop_streams(&mut self) {
+        if let Some(extras) = &mut self.extras {
+            suppress_panic(|| drop(extras.streams.take()));
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Background tasks of an actor. They are aborted when the instance stops, and can deliver their
-//! results as messages.
+//! Background tasks of an actor. They can deliver their results as messages, and do not outlive
+//! the instance.
 //!
 //! # Design
 //!
@@ -7,9 +7,10 @@
 //! stream. Otherwise the actor would wait for the result forever.
 
 use std::any::type_name;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{self, Poll, ready};
 
 use futures::FutureExt;
@@ -20,75 +21,135 @@ use tracing::Instrument;
 
 use super::actor::Actor;
 use super::context::Context;
+use super::streams::Streams;
 use crate::dead_letters::DeadLetterReason;
 use crate::failure::Failure;
 use crate::id::ActorPath;
+use crate::lost_work::Loss;
 use crate::mailbox::{Attachment, Envelope, StartDecision};
-use crate::process::TaskSpawner;
-use crate::refs::{Deliver, Permit, Undelivered};
+use crate::refs::{AnyActor, Deliver, Permit, Undelivered, current_actor};
 use crate::tree::message_spans::task_span;
-
-/// The maximum number of running tasks and attached streams per instance.
-const MAX_TASKS: usize = 10_000;
+use crate::tree::{AnyCell, CellHeader};
 
 /// The error returned when an instance has reached its limit of running tasks and attached streams.
-/// Retry after some of them have finished.
+/// Retry after some of them have finished, or raise [`max_tasks`](crate::Spawn::max_tasks).
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("cannot start task: the actor has reached its limit of {MAX_TASKS} running tasks")]
+#[error("cannot start task: the actor has reached its limit of {limit} tasks; raise `max_tasks`")]
 #[non_exhaustive]
-pub struct TooManyTasks;
+pub struct TooManyTasks {
+    limit: usize,
+}
+
+/// What a graceful stop does with a task.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AtStop {
+    Await,
+    Cancel,
+}
 
 /// The background tasks of one instance. Dropping this value aborts them.
 #[derive(Default)]
-pub(crate) struct Tasks(JoinSet<()>);
+pub(crate) struct Tasks {
+    /// The tasks that a graceful stop waits for.
+    awaited: JoinSet<()>,
+    others: JoinSet<()>,
+}
 
 impl Tasks {
     fn spawn(
         &mut self,
-        spawner: &TaskSpawner,
-        task: BoxFuture<'static, ()>,
-    ) -> Result<AbortHandle, TooManyTasks> {
-        // A finished task counts toward the length of the set until it is joined.
-        while self.0.try_join_next().is_some() {}
-        if self.0.len() >= MAX_TASKS {
-            return Err(TooManyTasks);
+        cell: &Arc<dyn AnyCell>,
+        mut task: BoxFuture<'static, ()>,
+        at_stop: AtStop,
+    ) -> AbortHandle {
+        let header = cell.header();
+        if header.traced {
+            task = task.instrument(task_span(header)).boxed();
         }
 
-        Ok(spawner.spawn_in(&mut self.0, task))
+        let spawner = &header.environment.spawner;
+        if at_stop == AtStop::Cancel {
+            return spawner.spawn_in(&mut self.others, task);
+        }
+
+        // A stopping actor accepts the messages of such a task as its own.
+        let mut owner: Option<Arc<dyn AnyActor>> = Some(Arc::clone(cell) as _);
+        let task = poll_fn(move |cx| current_actor::enter_task(&mut owner, || task.poll_unpin(cx)));
+        spawner.spawn_in(&mut self.awaited, task.boxed())
     }
 
-    fn poll_finished(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
-        while ready!(self.0.poll_join_next(cx)).is_some() {}
-        Poll::Ready(())
+    /// Returns an error unless one more task or stream fits beside these and `streams`.
+    fn check_limit(&mut self, header: &CellHeader, streams: usize) -> Result<(), TooManyTasks> {
+        let limit = header.max_tasks();
+        if running(&mut self.awaited) + running(&mut self.others) + streams < limit {
+            return Ok(());
+        }
+
+        let refusals = &header.environment.totals.limit_refusals;
+        refusals.fetch_add(1, Ordering::Relaxed);
+        Err(TooManyTasks { limit })
     }
 
-    fn abort_all(&mut self) {
+    pub(crate) fn has_awaited(&mut self) -> bool {
+        running(&mut self.awaited) > 0
+    }
+
+    /// Waits until the tasks that a graceful stop waits for have queued their results.
+    pub(crate) fn poll_awaited(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
+        poll_finished(&mut self.awaited, cx)
+    }
+
+    pub(super) fn poll_others(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
+        poll_finished(&mut self.others, cx)
+    }
+
+    pub(super) fn abort_all(&mut self, header: &CellHeader) {
+        let canceled = running(&mut self.awaited);
+        if canceled > 0 {
+            header.record_loss(Loss::CanceledTasks(canceled));
+        }
+
         let tasks = std::mem::take(self);
         crate::failure::suppress_panic(move || drop(tasks));
     }
 }
 
+/// Returns the number of `tasks` that have not finished.
+fn running(tasks: &mut JoinSet<()>) -> usize {
+    // A finished task counts toward the length of the set until it is joined.
+    while tasks.try_join_next().is_some() {}
+    tasks.len()
+}
+
+fn poll_finished(tasks: &mut JoinSet<()>, cx: &mut task::Context<'_>) -> Poll<()> {
+    while ready!(tasks.poll_join_next(cx)).is_some() {}
+    Poll::Ready(())
+}
+
 impl<A: Actor> Context<A> {
-    /// Runs `future` in a background task, concurrently with message handling. The task is aborted
-    /// when this instance stops. A panic in the task is logged and does not fail the actor.
+    /// Runs `future` in a background task, concurrently with message handling. The task is canceled
+    /// when this instance stops, and a graceful stop does not wait for it. A panic in the task is
+    /// logged and does not fail the actor.
     ///
     /// The task runs on the runtime's worker threads and must not block them. Use
     /// [`pipe_to_self`](Self::pipe_to_self) if the actor needs the result.
     ///
     /// # Errors
     ///
-    /// Returns [`TooManyTasks`] if the instance already runs 10,000 tasks and streams.
+    /// Returns [`TooManyTasks`] if the instance has reached its
+    /// [limit](crate::Spawn::max_tasks) of tasks and streams.
     pub fn spawn_task(
         &mut self,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> Result<AbortHandle, TooManyTasks> {
         let path = self.path();
-        self.start_task(async move {
+        let task = async move {
             if let Err(payload) = AssertUnwindSafe(future).catch_unwind().await {
                 let failure = Failure::from_panic(payload);
                 log_failure(&path, &failure, "background task of an actor panicked");
             }
-        })
+        };
+        self.start_task(task.boxed(), AtStop::Cancel)
     }
 
     /// Runs `future` in a background task and sends its result to this actor. `map` converts the
@@ -100,13 +161,14 @@ impl<A: Actor> Context<A> {
     /// The task does not inherit the current message's deadline. If it works on behalf of the
     /// current caller, wrap it in [`Deadline::scope`](greenroom_resilience::Deadline::scope).
     ///
-    /// The task is aborted when the instance stops, even if it stops gracefully. A result that is
-    /// queued or waiting for capacity at that point is counted as a dead letter, so an instance
-    /// never receives the results of an earlier instance.
+    /// A graceful stop waits for the task and handles its result. A restart, a kill and
+    /// [`stop`](Self::stop) cancel it, and an instance never receives the results of an earlier one.
+    /// For a future that may never complete, use [`pipe_until_stop`](Self::pipe_until_stop).
     ///
     /// # Errors
     ///
-    /// Returns [`TooManyTasks`] if the instance already runs 10,000 tasks and streams.
+    /// Returns [`TooManyTasks`] if the instance has reached its
+    /// [limit](crate::Spawn::max_tasks) of tasks and streams.
     ///
     /// # Examples
     ///
@@ -127,10 +189,44 @@ impl<A: Actor> Context<A> {
         future: impl Future<Output = T> + Send + 'static,
         map: impl FnOnce(Result<T, Failure>) -> A::Msg + Send + 'static,
     ) -> Result<AbortHandle, TooManyTasks> {
+        let task = self.pipe(future, map);
+        self.start_task(task, AtStop::Await)
+    }
+
+    /// Like [`pipe_to_self`](Self::pipe_to_self), but a graceful stop cancels the task instead of
+    /// waiting for it. Use it to wait for an event that may never happen.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same error as `pipe_to_self`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # enum Msg { Interrupted }
+    /// # fn demo<A: Actor<Msg = Msg>>(ctx: &mut Context<A>) -> ActorResult {
+    /// ctx.pipe_until_stop(tokio::signal::ctrl_c(), |_| Msg::Interrupted)?;
+    /// # Ok(()) }
+    /// ```
+    pub fn pipe_until_stop<T: Send + 'static>(
+        &mut self,
+        future: impl Future<Output = T> + Send + 'static,
+        map: impl FnOnce(Result<T, Failure>) -> A::Msg + Send + 'static,
+    ) -> Result<AbortHandle, TooManyTasks> {
+        let task = self.pipe(future, map);
+        self.start_task(task, AtStop::Cancel)
+    }
+
+    /// Returns a task that awaits `future`, and delivers its result to this instance.
+    fn pipe<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = T> + Send + 'static,
+        map: impl FnOnce(Result<T, Failure>) -> A::Msg + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
         let myself = self.myself();
         let instance = self.instance;
-        let path = self.path();
-        self.start_task(async move {
+        Box::pin(async move {
             let result = AssertUnwindSafe(future)
                 .catch_unwind()
                 .await
@@ -139,49 +235,34 @@ impl<A: Actor> Context<A> {
             match crate::failure::catch_panic(|| map(result)) {
                 Ok(message) => deliver_result(&**myself.inner(), message, instance).await,
                 Err(failure) => {
-                    log_failure(&path, &failure, "`pipe_to_self` map function panicked");
+                    let text = "`pipe_to_self` map function panicked";
+                    log_failure(&myself.path(), &failure, text);
                 }
             }
         })
     }
 
-    pub(crate) fn start_task(
+    fn start_task(
         &mut self,
-        task: impl Future<Output = ()> + Send + 'static,
+        task: BoxFuture<'static, ()>,
+        at_stop: AtStop,
     ) -> Result<AbortHandle, TooManyTasks> {
-        let tasks = &mut self.extras.get_or_insert_default().tasks;
-        let header = &self.cell.header;
+        self.check_task_limit()?;
 
-        let mut task = task.boxed();
-        if header.traced {
-            task = task.instrument(task_span(header)).boxed();
-        }
-
-        tasks.spawn(&header.environment.spawner, task)
+        let cell = self.cell.to_any_cell();
+        Ok(self.extras_mut().tasks.spawn(&cell, task, at_stop))
     }
 
-    /// Returns `Ready` once all of the instance's tasks have finished.
-    pub(crate) fn poll_tasks_finished(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
-        match &mut self.extras {
-            Some(extras) => extras.tasks.poll_finished(cx),
-            None => Poll::Ready(()),
-        }
-    }
-
-    pub(crate) fn abort_tasks(&mut self) {
-        if let Some(extras) = &mut self.extras {
-            extras.tasks.abort_all();
-        }
+    pub(super) fn check_task_limit(&mut self) -> Result<(), TooManyTasks> {
+        let extras = self.extras.get_or_insert_default();
+        let streams = extras.streams.as_ref().map_or(0, Streams::len);
+        extras.tasks.check_limit(&self.cell.header, streams)
     }
 }
 
 /// Waits for mailbox capacity, then queues a task result that only instance number `instance` may
 /// handle. Records a dead letter if the actor stops first.
-pub(super) async fn deliver_result<M: Send + 'static>(
-    port: &dyn Deliver<M>,
-    message: M,
-    instance: u32,
-) {
+async fn deliver_result<M: Send + 'static>(port: &dyn Deliver<M>, message: M, instance: u32) {
     let mut permit = Permit::new(port);
     let mut pending = PendingResult {
         port,
@@ -235,7 +316,7 @@ impl<M: Send + 'static> Drop for PendingResult<'_, M> {
 }
 
 /// Message metadata that lets only the actor instance with this number handle the message.
-struct InstanceTag(u32);
+pub(super) struct InstanceTag(pub(super) u32);
 
 impl Attachment for InstanceTag {
     fn on_start(&self, instance: u32) -> StartDecision {
@@ -254,6 +335,6 @@ impl Attachment for InstanceTag {
 
 /// Logs the failure of a background task. A separate function, so that the tracing macro is not
 /// expanded in generic code.
-fn log_failure(actor: &ActorPath, failure: &Failure, message: &str) {
+pub(super) fn log_failure(actor: &ActorPath, failure: &Failure, message: &str) {
     tracing::error!(%actor, %failure, "{message}");
 }

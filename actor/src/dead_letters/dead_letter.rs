@@ -26,7 +26,8 @@ pub enum DeadLetterReason {
     /// A newer message evicted this one: either the mailbox was full and its overflow policy drops
     /// the oldest message, or both messages had the same coalescing key.
     Displaced,
-    /// The message was produced by a task or stream of a previous instance of the actor.
+    /// The message was produced by a task or stream of a previous instance of the actor, or
+    /// belongs to a timer that a passivation canceled.
     Stale,
     /// The message was neither delivered nor returned to the sender: the function that converts it
     /// panicked, or the actor stopped after the conversion had consumed it.

@@ -81,6 +81,10 @@ impl DeadLetterSink {
         self.loss_tolerant.lock().insert(message_type);
     }
 
+    pub(crate) fn tolerates_loss(&self, message_type: &'static str) -> bool {
+        self.loss_tolerant.lock().contains(message_type)
+    }
+
     /// Counts and logs an unhandled message, and publishes it to the subscribers.
     ///
     /// If there are no subscribers, drops the message and catches any panic in its destructor. The
@@ -118,8 +122,7 @@ impl DeadLetterSink {
 
         // Release the locks before logging: a tracing subscriber is user code and may re-enter this
         // function.
-        let is_loss_tolerant = self.loss_tolerant.lock().contains(message_type);
-        if is_loss_tolerant {
+        if self.tolerates_loss(message_type) {
             tracing::debug!(target = %target(), message_type, variant, %reason, "dead letter");
         } else {
             let admitted = self.log_limiter.lock().try_acquire(Instant::now());
@@ -177,7 +180,7 @@ impl DeadLetterSink {
 
         let target = &recipient.path;
         let message_type = recipient.message_type;
-        if recipient.is_loss_tolerant || self.loss_tolerant.lock().contains(message_type) {
+        if recipient.is_loss_tolerant || self.tolerates_loss(message_type) {
             // These do not use up the rate limit, which would hide the loss of other messages.
             tracing::debug!(node, %target, message_type, %reason, count, "dead letter");
         } else {

@@ -11,9 +11,10 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::snapshot::children;
 use crate::system::System;
+use crate::tree::flag;
 
 /// The name and help text of each counter.
-const COUNTERS: [(&str, &str); 6] = [
+const COUNTERS: [(&str, &str); 7] = [
     (
         "greenroom_messages_handled_total",
         "Messages that actors have handled.",
@@ -29,14 +30,22 @@ const COUNTERS: [(&str, &str); 6] = [
         "Reports of a blocked thread or of a slow handler.",
     ),
     (
+        "greenroom_actor_limit_refusals_total",
+        "Timers, tasks and streams that were refused because their actor was at its limit.",
+    ),
+    (
         "greenroom_dead_letters_total",
         "Messages that were not handled, by reason.",
     ),
 ];
 
 /// The name and help text of each gauge.
-const GAUGES: [(&str, &str); 4] = [
+const GAUGES: [(&str, &str); 5] = [
     ("greenroom_actors", "Actors that are alive."),
+    (
+        "greenroom_actors_restarting",
+        "Actors that have failed and have not started again yet.",
+    ),
     (
         "greenroom_actors_abandoned",
         "Abandoned actors that are still running.",
@@ -63,11 +72,13 @@ impl System {
     /// - `greenroom_actor_restarts_total`
     /// - `greenroom_actors_spawned_total`
     /// - `greenroom_slow_handlers_total`
+    /// - `greenroom_actor_limit_refusals_total`
     /// - `greenroom_dead_letters_total`, with the label `reason`
     ///
     /// Gauges:
     ///
     /// - `greenroom_actors`: spawned actors that are still alive.
+    /// - `greenroom_actors_restarting`: actors that have failed and have not started again yet.
     /// - `greenroom_actors_abandoned`: actors that were abandoned because their handlers do not
     ///   yield, and that are still running.
     /// - `greenroom_mailbox_depth`: messages queued in all mailboxes.
@@ -134,6 +145,7 @@ impl System {
 #[derive(Default)]
 struct LiveTotals {
     actors: u64,
+    restarting: u64,
     handled: u64,
     failed: u64,
     restarts: u64,
@@ -155,6 +167,7 @@ impl LiveTotals {
             let (len, capacity) = cell.len_and_capacity();
 
             live.actors += 1;
+            live.restarting += u64::from(cell.header().has_flag(flag::RECOVERING));
             live.handled += stats.handled.load(Ordering::Relaxed);
             live.failed += u64::from(stats.failed.load(Ordering::Relaxed));
             live.restarts += u64::from(stats.restarts.load(Ordering::Relaxed));
@@ -205,6 +218,10 @@ async fn report(system: &System) {
             "greenroom_slow_handlers_total",
             environment.watchdog.reports.load(Ordering::Relaxed),
         ),
+        (
+            "greenroom_actor_limit_refusals_total",
+            totals.limit_refusals.load(Ordering::Relaxed),
+        ),
     ];
     for (name, count) in counters {
         counter!(name, "system" => system_name.clone()).absolute(count);
@@ -218,6 +235,7 @@ async fn report(system: &System) {
     let gauges = [
         // Exclude the root, which represents the system itself.
         ("greenroom_actors", live.actors.saturating_sub(1) as f64),
+        ("greenroom_actors_restarting", live.restarting as f64),
         ("greenroom_actors_abandoned", abandoned as f64),
         ("greenroom_mailbox_depth", live.queued as f64),
         (

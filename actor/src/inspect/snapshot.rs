@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::failure::Failure;
 use crate::id::{ActorId, ActorPath};
 use crate::refs::AnyActor;
 use crate::system::System;
@@ -39,6 +40,8 @@ pub struct ActorInfo {
     pub failed: u32,
     /// The number of times the actor has been restarted.
     pub restarts: u32,
+    /// The failure after which the actor is restarting, until a new instance has started.
+    pub failure: Option<Failure>,
     /// The total time spent running, extrapolated from one in 64 time slices.
     pub busy_time: Duration,
     /// The time that the most recently sampled message spent in the mailbox.
@@ -124,6 +127,10 @@ impl fmt::Display for Snapshot {
                 write!(f, "  failed {}, restarted {}", actor.failed, actor.restarts)?;
             }
 
+            if let Some(failure) = &actor.failure {
+                write!(f, "  after: {failure:#}")?;
+            }
+
             if let Some(target) = &actor.waits_for {
                 write!(f, "  waits for {target}")?;
             }
@@ -207,6 +214,7 @@ fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
         handled: stats.handled.load(Ordering::Relaxed),
         failed: stats.failed.load(Ordering::Relaxed),
         restarts: stats.restarts.load(Ordering::Relaxed),
+        failure: header.failure(),
         busy_time: stats.busy_time(),
         queue_wait: stats.queue_wait(),
         waits_for: target.map(|target| match target.peer_name() {

@@ -65,7 +65,7 @@ impl Active {
         }
 
         let handled = header.stats.handled.load(Ordering::Relaxed);
-        if handled > self.handled || actor.load() > 0 {
+        if handled > self.handled || actor.load() > 0 || header.has_flag(flag::HAS_TIMER) {
             self.handled = handled;
             self.used_at = now;
             self.is_referenced = true;
@@ -108,7 +108,7 @@ impl Eviction {
                     lists.active.push_back(oldest);
                     continue;
                 }
-                evict(&*candidate);
+                evict(&*candidate, flag::EVICT);
             }
 
             lists.evicted.push_back(oldest.actor);
@@ -150,7 +150,7 @@ impl Eviction {
 
             let is_idle = now - active.used_at >= self.passivate_after;
             if is_idle {
-                evict(&*actor);
+                evict(&*actor, flag::PASSIVATE);
             }
             !is_idle
         });
@@ -160,9 +160,10 @@ impl Eviction {
     }
 }
 
-fn evict(actor: &dyn AnyCell) {
+/// Asks `actor` to passivate, with the control flag `request`.
+fn evict(actor: &dyn AnyCell, request: u32) {
     actor.header().clear_flags(flag::TRACKED);
-    actor.header().set_flags(flag::PASSIVATE);
+    actor.header().set_flags(request);
     actor.wake();
 }
 

@@ -85,8 +85,8 @@ where
     A: Actor,
 {
     /// Sets how long an actor may be idle before it is passivated. Passivation can happen up to
-    /// half of `idle_timeout` later. Pending timers and running children do not keep an actor
-    /// active.
+    /// half of `idle_timeout` later. Tasks, streams and timers that fire once keep an actor active.
+    /// Intervals and children do not.
     ///
     /// Default: 2 minutes, which keeps frequently used actors active and soon frees those that
     /// served a single request.
@@ -99,7 +99,7 @@ where
     ///
     /// Above the limit, each activation passivates an actor that was not used recently, as soon as
     /// that is idle. The limit is soft: no activation is refused, so it is exceeded while actors
-    /// are busy.
+    /// are busy. The messages of that actor's pending timers become dead letters.
     ///
     /// Default: 100,000, which takes a few hundred megabytes in addition to the actors' own
     /// state.
@@ -118,8 +118,8 @@ where
         self
     }
 
-    /// Sets the supervision strategy. Default: [`Strategy::independent`]. With any other strategy,
-    /// one actor that exceeds the restart limit terminates all of them.
+    /// Sets the supervision strategy. Default: [`Strategy::independent`]. With any strategy, an
+    /// actor that exceeds the restart limit terminates alone.
     pub fn supervision(mut self, strategy: Strategy) -> Self {
         self.strategy = strategy;
         self

@@ -43,7 +43,7 @@ impl Actor for KeyedSupervisor {
     type Msg = KeyedSupervisorMsg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        ctx.supervise(self.strategy.clone().stop_concurrently());
+        ctx.supervise(self.strategy.clone().stop_concurrently().stop_at_limit());
         let interval = (self.eviction.passivate_after / 4).max(Duration::from_millis(1));
         Ok(ctx.set_interval("sweep", interval, || KeyedSupervisorMsg::Sweep)?)
     }

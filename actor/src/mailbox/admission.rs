@@ -17,11 +17,34 @@ pub(super) struct Admission {
     /// The number of mailbox slots that are reserved for senders but do not hold a message yet.
     pub(super) reserved: u32,
     pub(super) overflow: Overflow,
-    pub(super) closed: bool,
+    pub(super) gate: Gate,
     /// Whether the consumer is parked, in which case a push must wake it.
     pub(super) consumer_parked: bool,
     pub(super) batching_disabled: bool,
     pub(super) waiters: Option<Box<Waiters>>,
+}
+
+/// The senders whose messages a mailbox accepts. It only ever changes toward `Closed`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Gate {
+    Open,
+    /// The actor is stopping. Only *insiders*, which help to finish its work, can still send.
+    Draining,
+    Closed,
+}
+
+/// Tells whether the current sender is an insider. It is called under the mailbox's lock, and only
+/// while the mailbox is draining.
+pub(crate) type IsInsider<'a> = &'a dyn Fn() -> bool;
+
+impl Gate {
+    pub(super) fn admits(self, is_insider: IsInsider<'_>) -> bool {
+        match self {
+            Self::Open => true,
+            Self::Draining => is_insider(),
+            Self::Closed => false,
+        }
+    }
 }
 
 /// A view of how full a mailbox's queue is, for capacity checks that do not depend on the message
@@ -93,8 +116,17 @@ impl Admission {
 
     /// Rejects all further messages, and returns the wakers of the waiting senders.
     pub(super) fn close(&mut self) -> Wakers {
-        self.closed = true;
+        self.gate = Gate::Closed;
         Wakers(self.waiters.as_deref_mut().map(Waiters::take_all_wakers))
+    }
+
+    /// Rejects further messages from outsiders, and returns the wakers of the waiting senders. They
+    /// keep their places, and the outsiders among them leave when they are polled.
+    pub(super) fn start_draining(&mut self) -> Wakers {
+        if self.gate == Gate::Open {
+            self.gate = Gate::Draining;
+        }
+        Wakers(self.waiters.as_deref_mut().map(Waiters::detach_wakers))
     }
 
     /// Tries to reserve mailbox capacity for one message. Both the returned waker and the one left
@@ -104,8 +136,9 @@ impl Admission {
         queue: Occupancy<'_>,
         reservation: &mut Reservation,
         waker: &mut Waker,
+        is_insider: IsInsider<'_>,
     ) -> (Poll<Result<(), RefusalReason>>, Option<Waker>) {
-        if self.closed {
+        if !self.gate.admits(is_insider) {
             let old_waker = self.cancel_reservation(reservation);
             return (Poll::Ready(Err(RefusalReason::Stopped)), old_waker);
         }
@@ -132,7 +165,8 @@ impl Admission {
         (poll, None)
     }
 
-    /// Applies the overflow policy to a sender that is not waiting yet. Is pending if it must wait.
+    /// Applies the overflow policy to a sender that has passed the gate and is not waiting yet. Is
+    /// pending if it must wait.
     #[inline]
     pub(super) fn reserve(
         &mut self,
@@ -141,7 +175,6 @@ impl Admission {
     ) -> Poll<Result<(), RefusalReason>> {
         let always_wait = *reservation == Reservation::AlwaysWait;
         match self.overflow {
-            _ if self.closed => Poll::Ready(Err(RefusalReason::Stopped)),
             Overflow::DropOldest if !always_wait => Poll::Ready(Ok(())),
             _ if self.has_capacity(queue) => {
                 self.reserved += 1;

@@ -13,13 +13,13 @@ mod config;
 mod dequeued_count;
 mod envelope;
 mod lanes;
+mod ordered_signals;
 mod queue;
 mod receive_buffer;
 mod receiver;
 mod sender;
 mod side_queue;
 mod state;
-mod termination_signals;
 mod waiters;
 
 #[cfg(all(test, greenroom_loom))]
@@ -33,10 +33,10 @@ pub(crate) use dequeued_count::DequeuedCount;
 pub(crate) use envelope::{
     Attachment, Envelope, HandlerStatus, StartDecision, attach_current_span, with_cause,
 };
+pub(crate) use ordered_signals::{QueuedSignal, SignalPayload, SupersededFlag};
 pub(crate) use receive_buffer::Batch;
 pub(crate) use receiver::Received;
 pub(crate) use sender::{Evicted, EvictionReason, RefusalReason, Refused, Reservation, must_yield};
 pub(crate) use state::Mailbox;
-pub(crate) use termination_signals::{QueuedSignal, SignalPayload, SupersededFlag};
 #[cfg(feature = "remote")]
 pub(crate) use waiters::Waiters;

@@ -4,12 +4,13 @@ use std::collections::VecDeque;
 use std::sync::OnceLock;
 use std::task::{Context, Poll, Waker};
 
+use super::admission::Gate;
 use super::dequeued_count::DequeuedCount;
 use super::envelope::Envelope;
+use super::ordered_signals::{OrderedSignals, QueuedSignal};
 use super::queue::Queue;
 use super::receive_buffer::Batch;
 use super::state::{Mailbox, State};
-use super::termination_signals::{OrderedSignals, QueuedSignal};
 
 /// The maximum number of messages per receive call. It is large enough to amortize the lock and the
 /// wakeup, and small enough that the capacity still limits how far a sender can get ahead.
@@ -24,7 +25,7 @@ pub(crate) enum Received<M> {
     Batch,
     /// A message that was shed. The caller must record it as a dead letter and receive again.
     Shed(Envelope<M>),
-    /// A termination signal that is due, because all messages queued before it have been dequeued.
+    /// A signal that is due, because all messages queued before it have been dequeued.
     Signal(QueuedSignal<M>),
     /// The mailbox is currently empty.
     Empty,
@@ -91,16 +92,19 @@ impl<M> Mailbox<M> {
         Poll::Ready(received)
     }
 
-    /// Parks the consumer until a message or signal is queued. Returns `false` if the mailbox is
-    /// empty and closed.
+    /// Parks the consumer until a message or signal is queued. Returns `false`, and closes the
+    /// mailbox, if it is empty and no longer open.
     pub(crate) fn poll_has_work(&self, cx: &Context<'_>) -> Poll<bool> {
         self.register_waker(cx);
         let mut state = self.lock_to_park();
-        if state.queue.len() > 0 || state.signals.is_some() {
+        if !state.is_empty() {
             return Poll::Ready(true);
         }
 
-        if state.admission.closed {
+        if state.admission.gate != Gate::Open {
+            let wakers = state.close();
+            drop(state);
+            wakers.wake();
             return Poll::Ready(false);
         }
 
@@ -141,6 +145,28 @@ impl<M> Mailbox<M> {
         let wakers = self.lock().close();
         wakers.wake();
         self.wake_consumer();
+    }
+
+    /// Rejects further messages from outsiders, and wakes the waiting senders and the consumer.
+    pub(crate) fn start_draining(&self) {
+        let wakers = self.lock().start_draining();
+        wakers.wake();
+        self.wake_consumer();
+    }
+
+    /// Closes the mailbox if nothing is queued, and returns whether it did. For the consumer.
+    pub(crate) fn close_if_empty(&self) -> bool {
+        let mut state = self.lock();
+
+        // This moves the last messages out of the side queue, so it must precede the check.
+        let waiting = state.start_draining();
+        let is_empty = state.is_empty();
+        let refused = is_empty.then(|| state.close());
+        drop(state);
+
+        waiting.wake();
+        refused.unwrap_or_default().wake();
+        is_empty
     }
 
     /// Removes the next message from a closed mailbox, to be recorded as a dead letter.
@@ -293,7 +319,7 @@ impl<M> State<M> {
 
         if batch.ready > 0 {
             Received::Batch
-        } else if self.admission.closed {
+        } else if self.admission.gate == Gate::Closed {
             Received::Drained
         } else {
             Received::Empty
@@ -323,7 +349,7 @@ impl<M> State<M> {
         if !buffers_freed
             || self.admission.waiters.is_some()
             || self.signals.is_some()
-            || self.admission.closed
+            || self.admission.gate != Gate::Open
         {
             return None;
         }

@@ -18,6 +18,7 @@ use std::task::{Context, Poll, Waker};
 use greenroom_resilience::Criticality;
 use tokio::task::coop;
 
+use super::admission::{Gate, IsInsider};
 use super::config::{MessageAttrs, Overflow};
 pub(crate) use super::envelope::RefusalReason;
 use super::envelope::{Attachment, Envelope};
@@ -178,6 +179,12 @@ impl<M> Mailbox<M> {
         self.push_slow(message, attachment(), budget)
     }
 
+    /// Queues a message of an insider, which a draining mailbox accepts too.
+    #[cold]
+    pub(crate) fn push_from_insider(&self, envelope: Envelope<M>) -> PushResult<M> {
+        self.push_checked(envelope, Budget::Ignore, &|| true)
+    }
+
     /// Queues a message when the fast path does not apply: the mailbox has lanes, is full or
     /// closed, its buffer must grow, or the sender's cooperative budget must be checked.
     #[cold]
@@ -191,6 +198,15 @@ impl<M> Mailbox<M> {
             message,
             attachment,
         };
+        self.push_checked(envelope, budget, &|| false)
+    }
+
+    fn push_checked(
+        &self,
+        envelope: Envelope<M>,
+        budget: Budget,
+        is_insider: IsInsider<'_>,
+    ) -> PushResult<M> {
         let attrs = match self.classify(&envelope) {
             Ok(attrs) => attrs,
             Err(reason) => return Err(Refused { envelope, reason }),
@@ -201,6 +217,11 @@ impl<M> Mailbox<M> {
             // Safe under the lock: this runs only tokio's code, with a no-op waker.
             if budget == Budget::Check && must_yield() {
                 let reason = RefusalReason::MustYield;
+                return Err(Refused { envelope, reason });
+            }
+
+            if !state.admission.gate.admits(is_insider) {
+                let reason = RefusalReason::Stopped;
                 return Err(Refused { envelope, reason });
             }
 
@@ -225,10 +246,15 @@ impl<M> Mailbox<M> {
         &self,
         reservation: &mut Reservation,
         cx: &mut Context<'_>,
+        is_insider: IsInsider<'_>,
     ) -> Poll<Result<(), RefusalReason>> {
         // Most senders need not wait, and so need no waker.
         if matches!(reservation, Reservation::Idle | Reservation::AlwaysWait) {
             let state = &mut *self.lock_for_slot();
+            if !state.admission.gate.admits(is_insider) {
+                return Poll::Ready(Err(RefusalReason::Stopped));
+            }
+
             let queue = state.queue.occupancy();
             let reserved = state.admission.reserve(queue, reservation);
             if reserved.is_ready() {
@@ -241,7 +267,9 @@ impl<M> Mailbox<M> {
         let (poll, old_waker) = {
             let state = &mut *self.lock_for_slot();
             let queue = state.queue.occupancy();
-            state.admission.poll_reserve(queue, reservation, &mut waker)
+            state
+                .admission
+                .poll_reserve(queue, reservation, &mut waker, is_insider)
         };
         drop((waker, old_waker));
 
@@ -249,6 +277,7 @@ impl<M> Mailbox<M> {
     }
 
     /// Queues a message in the slot held by `reservation`. Falls back to `push` if none is held.
+    /// A draining mailbox honors the slots that it has granted.
     #[inline]
     pub(crate) fn push_reserved(
         &self,
@@ -263,7 +292,7 @@ impl<M> Mailbox<M> {
             if let Queue::Fifo {
                 first, messages, ..
             } = &mut state.queue
-                && !state.admission.closed
+                && state.admission.gate != Gate::Closed
                 && self.side_queue().is_none()
             {
                 FifoSlot::next(first, messages).write(envelope);
@@ -296,7 +325,7 @@ impl<M> Mailbox<M> {
             state.admission.cancel_reservation(reservation);
 
             let result = match attrs {
-                _ if state.admission.closed => Err(Refused {
+                _ if state.admission.gate == Gate::Closed => Err(Refused {
                     envelope,
                     reason: RefusalReason::Stopped,
                 }),
@@ -374,7 +403,7 @@ impl<M> State<M> {
             .is_multiple_of(MESSAGES_PER_COOP_CHECK);
         let is_full = queued + self.admission.reserved as usize >= self.admission.capacity as usize;
 
-        if needs_coop_check || self.admission.closed || is_full {
+        if needs_coop_check || self.admission.gate != Gate::Open || is_full {
             return None;
         }
 
@@ -387,13 +416,6 @@ impl<M> State<M> {
     }
 
     fn admit(&mut self, envelope: Envelope<M>, attrs: MessageAttrs) -> PushResult<M> {
-        if self.admission.closed {
-            return Err(Refused {
-                envelope,
-                reason: RefusalReason::Stopped,
-            });
-        }
-
         if self.has_capacity() {
             return Ok(self.queue.push(envelope, attrs));
         }

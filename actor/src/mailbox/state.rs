@@ -6,12 +6,12 @@ use std::task::Waker;
 
 use once_cell::race::OnceBox;
 
-use super::admission::{Admission, Wakers};
+use super::admission::{Admission, Gate, IsInsider, Wakers};
 use super::config::{Classifier, MailboxConfig, MailboxPolicy, Overflow};
 use super::dequeued_count::DequeuedCount;
+use super::ordered_signals::OrderedSignals;
 use super::queue::Queue;
 use super::side_queue::SideQueue;
-use super::termination_signals::OrderedSignals;
 use crate::sync::{SpinGuard, SpinLock};
 
 /// A bounded queue of messages with one consumer.
@@ -49,10 +49,20 @@ pub(super) struct Locked<'a, M> {
 impl<M> Locked<'_, M> {
     /// Rejects all further messages, and returns the wakers of the waiting senders.
     pub(super) fn close(&mut self) -> Wakers {
+        self.close_side_queue();
+        self.state.admission.close()
+    }
+
+    /// Rejects further messages from outsiders, and returns the wakers of the waiting senders.
+    pub(super) fn start_draining(&mut self) -> Wakers {
+        self.close_side_queue();
+        self.state.admission.start_draining()
+    }
+
+    fn close_side_queue(&mut self) {
         if let Some(side_queue) = self.side_queue {
             side_queue.close(&mut self.state);
         }
-        self.state.admission.close()
     }
 }
 
@@ -120,7 +130,7 @@ impl<M> Mailbox<M> {
                 unbounded,
                 reserved: 0,
                 overflow,
-                closed: false,
+                gate: Gate::Open,
                 consumer_parked: false,
                 batching_disabled,
                 waiters: None,
@@ -179,11 +189,11 @@ impl<M> Mailbox<M> {
         }
     }
 
-    /// Opens the side queue, unless the mailbox is closed, has lanes or evicts messages.
+    /// Opens the side queue, unless the mailbox is stopping, has lanes or evicts messages.
     #[cold]
     pub(super) fn open_side_queue(&self) {
         let state = &mut *self.state.lock();
-        if state.admission.closed || state.admission.overflow == Overflow::DropOldest {
+        if state.admission.gate != Gate::Open || state.admission.overflow == Overflow::DropOldest {
             return;
         }
 
@@ -233,13 +243,22 @@ impl<M> Mailbox<M> {
         }
     }
 
-    /// Returns whether the mailbox rejects new messages because it has been closed.
-    pub(crate) fn is_closed(&self) -> bool {
-        self.lock().admission.closed
+    /// Returns whether the mailbox is open to the current sender.
+    pub(crate) fn admits(&self, is_insider: IsInsider<'_>) -> bool {
+        self.lock().admission.gate.admits(is_insider)
+    }
+
+    /// Returns whether neither a message nor a signal is queued.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
     }
 }
 
 impl<M> State<M> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.len() == 0 && self.signals.is_none()
+    }
+
     pub(super) fn has_capacity(&self) -> bool {
         self.admission.has_capacity(self.queue.occupancy())
     }

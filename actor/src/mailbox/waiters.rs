@@ -54,6 +54,15 @@ impl Waiters {
         std::mem::take(&mut self.waiting).into_values().collect()
     }
 
+    /// Takes the wakers of all waiters that have no slot, but leaves the waiters in the queue. The
+    /// caller must wake them after releasing the lock, so that they register again.
+    pub(crate) fn detach_wakers(&mut self) -> Vec<Waker> {
+        self.waiting
+            .values_mut()
+            .map(|waker| std::mem::replace(waker, Waker::noop().clone()))
+            .collect()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.granted.is_empty()
     }

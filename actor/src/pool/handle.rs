@@ -24,7 +24,8 @@ use crate::sync::Mutex;
 ///
 /// A worker is selected when the message is sent, not when the future is created. While a worker
 /// restarts, its messages stay queued. If a worker stops while a sender is waiting for its mailbox,
-/// the message is routed to another worker. While the whole pool restarts, all senders wait.
+/// the message is routed to another worker. A restart of the whole pool keeps the
+/// queued messages too.
 #[doc(alias = "Router", alias = "PoolRouter", alias = "StatelessWorker")]
 pub struct Pool<M> {
     pub(super) shared: Arc<Shared<M>>,
@@ -77,12 +78,19 @@ impl<M: Send + 'static> Router<M> for Shared<M> {
             RoutingKind::ByKey(key_fn) => rendezvous(&workers, &key_fn(message)),
         };
 
-        // Skip workers that have stopped but are still in the list.
+        // Skip workers that have stopped but are still in the list. A key instead waits until its
+        // worker has terminated, because that may still be handling earlier messages.
+        let candidates = if self.routing.is_by_key() {
+            1
+        } else {
+            workers.len()
+        };
         let live = workers[index..]
             .iter()
             .chain(&workers[..index])
+            .take(candidates)
             .map(|worker| worker.actor.inner())
-            .find(|target| !target.is_stopped());
+            .find(|target| target.admits_sender());
         Arc::clone(live.unwrap_or(&self.fallback))
     }
 
@@ -100,10 +108,16 @@ impl<M: Send + 'static> Router<M> for Shared<M> {
 }
 
 impl<M: Send + 'static> Shared<M> {
-    /// Returns whether at least one worker accepts messages.
+    /// Returns whether every message would find a worker that accepts it.
     pub(super) fn has_workers(&self) -> bool {
         let workers = Arc::clone(&self.workers.lock());
-        workers.iter().any(|worker| !worker.actor.is_stopped())
+        let is_running = |worker: &Worker<M>| !worker.actor.is_stopped();
+
+        if self.routing.is_by_key() {
+            !workers.is_empty() && workers.iter().all(is_running)
+        } else {
+            workers.iter().any(is_running)
+        }
     }
 
     /// Returns the mean utilization of the workers' mailboxes, from 0 to 1.
@@ -189,8 +203,9 @@ impl<M: Send + 'static> Pool<M> {
     ///
     /// # Errors
     ///
-    /// Returns a [`PoolError`] if `workers` is zero, the pool does not respond, or a new worker
-    /// fails to start. In the last case the pool keeps the workers it has.
+    /// Returns a [`PoolError`] if `workers` is zero, the pool routes [by key](Routing::by_key) or
+    /// does not respond, or a new worker fails to start. In the last case the pool keeps the workers
+    /// it has.
     ///
     /// # Cancel safety
     ///
@@ -211,6 +226,8 @@ impl<M: Send + 'static> Pool<M> {
         if workers == 0 {
             return Err(PoolError::zero_workers());
         }
+
+        self.shared.routing.check_resizable("workers")?;
 
         let request = |reply| PoolSupervisorMsg::Resize(workers, reply);
         match self.supervisor.ask(request).await {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
+use crate::config_error::ConfigError;
 use crate::erased_key::Key;
 use crate::refs::ActorRef;
 
@@ -49,8 +50,12 @@ impl<M> Routing<M> {
 
     /// Routes messages with the same key to the same worker. `key_fn` returns the key of a message.
     ///
-    /// This uses rendezvous hashing (Thaler and Ravishankar, 1998): adding or removing a worker
-    /// moves only that worker's keys.
+    /// The messages of one key are handled in order. The pool therefore cannot be resized, which
+    /// would move keys that still have messages queued. For a number of actors that follows the load,
+    /// use [`KeyedActors`](crate::KeyedActors).
+    ///
+    /// This uses rendezvous hashing (Thaler and Ravishankar, 1998): once a worker has terminated,
+    /// only its keys move.
     ///
     /// Keys are hashed with the standard library's hasher. The result is the same in every run of
     /// one build but may change with the toolchain, so do not persist data by worker. If a worker
@@ -75,6 +80,21 @@ impl<M> Routing<M> {
         Self(RoutingKind::ByKey(Arc::new(move |message| {
             key_fn(message).into()
         })))
+    }
+
+    pub(super) fn is_by_key(&self) -> bool {
+        matches!(self.0, RoutingKind::ByKey(_))
+    }
+
+    /// Returns an error about the setting `key` if the pool must keep its size.
+    pub(super) fn check_resizable(&self, key: &'static str) -> Result<(), ConfigError> {
+        if !self.is_by_key() {
+            return Ok(());
+        }
+
+        let reason = "a pool that routes by key cannot be resized, because the messages of a key \
+                      would be handled out of order; use a fixed size or keyed actors";
+        Err(ConfigError::new(key, reason))
     }
 }
 

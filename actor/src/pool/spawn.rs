@@ -3,7 +3,7 @@
 use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 
 use thiserror::Error;
@@ -30,7 +30,8 @@ pub enum PoolError {
     /// A worker or the pool's supervisor could not be spawned.
     #[error("failed to spawn the pool or one of its workers: {0}")]
     Spawn(#[from] SpawnError),
-    /// The requested size is zero, or the autoscaling configuration is invalid.
+    /// The requested size is zero, the autoscaling configuration is invalid, or the pool routes by
+    /// key and cannot be resized.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The pool's supervisor did not reply. The resize may still take effect.
@@ -51,6 +52,8 @@ type MailboxConfigFn<M> = Box<dyn Fn(MailboxConfig<M>) -> MailboxConfig<M> + Sen
 pub(super) struct PoolSpec<A: Actor> {
     /// The most recently requested size, stored here so that it survives a supervisor restart.
     pub(super) workers: AtomicUsize,
+    /// The ID of the next worker. The workers survive a supervisor restart too.
+    pub(super) next_worker_id: AtomicU64,
     pub(super) factory: Box<dyn Fn() -> Instance<A> + Send + Sync>,
     pub(super) mailbox: Option<MailboxConfigFn<A::Msg>>,
     pub(super) strategy: Strategy,
@@ -86,9 +89,10 @@ pub(crate) fn spawn_child_pool<'a, A: Actor>(
 ) -> SpawnPool<'a, A> {
     let spec = PoolSpec {
         workers: AtomicUsize::new(workers),
+        next_worker_id: AtomicU64::new(0),
         factory: Box::new(factory),
         mailbox: None,
-        strategy: Strategy::one_for_one(),
+        strategy: Strategy::unlimited(),
         restart: RestartType::Permanent,
         autoscale: None,
     };
@@ -120,7 +124,10 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
         self
     }
 
-    /// Sets the supervision strategy for the workers. Default: one-for-one.
+    /// Sets the supervision strategy for the workers. If a failure escalates and the pool's parent
+    /// restarts it, all workers restart and keep their queued messages.
+    ///
+    /// Default: a failed worker is restarted alone and for as long as it takes.
     pub fn supervision(mut self, strategy: Strategy) -> Self {
         self.spec.strategy = strategy;
         self
@@ -136,7 +143,8 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
     /// size.
     ///
     /// A removed worker still handles its queued messages. If a new worker fails to start, the pool
-    /// keeps its size until the next sample.
+    /// keeps its size until the next sample. A pool that routes [by key](Routing::by_key) cannot be
+    /// resized, and fails to start with this setting.
     pub fn autoscale(mut self, autoscale: Autoscale) -> Self {
         self.spec.autoscale = Some(autoscale);
         self
@@ -150,6 +158,7 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
 
         if let Some(autoscale) = &self.spec.autoscale {
             autoscale.validate_initial_size(workers)?;
+            self.routing.check_resizable("autoscale")?;
         }
 
         // The router must see every waiting message, so none may be hidden in a worker's batch.

@@ -5,13 +5,14 @@ use std::sync::atomic::Ordering;
 
 use super::autoscale::Autoscaler;
 use super::handle::Shared;
-use super::routing::{RoutingKind, Worker};
+use super::routing::Worker;
 use super::spawn::{PoolError, PoolSpec};
 use crate::behavior::{Actor, Context};
 use crate::failure::{ActorResult, Failure};
 use crate::refs::Reply;
 use crate::runtime::{InstanceFn, SpawnError, spawn_child};
 use crate::signal::Signal;
+use crate::tree::restart_halted_children;
 
 /// The start of each worker's name. The rest is its ID.
 const NAME_PREFIX: &str = "worker-";
@@ -29,7 +30,6 @@ pub(super) enum PoolSupervisorMsg {
 pub(super) struct PoolSupervisor<A: Actor> {
     spec: Arc<PoolSpec<A>>,
     shared: Arc<Shared<A::Msg>>,
-    next_worker_id: u64,
     autoscaler: Option<Autoscaler>,
 }
 
@@ -39,7 +39,6 @@ impl<A: Actor> PoolSupervisor<A> {
         Self {
             spec,
             shared,
-            next_worker_id: 0,
             autoscaler,
         }
     }
@@ -59,7 +58,7 @@ impl<A: Actor> PoolSupervisor<A> {
         ctx: &mut Context<Self>,
     ) -> Result<(), SpawnError> {
         for _ in 0..count {
-            let id = self.next_worker_id;
+            let id = self.spec.next_worker_id.load(Ordering::Relaxed);
             let spec = Arc::clone(&self.spec);
             let mailbox_spec = Arc::clone(&self.spec);
 
@@ -74,13 +73,13 @@ impl<A: Actor> PoolSupervisor<A> {
                 })
                 .await?;
 
-            self.next_worker_id += 1;
+            self.spec.next_worker_id.store(id + 1, Ordering::Relaxed);
             started.push(Worker { id, actor });
 
             // Publish the first worker immediately, then only when the list would more than double.
             // Each update copies the list, so one update per worker would take quadratic time.
             // With a partial list, keys would go to workers that do not keep them.
-            let is_keyed = matches!(self.shared.routing.0, RoutingKind::ByKey(_));
+            let is_keyed = self.shared.routing.is_by_key();
             if !is_keyed && started.len() > self.shared.workers.lock().len() {
                 self.update_workers(|workers| workers.append(started));
             }
@@ -169,11 +168,21 @@ impl<A: Actor> Actor for PoolSupervisor<A> {
     type Msg = PoolSupervisorMsg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        ctx.supervise(self.spec.strategy.clone().stop_concurrently());
+        let strategy = self.spec.strategy.clone();
+        ctx.supervise(strategy.stop_concurrently().keep_children());
 
-        self.update_workers(Vec::clear);
-        let workers = self.spec.workers.load(Ordering::Relaxed);
-        self.grow(workers, ctx).await?;
+        // After a restart, the workers are still there with their mailboxes.
+        restart_halted_children(&*ctx.cell);
+        let kept = self.update_workers(|workers| {
+            workers.retain(|worker| !worker.actor.is_stopped());
+            workers.len()
+        });
+
+        // A new worker would take over keys that still have messages queued.
+        if kept == 0 || !self.shared.routing.is_by_key() {
+            let workers = self.spec.workers.load(Ordering::Relaxed);
+            self.grow(workers.saturating_sub(kept), ctx).await?;
+        }
 
         if let Some(autoscale) = &self.spec.autoscale {
             ctx.set_interval("autoscale", autoscale.sample_interval(), || {

@@ -141,15 +141,17 @@ impl<M: Send + 'static> ActorRef<M> {
         Ask::new(Route::Borrowed(&self.inner), make_message)
     }
 
-    /// Stops the actor gracefully: it handles the messages already queued and refuses new ones.
+    /// Stops the actor gracefully: it finishes the work that it has accepted, and refuses new work.
+    /// Returns immediately.
     ///
-    /// Returns immediately. If the actor does not stop within its stop grace period (default: 5 s),
-    /// it is killed.
+    /// The actor handles its queued messages and the results of its
+    /// [tasks](crate::Context::pipe_to_self). It can still send to itself, as can those tasks and its
+    /// children. If it fails while it has work left, its supervisor restarts it as usual. It then runs
+    /// [`stopping`](crate::Actor::stopping), stops its children, and runs
+    /// [`stopped`](crate::Actor::stopped).
     ///
-    /// The stop is permanent: the supervisor does not restart the actor. If the actor fails while
-    /// draining its mailbox and its supervisor does not resume it, the remaining messages become
-    /// dead letters and it terminates as [`Failed`](crate::StopReason::Failed). The same happens if
-    /// it is in restart backoff and therefore has no running instance.
+    /// If the work outlasts the [grace period](crate::Spawn::stop_grace) (default: 5 s), the rest
+    /// becomes dead letters and the actor terminates as [`Failed`](crate::StopReason::Failed).
     ///
     /// ```
     /// # use greenroom::prelude::*;

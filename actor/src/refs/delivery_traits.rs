@@ -29,6 +29,15 @@ pub(crate) trait AnyActor: Send + Sync {
 
     fn is_stopped(&self) -> bool;
 
+    /// Returns whether the actor accepts messages from the current sender. A stopping actor accepts
+    /// those of the senders that help to finish its work.
+    fn admits_sender(&self) -> bool {
+        !self.is_stopped()
+    }
+
+    /// Records that this actor has sent a message to one of its ancestors, which is stopping.
+    fn record_sent_to_ancestor(&self) {}
+
     /// Returns the total number of messages ever enqueued, if the actor handles them in FIFO order,
     /// and the number not yet handled.
     fn progress(&self) -> (Option<u64>, usize);

@@ -14,7 +14,7 @@ use std::task::{self, Poll};
 
 use futures::future::BoxFuture;
 
-use crate::behavior::{Actor, Context, SelfStop};
+use crate::behavior::{Actor, Context, Passivation, SelfStop, Tasks};
 use crate::failure::ActorResult;
 use crate::mailbox::Attachment;
 use crate::refs::Branch;
@@ -26,16 +26,36 @@ pub(super) struct TypedState<A: Actor> {
     pub(super) instance: Option<A>,
 }
 
+/// One of the two hooks that run when an instance stops.
+#[derive(Clone, Copy)]
+pub(super) enum StopHook {
+    Stopping,
+    Stopped,
+}
+
+impl StopHook {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Stopping => "stopping",
+            Self::Stopped => "stopped",
+        }
+    }
+}
+
 /// The operations that the lifecycle code needs from [`TypedState`].
 ///
-/// Every method is compiled for every actor type, so logic belongs in the callers. The three hooks
+/// Every method is compiled for every actor type, so logic belongs in the callers. The hooks
 /// return `None` if there is no instance.
 pub(super) trait ErasedActor: Send {
     fn started(&mut self) -> Option<BoxFuture<'_, ActorResult>>;
 
     fn signal(&mut self, signal: Signal) -> Option<BoxFuture<'_, ActorResult>>;
 
-    fn stopped(&mut self, reason: StopReason) -> Option<BoxFuture<'_, ActorResult>>;
+    fn stop_hook(
+        &mut self,
+        hook: StopHook,
+        reason: StopReason,
+    ) -> Option<BoxFuture<'_, ActorResult>>;
 
     fn has_instance(&self) -> bool;
 
@@ -62,13 +82,24 @@ pub(super) trait ErasedActor: Send {
     /// Records the messages in the batch and the stash as dead letters.
     fn dead_letter_dequeued(&mut self);
 
+    /// Returns the instance's background tasks, if it has ever had any.
+    fn tasks(&mut self) -> Option<&mut Tasks>;
+
     // The remaining methods forward to the `Context` members of the same name.
 
     fn self_stop(&self) -> Option<SelfStop>;
 
-    fn passivate(&mut self);
+    fn request_passivation(&mut self, passivation: Passivation);
 
-    fn fire_timers(&mut self);
+    fn poll_passivation(
+        &mut self,
+        passivation: Passivation,
+        cx: &mut task::Context<'_>,
+    ) -> Poll<()>;
+
+    fn queue_ticks(&mut self);
+
+    fn dead_letter_timers(&mut self);
 
     fn unstash_all(&mut self);
 
@@ -92,9 +123,16 @@ impl<A: Actor> ErasedActor for TypedState<A> {
         Some(Box::pin(instance.signal(signal, &mut self.ctx)))
     }
 
-    fn stopped(&mut self, reason: StopReason) -> Option<BoxFuture<'_, ActorResult>> {
+    fn stop_hook(
+        &mut self,
+        hook: StopHook,
+        reason: StopReason,
+    ) -> Option<BoxFuture<'_, ActorResult>> {
         let instance = self.instance.as_mut()?;
-        Some(Box::pin(instance.stopped(reason, &mut self.ctx)))
+        Some(match hook {
+            StopHook::Stopping => Box::pin(instance.stopping(reason, &mut self.ctx)),
+            StopHook::Stopped => Box::pin(instance.stopped(reason, &mut self.ctx)),
+        })
     }
 
     fn has_instance(&self) -> bool {
@@ -141,16 +179,32 @@ impl<A: Actor> ErasedActor for TypedState<A> {
         ctx.cell.dead_letter_dequeued(stash);
     }
 
+    fn tasks(&mut self) -> Option<&mut Tasks> {
+        Some(&mut self.ctx.extras.as_mut()?.tasks)
+    }
+
     fn self_stop(&self) -> Option<SelfStop> {
         self.ctx.self_stop
     }
 
-    fn passivate(&mut self) {
-        self.ctx.passivate();
+    fn request_passivation(&mut self, passivation: Passivation) {
+        self.ctx.request_passivation(passivation);
     }
 
-    fn fire_timers(&mut self) {
-        self.ctx.fire_timers();
+    fn poll_passivation(
+        &mut self,
+        passivation: Passivation,
+        cx: &mut task::Context<'_>,
+    ) -> Poll<()> {
+        self.ctx.poll_passivation(passivation, cx)
+    }
+
+    fn queue_ticks(&mut self) {
+        self.ctx.queue_ticks();
+    }
+
+    fn dead_letter_timers(&mut self) {
+        self.ctx.dead_letter_timers();
     }
 
     fn unstash_all(&mut self) {

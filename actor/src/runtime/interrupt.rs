@@ -26,7 +26,7 @@ use crate::tree::{AnyCell, flag, handle_child_events, is_deadlocked};
 /// The reason why a hook was dropped at an await point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Interrupt {
-    /// The actor was killed.
+    /// The actor was killed, or is stopping and the hook has outlasted its grace period.
     Killed,
     /// The grace period for stopping the instance, such as in a group restart, has expired.
     Halted,
@@ -125,10 +125,8 @@ fn poll_control(
 
     let interrupt = if header.has_flag(flag::KILL) {
         Interrupt::Killed
-    } else if header.has_flag(flag::FORCE_HALT) {
-        Interrupt::Halted
-    } else if is_deadlocked(cell) {
-        // Act as if the grace period had already expired.
+    } else if header.has_flag(flag::FORCE_HALT) || is_deadlocked(cell) {
+        // A deadlock acts as if the grace period had already expired.
         if header.has_flag(flag::STOP) {
             Interrupt::Killed
         } else {

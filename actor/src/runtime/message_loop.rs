@@ -11,7 +11,7 @@ use tracing::Span;
 
 use super::interrupt::{Interrupt, interruptible};
 use super::task::{ActorTask, Lifecycle, TaskCore};
-use crate::behavior::{self, Actor, SelfStop};
+use crate::behavior::{self, Actor, Passivation, SelfStop};
 use crate::dead_letters::DeadLetterReason;
 use crate::failure::{ActorResult, Failure};
 use crate::mailbox::{
@@ -25,15 +25,22 @@ use crate::tree::{
 use crate::watchdog::ActivityRecorder;
 
 /// The control flags that the message loop must handle before the next message.
-const CONTROL_FLAGS: u16 =
-    flag::KILL | flag::HALT | flag::CHILD_EVENTS | flag::SIGNALS | flag::TIMER | flag::PASSIVATE;
+pub(super) const CONTROL_FLAGS: u32 = flag::KILL
+    | flag::OVERDUE
+    | flag::HALT
+    | flag::CHILD_EVENTS
+    | flag::SIGNALS
+    | flag::TIMER
+    | flag::PASSIVATION;
 
 /// The reason why an instance stopped running.
 #[derive(Debug)]
 pub(super) enum Exit {
-    /// The actor was stopped and has drained its mailbox.
+    /// The actor was asked to stop, and has finished its work.
     Stopped,
-    /// The actor stopped itself.
+    /// The actor was asked to stop, and has not finished its work within the grace period.
+    Overdue,
+    /// The actor stopped itself after the current message.
     Finished,
     /// Passivation was requested and the instance is idle.
     Passivated,
@@ -59,7 +66,7 @@ enum LoopItem<M> {
 }
 
 /// An event other than a message that the message loop must act on. Handled by type-erased code.
-enum LoopEvent {
+pub(super) enum LoopEvent {
     /// The actor has used up its time slice.
     Yield,
     /// A control flag, such as a stop or kill request, is set, or a lifecycle signal was dequeued.
@@ -68,6 +75,9 @@ enum LoopEvent {
     InjectFault,
     /// Passivation was requested and the instance is idle.
     Passivate,
+    /// A stopping actor has finished its own work, and must now run `stopping` and stop its children.
+    StopChildren,
+    /// A stopping actor has finished all its work, and has closed its mailbox.
     Drained,
 }
 
@@ -163,18 +173,18 @@ impl<A: Actor> ActorTask<A> {
                 return Poll::Ready(LoopItem::Event(LoopEvent::Control(None)));
             }
 
-            let envelope = if self.typed.ctx.has_due_timers()
-                && let Some(tick) = self.typed.ctx.next_tick()
+            let envelope = if self.typed.ctx.has_other_sources()
+                && let Some(envelope) = self.next_from_other_sources(cx)
             {
-                tick
+                envelope
             } else if let Some(envelope) = self.typed.ctx.batch.pop() {
                 self.typed.ctx.cell.header.stats.dequeued.record_started();
                 envelope
             } else if std::mem::take(&mut self.core.current.wakeup_armed)
                 && self.typed.ctx.self_stop.is_none()
             {
-                // The mailbox wakes the task for its next message. Only an actor that is stopping
-                // or passivating must confirm that nothing is queued.
+                // The mailbox wakes the task for its next message or a stop. Only an actor that is
+                // passivating must confirm that nothing is queued.
                 ready!(self.poll_idle());
                 continue;
             } else if let Some(envelope) = self.recv_first(cx) {
@@ -211,6 +221,15 @@ impl<A: Actor> ActorTask<A> {
             }
             return Poll::Ready(LoopItem::Message(message));
         }
+    }
+
+    /// Returns the next tick, or else the next item of a stream.
+    #[inline(never)]
+    fn next_from_other_sources(&mut self, cx: &mut Context<'_>) -> Option<Envelope<A::Msg>> {
+        let ctx = &mut self.typed.ctx;
+        let envelope = ctx.next_tick().or_else(|| ctx.next_item(cx))?;
+        self.start_sampling();
+        Some(envelope)
     }
 
     /// Receives the first message of a time slice, if no other is queued.
@@ -272,9 +291,12 @@ impl<A: Actor> ActorTask<A> {
                 MailboxPoll::Retry
             }
             Received::Signal(queued) => match queued.payload {
-                SignalPayload::Terminated(terminated) => {
-                    let signal = Box::new(Signal::Terminated(terminated));
+                SignalPayload::Lifecycle(signal) => {
                     MailboxPoll::Event(LoopEvent::Control(Some(signal)))
+                }
+                SignalPayload::TimersDue(due_by) => {
+                    self.typed.ctx.fire_timers(due_by);
+                    MailboxPoll::Retry
                 }
                 SignalPayload::Message(message) => MailboxPoll::Message(Envelope::new(message)),
             },
@@ -313,25 +335,32 @@ impl<A: Actor> ActorTask<A> {
         }
     }
 
-    /// Goes idle after the mailbox was found empty, or passivates the instance if it has asked to.
+    /// Goes idle after the mailbox was found empty, unless the instance is stopping or passivating.
     fn poll_empty(&mut self, cx: &mut Context<'_>) -> Poll<MailboxPoll<A::Msg>> {
+        // The streams were not polled if it was the mailbox's turn.
+        if self.typed.ctx.has_other_sources()
+            && let Some(envelope) = self.next_from_other_sources(cx)
+        {
+            return Poll::Ready(MailboxPoll::Message(envelope));
+        }
+
         if self.poll_idle().is_ready() {
             return Poll::Ready(MailboxPoll::Retry);
         }
 
-        let ctx = &mut self.typed.ctx;
-        if ctx.self_stop != Some(SelfStop::Passivate) || ctx.stash_len() > 0 {
-            return Poll::Pending;
-        }
+        let ctx = &self.typed.ctx;
+        let event = match ctx.self_stop {
+            _ if ctx.cell.header.has_flag(flag::STOP) => ready!(self.lifecycle().poll_stop(cx)),
+            Some(SelfStop::Passivate(passivation)) => {
+                ready!(self.lifecycle().actor.poll_passivation(passivation, cx));
 
-        ready!(ctx.poll_tasks_finished(cx));
-
-        // The last task may have just queued its result.
-        let (queued, _capacity) = ctx.cell.mailbox.len_and_capacity();
-        Poll::Ready(match queued {
-            0 => MailboxPoll::Event(LoopEvent::Passivate),
-            _ => MailboxPoll::Retry,
-        })
+                // The last task may have just queued its result.
+                let is_idle = self.typed.ctx.cell.mailbox.is_empty();
+                is_idle.then_some(LoopEvent::Passivate)
+            }
+            Some(SelfStop::Immediate) | None => return Poll::Pending,
+        };
+        Poll::Ready(event.map_or(MailboxPoll::Retry, MailboxPoll::Event))
     }
 }
 
@@ -352,9 +381,7 @@ impl<'a> Lifecycle<'a> {
                 return Err(Exit::Failed(Failure::message("a fault was injected")));
             }
             LoopEvent::Passivate => return Err(Exit::Passivated),
-            LoopEvent::Drained if self.actor.self_stop() == Some(SelfStop::AfterDrain) => {
-                return Err(Exit::Finished);
-            }
+            LoopEvent::StopChildren => return self.stop_children_gracefully().await,
             LoopEvent::Drained => return Err(Exit::Stopped),
         };
 
@@ -370,6 +397,10 @@ impl<'a> Lifecycle<'a> {
         }
 
         let header = self.core.cell.header();
+        if header.has_flag(flag::OVERDUE) {
+            return Err(Exit::Overdue);
+        }
+
         if header.has_flag(flag::HALT) {
             return Err(Exit::Halted { forced: false });
         }
@@ -378,14 +409,13 @@ impl<'a> Lifecycle<'a> {
             handle_child_events(&*self.core.cell);
         }
 
-        let must_passivate = header.clear_flags(flag::PASSIVATE) != 0;
-        if must_passivate {
-            self.actor.passivate();
+        if let Some(passivation) = take_passivation_request(header) {
+            self.actor.request_passivation(passivation);
         }
 
         let is_timer_due = header.clear_flags(flag::TIMER) != 0;
         if is_timer_due {
-            self.actor.fire_timers();
+            self.actor.queue_ticks();
         }
 
         if header.has_flag(flag::SIGNALS) {
@@ -451,7 +481,7 @@ impl<'a> Lifecycle<'a> {
         }
     }
 
-    fn start_sampling(&mut self) {
+    pub(super) fn start_sampling(&mut self) {
         let cell = Arc::clone(&self.core.cell);
         self.core
             .start_sampling(cell.header(), self.actor.batch_len());
@@ -529,6 +559,16 @@ fn check_hook_result(
     }
 }
 
+/// Clears the flags that ask for passivation, and returns the most urgent request among them.
+fn take_passivation_request(header: &CellHeader) -> Option<Passivation> {
+    match header.clear_flags(flag::PASSIVATION) {
+        0 => None,
+        flags if flags & flag::MOVE != 0 => Some(Passivation::Move),
+        flags if flags & flag::EVICT != 0 => Some(Passivation::Evict),
+        _ => Some(Passivation::Idle),
+    }
+}
+
 /// Takes the child failure that was escalated to this actor, if any.
 pub(super) fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
     cell.header()
@@ -540,7 +580,7 @@ pub(super) fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
 fn next_signal(cell: &dyn AnyCell) -> Result<Option<Signal>, Exit> {
     let next = |children: &mut Children| match children.escalated.take() {
         Some(failure) => Err(Exit::Escalated(failure)),
-        None => Ok(children.signals.pop_front()),
+        None => Ok(children.signals.pop_front().map(|(_, signal)| signal)),
     };
     cell.header().with_children(next).unwrap_or(Ok(None))
 }

@@ -11,6 +11,7 @@ mod message_loop;
 #[cfg(test)]
 mod size_tests;
 mod spawn;
+mod stop;
 mod task;
 
 pub use factory::{AsyncFactory, ValueFactory};

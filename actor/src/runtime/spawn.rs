@@ -20,14 +20,16 @@ use tokio::task::coop;
 use super::dedicated_thread::run_on_thread;
 use super::factory::{AsyncFactory, Factory, Instance, SealedReusable, ValueFactory};
 use super::task::{ActorTask, FirstStart};
-use crate::behavior::{Actor, Context, has_started_hook};
+use crate::behavior::{Actor, Context, has_started_hook, hooks_of};
 use crate::config_error::ConfigError;
 use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::mailbox::{MailboxConfig, MailboxPolicy};
 use crate::refs::{ActorRef, AnyActor, current_actor};
-use crate::supervision::{RestartType, Strategy};
-use crate::tree::{ActorCell, AnyCell, CellHeader, ChildSpec, Children, flag};
+use crate::supervision::{Backoff, Intensity, RestartType, Strategy};
+use crate::tree::{
+    ActorCell, ActorSettings, AnyCell, CellHeader, ChildSpec, Children, Hooks, flag,
+};
 use crate::watchdog::{Activity, BlockingCheck};
 
 /// The error returned when an actor cannot be spawned. The actor leaves no state behind.
@@ -52,6 +54,10 @@ pub enum SpawnError {
     /// The parent actor or the system is shutting down.
     #[error("cannot spawn actor: its parent is shutting down")]
     ShuttingDown,
+    /// The tokio runtime that the system ran on has shut down. A system cannot move to another one,
+    /// so create one system per runtime instead of keeping it in a `static`.
+    #[error("cannot spawn actor: the system's tokio runtime has shut down; create a new system")]
+    RuntimeShutDown,
     /// The operating system could not create the thread for a blocking actor.
     #[error("failed to create a thread for a blocking actor: {0}")]
     Thread(#[source] Arc<io::Error>),
@@ -116,7 +122,7 @@ pub(crate) fn spawn_child<'a, A: Actor, F: Factory<A>>(
     factory: F,
 ) -> Spawn<'a, A, F> {
     Spawn {
-        options: SpawnOptions::new(parent, strategy, name.into()),
+        options: SpawnOptions::new(parent, strategy, name.into(), hooks_of::<A>()),
         factory,
         build_policy: None,
         scope: std::marker::PhantomData,
@@ -133,6 +139,7 @@ pub(crate) fn spawn_value_child<'a, A: Actor>(
     let mut spawn = spawn_child(parent, strategy, String::new(), ValueFactory(Some(actor)));
     spawn.options.name = format_smolstr!("${id}");
     spawn.options.spec.restart = RestartType::Temporary;
+    spawn.options.spec.is_value = true;
     spawn
 }
 
@@ -169,10 +176,83 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         self
     }
 
-    /// Sets how long the actor may take to stop before it is killed. Default: the system's
+    /// Allows at most `max_restarts` restarts of this actor within `window`, in place of its
+    /// supervisor's [intensity](Strategy::intensity). `u32::MAX` disables the limit.
+    ///
+    /// The next failure is treated as the supervisor treats any that exceeds the limit. By default,
+    /// it terminates a top-level actor, and fails the parent of any other.
+    ///
+    /// Default: the supervisor's intensity. A top-level actor has no limit.
+    pub fn intensity(mut self, max_restarts: u32, window: Duration) -> Self
+    where
+        F: SealedReusable<A>,
+    {
+        self.options.settings().restarts.intensity = Some(Intensity {
+            max_restarts,
+            window,
+        });
+        self
+    }
+
+    /// Sets the delays between consecutive restarts of this actor. Default: its supervisor's
+    /// [backoff](Strategy::backoff), which grows from 20 ms to 5 s unless configured.
+    pub fn backoff(mut self, backoff: Backoff) -> Self
+    where
+        F: SealedReusable<A>,
+    {
+        self.options.settings().restarts.backoff = Some(backoff);
+        self
+    }
+
+    /// Declares that the system cannot work without this actor. If it fails and is not restarted,
+    /// that is a [fatal error](crate::System::fail), which shuts the system down.
+    ///
+    /// If its supervisor has no restart limit, the actor gets one of 5 restarts in 30 s, which
+    /// [`intensity`](Self::intensity) changes.
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # #[derive(Default)] struct Ledger;
+    /// # #[actor] impl Ledger {}
+    /// # async fn demo(system: System) -> Result<(), Box<dyn std::error::Error>> {
+    /// let ledger = system.spawn("ledger", Ledger::default).essential().await?;
+    ///
+    /// // Returns an error if the ledger keeps failing.
+    /// system.shutdown_on_signal().await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "critical", alias = "significant")]
+    pub fn essential(mut self) -> Self {
+        self.options.settings().is_essential = true;
+        self
+    }
+
+    /// Sets how long the actor has to finish its work when it is asked to stop. Default: the system's
     /// [`stop_grace`](crate::SystemBuilder::stop_grace), which is 5 s unless configured.
     pub fn stop_grace(mut self, grace: Duration) -> Self {
-        self.options.spec.stop_grace = grace;
+        self.options.settings().stop_grace = Some(grace);
+        self
+    }
+
+    /// Sets how many timers the actor can have at a time. Default: the system's
+    /// [`max_timers`](crate::SystemBuilder::max_timers), which is 100,000 unless configured.
+    pub fn max_timers(mut self, limit: usize) -> Self {
+        self.options.settings().max_timers = Some(limit);
+        self
+    }
+
+    /// Sets how many tasks and streams the actor can have at a time. Default: the system's
+    /// [`max_tasks`](crate::SystemBuilder::max_tasks), which is 100,000 unless configured.
+    pub fn max_tasks(mut self, limit: usize) -> Self {
+        self.options.settings().max_tasks = Some(limit);
+        self
+    }
+
+    /// Sets how long a handler of this actor may run before it is reported in the log. Default: the
+    /// system's [threshold](crate::SystemBuilder::slow_handler_threshold), or none on a dedicated
+    /// thread.
+    pub fn slow_handler_threshold(mut self, threshold: Duration) -> Self {
+        self.options.settings().slow_handler_threshold = Some(threshold);
         self
     }
 
@@ -194,16 +274,16 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// until it has started.
     ///
     /// If the factory or [`started`](Actor::started) fails, the supervisor decides as for any other
-    /// failure. By default, it restarts an actor that has a factory, and escalates at its restart
-    /// limit, which at the top level stops the system. An actor from `spawn_value` terminates.
+    /// failure. By default, it restarts an actor that has a factory, and terminates one from
+    /// `spawn_value`.
     ///
     /// Unlike awaiting the builder, this applies no backpressure to a loop of spawns.
     ///
     /// # Errors
     ///
     /// Returns a [`SpawnError`] if the name or the mailbox configuration cannot be used, the parent
-    /// is shutting down, or a dedicated thread cannot be created. A system's first spawn must be
-    /// inside a tokio runtime; later ones can be on any thread.
+    /// is shutting down, or a dedicated thread cannot be created. This can be called on any thread,
+    /// if the system was created inside a tokio runtime or [with one](crate::SystemBuilder::runtime).
     ///
     /// # Examples
     ///
@@ -301,12 +381,16 @@ struct SpawnOptions {
 }
 
 impl SpawnOptions {
-    fn new(parent: Arc<dyn AnyCell>, strategy: fn() -> Strategy, name: SmolStr) -> Self {
+    fn new(
+        parent: Arc<dyn AnyCell>,
+        strategy: fn() -> Strategy,
+        name: SmolStr,
+        hooks: Hooks,
+    ) -> Self {
         let spec = ChildSpec {
-            restart: RestartType::default(),
-            stop_grace: parent.header().environment.stop_grace,
             traced: parent.header().environment.tracer.is_enabled(),
-            is_keyed: false,
+            hooks,
+            ..ChildSpec::default()
         };
 
         Self {
@@ -316,6 +400,10 @@ impl SpawnOptions {
             spec,
             placement: Placement::Runtime,
         }
+    }
+
+    fn settings(&mut self) -> &mut ActorSettings {
+        self.spec.settings.get_or_insert_default()
     }
 
     /// Creates the actor's cell and adds it to the parent's children.
@@ -350,7 +438,8 @@ impl SpawnOptions {
 
         let name = std::mem::take(&mut self.name);
         let parent = Some(Arc::clone(&self.parent));
-        Ok(CellHeader::new(name, parent, environment, self.spec))
+        let spec = std::mem::take(&mut self.spec);
+        Ok(CellHeader::new(name, parent, environment, spec))
     }
 
     fn launch(
@@ -413,9 +502,7 @@ where
 {
     let spec = ChildSpec {
         restart: RestartType::Temporary,
-        stop_grace: environment.stop_grace,
-        traced: false,
-        is_keyed: false,
+        ..ChildSpec::default()
     };
 
     let header = CellHeader::new("user".into(), None, Arc::clone(environment), spec);
@@ -453,7 +540,8 @@ fn attach_to_parent(
 
     let mut slot = parent.header().links().children.lock();
     if parent.header().has_flag(flag::CLOSING | flag::FINALIZING) {
-        return Err(SpawnError::ShuttingDown);
+        drop(slot);
+        return Err(closed_parent_error(parent.header()));
     }
 
     let children = slot.get_or_insert_with(|| {
@@ -463,6 +551,17 @@ fn attach_to_parent(
         Ok(())
     } else {
         Err(SpawnError::NameTaken(child.header().name.to_string()))
+    }
+}
+
+/// Returns the error of a spawn under a parent that accepts no more children.
+fn closed_parent_error(parent: &CellHeader) -> SpawnError {
+    // Only the end of its runtime terminates the root without a request to stop.
+    let is_root = parent.parent.is_none();
+    if is_root && !parent.has_flag(flag::STOP | flag::KILL) {
+        SpawnError::RuntimeShutDown
+    } else {
+        SpawnError::ShuttingDown
     }
 }
 

@@ -2,14 +2,9 @@
 //!
 //! # Design
 //!
-//! No new instance is created after a stop request. It would probably fail on the remaining
-//! messages as its predecessor did, and a shutdown would start actors. If the actor fails while
-//! draining, or is stopped during a restart backoff, its queued messages become dead letters. It
-//! then terminates as `Failed`, so that it is not mistaken for an actor that handled everything.
-//!
-//! The supervisor still decides on such a failure, because a resumed instance can finish draining.
-//! Every other directive terminates the actor, without a group restart or an escalation. The
-//! exception is a permanent child that stops itself, which is restarted.
+//! Supervision also applies to an actor that is stopping, so one bad message does not lose those
+//! behind it. It is restarted only while it has work left, and within its grace period. If it
+//! terminates without a new instance, the reason is `Failed`.
 
 use std::future::{Future, poll_fn};
 use std::ops::ControlFlow;
@@ -27,14 +22,16 @@ use super::erased_actor::{ErasedActor, TypedState};
 use super::factory::{Construction, Factory, Instance};
 use super::interrupt::{Interrupt, interruptible};
 use super::message_loop::{CurrentMessage, Exit, take_escalated_failure};
-use crate::behavior::{Actor, Context, SelfStop};
+use super::stop::StopHooks;
+use crate::behavior::{Actor, Context, SelfStop, Tasks};
 use crate::dead_letters::DeadLetterReason;
 use crate::failure::{Failure, catch_panic, suppress_panic};
+use crate::lost_work::Loss;
 use crate::mailbox::HandlerStatus;
 use crate::signal::StopReason;
 use crate::supervision::{InstanceHealth, RestartType};
 use crate::time::instant_after;
-use crate::tree::termination::{self, StopStage, start_grace_period};
+use crate::tree::termination;
 use crate::tree::{
     ActorCell, ActorState, AnyCell, ChildEventKind, Command, ControlEvent, Sampler, finalize, flag,
     group_restart_terminates, notify_parent, stop_children, wait_for_command,
@@ -72,22 +69,9 @@ enum RestartWait {
     Supervisor,
 }
 
-/// Whether an instance that is being stopped runs its `stopped` hook.
-#[derive(Clone, Copy)]
-enum StoppedHook {
-    Run,
-    Skip,
-}
-
-impl StoppedHook {
-    /// Returns the argument for the hook, or `None` if it is skipped.
-    fn argument(self, reason: &StopReason) -> Option<StopReason> {
-        match self {
-            Self::Run => Some(reason.clone()),
-            Self::Skip => None,
-        }
-    }
-}
+/// A stopping actor's backoff is at most its grace period divided by this, so that a few failures
+/// do not use up the time that it has for its work.
+const STOPPING_BACKOFF_DIVISOR: u32 = 50;
 
 /// Reports the result of the first start to the spawner.
 type ReadySender = oneshot::Sender<Result<(), Failure>>;
@@ -235,7 +219,7 @@ impl TaskCore {
         let was_passivated = header.stats.state() == ActorState::Passivated;
         if was_passivated {
             // A pending passivation request was meant for the previous instance.
-            header.clear_flags(flag::PASSIVATE);
+            header.clear_flags(flag::PASSIVATION);
         }
 
         header.stats.set_state(ActorState::Starting);
@@ -267,6 +251,10 @@ impl<'a> Lifecycle<'a> {
 
         if header.has_flag(flag::KILL) {
             return Poll::Ready(Err(Exit::Killed));
+        }
+
+        if header.has_flag(flag::OVERDUE) {
+            return Poll::Ready(Err(Exit::Overdue));
         }
 
         if header.has_flag(flag::HALT) {
@@ -339,6 +327,7 @@ impl<'a> Lifecycle<'a> {
         let header = self.core.cell.header();
         if is_restart {
             header.clear_flags(flag::RECOVERING);
+            header.set_failure(None);
             header.stats.restarts.fetch_add(1, Ordering::Relaxed);
             notify_parent(header, ChildEventKind::Restarted);
         }
@@ -357,6 +346,12 @@ impl<'a> Lifecycle<'a> {
                 AfterExit::Start => self.prepare_next_instance(),
                 AfterExit::Resume => self.set_state(ActorState::Running),
                 AfterExit::Terminate(reason) => {
+                    // Children that were kept for a new instance are still there.
+                    if self.core.cell.header().has_children() {
+                        self.core.cell.close_mailbox();
+                        stop_children(&*self.core.cell).await;
+                    }
+
                     self.finalize(&reason);
                     return ControlFlow::Break(());
                 }
@@ -374,27 +369,31 @@ impl<'a> Lifecycle<'a> {
             return self.handle_failed_first_start(exit, ready).await;
         }
 
+        let is_permanent = self.core.cell.header().restart == RestartType::Permanent;
         match exit {
-            // The root has no supervisor, so its failure stops the system.
-            Exit::Failed(failure) | Exit::StartFailed(failure) | Exit::Escalated(failure)
-                if self.core.cell.header().parent.is_none() =>
-            {
-                self.terminate(StopReason::Failed(failure), StoppedHook::Run)
-                    .await
+            Exit::Stopped => {
+                let reason = self.requested_stop_reason();
+                self.terminate(reason, StopHooks::Run).await
             }
-            Exit::Stopped => self.terminate(StopReason::Stopped, StoppedHook::Run).await,
-            Exit::Killed => self.terminate(StopReason::Killed, StoppedHook::Skip).await,
-            Exit::Finished if self.core.cell.header().restart != RestartType::Permanent => {
-                self.terminate(StopReason::Finished, StoppedHook::Run).await
+            Exit::Overdue => {
+                let reason = self.overdue_reason();
+                self.terminate(reason, StopHooks::Run).await
             }
-            Exit::Finished => {
+            Exit::Killed => self.terminate(StopReason::Killed, StopHooks::Skip).await,
+            Exit::Finished if is_permanent => {
                 let failure = Failure::message("permanent child stopped itself");
-                self.report_failure(failure, StopReason::Finished, InstanceHealth::Stoppable)
+                let health = InstanceHealth::Stoppable;
+                self.report_failure(failure, StopReason::Finished, health, StopHooks::Run)
                     .await
             }
+            Exit::Finished => self.terminate(StopReason::Finished, StopHooks::Run).await,
             Exit::Failed(failure) => {
                 let health = InstanceHealth::after(&failure);
-                self.record_and_report_failure(failure, health).await
+                let hooks = match health {
+                    InstanceHealth::Resumable => StopHooks::Run,
+                    _ => StopHooks::Skip,
+                };
+                self.record_and_report_failure(failure, health, hooks).await
             }
             Exit::StartFailed(failure) => {
                 let health = if self.core.cell.header().has_flag(flag::RECOVERING) {
@@ -402,10 +401,11 @@ impl<'a> Lifecycle<'a> {
                 } else {
                     InstanceHealth::Poisoned
                 };
-                self.record_and_report_failure(failure, health).await
+                self.record_and_report_failure(failure, health, StopHooks::NotStarted)
+                    .await
             }
             Exit::Escalated(failure) => {
-                self.record_and_report_failure(failure, InstanceHealth::Stoppable)
+                self.record_and_report_failure(failure, InstanceHealth::Stoppable, StopHooks::Run)
                     .await
             }
             Exit::Passivated => self.passivate().await,
@@ -413,40 +413,57 @@ impl<'a> Lifecycle<'a> {
             Exit::Halted { forced: false } if !self.actor.has_instance() => {
                 self.join_group_restart_passivated().await
             }
-            Exit::Halted { forced } => {
-                // Read first, because stopping the instance clears its request to stop.
-                let is_self_stopping = self.is_self_stopping();
-                let hook_reason = if forced {
-                    None
-                } else {
-                    Some(StopReason::Stopped)
-                };
-                self.stop_instance(hook_reason).await;
-
-                if is_self_stopping {
-                    return AfterExit::Terminate(StopReason::Finished);
-                }
-
-                self.wait_for_restart(RestartWait::Supervisor, StopReason::Stopped)
-                    .await
-            }
+            Exit::Halted { forced: false } => self.join_group_restart(StopHooks::Run).await,
+            Exit::Halted { forced: true } => self.join_group_restart(StopHooks::Skip).await,
         }
+    }
+
+    /// Returns why an actor terminates whose stop grace period has expired between two messages.
+    fn overdue_reason(&mut self) -> StopReason {
+        let has_tasks = self.actor.tasks().is_some_and(Tasks::has_awaited);
+        if !has_tasks && !has_messages(&*self.core.cell) {
+            return self.requested_stop_reason();
+        }
+
+        let header = self.core.cell.header();
+        let grace = header.stop_grace();
+        tracing::warn!(
+            actor = %header.path(), ?grace,
+            "actor did not finish its work within its stop grace period, and drops the rest"
+        );
+
+        let text =
+            format!("the actor did not finish its work within its `stop_grace` of {grace:?}");
+        StopReason::Failed(Failure::message(text))
     }
 
     /// Stops the instance and leaves the actor passivated.
     async fn passivate(&mut self) -> AfterExit {
-        let is_halted = self.stop_instance(Some(StopReason::Finished)).await;
+        self.actor.dead_letter_timers();
+
+        let is_halted = self
+            .stop_instance(&StopReason::Finished, StopHooks::Run)
+            .await;
         if is_halted {
             return self.join_group_restart_passivated().await;
         }
 
-        // Stopping the instance canceled the grace timer of any stop requested in the meantime.
-        if self.core.cell.header().has_flag(flag::STOP) {
-            start_grace_period(&self.core.cell, StopStage::Stopping, 0);
-        }
-
         self.set_state(ActorState::Passivated);
         AfterExit::Start
+    }
+
+    /// Stops the instance to restart together with its siblings.
+    async fn join_group_restart(&mut self, hooks: StopHooks) -> AfterExit {
+        // Read first, because stopping the instance clears its request to stop.
+        let is_self_stopping = self.is_self_stopping();
+        self.stop_instance(&StopReason::Stopped, hooks).await;
+
+        if is_self_stopping {
+            return AfterExit::Terminate(StopReason::Finished);
+        }
+
+        self.wait_for_restart(RestartWait::Supervisor, StopReason::Stopped)
+            .await
     }
 
     /// Answers the supervisor's requests when this actor is restarted together with its siblings
@@ -471,7 +488,7 @@ impl<'a> Lifecycle<'a> {
             Exit::Failed(failure) | Exit::StartFailed(failure) => StopReason::Failed(failure),
             _ => StopReason::Killed,
         };
-        let next = self.terminate(reason.clone(), StoppedHook::Skip).await;
+        let next = self.terminate(reason.clone(), StopHooks::NotStarted).await;
 
         // Finalize before reporting, so that the name is free when the spawner sees the failure.
         self.finalize(&reason);
@@ -486,12 +503,14 @@ impl<'a> Lifecycle<'a> {
         &mut self,
         failure: Failure,
         health: InstanceHealth,
+        hooks: StopHooks,
     ) -> AfterExit {
         let stats = &self.core.cell.header().stats;
         stats.failed.fetch_add(1, Ordering::Relaxed);
 
         let stop_reason = StopReason::Failed(failure.clone());
-        self.report_failure(failure, stop_reason, health).await
+        self.report_failure(failure, stop_reason, health, hooks)
+            .await
     }
 
     /// Reports a failure to the supervisor and executes its command.
@@ -500,36 +519,32 @@ impl<'a> Lifecycle<'a> {
         failure: Failure,
         stop_reason: StopReason,
         health: InstanceHealth,
+        hooks: StopHooks,
     ) -> AfterExit {
-        let resumable = health == InstanceHealth::Resumable;
-        let hook = match health {
-            InstanceHealth::Resumable | InstanceHealth::Stoppable => StoppedHook::Run,
-            InstanceHealth::Poisoned | InstanceHealth::RestartFailed => StoppedHook::Skip,
-        };
-        let hook_reason = hook.argument(&stop_reason);
-
-        let header = self.core.cell.header();
-        let stopping = self.is_self_stopping() || header.has_flag(flag::STOP);
+        let is_self_stopping = self.is_self_stopping();
+        let cell = &*self.core.cell;
+        let header = cell.header();
+        let is_ending = is_self_stopping || (header.has_flag(flag::STOP) && must_terminate(cell));
         let event = ChildEventKind::Failed {
-            failure,
+            failure: failure.clone(),
             health,
-            stopping,
+            is_ending,
         };
         notify_parent(header, event);
 
-        // An actor that is already stopping still waits for the decision, because it may be resumed
-        // to drain its mailbox.
-        let stop_mask = if stopping { 0 } else { flag::STOP };
-        let wait = match wait_for_command(&*self.core.cell, stop_mask, None).await {
-            ControlEvent::Command(Command::Resume) if resumable => return AfterExit::Resume,
-            ControlEvent::Kill => {
-                return self.terminate(StopReason::Killed, StoppedHook::Skip).await;
+        // An actor that is ending still waits for the decision, because it may be resumed.
+        let is_stop_due =
+            || header.has_flag(flag::OVERDUE | flag::NO_RESTART) || (!is_ending && !has_work(cell));
+        let wait = match wait_for_command(cell, &is_stop_due, None).await {
+            ControlEvent::Command(Command::Resume) if health == InstanceHealth::Resumable => {
+                return AfterExit::Resume;
             }
+            ControlEvent::Kill => return self.terminate(StopReason::Killed, StopHooks::Skip).await,
             // An escalated failure also leads to a stop. The stop reason remains the failure.
             ControlEvent::Command(Command::Terminate) | ControlEvent::Stop => {
-                return self.terminate(stop_reason, hook).await;
+                return self.terminate(stop_reason, hooks).await;
             }
-            _ if stopping => return self.terminate(stop_reason, hook).await,
+            _ if is_ending => return self.terminate(stop_reason, hooks).await,
             ControlEvent::Command(Command::Restart { delay } | Command::Start { delay }) => {
                 RestartWait::Backoff(delay)
             }
@@ -539,8 +554,9 @@ impl<'a> Lifecycle<'a> {
             ControlEvent::Halt => RestartWait::Supervisor,
         };
 
-        self.core.cell.header().set_flags(flag::RECOVERING);
-        let is_halted = self.stop_instance(hook_reason).await;
+        header.set_flags(flag::RECOVERING);
+        header.set_failure(Some(failure));
+        let is_halted = self.stop_instance(&stop_reason, hooks).await;
 
         let wait = if is_halted {
             RestartWait::Supervisor
@@ -550,36 +566,32 @@ impl<'a> Lifecycle<'a> {
         self.wait_for_restart(wait, stop_reason).await
     }
 
-    /// Waits until the next instance may be created. If the actor is stopped in the meantime, it
-    /// terminates with `stop_reason`, the reason why its last instance exited.
+    /// Waits until the next instance may be created. If the actor is stopped in the meantime and has
+    /// no work for that instance, it terminates with `stop_reason`, which is why the last one exited.
     async fn wait_for_restart(
         &mut self,
         mut wait: RestartWait,
         stop_reason: StopReason,
     ) -> AfterExit {
         loop {
-            let deadline = match wait {
-                RestartWait::Backoff(Duration::ZERO)
-                    if !self.core.cell.header().has_flag(flag::STOP | flag::KILL) =>
-                {
-                    return AfterExit::Start;
-                }
-                RestartWait::Backoff(delay) => Some(instant_after(delay)),
+            let cell = &*self.core.cell;
+            let event = match wait {
+                RestartWait::Backoff(delay) => wait_for_backoff(cell, delay).await,
                 RestartWait::Supervisor => {
-                    termination::cancel_grace_timer(&*self.core.cell);
-                    notify_parent(self.core.cell.header(), ChildEventKind::Halted);
-                    None
+                    termination::cancel_grace_timer(cell);
+                    notify_parent(cell.header(), ChildEventKind::Halted);
+                    wait_for_command(cell, &|| must_terminate(cell), None).await
                 }
             };
 
-            wait = match wait_for_command(&*self.core.cell, flag::STOP, deadline).await {
+            wait = match event {
                 ControlEvent::TimedOut | ControlEvent::Command(Command::Resume) => {
                     return AfterExit::Start;
                 }
                 ControlEvent::Command(Command::Restart { delay } | Command::Start { delay }) => {
                     // All members have halted, so the actors that they stop have terminated.
                     self.actor.cancel_watches(&|branch, has_stopped| {
-                        has_stopped && group_restart_terminates(&*self.core.cell, branch)
+                        has_stopped && group_restart_terminates(cell, branch)
                     });
                     RestartWait::Backoff(delay)
                 }
@@ -593,62 +605,18 @@ impl<'a> Lifecycle<'a> {
     }
 
     /// Stops the instance and terminates the actor.
-    async fn terminate(&mut self, stop_reason: StopReason, hook: StoppedHook) -> AfterExit {
-        self.core.cell.close_mailbox();
+    async fn terminate(&mut self, stop_reason: StopReason, hooks: StopHooks) -> AfterExit {
         // Fail the pending messages now, instead of after waiting for the children.
         self.dead_letter_remaining();
 
-        self.stop_instance(hook.argument(&stop_reason)).await;
+        self.stop_instance(&stop_reason, hooks).await;
         AfterExit::Terminate(stop_reason)
     }
 
-    /// Cancels the instance's tasks and timers, stops its children in reverse order, and drops it.
-    /// Calls `stopped` if `reason` is given. Returns whether the supervisor had asked this instance
-    /// to halt.
-    async fn stop_instance(&mut self, reason: Option<StopReason>) -> bool {
-        termination::cancel_grace_timer(&*self.core.cell);
-        let instance_flags = flag::HALT | flag::FORCE_HALT | flag::PASSIVATE;
-        let was_set = self.core.cell.header().clear_flags(instance_flags);
-        let is_halted = was_set & flag::HALT != 0;
-
-        self.actor.clear_instance_state();
-        self.actor.unstash_all();
-        stop_children(&*self.core.cell).await;
-
-        if !self.actor.has_instance() {
-            return is_halted;
-        }
-
-        self.core.current.recorder.set_name("stopped");
-
-        // The grace period also covers the destructor, which may block, as on a stalled disk.
-        start_grace_period(&self.core.cell, StopStage::Halting, 0);
-        if let Some(reason) = reason {
-            let stopped = async {
-                let hook = self.actor.stopped(reason).ok_or(Interrupt::Killed)?;
-                interruptible(self.core, hook).await
-            };
-
-            let outcome = AssertUnwindSafe(stopped).catch_unwind().await;
-            if let Ok(Ok(Err(failure))) | Err(failure) = outcome.map_err(Failure::from_panic) {
-                tracing::error!(
-                    actor = %self.core.cell.path(), failure = format_args!("{failure:#}"),
-                    "actor's `stopped` hook failed"
-                );
-            }
-
-            self.actor.clear_instance_state();
-        }
-
-        suppress_panic(|| self.actor.drop_instance());
-        termination::cancel_grace_timer(&*self.core.cell);
-        self.core.cell.header().clear_flags(flag::FORCE_HALT);
-        is_halted
-    }
-
-    /// Returns whether the actor has stopped itself and is draining its mailbox.
+    /// Returns whether the actor has stopped itself for good.
     fn is_self_stopping(&self) -> bool {
-        self.actor.self_stop() == Some(SelfStop::AfterDrain)
+        self.actor.self_stop() == Some(SelfStop::Immediate)
+            && self.core.cell.header().restart != RestartType::Permanent
     }
 
     /// Advances the instance number and allows children to be spawned again.
@@ -672,6 +640,7 @@ impl<'a> Lifecycle<'a> {
                 DeadLetterReason::Failed(failure.clone()),
             ),
             Exit::Stopped
+            | Exit::Overdue
             | Exit::Finished
             | Exit::Passivated
             | Exit::Killed
@@ -696,6 +665,7 @@ impl<'a> Lifecycle<'a> {
         let sink = &header.environment.dead_letters;
         let message_type = self.actor.message_type();
         sink.record_consumed(&|| header.path(), message_type, variant, reason);
+        header.record_lost_message(message_type, Loss::FailedMessage);
     }
 
     /// Cancels the actor's watches, discards its remaining messages and marks it as terminated.
@@ -703,6 +673,10 @@ impl<'a> Lifecycle<'a> {
         self.actor.unwatch_all();
         self.core.sampler.end_slice(&self.core.cell.header().stats);
         self.dead_letter_remaining();
+
+        if self.core.cell.header().has_flag(flag::RECOVERING) {
+            self.core.cell.header().set_failure(None);
+        }
 
         let is_first = finalize(&*self.core.cell, reason);
         if !is_first {
@@ -728,6 +702,39 @@ impl<'a> Lifecycle<'a> {
         self.actor.clear_instance_state();
         self.finalize(&StopReason::Killed);
     }
+}
+
+/// Returns whether messages are queued, dequeued or stashed.
+fn has_messages(cell: &dyn AnyCell) -> bool {
+    let (queued, _capacity) = cell.len_and_capacity();
+    queued + cell.header().stats.dequeued.get() > 0
+}
+
+/// Returns whether a new instance may have anything to do. Children can still send messages.
+fn has_work(cell: &dyn AnyCell) -> bool {
+    has_messages(cell) || cell.header().has_children()
+}
+
+/// Returns whether an actor that has been asked to stop gets no new instance.
+fn must_terminate(cell: &dyn AnyCell) -> bool {
+    cell.header().has_flag(flag::OVERDUE | flag::NO_RESTART) || !has_work(cell)
+}
+
+/// Waits for `delay` or a control event. A stop shortens the delay.
+async fn wait_for_backoff(cell: &dyn AnyCell, delay: Duration) -> ControlEvent {
+    let header = cell.header();
+    if delay.is_zero() && !header.has_flag(flag::STOP | flag::KILL) {
+        return ControlEvent::TimedOut;
+    }
+
+    let until = instant_after(delay);
+    let event = wait_for_command(cell, &|| true, Some(until)).await;
+    if !matches!(event, ControlEvent::Stop) {
+        return event;
+    }
+
+    let soon = instant_after(header.stop_grace() / STOPPING_BACKOFF_DIVISOR);
+    wait_for_command(cell, &|| must_terminate(cell), Some(until.min(soon))).await
 }
 
 /// If the task is dropped with its runtime, the actor terminates as if it had been killed.

@@ -101,17 +101,17 @@ fn decide_restart(
     // fails slowly would neither run nor escalate.
     let has_started = health != InstanceHealth::RestartFailed;
     let is_outside_window =
-        |at: &Duration| has_started && now.saturating_sub(*at) >= strategy.window;
+        |at: &Duration| has_started && now.saturating_sub(*at) >= strategy.intensity.window;
 
     // Without a limit, only the most recent restart needs to be kept.
-    let unlimited = strategy.max_restarts == u32::MAX;
+    let unlimited = strategy.intensity.is_unlimited();
     while let Some(oldest) = history.restarts.front()
         && (unlimited || is_outside_window(oldest))
     {
         history.restarts.pop_front();
     }
 
-    if history.restarts.len() >= strategy.max_restarts as usize {
+    if history.restarts.len() >= strategy.intensity.max_restarts as usize {
         let directive = if strategy.independent {
             Directive::Stop
         } else {

@@ -11,4 +11,5 @@ pub use decide::{Directive, decide};
 pub(crate) use decide::{InstanceHealth, decide_for};
 pub use greenroom_resilience::backoff::{Backoff, Jitter};
 pub use history::RestartHistory;
+pub(crate) use strategy::{Intensity, RestartSettings};
 pub use strategy::{OnFailure, RestartType, Scope, Strategy};

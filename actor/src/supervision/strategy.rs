@@ -79,27 +79,54 @@ type Decider = Arc<dyn Fn(&Failure) -> OnFailure + Send + Sync>;
 #[doc(alias = "SupervisorStrategy", alias = "Supervisor")]
 pub struct Strategy {
     pub(super) scope: Scope,
-    pub(super) max_restarts: u32,
-    pub(super) window: Duration,
+    pub(super) intensity: Intensity,
     pub(super) reset_backoff_after: Duration,
     pub(super) backoff: Backoff,
     pub(super) independent: bool,
     /// Whether a stopping supervisor stops all children at once, instead of in reverse start order.
     pub(crate) stops_concurrently: bool,
+    /// Whether the children restart with their supervisor and keep their mailboxes, instead of
+    /// terminating.
+    pub(crate) keeps_children: bool,
     decider: Option<Decider>,
+}
+
+/// The restart settings of one child, which take precedence over its supervisor's.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RestartSettings {
+    pub(crate) intensity: Option<Intensity>,
+    pub(crate) backoff: Option<Backoff>,
+}
+
+/// The number of restarts that are allowed within a sliding window of time.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Intensity {
+    pub(crate) max_restarts: u32,
+    pub(crate) window: Duration,
+}
+
+impl Intensity {
+    const DEFAULT: Self = Self {
+        max_restarts: 5,
+        window: Duration::from_secs(30),
+    };
+
+    pub(super) fn is_unlimited(self) -> bool {
+        self.max_restarts == u32::MAX
+    }
 }
 
 impl Strategy {
     fn new(scope: Scope) -> Self {
         Self {
             scope,
-            max_restarts: 5,
-            window: Duration::from_secs(30),
+            intensity: Intensity::DEFAULT,
             reset_backoff_after: Duration::from_secs(30),
             backoff: Backoff::exponential(Duration::from_millis(20)..=Duration::from_secs(5))
                 .jitter(Jitter::Equal),
             independent: false,
             stops_concurrently: false,
+            keeps_children: false,
             decider: None,
         }
     }
@@ -123,6 +150,17 @@ impl Strategy {
             stops_concurrently: true,
             ..Self::one_for_one()
         }
+    }
+
+    /// Creates the default strategy for top-level actors and for the workers of a pool. It restarts
+    /// a failed child for as long as it takes, and never escalates.
+    pub(crate) fn unlimited() -> Self {
+        // Without a limit, occasional failures would otherwise raise the backoff to its maximum,
+        // and the child would spend much of its time waiting.
+        Self::one_for_one()
+            .intensity(u32::MAX, Duration::MAX)
+            .reset_backoff_after(Duration::from_secs(1))
+            .stop_at_limit()
     }
 
     /// Creates a strategy that restarts all children when one fails. The restart intensity is
@@ -153,8 +191,10 @@ impl Strategy {
     /// reaches this limit within a second, while one that fails occasionally never does.
     #[must_use]
     pub fn intensity(mut self, max_restarts: u32, window: Duration) -> Self {
-        self.max_restarts = max_restarts;
-        self.window = window;
+        self.intensity = Intensity {
+            max_restarts,
+            window,
+        };
         self
     }
 
@@ -207,6 +247,33 @@ impl Strategy {
         self
     }
 
+    /// Makes the supervisor terminate a child that exceeds the intensity, instead of escalating.
+    pub(crate) fn stop_at_limit(mut self) -> Self {
+        self.independent = true;
+        self
+    }
+
+    /// Makes the children survive a restart of their supervisor. They restart with it instead.
+    pub(crate) fn keep_children(mut self) -> Self {
+        self.keeps_children = true;
+        self
+    }
+
+    /// Applies the restart settings of one child.
+    pub(crate) fn with_settings(mut self, settings: &RestartSettings) -> Self {
+        self.intensity = settings.intensity.unwrap_or(self.intensity);
+        self.backoff = settings.backoff.unwrap_or(self.backoff);
+        self
+    }
+
+    /// Applies the default intensity if there is no limit.
+    pub(crate) fn limited(mut self) -> Self {
+        if self.intensity.is_unlimited() {
+            self.intensity = Intensity::DEFAULT;
+        }
+        self
+    }
+
     /// Returns which children are restarted when one of them fails.
     #[must_use]
     pub fn scope(&self) -> Scope {
@@ -239,8 +306,8 @@ impl fmt::Debug for Strategy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Strategy")
             .field("scope", &self.scope)
-            .field("max_restarts", &self.max_restarts)
-            .field("window", &self.window)
+            .field("max_restarts", &self.intensity.max_restarts)
+            .field("window", &self.intensity.window)
             .field("backoff", &self.backoff)
             .field("independent", &self.independent)
             .finish_non_exhaustive()

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use tokio::runtime::Handle;
+
 use super::system::System;
-use crate::environment::{Environment, WallClock};
+use crate::environment::{Environment, Limits, RuntimeChoice, WallClock};
 use crate::process::TaskSpawner;
 use crate::supervision::Strategy;
 use crate::trace::{Propagator, Tracer};
@@ -32,6 +34,8 @@ pub struct SystemBuilder {
     tracer: Tracer,
     stop_grace: Duration,
     kill_grace: Duration,
+    limits: Limits,
+    runtime: Option<Handle>,
     thresholds: Thresholds,
     strategy: Strategy,
     spawner: TaskSpawner,
@@ -47,11 +51,34 @@ impl SystemBuilder {
             tracer: Tracer::default(),
             stop_grace: Duration::from_secs(5),
             kill_grace: Duration::from_secs(5),
+            limits: Limits::default(),
+            runtime: None,
             thresholds: Thresholds::default(),
-            strategy: Strategy::one_for_one(),
+            strategy: Strategy::unlimited(),
             spawner: TaskSpawner::default(),
             shutdown_on_fatal_error: true,
         }
+    }
+
+    /// Sets the tokio runtime that runs the actors, whichever thread spawns them. It must have its
+    /// timers enabled.
+    ///
+    /// Default: the runtime in which the first actor is spawned. Outside of any, the runtime in which
+    /// the system was created.
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # #[derive(Default)] struct Cache;
+    /// # #[actor] impl Cache {}
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let runtime = tokio::runtime::Runtime::new()?;
+    /// let system = System::builder("client").runtime(runtime.handle().clone()).build();
+    /// let cache = system.spawn("cache", Cache::default).start()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn runtime(mut self, runtime: Handle) -> Self {
+        self.runtime = Some(runtime);
+        self
     }
 
     /// Sets the seed for all of the system's randomness, including generated names, jitter and
@@ -72,7 +99,36 @@ impl SystemBuilder {
         self
     }
 
-    /// Sets how long an actor may take to stop before it is killed.
+    /// Sets the time limit of the whole [shutdown](System::shutdown). Default: 25 s, which ends it
+    /// before Kubernetes kills the process after 30 s.
+    ///
+    /// So that a step that hangs leaves time for the later ones, the `Announce` and `Drain` hooks are
+    /// canceled after three quarters of `timeout`, and the actors are killed after nine tenths.
+    pub fn shutdown_timeout(mut self, timeout: Duration) -> Self {
+        self.limits.shutdown_timeout = timeout;
+        self
+    }
+
+    /// Sets how many timers each actor can have at a time, unless it has a
+    /// [limit of its own](crate::Spawn::max_timers). Default: 100,000, which allows one per pending
+    /// request and takes about 20 MB.
+    pub fn max_timers(mut self, limit: usize) -> Self {
+        self.limits.max_timers = limit;
+        self
+    }
+
+    /// Sets how many tasks and streams each actor can have at a time, unless it has a
+    /// [limit of its own](crate::Spawn::max_tasks). Default: 100,000, which allows one per pending
+    /// request.
+    pub fn max_tasks(mut self, limit: usize) -> Self {
+        self.limits.max_tasks = limit;
+        self
+    }
+
+    /// Sets how long an actor has to finish its work when it is asked to stop. It then completes its
+    /// current handler and drops the rest. The hooks `stopping` and `stopped` each get the same time
+    /// again, and a handler that runs for a whole period is interrupted.
+    ///
     /// [`Spawn::stop_grace`](crate::Spawn::stop_grace) overrides this for one actor. Default: 5 s,
     /// which is enough for any healthy handler to finish.
     pub fn stop_grace(mut self, grace: Duration) -> Self {
@@ -96,14 +152,19 @@ impl SystemBuilder {
 
     /// Sets how long a handler may run, including its awaits, before it is reported in the log.
     /// Default: 10 s, twice the default timeout of an ask. The minimum is 1 ms, and `Duration::MAX`
-    /// disables the report.
+    /// disables the report. It does not apply to dedicated threads, or to actors with a
+    /// [threshold of their own](crate::Spawn::slow_handler_threshold).
     pub fn slow_handler_threshold(mut self, threshold: Duration) -> Self {
         self.thresholds.slow = threshold;
         self
     }
 
-    /// Sets the supervision strategy for top-level actors. A failure that escalates at this level
-    /// stops the system. Default: [`Strategy::one_for_one`].
+    /// Sets the supervision strategy for top-level actors. A failure that escalates at this level is
+    /// a [fatal error](System::fail).
+    ///
+    /// Default: a failed actor is restarted alone and for as long as it takes, so that an outage of
+    /// one dependency stops nothing else. The backoff grows from 20 ms to 5 s, and is reset once an
+    /// instance has lasted for 1 s.
     pub fn supervision(mut self, strategy: Strategy) -> Self {
         self.strategy = strategy;
         self
@@ -155,6 +216,8 @@ impl SystemBuilder {
             seed
         });
 
+        // The system's time starts on the clock of its runtime, which may be paused.
+        let _entered = self.runtime.as_ref().map(Handle::enter);
         let mut environment = Environment::new(
             self.name,
             seed,
@@ -163,6 +226,10 @@ impl SystemBuilder {
             self.spawner,
             self.thresholds,
         );
+        if let Some(runtime) = &self.runtime {
+            environment.runtime_choice = RuntimeChoice::Given(runtime.clone());
+        }
+        environment.limits = self.limits;
         environment.wall_clock = self.wall_clock;
         environment.tracer = self.tracer;
         environment.shutdown_on_fatal_error = self.shutdown_on_fatal_error;

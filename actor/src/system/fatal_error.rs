@@ -4,11 +4,11 @@ use std::future::pending;
 
 use super::system::System;
 use crate::failure::Failure;
-use crate::refs::ActorRef;
-use crate::signal::StopReason;
 
 impl System {
-    /// Reports a fatal error, such as a full disk. Only the first one is kept and logged.
+    /// Reports a fatal error, such as a full disk. Only the first one is kept and logged. The
+    /// end of an [essential](crate::Spawn::essential) actor and a failure that escalates to the root
+    /// are fatal errors too.
     ///
     /// The node gives up its shards and its leadership, and leaves its cluster. Unless
     /// [disabled](crate::SystemBuilder::shutdown_on_fatal_error), the system then shuts down, and
@@ -24,53 +24,7 @@ impl System {
     /// # }
     /// ```
     pub fn fail(&self, failure: impl Into<Failure>) {
-        let environment = self.environment();
-        let failure = failure.into();
-
-        {
-            // The lock makes the check and the update one step.
-            let _shutdown = environment.shutdown.lock();
-            if environment.fatal.get().is_some() {
-                return;
-            }
-            environment.fatal.replace(Some(failure.clone()));
-        }
-
-        let next = if environment.shutdown_on_fatal_error {
-            "shutting down the system"
-        } else {
-            "the system keeps running because `shutdown_on_fatal_error` is disabled"
-        };
-        tracing::error!(
-            system = self.name(),
-            failure = format_args!("{failure:#}"),
-            "fatal error; {next}"
-        );
-
-        if environment.shutdown_on_fatal_error
-            && let Some(runtime) = environment.runtime()
-        {
-            let system = self.clone();
-            let shutdown = async move { drop(system.shutdown().await) };
-            environment.spawner.spawn(runtime, Box::pin(shutdown));
-        }
-    }
-
-    /// Reports a [fatal error](Self::fail) if `actor` terminates with a failure. Use this for an
-    /// actor that the system depends on and that cannot be restarted in place.
-    pub fn watch_critical<M: Send + 'static>(&self, actor: &ActorRef<M>) {
-        let system = self.clone();
-        let actor = actor.clone();
-        let watch = async move {
-            if let StopReason::Failed(failure) = actor.terminated().await {
-                let message = format!("{}: {failure:#}", actor.path());
-                system.fail(failure.wrap(message));
-            }
-        };
-
-        if let Some(runtime) = self.environment().runtime() {
-            self.environment().spawner.spawn(runtime, Box::pin(watch));
-        }
+        self.environment().fail(failure.into());
     }
 
     /// Waits for a [fatal error](Self::fail). Never completes if there is none.

@@ -6,17 +6,45 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, select};
+use tokio::time::{Instant, timeout_at};
 
 use super::system::System;
-use crate::refs::AnyActor;
-use crate::shutdown_hooks::{ShutdownError, ShutdownHook, ShutdownPhase, run_phase};
+use crate::failure::Failure;
+use crate::id::ActorPath;
+use crate::refs::{AnyActor, current_actor};
+use crate::shutdown_hooks::{
+    ShutdownError, ShutdownHook, ShutdownPhase, ShutdownResult, run_hooks,
+};
+use crate::time::saturating_instant_add;
 use crate::watch_channel;
 
+/// The times at which the steps of a shutdown are cut short. Each leaves time for the later ones.
+struct Deadlines {
+    early_hooks: Instant,
+    graceful_stop: Instant,
+    kill: Instant,
+    close_hooks: Instant,
+}
+
+impl Deadlines {
+    fn new(timeout: Duration) -> Self {
+        let start = Instant::now();
+        let after_percent = |percent| saturating_instant_add(start, timeout / 100 * percent);
+
+        Self {
+            early_hooks: after_percent(75),
+            graceful_stop: after_percent(90),
+            kill: after_percent(95),
+            close_hooks: after_percent(100),
+        }
+    }
+}
+
 impl System {
-    /// Registers `hook` to run in the given shutdown `phase`, for at most `timeout`. A hook that is
-    /// registered after the shutdown has started never runs.
+    /// Registers `hook` to run in the given shutdown `phase`, for at most `timeout`.
     ///
-    /// If the hook panics or times out, its `name` is listed in the [`ShutdownError`].
+    /// If the hook panics or times out, or its phase has started already, that is logged and its
+    /// `name` is listed in the [`ShutdownError`].
     ///
     /// ```
     /// # use std::time::Duration;
@@ -37,26 +65,37 @@ impl System {
         T: Future<Output = ()> + Send + 'static,
     {
         let hook = ShutdownHook::new(phase, name.to_owned(), timeout, hook);
-        self.environment().shutdown.lock().hooks.push(hook);
+        self.register_hook(hook, name);
+    }
+
+    fn register_hook(&self, hook: ShutdownHook, name: &str) {
+        let skipped = self.environment().shutdown.lock().register(hook);
+        if skipped.is_some() {
+            tracing::warn!(
+                hook = name,
+                "shutdown hook is skipped, because it was registered after its phase had started"
+            );
+        }
     }
 
     /// Shuts the system down gracefully. A second call waits for the first to complete.
     ///
     /// This runs the `Announce` and `Drain` hooks, stops all actors in reverse start order, and
-    /// then runs the `Close` hooks. Each actor drains its mailbox within its own grace period.
+    /// then runs the `Close` hooks. Each actor [finishes its work](crate::ActorRef::stop) within its
+    /// grace period. All of it ends within the
+    /// [`shutdown_timeout`](crate::SystemBuilder::shutdown_timeout), which is 25 s by default.
     ///
-    /// Siblings stop one at a time, so in the worst case their grace periods add up. Pool workers,
-    /// keyed actors and [independent](crate::supervision::Strategy::independent) children stop
-    /// concurrently.
+    /// Pool workers, keyed actors, [independent](crate::supervision::Strategy::independent) children
+    /// and adjacent actors from [`spawn_value`](Self::spawn_value) stop concurrently.
     ///
-    /// The state of a killed or abandoned actor may be dropped shortly after this method returns.
-    /// Do not await this method in a handler: the actor would wait for its own termination until it
-    /// is killed at the end of its grace period. Call it from a separate task instead.
+    /// The shutdown waits for every handler and for the tasks of
+    /// [`pipe_to_self`](crate::Context::pipe_to_self). Called from one of those, this method only
+    /// starts it, like [`stop`](Self::stop), and returns `Ok`. Its result goes to the other callers.
     ///
     /// # Errors
     ///
-    /// Returns a [`ShutdownError`] that lists the actors that had to be abandoned, the failure that
-    /// had already stopped the system, if any, and the hooks that panicked or timed out.
+    /// Returns a [`ShutdownError`] if an actor did not finish the work that it had accepted, a hook
+    /// failed or was skipped, or the system had a [fatal error](Self::fail).
     ///
     /// # Cancel safety
     ///
@@ -67,38 +106,72 @@ impl System {
 
     fn shutdown_boxed(&self) -> BoxFuture<'_, Result<(), ShutdownError>> {
         Box::pin(async move {
-            let Some(runtime) = self.environment().runtime() else {
+            let Some(mut result) = self.start_shutdown() else {
                 return Ok(());
             };
 
-            let (mut result, first_call) = {
-                let mut shutdown = self.environment().shutdown.lock();
-                match &shutdown.result {
-                    Some(result) => (result.clone(), None),
-                    None => {
-                        let (sender, receiver) = watch_channel::channel(None);
-                        shutdown.result = Some(receiver.clone());
-                        let hooks = std::mem::take(&mut shutdown.hooks);
-                        (receiver, Some((sender, hooks)))
-                    }
-                }
-            };
-
-            // Spawn outside the lock: a runtime that is shutting down drops the task immediately,
-            // and with it the user's hooks.
-            if let Some((sender, hooks)) = first_call {
-                let system = self.clone();
-                let task = async move {
-                    let result = system.run_shutdown(hooks).await;
-                    sender.replace(Some(result));
-                };
-                self.environment().spawner.spawn(runtime, Box::pin(task));
+            let is_own_actor = current_actor::sender()
+                .is_some_and(|actor| Arc::ptr_eq(actor.environment(), self.environment()));
+            if is_own_actor {
+                return Ok(());
             }
 
             // An error means that the runtime is shutting down and has dropped the shutdown task.
             let _ = result.wait_for(Option::is_some).await;
-            result.get().unwrap_or(Ok(()))
+            result.get().unwrap_or_else(|| {
+                let failure = Failure::message("the tokio runtime shut down before the system");
+                Err(ShutdownError {
+                    failure: Some(failure),
+                    ..ShutdownError::default()
+                })
+            })
         })
+    }
+
+    /// Starts a graceful [shutdown](Self::shutdown), and returns without waiting for it. It can be
+    /// called on any thread and from `Drop`. The problems of the shutdown are logged.
+    ///
+    /// ```
+    /// struct Client {
+    ///     system: greenroom::System,
+    /// }
+    ///
+    /// impl Drop for Client {
+    ///     fn drop(&mut self) {
+    ///         self.system.stop();
+    ///     }
+    /// }
+    /// ```
+    pub fn stop(&self) {
+        self.start_shutdown();
+    }
+
+    /// Starts the shutdown, unless it has started already. Returns `None` if there is no runtime, and
+    /// thus no actor.
+    fn start_shutdown(&self) -> Option<ShutdownResult> {
+        let environment = self.environment();
+        let runtime = environment.runtime()?;
+
+        let (sender, receiver) = watch_channel::channel(None);
+        {
+            let mut shutdown = environment.shutdown.lock();
+            if let Some(result) = &shutdown.result {
+                return Some(result.clone());
+            }
+
+            shutdown.result = Some(receiver.clone());
+            environment.losses.start_recording();
+        }
+
+        // Spawn outside the lock: a runtime that is shutting down drops the task immediately.
+        let system = self.clone();
+        let task = async move {
+            let result = system.run_shutdown().await;
+            sender.replace(Some(result));
+        };
+        environment.spawner.spawn(runtime, Box::pin(task));
+
+        Some(receiver)
     }
 
     /// Waits for SIGTERM or SIGINT (Ctrl-C on non-Unix platforms) or for the system to fail, and
@@ -129,29 +202,69 @@ impl System {
         })
     }
 
-    async fn run_shutdown(&self, mut hooks: Vec<ShutdownHook>) -> Result<(), ShutdownError> {
+    async fn run_shutdown(&self) -> Result<(), ShutdownError> {
+        let environment = self.environment();
+        let deadlines = Deadlines::new(environment.limits.shutdown_timeout);
         let mut error = ShutdownError::default();
-        let spawner = &self.environment().spawner;
+
         for phase in [ShutdownPhase::Announce, ShutdownPhase::Drain] {
-            let failed = run_phase(phase, &mut hooks, spawner).await;
+            let failed = self.run_phase(phase, deadlines.early_hooks).await;
             error.failed_hooks.extend(failed);
         }
 
         AnyActor::stop(Arc::clone(self.root()) as _);
-        let reason = self.terminated().await;
+        let stopped = timeout_at(deadlines.graceful_stop, self.terminated()).await;
+        if stopped.is_err() {
+            error.timed_out = true;
+            AnyActor::kill(Arc::clone(self.root()) as _);
 
-        let failed = run_phase(ShutdownPhase::Close, &mut hooks, spawner).await;
+            // Those that do not respond in time are listed below.
+            let _ = timeout_at(deadlines.kill, self.terminated()).await;
+        }
+
+        let failed = self
+            .run_phase(ShutdownPhase::Close, deadlines.close_hooks)
+            .await;
         error.failed_hooks.extend(failed);
 
-        error.failure = reason.failure().cloned();
-        let abandoned = self.environment().abandoned.lock().clone();
-        error.abandoned = abandoned.into_iter().map(|(_, path)| path).collect();
+        let skipped = std::mem::take(&mut environment.shutdown.lock().skipped_hooks);
+        error.failed_hooks.extend(skipped);
+        error.failure = environment.fatal.get();
+        error.abandoned = self.stuck_actors();
+        error.lost_work = environment.losses.finish_recording();
 
-        if error.failure.is_none() && error.abandoned.is_empty() && error.failed_hooks.is_empty() {
-            Ok(())
-        } else {
-            Err(error)
+        // A fatal error has been logged already, and the caller of `stop` gets no result.
+        if !error.lost_work.is_empty() || error.timed_out {
+            tracing::error!(system = self.name(), %error, "the shutdown did not finish all work");
         }
+        error.into_result()
+    }
+
+    /// Runs the hooks of `phase`, and returns the names of those that did not complete.
+    async fn run_phase(&self, phase: ShutdownPhase, deadline: Instant) -> Vec<String> {
+        let environment = self.environment();
+        let hooks = environment.shutdown.lock().start_phase(phase);
+        run_hooks(hooks, &environment.spawner, deadline).await
+    }
+
+    /// Returns the actors that were abandoned or have not terminated, except those that only wait
+    /// for their children.
+    fn stuck_actors(&self) -> Vec<ActorPath> {
+        let abandoned = self.environment().abandoned.lock().clone();
+        let mut stuck: Vec<_> = abandoned.into_iter().map(|(_, path)| path).collect();
+
+        let mut remaining = vec![Arc::clone(self.root())];
+        while let Some(cell) = remaining.pop() {
+            let header = cell.header();
+            let children = header.with_children(|children| children.in_start_order());
+            match children.filter(|children| !children.is_empty()) {
+                Some(children) => remaining.extend(children),
+                None if header.parent.is_some() => stuck.push(header.path()),
+                None => {}
+            }
+        }
+
+        stuck
     }
 }
 

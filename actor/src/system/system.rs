@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use tokio::runtime::Handle;
@@ -21,13 +22,14 @@ use crate::runtime::{
 use crate::signal::StopReason;
 use crate::supervision::Strategy;
 use crate::trace::Tracer;
-use crate::tree::AnyCell;
+use crate::tree::{AnyCell, stop_if_unreachable};
 
 /// A handle to an actor system: a supervision tree with its own namespace, timers and random number
 /// generator. The handle is cheap to clone.
 ///
 /// There is no global state, so a process can run any number of systems. Dropping the handle does
-/// not stop the actors; call [`shutdown`](Self::shutdown) to do that.
+/// not stop the actors; call [`shutdown`](Self::shutdown) or [`stop`](Self::stop) to do that. A
+/// system that has neither a handle nor an actor left ends by itself.
 ///
 /// ```
 /// # use greenroom::prelude::*;
@@ -49,7 +51,6 @@ use crate::tree::AnyCell;
 /// system.shutdown().await?;
 /// # Ok(()) }
 /// ```
-#[derive(Clone)]
 #[doc(alias = "ActorSystem", alias = "Silo")]
 pub struct System {
     root: Arc<dyn AnyCell>,
@@ -72,9 +73,24 @@ impl System {
     }
 
     pub(super) fn from_environment(environment: &Arc<Environment>, strategy: Strategy) -> Self {
-        Self {
-            root: create_root(environment, strategy, || Root),
-        }
+        let root = create_root(environment, strategy, || Root);
+
+        // The root holds the environment, so a strong reference would form a cycle.
+        let weak_root = Arc::downgrade(&root);
+        environment.start_shutdown.get_or_init(|| {
+            Box::new(move || {
+                if let Some(root) = weak_root.upgrade() {
+                    Self::from_root(root).stop();
+                }
+            })
+        });
+
+        Self::from_root(root)
+    }
+
+    fn from_root(root: Arc<dyn AnyCell>) -> Self {
+        root.environment().handles.fetch_add(1, Ordering::SeqCst);
+        Self { root }
     }
 
     /// Returns the system that `cell` belongs to.
@@ -83,7 +99,7 @@ impl System {
         while let Some(parent) = root.header().parent.clone() {
             root = parent;
         }
-        Self { root }
+        Self::from_root(root)
     }
 
     /// Spawns a top-level actor. `factory` creates the first instance, and a new one on each
@@ -135,6 +151,9 @@ impl System {
     /// it fails on its next message. Its name is `$` and a number, unless you set one with
     /// [`name`](Spawn::name). Do not give such names to its siblings.
     ///
+    /// Such actors stop concurrently if they were spawned one after another, so a thousand
+    /// connections close as fast as one.
+    ///
     /// If the actor has no [`started`](Actor::started) hook, this usually does not wait for it to
     /// run, which makes it the fastest way to spawn. A loop of spawns still gets backpressure.
     ///
@@ -173,8 +192,8 @@ impl System {
     ///
     /// The factory's future runs in the actor's task, before `started` and under the same rules. It
     /// has no time limit, and is dropped if the actor is killed or its stop grace period expires.
-    /// On a restart, messages stay queued while it runs, and an error or a panic is reported to the
-    /// supervisor and counts toward the restart limit.
+    /// On a restart, messages stay queued while it runs, and an error or a panic leads to another
+    /// restart. By default, the actor thus reconnects with backoff for as long as it takes.
     ///
     /// The future cannot borrow from the factory, so an `async ||` closure that captures data is
     /// not accepted. Clone the data for each call, as in `move || Store::open(path.clone())`. Wrap
@@ -397,7 +416,7 @@ impl System {
     ///
     /// # Panics
     ///
-    /// Panics if called outside a Tokio runtime.
+    /// Panics if the system has no tokio runtime and this is called outside of one.
     ///
     /// ```
     /// # async fn demo(system: greenroom::System) {
@@ -406,8 +425,12 @@ impl System {
     /// # }
     /// ```
     pub fn spawn_task(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-        let spawner = &self.environment().spawner;
-        spawner.spawn(&Handle::current(), Box::pin(task))
+        let environment = self.environment();
+        let runtime = environment
+            .runtime()
+            .cloned()
+            .unwrap_or_else(Handle::current);
+        environment.spawner.spawn(&runtime, Box::pin(task))
     }
 
     pub(crate) fn environment(&self) -> &Arc<Environment> {
@@ -427,6 +450,21 @@ impl SystemExt for System {
         self.environment()
             .dead_letters
             .tolerate_loss(std::any::type_name::<M>());
+    }
+}
+
+impl Clone for System {
+    fn clone(&self) -> Self {
+        Self::from_root(Arc::clone(&self.root))
+    }
+}
+
+impl Drop for System {
+    fn drop(&mut self) {
+        let was_last = self.environment().handles.fetch_sub(1, Ordering::SeqCst) == 1;
+        if was_last {
+            stop_if_unreachable(&self.root);
+        }
     }
 }
 

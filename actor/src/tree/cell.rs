@@ -3,20 +3,24 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use super::cell_header::{CellHeader, Watchers, flag};
+use super::insiders::is_insider;
+use super::stop_timer;
 use super::termination::{self, StopStage};
 use super::wait_graph;
 use crate::dead_letters::DeadLetterReason;
 use crate::environment::Environment;
 use crate::failure::suppress_panic;
 use crate::id::{ActorId, ActorPath};
+use crate::lost_work::Loss;
 use crate::mailbox::{
-    Envelope, Evicted, EvictionReason, Mailbox, MailboxPolicy, QueuedSignal, RefusalReason,
-    Refused, Reservation, SignalPayload, attach_current_span,
+    Attachment, Envelope, Evicted, EvictionReason, Mailbox, MailboxPolicy, QueuedSignal,
+    RefusalReason, Refused, Reservation, SignalPayload, SupersededFlag, attach_current_span,
 };
 use crate::refs::{ActorRef, AnyActor, Branch, Deliver, Undelivered, Watcher, WatcherId};
-use crate::signal::Terminated;
+use crate::signal::{Signal, Terminated};
 use crate::time::TimerCallback;
 use crate::watchdog::{Monitored, Watchdog};
 
@@ -46,6 +50,21 @@ pub(crate) trait AnyCell: AnyActor + Monitored {
 
     /// Makes the mailbox reject all further messages.
     fn close_mailbox(&self);
+
+    /// Makes the mailbox reject further messages, except those of insiders.
+    fn start_draining(&self);
+
+    /// Returns whether the mailbox rejects all messages, also those of insiders.
+    fn is_closed(&self) -> bool;
+
+    /// Returns whether neither a message nor a signal is queued.
+    fn is_mailbox_empty(&self) -> bool;
+
+    /// Closes the mailbox if nothing is queued, and returns whether it did.
+    fn close_mailbox_if_empty(&self) -> bool;
+
+    /// Queues `signal` behind the messages that are currently queued.
+    fn push_lifecycle_signal(&self, signal: Signal, superseded: SupersededFlag);
 
     /// Records the messages in the closed mailbox as dead letters.
     fn drain_mailbox(&self);
@@ -118,9 +137,8 @@ impl<M: Send + 'static> ActorCell<M> {
         } = envelope;
         let variant = self.describe(&message);
 
-        if let Some(attachment) = &attachment {
-            attachment.on_refused(refusal);
-        }
+        self.header
+            .refuse(attachment.as_deref(), refusal, std::any::type_name::<M>());
 
         let sink = &self.header.environment.dead_letters;
         sink.record(|| self.header.path(), variant, reason, Some(message));
@@ -189,8 +207,22 @@ impl<M: Send + 'static> ActorCell<M> {
                 self.dead_letter_evicted(evicted);
                 Ok(())
             }
-            Err(refused) => Err(refused.into()),
+            Err(refused) => self.handle_refused(refused),
         }
+    }
+
+    /// Queues the message after all if the mailbox is draining and the sender is an insider. This
+    /// comes second, so that the fast path need not know the sender.
+    #[cold]
+    fn handle_refused(&self, refused: Refused<M>) -> Result<(), Undelivered<M>> {
+        if refused.reason != RefusalReason::Stopped || !is_insider(&self.header) {
+            return Err(refused.into());
+        }
+
+        if let Some(evicted) = self.mailbox.push_from_insider(refused.envelope)? {
+            self.dead_letter_evicted(evicted);
+        }
+        Ok(())
     }
 
     #[cold]
@@ -239,7 +271,15 @@ impl<M: Send + 'static> AnyActor for ActorCell<M> {
     }
 
     fn is_stopped(&self) -> bool {
-        self.mailbox.is_closed()
+        !self.mailbox.admits(&|| false)
+    }
+
+    fn admits_sender(&self) -> bool {
+        self.mailbox.admits(&|| is_insider(&self.header))
+    }
+
+    fn record_sent_to_ancestor(&self) {
+        self.header.set_flags(flag::SENT_TO_ANCESTOR);
     }
 
     fn progress(&self) -> (Option<u64>, usize) {
@@ -307,7 +347,8 @@ impl<M: Send + 'static> Deliver<M> for ActorCell<M> {
         reservation: &mut Reservation,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), RefusalReason>> {
-        self.mailbox.poll_reserve(reservation, cx)
+        self.mailbox
+            .poll_reserve(reservation, cx, &|| is_insider(&self.header))
     }
 
     fn push_reserved(
@@ -357,6 +398,10 @@ impl<M: Send + 'static> Monitored for ActorCell<M> {
     fn watchdog(&self) -> &Arc<Watchdog> {
         &self.header.environment.watchdog
     }
+
+    fn slow_handler_threshold(&self) -> Option<Duration> {
+        self.header.settings()?.slow_handler_threshold
+    }
 }
 
 impl<M: Send + 'static> AnyCell for ActorCell<M> {
@@ -378,6 +423,29 @@ impl<M: Send + 'static> AnyCell for ActorCell<M> {
 
     fn close_mailbox(&self) {
         self.mailbox.close();
+    }
+
+    fn start_draining(&self) {
+        self.mailbox.start_draining();
+    }
+
+    fn is_closed(&self) -> bool {
+        !self.mailbox.admits(&|| true)
+    }
+
+    fn is_mailbox_empty(&self) -> bool {
+        self.mailbox.is_empty()
+    }
+
+    fn close_mailbox_if_empty(&self) -> bool {
+        self.mailbox.close_if_empty()
+    }
+
+    fn push_lifecycle_signal(&self, signal: Signal, superseded: SupersededFlag) {
+        self.push_signal(QueuedSignal {
+            payload: SignalPayload::Lifecycle(Box::new(signal)),
+            superseded: Some(superseded),
+        });
     }
 
     fn drain_mailbox(&self) {
@@ -417,6 +485,24 @@ impl<M: Send + 'static> AnyCell for ActorCell<M> {
 // The bodies of `ActorCell` methods that do not need the message type, so that they are compiled
 // only once.
 impl CellHeader {
+    /// Tells the metadata of an accepted message that it will not be handled, and records the loss.
+    fn refuse(
+        &self,
+        attachment: Option<&dyn Attachment>,
+        refusal: RefusalReason,
+        message_type: &'static str,
+    ) {
+        // An ask whose caller has left would not have been handled anyway.
+        let is_wanted = attachment.is_none_or(|attachment| !attachment.is_finished());
+        if refusal == RefusalReason::Stopped && is_wanted {
+            self.record_lost_message(message_type, Loss::DroppedMessage);
+        }
+
+        if let Some(attachment) = attachment {
+            attachment.on_refused(refusal);
+        }
+    }
+
     fn watch(&self, watcher: Watcher) {
         let reason = {
             let mut watchers = self.links().watchers.lock();
@@ -491,15 +577,14 @@ impl CellHeader {
         for _ in 0..count {
             let reason = DeadLetterReason::Stopped;
             sink.record_consumed(&|| self.path(), message_type, message_type, reason);
+            self.record_lost_message(message_type, Loss::DroppedMessage);
         }
     }
 }
 
 fn stop(cell: &Arc<dyn AnyCell>) {
-    if !cell.header().has_flag(flag::STOP | flag::KILL) {
-        termination::start_grace_period(cell, StopStage::Stopping, flag::STOP);
-    }
-    cell.close_mailbox();
+    stop_timer::start(cell);
+    cell.start_draining();
 }
 
 fn kill(cell: &Arc<dyn AnyCell>) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use once_cell::race::OnceBox;
@@ -12,56 +12,101 @@ use smol_str::SmolStr;
 use super::cell::AnyCell;
 use super::children::Children;
 use super::command::{ChildEvent, Command};
+use super::insiders::AwaitedAncestor;
 use super::stats::ActorStats;
+use super::stop_timer::StopTimer;
 use super::wait_targets::WaitTargets;
 use crate::environment::Environment;
+use crate::failure::{Failure, suppress_panic};
 use crate::id::{ActorId, ActorPath};
+use crate::lost_work::Loss;
 use crate::refs::WatcherId;
 use crate::signal::{StopReason, Terminated};
-use crate::supervision::RestartType;
+use crate::supervision::{RestartSettings, RestartType};
 use crate::sync::Mutex;
 use crate::time::TimerId;
 
 /// Control flags, which the message loop reads without taking a lock.
 pub(crate) mod flag {
-    /// Terminate after handling the queued messages.
-    pub(crate) const STOP: u16 = 1;
+    /// Terminate after finishing the accepted work.
+    pub(crate) const STOP: u32 = 1;
     /// Terminate at the next await point.
-    pub(crate) const KILL: u16 = 1 << 1;
+    pub(crate) const KILL: u32 = 1 << 1;
     /// A command from the supervisor is pending.
-    pub(crate) const COMMAND: u16 = 1 << 2;
+    pub(crate) const COMMAND: u32 = 1 << 2;
     /// Events from children are pending.
-    pub(crate) const CHILD_EVENTS: u16 = 1 << 3;
+    pub(crate) const CHILD_EVENTS: u32 = 1 << 3;
     /// A timer may be due.
-    pub(crate) const TIMER: u16 = 1 << 4;
+    pub(crate) const TIMER: u32 = 1 << 4;
     /// Stop this instance after the current message, for a group restart.
-    pub(crate) const HALT: u16 = 1 << 5;
-    /// The grace period of a group restart has expired: stop the instance at the next await point.
-    pub(crate) const FORCE_HALT: u16 = 1 << 6;
+    pub(crate) const HALT: u32 = 1 << 5;
+    /// A grace period has expired: stop the instance at the next await point.
+    pub(crate) const FORCE_HALT: u32 = 1 << 6;
     /// Child signals or an escalated failure are pending.
-    pub(crate) const SIGNALS: u16 = 1 << 7;
+    pub(crate) const SIGNALS: u32 = 1 << 7;
     /// The instance is stopping or has stopped, so no children may be spawned. Written under the
     /// `children` lock.
-    pub(crate) const CLOSING: u16 = 1 << 8;
+    pub(crate) const CLOSING: u32 = 1 << 8;
     /// The actor has been marked as terminated by `finalize`.
-    pub(crate) const FINALIZING: u16 = 1 << 9;
+    pub(crate) const FINALIZING: u32 = 1 << 9;
     /// A request to passivate: drop the instance once it is idle, until the next message arrives.
-    pub(crate) const PASSIVATE: u16 = 1 << 10;
+    pub(crate) const PASSIVATE: u32 = 1 << 10;
     /// No instance has started since the last one failed.
-    pub(crate) const RECOVERING: u16 = 1 << 11;
+    pub(crate) const RECOVERING: u32 = 1 << 11;
     /// The actor is keyed, and its set counts it as active.
-    pub(crate) const TRACKED: u16 = 1 << 12;
+    pub(crate) const TRACKED: u32 = 1 << 12;
+    /// Like `PASSIVATE`, but the instance does not wait for its timers.
+    pub(crate) const EVICT: u32 = 1 << 13;
+    /// Like `EVICT`, but the instance waits only for the tasks that return a result to it.
+    pub(crate) const MOVE: u32 = 1 << 14;
+    /// The actor is keyed, and has a timer that fires once.
+    pub(crate) const HAS_TIMER: u32 = 1 << 15;
+    /// The actor itself has asked for the `STOP`.
+    pub(crate) const SELF_STOP: u32 = 1 << 16;
+    /// The grace period of the `STOP` has expired: start no further message or instance.
+    pub(crate) const OVERDUE: u32 = 1 << 17;
+    /// The instance has run its `stopping` hook, and handles messages while its children stop.
+    pub(crate) const STOPPING_CHILDREN: u32 = 1 << 18;
+    /// The actor has sent a message to a stopping ancestor, which may answer with more work.
+    pub(crate) const SENT_TO_ANCESTOR: u32 = 1 << 19;
+    /// The supervisor will not restart the actor, and is going to stop it.
+    pub(crate) const NO_RESTART: u32 = 1 << 20;
+
+    /// Any request to passivate.
+    pub(crate) const PASSIVATION: u32 = PASSIVATE | EVICT | MOVE;
 }
 
 /// The options that an actor was spawned with.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Default)]
 pub(crate) struct ChildSpec {
     pub(crate) restart: RestartType,
-    pub(crate) stop_grace: Duration,
     /// Whether each message gets a tracing span.
     pub(crate) traced: bool,
     /// Whether the actor's name is its key, which is user data.
     pub(crate) is_keyed: bool,
+    pub(crate) is_value: bool,
+    pub(crate) hooks: Hooks,
+    pub(crate) settings: Option<Box<ActorSettings>>,
+}
+
+/// The hooks that an actor's type overrides. The runtime skips the work for the others.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Hooks {
+    pub(crate) has_signal: bool,
+    pub(crate) has_stopping: bool,
+    pub(crate) has_stopped: bool,
+}
+
+/// The options that few actors have. `None` stands for the setting of the system or the supervisor.
+#[derive(Debug, Default)]
+pub(crate) struct ActorSettings {
+    pub(crate) stop_grace: Option<Duration>,
+    pub(crate) slow_handler_threshold: Option<Duration>,
+    pub(crate) max_timers: Option<usize>,
+    pub(crate) max_tasks: Option<usize>,
+    pub(crate) restarts: RestartSettings,
+    /// Whether a failure that ends the actor is a fatal error of the system.
+    pub(crate) is_essential: bool,
 }
 
 /// Senders read `traced` for each message, and the actor reads `flags` and writes `stats`. The
@@ -72,13 +117,16 @@ pub(crate) struct CellHeader {
     pub(crate) traced: bool,
     /// Whether the actor's name is its key, which is user data.
     pub(crate) is_keyed: bool,
+    /// Whether the actor was spawned from a value.
+    pub(crate) is_value: bool,
+    pub(crate) hooks: Hooks,
     pub(crate) restart: RestartType,
     pub(crate) id: ActorId,
     pub(crate) name: SmolStr,
     pub(crate) parent: Option<Arc<dyn AnyCell>>,
     links: OnceBox<Links>,
     pub(crate) environment: Arc<Environment>,
-    flags: AtomicU16,
+    flags: AtomicU32,
     pub(crate) stats: ActorStats,
 }
 
@@ -90,8 +138,7 @@ pub(crate) struct Links {
     pub(crate) children: Mutex<Option<Box<Children>>>,
     pub(crate) watchers: Mutex<Watchers>,
     pub(crate) wait_targets: Mutex<WaitTargets>,
-    /// The actor's own stop grace period, if it differs from the system's.
-    stop_grace: Option<Duration>,
+    settings: Option<Box<ActorSettings>>,
 }
 
 /// An actor's out-of-band channel for commands and child events. It is bounded: a command replaces
@@ -100,10 +147,14 @@ pub(crate) struct Links {
 pub(crate) struct ControlChannel {
     command: Option<Command>,
     events: Vec<ChildEvent>,
-    /// The timer that ends the current stop or kill grace period, and its sequence number, which
+    /// The timer that ends the current halt or kill grace period, and its sequence number, which
     /// distinguishes it from timers that it replaced.
     grace_timer: Option<(TimerId, u32)>,
     timer_seq: u32,
+    pub(super) stop_timer: Option<StopTimer>,
+    pub(super) awaited_ancestors: Vec<AwaitedAncestor>,
+    /// The failure from which the actor has not recovered yet.
+    failure: Option<Failure>,
 }
 
 impl ControlChannel {
@@ -168,13 +219,12 @@ impl CellHeader {
         environment: Arc<Environment>,
         spec: ChildSpec,
     ) -> Self {
-        let links = if spec.stop_grace == environment.stop_grace {
-            OnceBox::new()
-        } else {
-            OnceBox::with_value(Box::new(Links {
-                stop_grace: Some(spec.stop_grace),
+        let links = match spec.settings {
+            None => OnceBox::new(),
+            settings => OnceBox::with_value(Box::new(Links {
+                settings,
                 ..Links::default()
-            }))
+            })),
         };
 
         Self {
@@ -185,8 +235,10 @@ impl CellHeader {
             restart: spec.restart,
             traced: spec.traced,
             is_keyed: spec.is_keyed,
+            is_value: spec.is_value,
+            hooks: spec.hooks,
             stats: ActorStats::default(),
-            flags: AtomicU16::new(0),
+            flags: AtomicU32::new(0),
             links,
         }
     }
@@ -207,36 +259,79 @@ impl CellHeader {
         self.used_links()?.children.lock().as_deref_mut().map(f)
     }
 
+    pub(crate) fn has_children(&self) -> bool {
+        self.with_children(|children| !children.is_empty())
+            .unwrap_or(false)
+    }
+
+    pub(crate) fn settings(&self) -> Option<&ActorSettings> {
+        self.used_links()?.settings.as_deref()
+    }
+
     /// Returns how long a graceful stop may take.
     pub(crate) fn stop_grace(&self) -> Duration {
-        let own = self.used_links().and_then(|links| links.stop_grace);
+        let own = self.settings().and_then(|settings| settings.stop_grace);
         own.unwrap_or(self.environment.stop_grace)
+    }
+
+    pub(crate) fn max_timers(&self) -> usize {
+        let own = self.settings().and_then(|settings| settings.max_timers);
+        own.unwrap_or(self.environment.limits.max_timers)
+    }
+
+    pub(crate) fn max_tasks(&self) -> usize {
+        let own = self.settings().and_then(|settings| settings.max_tasks);
+        own.unwrap_or(self.environment.limits.max_tasks)
+    }
+
+    /// Returns the failure from which the actor has not recovered yet, if any.
+    pub(crate) fn failure(&self) -> Option<Failure> {
+        self.used_links()?.control.lock().failure.clone()
+    }
+
+    pub(crate) fn set_failure(&self, failure: Option<Failure>) {
+        let previous = std::mem::replace(&mut self.links().control.lock().failure, failure);
+        // It holds an error of the user, so it is dropped outside the lock.
+        suppress_panic(move || drop(previous));
+    }
+
+    /// Adds to the work that this actor has lost, if the system is shutting down.
+    pub(crate) fn record_loss(&self, loss: Loss) {
+        self.environment.losses.record(&|| self.path(), loss);
+    }
+
+    /// Records a lost message, unless its senders recover from such a loss.
+    pub(crate) fn record_lost_message(&self, message_type: &'static str, loss: Loss) {
+        if !self.environment.dead_letters.tolerates_loss(message_type) {
+            self.record_loss(loss);
+        }
+    }
+
+    /// Returns the parent, its parent, and so on up to the root.
+    pub(crate) fn ancestors(&self) -> impl Iterator<Item = &Arc<dyn AnyCell>> {
+        std::iter::successors(self.parent.as_ref(), |cell| cell.header().parent.as_ref())
     }
 
     pub(crate) fn path(&self) -> ActorPath {
         let mut names = vec![&*self.name];
-        let mut ancestor = self.parent.as_ref();
-        while let Some(parent) = ancestor {
-            names.push(&parent.header().name);
-            ancestor = parent.header().parent.as_ref();
-        }
+        names.extend(self.ancestors().map(|cell| &*cell.header().name));
 
         names.reverse();
         ActorPath::from_segments(&names)
     }
 
     #[inline]
-    pub(crate) fn has_flag(&self, mask: u16) -> bool {
+    pub(crate) fn has_flag(&self, mask: u32) -> bool {
         self.flags.load(Ordering::Acquire) & mask != 0
     }
 
     /// Sets the flags in `mask`, and returns those of them that were already set.
-    pub(crate) fn set_flags(&self, mask: u16) -> u16 {
+    pub(crate) fn set_flags(&self, mask: u32) -> u32 {
         self.flags.fetch_or(mask, Ordering::AcqRel) & mask
     }
 
     /// Clears the flags in `mask`, and returns those of them that were set.
-    pub(crate) fn clear_flags(&self, mask: u16) -> u16 {
+    pub(crate) fn clear_flags(&self, mask: u32) -> u32 {
         self.flags.fetch_and(!mask, Ordering::AcqRel) & mask
     }
 

@@ -10,23 +10,28 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use super::cell::AnyCell;
 use super::cell_header::{CellHeader, flag};
+use super::children::Children;
+use super::children_stop::{start_stopping_children, stop_next_children};
 use super::command::{ChildEvent, ChildEventKind, Command};
-use super::group_restart::{GroupRestart, GroupRestartStep, RemovedMember, send_command};
+use super::group_restart::{
+    GroupRestart, GroupRestartStep, RemovedMember, deny_restart, send_command,
+};
 use super::termination::{self, StopStage};
 use crate::failure::{Failure, suppress_panic};
 use crate::id::ActorId;
-use crate::signal::Signal;
-use crate::supervision::{Directive, InstanceHealth, RestartType, Scope, decide_for};
+use crate::signal::{Signal, StopReason};
+use crate::supervision::{Directive, InstanceHealth, RestartType, Scope, Strategy, decide_for};
 
 /// A child failure that the supervisor has not decided on yet.
 struct PendingFailure {
     failure: Failure,
     health: InstanceHealth,
-    /// Whether the child is already stopping.
-    stopping: bool,
+    /// Whether the child is stopping and has no work for a new instance.
+    is_ending: bool,
 }
 
 /// Handles all pending events from the children of `parent`.
@@ -42,14 +47,14 @@ pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
             ChildEventKind::Failed {
                 failure,
                 health,
-                stopping,
+                is_ending,
             } => {
                 let pending = PendingFailure {
                     failure,
                     health,
-                    stopping,
+                    is_ending,
                 };
-                on_child_failed(parent, child, &name, pending);
+                on_child_failed(parent, child, &name, &pending);
             }
             ChildEventKind::Halted => {
                 advance_group_restart(parent, |group| (group.on_halted(child), None))
@@ -58,15 +63,34 @@ pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
                 advance_group_restart(parent, |group| group.on_started(child))
             }
             ChildEventKind::Terminated(reason) => {
-                // A stopping instance receives no signals. Building a path at every level would
-                // make stopping a deep tree take quadratic time.
-                if !parent.header().has_flag(flag::CLOSING) {
-                    let path = parent.header().path().child(&name);
-                    queue_signal(parent, Signal::ChildStopped { path, reason });
-                }
+                queue_child_stopped(parent, &name, reason);
                 advance_group_restart(parent, |group| group.on_terminated(child));
+                if parent.header().has_flag(flag::CLOSING) {
+                    stop_next_children(parent);
+                }
             }
         }
+    }
+}
+
+/// Queues `ChildStopped` behind the messages that the child has sent.
+fn queue_child_stopped(parent: &dyn AnyCell, name: &str, reason: StopReason) {
+    let header = parent.header();
+
+    // An instance is not told of the terminations that it has asked for, because it would take them
+    // for failures or start replacements.
+    let is_news = if header.has_flag(flag::STOPPING_CHILDREN) {
+        !matches!(reason, StopReason::Stopped)
+    } else {
+        !header.has_flag(flag::CLOSING)
+    };
+
+    if header.hooks.has_signal
+        && is_news
+        && let Some(superseded) = header.with_children(|children| Arc::clone(&children.superseded))
+    {
+        let path = header.path().child(name);
+        parent.push_lifecycle_signal(Signal::ChildStopped { path, reason }, superseded);
     }
 }
 
@@ -93,7 +117,7 @@ fn advance_group_restart(
     }
 }
 
-fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, mut pending: PendingFailure) {
+fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, pending: &PendingFailure) {
     let found = parent.header().with_children(|children| {
         let group = children.group_restart.as_ref();
         let will_halt = group.is_some_and(|group| group.will_halt(id));
@@ -108,11 +132,9 @@ fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, mut pending: P
         return;
     }
 
-    pending.stopping |= child.header().has_flag(flag::STOP);
-
-    // A child that is already stopping is handled independently of any group restart.
-    if pending.stopping || !will_halt {
-        apply_strategy(parent, &child, &pending);
+    // A child that is about to terminate is handled independently of any group restart.
+    if pending.is_ending || !will_halt {
+        apply_strategy(parent, &child, pending);
         return;
     }
 
@@ -127,75 +149,104 @@ fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, mut pending: P
 fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &PendingFailure) {
     let header = child.header();
     let failure = &pending.failure;
-    if header.restart == RestartType::Temporary {
-        let directive = Directive::Stop;
-        tracing::warn!(
-            child = %header.path(), failure = format_args!("{failure:#}"), ?directive,
-            "a temporary child failed"
-        );
-        send_command(&**child, Command::Terminate);
-        return;
-    }
-
-    let found = parent.header().with_children(|children| {
-        let history = children.history_mut(header);
-        let history = if pending.stopping {
-            // The failure of a stopping child does not change the history.
-            history.clone()
-        } else {
-            std::mem::take(history)
-        };
-        (Arc::clone(&children.strategy), history)
-    });
-    let Some((strategy, history)) = found else {
+    let Some(strategy) = strategy_for(parent, header) else {
         return;
     };
 
-    // The decision may run the user's `on_failure` function, so it is made outside the lock.
-    let environment = &header.environment;
-    let (directive, history) = decide_for(
-        pending.health,
-        &strategy,
-        history,
-        failure,
-        environment.uptime(),
-        environment.jitter(),
-    );
-
-    // A stopping child is not restarted and does not escalate, but it may be resumed to drain its
-    // mailbox.
-    let directive = match directive {
-        Directive::Restart { .. } | Directive::Escalate if pending.stopping => Directive::Stop,
-        directive => directive,
+    let (directive, event) = if header.restart == RestartType::Temporary {
+        (Directive::Stop, "a temporary child failed")
+    } else {
+        (decide(parent, header, &strategy, pending), "a child failed")
     };
-
-    if !pending.stopping {
-        parent
-            .header()
-            .with_children(|children| *children.history_mut(header) = history);
-    }
-
     tracing::warn!(
-        child = %header.path(), failure = format_args!("{failure:#}"), ?directive,
-        "a child failed"
+        child = %header.path(), failure = format_args!("{failure:#}"), ?directive, "{event}"
     );
+
+    let is_essential = header.settings().is_some_and(|own| own.is_essential);
+    if is_essential && matches!(directive, Directive::Stop | Directive::Escalate) {
+        let message = format!("{}: {failure:#}", header.path());
+        header
+            .environment
+            .fail(failure.clone().wrap(message).into());
+    }
 
     match directive {
         Directive::Resume => send_command(&**child, Command::Resume),
         Directive::Stop => send_command(&**child, Command::Terminate),
-        Directive::Escalate => escalate(parent, header, failure.clone()),
+        // The root has no supervisor. The other actors keep running until the shutdown stops them.
+        Directive::Escalate if parent.header().parent.is_none() => {
+            header.environment.fail(failure.clone());
+            send_command(&**child, Command::Terminate);
+        }
+        Directive::Escalate => {
+            deny_restart(&**child);
+            escalate(parent, header, failure.clone());
+        }
         Directive::Restart { delay } => {
-            let signal = Signal::ChildRestarted {
-                path: header.path(),
-                failure: failure.clone(),
-                count: 1,
-            };
-            queue_signal(parent, signal);
+            queue_child_restarted(parent, header, failure);
 
-            match strategy.scope() {
-                Scope::OneForOne => send_command(&**child, Command::Restart { delay }),
-                scope => restart_group(parent, child, scope, delay),
+            // Siblings are not restarted for a child that only finishes its work, or while they
+            // are being stopped.
+            let is_stopping =
+                header.has_flag(flag::STOP) || parent.header().has_flag(flag::CLOSING);
+            let scope = strategy.scope();
+            if scope == Scope::OneForOne || is_stopping {
+                send_command(&**child, Command::Restart { delay });
+            } else {
+                restart_group(parent, child, scope, delay);
             }
+        }
+    }
+}
+
+/// Returns the parent's strategy, with the restart settings of `child`.
+fn strategy_for(parent: &dyn AnyCell, child: &CellHeader) -> Option<Strategy> {
+    let mut strategy = parent
+        .header()
+        .with_children(|children| Strategy::clone(&children.strategy))?;
+    let Some(settings) = child.settings() else {
+        return Some(strategy);
+    };
+
+    // Otherwise an essential actor at the top level could never fail the system.
+    if settings.is_essential {
+        strategy = strategy.limited();
+    }
+    Some(strategy.with_settings(&settings.restarts))
+}
+
+/// Decides on a failure of `child`, and updates its restart history.
+fn decide(
+    parent: &dyn AnyCell,
+    child: &CellHeader,
+    strategy: &Strategy,
+    pending: &PendingFailure,
+) -> Directive {
+    let history = parent
+        .header()
+        .with_children(|children| children.history_mut(child).clone());
+
+    // The decision may run the user's `on_failure` function, so it is made outside the lock.
+    let environment = &child.environment;
+    let (directive, history) = decide_for(
+        pending.health,
+        strategy,
+        history.unwrap_or_default(),
+        &pending.failure,
+        environment.uptime(),
+        environment.jitter(),
+    );
+
+    // A stopping child does not escalate, because its parent expects it to terminate.
+    let is_stopping = pending.is_ending || child.has_flag(flag::STOP);
+    match directive {
+        Directive::Restart { .. } if pending.is_ending => Directive::Stop,
+        Directive::Escalate if is_stopping => Directive::Stop,
+        directive => {
+            parent
+                .header()
+                .with_children(|children| *children.history_mut(child) = history);
+            directive
         }
     }
 }
@@ -217,12 +268,7 @@ fn escalate(parent: &dyn AnyCell, child: &CellHeader, failure: Failure) {
     }
 }
 
-fn restart_group(
-    parent: &dyn AnyCell,
-    child: &Arc<dyn AnyCell>,
-    scope: Scope,
-    delay: std::time::Duration,
-) {
+fn restart_group(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, scope: Scope, delay: Duration) {
     let members = parent.header().with_children(|children| {
         let group = GroupRestart::new(children.strategy.stops_concurrently);
         children
@@ -241,75 +287,88 @@ fn restart_group(
     advance_group_restart(parent, |group| (group.add(&members, delay), None));
 }
 
-fn queue_signal(parent: &dyn AnyCell, signal: Signal) {
+fn queue_child_restarted(parent: &dyn AnyCell, child: &CellHeader, failure: &Failure) {
+    let signal = Signal::ChildRestarted {
+        path: child.path(),
+        failure: failure.clone(),
+        count: 1,
+    };
+
     let superseded = parent
         .header()
-        .with_children(|children| children.push_signal(signal));
+        .with_children(|children| children.push_signal(child.id, signal));
     parent.header().set_flags(flag::SIGNALS);
     drop(superseded);
 }
 
-/// Stops the children in reverse start order, or concurrently if the strategy says so, each within
-/// its own grace period. If `parent` is killed, all remaining children are killed.
+/// Stops the children, each within its own grace period, and waits until they have terminated. If
+/// `parent` is killed, all remaining children are killed.
 pub(crate) async fn stop_children(parent: &dyn AnyCell) {
-    let (cells, concurrently, deferred_drop) = {
-        let mut children = parent.header().links().children.lock();
-        parent.header().set_flags(flag::CLOSING);
+    start_stopping_children(parent);
+    wait_for_children(parent, &|children| children.is_empty()).await;
+}
 
-        let Some(children) = children.as_mut() else {
-            return;
-        };
-
-        let deferred_drop = children.close();
-        let concurrently = children.strategy.stops_concurrently;
-        (children.in_start_order(), concurrently, deferred_drop)
+/// Stops the instances of the children, which keep their mailboxes and wait for
+/// [`restart_halted_children`].
+pub(crate) async fn halt_children(parent: &dyn AnyCell) {
+    let closed = parent.header().with_children(|children| {
+        let group = GroupRestart::new(children.strategy.stops_concurrently);
+        let group = children
+            .group_restart
+            .get_or_insert_with(|| Box::new(group));
+        group.hold();
+        (children.unordered(), children.close())
+    });
+    let Some((members, deferred_drop)) = closed else {
+        return;
     };
+
     suppress_panic(move || drop(deferred_drop));
+    advance_group_restart(parent, |group| (group.add(&members, Duration::ZERO), None));
 
-    if concurrently {
-        for child in &cells {
-            Arc::clone(child).stop();
-        }
-    }
+    let have_halted = |children: &Children| {
+        let group = children.group_restart.as_ref();
+        group.is_none_or(|group| !group.is_halting())
+    };
+    wait_for_children(parent, &have_halted).await;
+}
 
-    let mut killed = false;
-    for (index, child) in cells.iter().enumerate().rev() {
-        if !killed {
-            Arc::clone(child).stop();
-        }
+/// Starts new instances of the children that [`halt_children`] has stopped, if any.
+pub(crate) fn restart_halted_children(parent: &dyn AnyCell) {
+    advance_group_restart(parent, |group| (group.release(), None));
+}
 
-        poll_fn(|cx| {
-            parent.register_waker(cx);
-            if !killed && parent.header().has_flag(flag::KILL) {
-                killed = true;
-                for remaining in cells[..=index].iter().rev() {
-                    Arc::clone(remaining).kill();
-                }
+/// Supervises the children until `is_done`. If `parent` is killed, this kills them.
+async fn wait_for_children(parent: &dyn AnyCell, is_done: &(dyn Fn(&Children) -> bool + Sync)) {
+    let header = parent.header();
+    let mut has_killed = false;
+
+    poll_fn(|cx| {
+        parent.register_waker(cx);
+        if !has_killed && header.has_flag(flag::KILL) {
+            has_killed = true;
+            let remaining = header.with_children(|children| children.in_start_order());
+            for child in remaining.into_iter().flatten().rev() {
+                child.kill();
             }
+        }
 
-            // Checked before the events are handled, so that they include the `Terminated` event of
-            // a child that is gone.
-            let is_running = is_child(parent, &**child);
-            if parent.header().has_flag(flag::CHILD_EVENTS) {
+        loop {
+            // Checked before the events, so that they include the `Terminated` event of a child
+            // that is gone.
+            let is_done = header.with_children(|children| is_done(children));
+            if header.has_flag(flag::CHILD_EVENTS) {
                 handle_child_events(parent);
+                continue;
             }
 
             // The parent is evidently not stuck, so a kill that arrives now must not abandon it.
             termination::cancel_grace_timer(parent);
-            if is_running {
-                Poll::Pending
-            } else {
-                Poll::Ready(())
-            }
-        })
-        .await;
-    }
-}
-
-fn is_child(parent: &dyn AnyCell, child: &dyn AnyCell) -> bool {
-    let header = child.header();
-    parent
-        .header()
-        .with_children(|children| children.contains(&header.name, header.id))
-        .unwrap_or(false)
+            return match is_done {
+                Some(false) => Poll::Pending,
+                Some(true) | None => Poll::Ready(()),
+            };
+        }
+    })
+    .await;
 }

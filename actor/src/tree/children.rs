@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashTable};
@@ -12,6 +13,7 @@ use super::cell_header::CellHeader;
 use super::group_restart::GroupRestart;
 use crate::failure::Failure;
 use crate::id::ActorId;
+use crate::mailbox::SupersededFlag;
 use crate::signal::Signal;
 use crate::supervision::{RestartHistory, Scope, Strategy};
 
@@ -32,23 +34,26 @@ pub(crate) struct Children {
     /// A throwaway restart history, used in place of that of a child that has already terminated.
     scratch_history: RestartHistory,
     pub(crate) group_restart: Option<Box<GroupRestart>>,
-    /// Signals not yet delivered to the `signal` hook. For each spawned child there is at most one
-    /// `ChildStopped` and one `ChildRestarted`.
-    pub(crate) signals: VecDeque<Signal>,
+    /// The `ChildRestarted` signals not yet delivered to the `signal` hook, at most one per child.
+    pub(crate) signals: VecDeque<(ActorId, Signal)>,
+    /// Suppresses the `ChildStopped` signals in the mailbox once their instance has stopped.
+    pub(super) superseded: SupersededFlag,
     /// A child failure that was escalated, and that this actor must now fail with.
     pub(crate) escalated: Option<Failure>,
     /// Whether the instance is stopping, in which case signals and escalations are discarded.
     closed: bool,
+    /// The children that have yet to be asked to stop, in start order.
+    to_stop: Vec<Child>,
+    /// The children that were asked last, all of which must terminate before the next are asked.
+    stopping: Vec<Child>,
 }
 
 /// State removed from [`Children`] that must be dropped after the lock is released, because
 /// failures contain user errors and cells contain user closures.
 #[must_use = "drop this after releasing the `children` lock"]
-#[expect(dead_code, reason = "the fields exist only to be dropped")]
 pub(crate) struct DeferredDrop {
-    group_restart: Option<Box<GroupRestart>>,
-    signals: VecDeque<Signal>,
-    escalated: Option<Failure>,
+    _signals: VecDeque<(ActorId, Signal)>,
+    _escalated: Option<Failure>,
 }
 
 impl Children {
@@ -62,9 +67,16 @@ impl Children {
             scratch_history: RestartHistory::default(),
             group_restart: None,
             signals: VecDeque::new(),
+            superseded: SupersededFlag::default(),
             escalated: None,
             closed: false,
+            to_stop: Vec::new(),
+            stopping: Vec::new(),
         }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.is_empty()
     }
 
     /// Adds a child. Returns `false` if its name is already in use.
@@ -128,10 +140,13 @@ impl Children {
             .cloned()
     }
 
-    /// Returns the restart history that applies to `child`: its own for one-for-one strategies, and
-    /// otherwise the shared one. Returns a placeholder if the child has already been removed.
+    /// Returns the restart history that applies to `child`: the shared one if the children restart
+    /// together and it has no intensity of its own. Returns a placeholder if it has been removed.
     pub(crate) fn history_mut(&mut self, child: &CellHeader) -> &mut RestartHistory {
-        if self.strategy.scope() != Scope::OneForOne {
+        let own_intensity = child
+            .settings()
+            .and_then(|settings| settings.restarts.intensity);
+        if self.strategy.scope() != Scope::OneForOne && own_intensity.is_none() {
             return &mut self.shared_history;
         }
 
@@ -154,24 +169,21 @@ impl Children {
         self.table.iter().cloned().collect()
     }
 
-    /// Discards the pending group restart, escalation and signals because the instance is
-    /// stopping. They are not delivered to a later instance.
+    /// Discards the pending escalation and signals because the instance is stopping. They are not
+    /// delivered to a later instance.
     pub(crate) fn close(&mut self) -> DeferredDrop {
         self.closed = true;
         DeferredDrop {
-            group_restart: self.group_restart.take(),
-            signals: std::mem::take(&mut self.signals),
-            escalated: self.escalated.take(),
+            _signals: std::mem::take(&mut self.signals),
+            _escalated: self.escalated.take(),
         }
     }
 
     /// Resets the supervision state for a new instance.
     pub(crate) fn reopen(&mut self) {
-        // A group restart that begins while the children are being stopped completes when the last
-        // of them has terminated.
         debug_assert!(
-            self.group_restart.is_none(),
-            "no group restart may remain after `close`"
+            self.group_restart.is_none() || self.strategy.keeps_children,
+            "no group restart may begin while the children are being stopped"
         );
         debug_assert!(
             self.signals.is_empty() && self.escalated.is_none(),
@@ -179,7 +191,52 @@ impl Children {
         );
 
         self.closed = false;
+        self.histories.clear();
         self.shared_history = RestartHistory::default();
+        std::mem::take(&mut self.superseded).store(true, Ordering::Release);
+    }
+
+    /// Queues all children for [`next_to_stop`](Self::next_to_stop).
+    pub(super) fn plan_stop(&mut self) {
+        debug_assert!(self.to_stop.is_empty(), "the last stop must have ended");
+        self.to_stop = self.in_start_order();
+    }
+
+    /// Returns the children to stop now, which are none while earlier ones are still stopping.
+    /// Moves those that have terminated to `terminated`, to be dropped outside the lock.
+    pub(super) fn next_to_stop(&mut self, terminated: &mut Vec<Child>) -> Vec<Child> {
+        loop {
+            while let Some(last) = self.stopping.last() {
+                if self.contains(&last.header().name, last.header().id) {
+                    return Vec::new();
+                }
+                terminated.extend(self.stopping.pop());
+            }
+
+            let group_start = self.last_group_start();
+            self.stopping = self.to_stop.split_off(group_start);
+
+            let is_alive = |child: &Child| self.contains(&child.header().name, child.header().id);
+            if self.stopping.is_empty() || self.stopping.iter().any(is_alive) {
+                return self.stopping.clone();
+            }
+        }
+    }
+
+    /// Returns the index in `to_stop` of the first child that stops together with the last one.
+    fn last_group_start(&self) -> usize {
+        if self.strategy.stops_concurrently {
+            return 0;
+        }
+
+        // Actors from values, such as connections, are many and rarely depend on each other.
+        let trailing_values = self
+            .to_stop
+            .iter()
+            .rev()
+            .take_while(|child| child.header().is_value)
+            .count();
+        self.to_stop.len().saturating_sub(trailing_values.max(1))
     }
 
     pub(crate) fn contains(&self, name: &str, id: ActorId) -> bool {
@@ -196,34 +253,29 @@ impl Children {
         self.escalated.replace(failure)
     }
 
-    /// Queues a signal for the `signal` hook, merging restarts of the same child into one signal
-    /// with a count. Returns the signal if it was merged or discarded.
+    /// Queues the `ChildRestarted` signal of `child`, or merges it into one that is queued. Returns
+    /// the signal if it was merged or discarded.
     #[must_use = "drop this after releasing the `children` lock"]
-    pub(crate) fn push_signal(&mut self, mut signal: Signal) -> Option<Signal> {
+    pub(crate) fn push_signal(&mut self, child: ActorId, mut signal: Signal) -> Option<Signal> {
         if self.closed {
             return Some(signal);
         }
 
-        if let Signal::ChildRestarted { path, failure, .. } = &mut signal {
-            // Do not merge across the termination of an earlier child with the same name.
-            let pending = self.signals.iter_mut().rev().find(|existing| {
-                matches!(existing, Signal::ChildRestarted { path: other_path, .. }
-                    | Signal::ChildStopped { path: other_path, .. } if other_path == path)
-            });
-
-            if let Some(Signal::ChildRestarted {
+        let pending = self.signals.iter_mut().find(|(id, _)| *id == child);
+        if let Signal::ChildRestarted { failure, .. } = &mut signal
+            && let Some((_, pending)) = pending
+            && let Signal::ChildRestarted {
                 failure: last_failure,
                 count,
                 ..
-            }) = pending
-            {
-                *count += 1;
-                std::mem::swap(last_failure, failure);
-                return Some(signal);
-            }
+            } = pending
+        {
+            *count += 1;
+            std::mem::swap(last_failure, failure);
+            return Some(signal);
         }
 
-        self.signals.push_back(signal);
+        self.signals.push_back((child, signal));
         None
     }
 }

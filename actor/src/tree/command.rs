@@ -45,8 +45,8 @@ pub(crate) enum ChildEventKind {
     Failed {
         failure: Failure,
         health: InstanceHealth,
-        /// Whether the child was already stopping, in which case it is not restarted.
-        stopping: bool,
+        /// Whether the child is stopping and has no work for a new instance.
+        is_ending: bool,
     },
     /// The child has stopped its instance as requested, and is waiting for a command.
     Halted,
@@ -65,11 +65,11 @@ pub(crate) enum ControlEvent {
     TimedOut,
 }
 
-/// Waits for a command or halt request from the supervisor, a kill, or `deadline`. Also returns on
-/// a stop request if `stop_mask` contains `flag::STOP`.
+/// Waits for a command or halt request from the supervisor, a kill, or `deadline`. Also returns
+/// once the actor has been asked to stop and `is_stop_due` agrees.
 pub(crate) async fn wait_for_command(
     cell: &dyn AnyCell,
-    stop_mask: u16,
+    is_stop_due: &(dyn Fn() -> bool + Sync),
     deadline: Option<Instant>,
 ) -> ControlEvent {
     let header = cell.header();
@@ -84,7 +84,7 @@ pub(crate) async fn wait_for_command(
             return Poll::Ready(ControlEvent::Kill);
         }
 
-        if header.has_flag(flag::STOP & stop_mask) {
+        if header.has_flag(flag::STOP) && is_stop_due() {
             return Poll::Ready(ControlEvent::Stop);
         }
 

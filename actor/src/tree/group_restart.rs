@@ -35,6 +35,8 @@ pub(crate) struct GroupRestart {
     request: Option<Request>,
     delay: Duration,
     halts_concurrently: bool,
+    /// Whether the members stay halted, because their supervisor is restarting too.
+    is_held: bool,
 }
 
 /// A request that a member has not answered yet.
@@ -113,6 +115,28 @@ impl GroupRestart {
             // It is the most recent one to start, so it is the first to stop.
             Some(member) => self.halt(member),
             None => self.on_failed(),
+        }
+    }
+
+    /// Keeps the members from starting until [`release`](Self::release) is called.
+    pub(crate) fn hold(&mut self) {
+        self.is_held = true;
+    }
+
+    pub(crate) fn release(&mut self) -> GroupRestartStep {
+        self.is_held = false;
+        self.next_step()
+    }
+
+    /// Returns whether a member has yet to stop its instance.
+    pub(crate) fn is_halting(&self) -> bool {
+        !self.to_halt.is_empty()
+    }
+
+    /// Tells the members that no command will follow, because the supervisor is stopping them.
+    pub(crate) fn cancel(&self) {
+        for member in self.to_halt.values().chain(self.to_start.values()) {
+            deny_restart(&**member);
         }
     }
 
@@ -204,6 +228,10 @@ impl GroupRestart {
             return self.halt(Arc::clone(member));
         }
 
+        if self.is_held {
+            return GroupRestartStep::Wait;
+        }
+
         let Some((id, member)) = self.to_start.first_key_value() else {
             return GroupRestartStep::Done;
         };
@@ -239,6 +267,8 @@ impl GroupRestartStep {
                 false
             }
             Self::Halt(member) => {
+                // A member whose failure was escalated gets a new instance after all.
+                member.header().clear_flags(flag::NO_RESTART);
                 start_grace_period(&member, StopStage::Halting, flag::HALT);
                 member.wake();
                 false
@@ -275,6 +305,12 @@ pub(crate) fn group_restart_terminates(member: &dyn AnyCell, branch: Branch) -> 
             .is_some_and(|group| group.terminates(branch))
     });
     terminates.unwrap_or(false)
+}
+
+/// Tells `child` to terminate when it is asked to stop, even if it has messages left.
+pub(crate) fn deny_restart(child: &dyn AnyCell) {
+    child.header().set_flags(flag::NO_RESTART);
+    child.wake();
 }
 
 /// Sends a supervisor's command to `child` and wakes it.

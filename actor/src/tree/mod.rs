@@ -5,21 +5,28 @@ mod cell;
 mod cell_header;
 mod child_events;
 mod children;
+mod children_stop;
 mod command;
 mod group_restart;
+mod insiders;
 pub(crate) mod message_spans;
 mod stats;
+pub(crate) mod stop_timer;
 pub(crate) mod termination;
 mod wait_graph;
 mod wait_targets;
 
 pub(crate) use cell::{ActorCell, AnyCell};
-pub(crate) use cell_header::{CellHeader, ChildSpec, flag};
-pub(crate) use child_events::{handle_child_events, stop_children};
+pub(crate) use cell_header::{ActorSettings, CellHeader, ChildSpec, Hooks, flag};
+pub(crate) use child_events::{
+    halt_children, handle_child_events, restart_halted_children, stop_children,
+};
 pub(crate) use children::Children;
+pub(crate) use children_stop::start_stopping_children;
 pub(crate) use command::{ChildEventKind, Command, ControlEvent, wait_for_command};
 pub(crate) use group_restart::group_restart_terminates;
+pub(crate) use insiders::awaits_ancestor;
 pub use stats::ActorState;
 pub(crate) use stats::Sampler;
-pub(crate) use termination::{finalize, notify_parent};
+pub(crate) use termination::{finalize, notify_parent, stop_if_unreachable};
 pub(crate) use wait_graph::is_deadlocked;

@@ -1,5 +1,5 @@
-//! Actor termination. A stop escalates to a kill when its grace period expires, and a killed actor
-//! is abandoned when the kill grace period expires.
+//! Actor termination. A hook that outlasts its grace period is interrupted, and an actor that does
+//! not respond to that, or to a kill, is abandoned when the kill grace period expires.
 //!
 //! # Design
 //!
@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 use super::cell::AnyCell;
 use super::cell_header::{CellHeader, ControlChannel, Watchers, flag};
 use super::command::{ChildEvent, ChildEventKind};
+use super::stop_timer;
 use crate::failure::suppress_panic;
 use crate::signal::{StopReason, Terminated};
 use crate::sync::MutexGuard;
@@ -20,8 +21,6 @@ use crate::time::{TimerCallback, instant_after};
 /// The stage of termination, which determines what happens when the grace period expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopStage {
-    /// The actor is draining its mailbox. When the grace period expires, it is killed.
-    Stopping,
     /// The instance has been asked to stop, as in a group restart. When the grace period expires,
     /// its running hook is canceled.
     Halting,
@@ -41,7 +40,7 @@ struct GraceTimer {
 /// Starts the grace period for the termination `stage`, replacing any active one, and sets the
 /// control flag `flag` that asks the actor to stop. Leaves no timer behind if the actor has already
 /// terminated.
-pub(crate) fn start_grace_period(cell: &Arc<dyn AnyCell>, stage: StopStage, flag: u16) {
+pub(crate) fn start_grace_period(cell: &Arc<dyn AnyCell>, stage: StopStage, flag: u32) {
     let control = cell.header().links().control.lock();
     enter_stage(cell, control, stage, flag);
     if cell.header().stop_reason().is_some() {
@@ -55,11 +54,11 @@ fn enter_stage(
     cell: &Arc<dyn AnyCell>,
     mut control: MutexGuard<'_, ControlChannel>,
     stage: StopStage,
-    flag: u16,
+    flag: u32,
 ) {
     let header = cell.header();
     let grace = match stage {
-        StopStage::Stopping | StopStage::Halting => header.stop_grace(),
+        StopStage::Halting => header.stop_grace(),
         StopStage::Killing => header.environment.kill_grace,
     };
 
@@ -103,21 +102,25 @@ impl TimerCallback for GraceTimer {
         }
 
         match self.stage {
-            StopStage::Stopping => enter_stage(&cell, control, StopStage::Killing, flag::KILL),
-            StopStage::Halting => enter_stage(&cell, control, StopStage::Killing, flag::FORCE_HALT),
+            StopStage::Halting => interrupt(&cell, control),
             StopStage::Killing => {
                 drop(control);
                 spawn_abandon(&cell);
-                return;
             }
         }
-
-        tracing::warn!(
-            actor = %header.path(), grace = ?header.stop_grace(),
-            "actor did not stop within its stop grace period, and is interrupted"
-        );
-        cell.wake();
     }
+}
+
+/// Cancels the actor's running hook at its next await point, because its grace period has expired.
+pub(super) fn interrupt(cell: &Arc<dyn AnyCell>, control: MutexGuard<'_, ControlChannel>) {
+    enter_stage(cell, control, StopStage::Killing, flag::FORCE_HALT);
+
+    let header = cell.header();
+    tracing::warn!(
+        actor = %header.path(), grace = ?header.stop_grace(),
+        "actor did not stop within its stop grace period, and is interrupted"
+    );
+    cell.wake();
 }
 
 /// Abandons a stuck actor on a blocking thread. Dropping its messages runs user code that may be
@@ -187,6 +190,7 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
     let terminated = Watchers::Terminated(reason.clone());
     let watchers = std::mem::replace(&mut *header.links().watchers.lock(), terminated);
     cancel_grace_timer(cell);
+    stop_timer::cancel(cell);
 
     // Drain the signals that were queued before the termination became visible.
     cell.drain_mailbox();
@@ -209,7 +213,26 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
         parent.wake();
     }
 
+    if let Some(parent) = &header.parent {
+        stop_if_unreachable(parent);
+    }
+
     true
+}
+
+/// Stops `cell` if it is the root of a system that has neither a handle nor an actor. Nothing can
+/// spawn an actor there any more, and its task and timer thread would otherwise stay forever.
+pub(crate) fn stop_if_unreachable(cell: &Arc<dyn AnyCell>) {
+    let header = cell.header();
+    let has_handles = || header.environment.handles.load(Ordering::SeqCst) > 0;
+    if header.parent.is_some() || has_handles() || header.has_children() {
+        return;
+    }
+
+    // The last actor may have created a handle just before it terminated.
+    if !has_handles() {
+        Arc::clone(cell).stop();
+    }
 }
 
 /// Adds the actor's counters to the system's totals for terminated actors.
@@ -248,8 +271,8 @@ fn push_child_event(header: &CellHeader, parent: &dyn AnyCell, kind: ChildEventK
 /// event, all under one lock. A parent that finds the child gone thus also finds the event, and a
 /// reader of the totals that then walks the tree never counts an actor twice.
 ///
-/// Returns whether it sent the event. The root handles no signals, so it needs one only while it
-/// waits for its children to stop.
+/// Returns whether it sent the event. A parent without a `signal` hook needs one only while it
+/// waits for its children.
 fn detach_from_parent(header: &CellHeader, reason: StopReason) -> bool {
     let Some(parent) = &header.parent else {
         add_to_totals(header);
@@ -263,11 +286,11 @@ fn detach_from_parent(header: &CellHeader, reason: StopReason) -> bool {
             .and_then(|children| children.remove(&header.name, header.id));
         add_to_totals(header);
 
-        let is_root = parent.header().parent.is_none();
+        let has_hook = parent.header().hooks.has_signal;
         let has_group_restart = children
             .as_ref()
             .is_some_and(|children| children.group_restart.is_some());
-        let has_event = !is_root || parent.header().has_flag(flag::CLOSING) || has_group_restart;
+        let has_event = has_hook || parent.header().has_flag(flag::CLOSING) || has_group_restart;
         if has_event {
             push_child_event(header, &**parent, ChildEventKind::Terminated(reason));
         }

@@ -74,7 +74,7 @@ impl Resident {
         let limit = if header.stats.is_active() || self.has_messages() {
             handoff_timeout
         } else {
-            // Without a message to handle, it waits for its tasks, its stash or its `stopped` hook.
+            // Without a message to handle, it waits for results, its stash or its stop hooks.
             header.stop_grace() + (self.active_at.max(since) - since)
         };
 
@@ -101,7 +101,7 @@ impl Resident {
             Arc::clone(cell).kill();
         } else if is_passivated && !self.has_messages() {
             Arc::clone(cell).stop();
-        } else if header.set_flags(flag::PASSIVATE) == 0 {
+        } else if header.set_flags(flag::MOVE) == 0 {
             // A new instance does not inherit the request.
             cell.wake();
         }

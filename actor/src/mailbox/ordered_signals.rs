@@ -1,34 +1,40 @@
-//! Termination signals that are ordered behind earlier messages but use no mailbox capacity.
+//! Signals that are ordered behind earlier messages but use no mailbox capacity.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::failure::suppress_panic;
-use crate::signal::Terminated;
+use tokio::time::Instant;
 
-/// A flag that is set when a newer watch will report the same termination, or a restart has
-/// canceled the watch.
+use crate::failure::suppress_panic;
+use crate::signal::Signal;
+
+/// A flag that is set when a signal must no longer be delivered: a newer watch will report the same
+/// termination, or the signal was meant for an instance that has stopped.
 pub(crate) type SupersededFlag = Arc<AtomicBool>;
 
 /// A signal that is delivered in order with the messages, unless it has been superseded.
 #[derive(Debug)]
 pub(crate) struct QueuedSignal<M> {
     pub(crate) payload: SignalPayload<M>,
-    pub(crate) superseded: SupersededFlag,
+    pub(crate) superseded: Option<SupersededFlag>,
 }
 
 #[derive(Debug)]
 pub(crate) enum SignalPayload<M> {
-    /// A watched actor has terminated.
-    Terminated(Terminated),
-    /// A watched actor has terminated, and the watcher supplied this message with `watch_with`.
+    /// A child or a watched actor has terminated.
+    Lifecycle(Box<Signal>),
+    /// The message that the actor supplied to `watch_with` or `after_queued`.
     Message(M),
+    /// The timers that were due at this time may fire.
+    TimersDue(Instant),
 }
 
 impl<M> QueuedSignal<M> {
     pub(crate) fn is_superseded(&self) -> bool {
-        self.superseded.load(Ordering::Acquire)
+        self.superseded
+            .as_ref()
+            .is_some_and(|superseded| superseded.load(Ordering::Acquire))
     }
 
     /// Drops the signal, catching a panic in the destructor of its message.
@@ -64,7 +70,7 @@ impl<M> OrderedSignals<M> {
         self.0.push_back(Entry { positions, signal });
     }
 
-    /// Removes the oldest termination signal if all messages queued before it have left the
+    /// Removes the oldest signal if all messages queued before it have left the
     /// mailbox.
     pub(super) fn pop_due(&mut self, total_removed: &[u64]) -> Option<QueuedSignal<M>> {
         if has_reached(total_removed, &self.0.front()?.positions) {
@@ -87,7 +93,7 @@ impl<M> OrderedSignals<M> {
     }
 }
 
-/// Removes the termination signals in order, even if earlier messages are still queued.
+/// Removes the signals in order, even if earlier messages are still queued.
 impl<M> Iterator for OrderedSignals<M> {
     type Item = QueuedSignal<M>;
 

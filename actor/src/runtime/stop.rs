@@ -1,0 +1,239 @@
+//! How an instance stops: the steps of a graceful stop, the stop hooks, and the children.
+//!
+//! # Design
+//!
+//! A graceful stop has three steps, and the message loop runs throughout:
+//!
+//! 1. The actor handles its queue and the results of its tasks. Only insiders can still send to it.
+//! 2. It runs `stopping`, and stops its children, which may report to it as they finish.
+//! 3. With no child, task or message left, it closes its mailbox and runs `stopped`.
+//!
+//! In every other exit, the loop has ended before the hooks run and the children are stopped.
+
+use std::panic::AssertUnwindSafe;
+use std::task::{Context, Poll, ready};
+
+use futures::FutureExt;
+
+use super::erased_actor::StopHook;
+use super::interrupt::{Interrupt, interruptible};
+use super::message_loop::{CONTROL_FLAGS, Exit, LoopEvent};
+use super::task::Lifecycle;
+use crate::behavior::SelfStop;
+use crate::failure::{Failure, suppress_panic};
+use crate::lost_work::Loss;
+use crate::signal::StopReason;
+use crate::tree::termination::{StopStage, cancel_grace_timer, start_grace_period};
+use crate::tree::{
+    ActorState, CellHeader, awaits_ancestor, flag, halt_children, start_stopping_children,
+    stop_children, stop_timer,
+};
+
+/// Whether an instance that is being stopped runs its `stopping` and `stopped` hooks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StopHooks {
+    Run,
+    /// The instance's state cannot be trusted, so the work of the hooks is lost.
+    Skip,
+    /// The instance has not started, so the hooks have nothing to do.
+    NotStarted,
+}
+
+impl StopHook {
+    fn is_overridden(self, header: &CellHeader) -> bool {
+        match self {
+            Self::Stopping => header.hooks.has_stopping,
+            Self::Stopped => header.hooks.has_stopped,
+        }
+    }
+}
+
+impl Lifecycle<'_> {
+    /// Waits for the next step of a graceful stop, after the mailbox was found empty. Returns `None`
+    /// if there is something to handle first.
+    pub(super) fn poll_stop(&mut self, cx: &mut Context<'_>) -> Poll<Option<LoopEvent>> {
+        let cell = &self.core.cell;
+        let header = cell.header();
+        let has_run_hook = header.has_flag(flag::STOPPING_CHILDREN);
+
+        // The children's events wake this task. Halted children cannot work until they restart.
+        let (has_children, has_group_restart) = header
+            .with_children(|children| (!children.is_empty(), children.group_restart.is_some()))
+            .unwrap_or_default();
+        if has_group_restart || (has_run_hook && has_children) {
+            return Poll::Pending;
+        }
+
+        if has_run_hook {
+            stop_timer::resume(cell);
+        }
+
+        if let Some(tasks) = self.actor.tasks() {
+            ready!(tasks.poll_awaited(cx));
+        }
+
+        if awaits_ancestor(cell) {
+            return Poll::Pending;
+        }
+
+        // What was awaited above may have left an event or a message behind.
+        Poll::Ready(if header.has_flag(CONTROL_FLAGS) {
+            None
+        } else if !has_run_hook && (has_children || header.hooks.has_stopping) {
+            cell.is_mailbox_empty().then_some(LoopEvent::StopChildren)
+        } else {
+            cell.close_mailbox_if_empty().then_some(LoopEvent::Drained)
+        })
+    }
+
+    /// Runs `stopping`, and asks the first children to stop. The message loop then continues.
+    pub(super) async fn stop_children_gracefully(&mut self) -> Result<(), Exit> {
+        self.start_sampling();
+        self.core.cell.header().set_flags(flag::STOPPING_CHILDREN);
+        stop_timer::pause(&self.core.cell);
+
+        let reason = self.requested_stop_reason();
+        self.run_stop_hook(StopHook::Stopping, reason).await?;
+        if self.actor.self_stop() == Some(SelfStop::Immediate) {
+            return Err(Exit::Finished);
+        }
+
+        start_stopping_children(&*self.core.cell);
+        Ok(())
+    }
+
+    /// Returns the reason with which a graceful stop ends.
+    pub(super) fn requested_stop_reason(&self) -> StopReason {
+        if self.core.cell.header().has_flag(flag::SELF_STOP) {
+            StopReason::Finished
+        } else {
+            StopReason::Stopped
+        }
+    }
+
+    /// Runs the instance's hooks, cancels its tasks and timers, stops its children, and drops it.
+    /// Returns whether the supervisor had asked this instance to halt.
+    pub(super) async fn stop_instance(&mut self, reason: &StopReason, hooks: StopHooks) -> bool {
+        cancel_grace_timer(&*self.core.cell);
+        let instance_flags =
+            flag::HALT | flag::FORCE_HALT | flag::PASSIVATION | flag::STOPPING_CHILDREN;
+        let was_set = self.core.cell.header().clear_flags(instance_flags);
+
+        let hooks = if was_set & flag::STOPPING_CHILDREN == 0 {
+            self.run_last_hook(StopHook::Stopping, reason, hooks).await
+        } else {
+            stop_timer::resume(&self.core.cell);
+            hooks
+        };
+
+        self.actor.clear_instance_state();
+        if self.keeps_children() {
+            halt_children(&*self.core.cell).await;
+        } else {
+            stop_children(&*self.core.cell).await;
+        }
+
+        self.run_last_hook(StopHook::Stopped, reason, hooks).await;
+        self.actor.clear_instance_state();
+        self.actor.unstash_all();
+        self.drop_instance();
+
+        was_set & flag::HALT != 0
+    }
+
+    /// Returns whether the children survive the instance, and must be stopped when the actor
+    /// terminates.
+    pub(super) fn keeps_children(&self) -> bool {
+        let header = self.core.cell.header();
+        let keeps = header.with_children(|children| children.strategy.keeps_children);
+        keeps == Some(true) && !header.has_flag(flag::CLOSING) && !self.core.cell.is_closed()
+    }
+
+    /// Runs `hook` after the message loop has ended, within a grace period of its own. Returns
+    /// whether the next hook may run.
+    async fn run_last_hook(
+        &mut self,
+        hook: StopHook,
+        reason: &StopReason,
+        hooks: StopHooks,
+    ) -> StopHooks {
+        let header = self.core.cell.header();
+        if !self.actor.has_instance() || !hook.is_overridden(header) {
+            return hooks;
+        }
+
+        match hooks {
+            StopHooks::Run if !header.has_flag(flag::KILL) => {}
+            StopHooks::Run | StopHooks::Skip => {
+                header.record_loss(Loss::FailedHook(hook.name()));
+                return StopHooks::Skip;
+            }
+            StopHooks::NotStarted => return hooks,
+        }
+
+        start_grace_period(&self.core.cell, StopStage::Halting, 0);
+        let result = self.run_stop_hook(hook, reason.clone()).await;
+        cancel_grace_timer(&*self.core.cell);
+        self.core.cell.header().clear_flags(flag::FORCE_HALT);
+
+        match result {
+            Ok(()) => StopHooks::Run,
+            Err(_) => StopHooks::Skip,
+        }
+    }
+
+    /// Runs `hook`, and reports it unless it succeeds. Returns an error if it panicked or was
+    /// interrupted, after which the instance's state cannot be trusted.
+    async fn run_stop_hook(&mut self, hook: StopHook, reason: StopReason) -> Result<(), Exit> {
+        self.core.current.recorder.set_name(hook.name());
+        let run = async {
+            let future = self.actor.stop_hook(hook, reason);
+            interruptible(self.core, future.ok_or(Interrupt::Killed)?).await
+        };
+
+        let (failure, result) = match AssertUnwindSafe(run).catch_unwind().await {
+            Ok(Ok(Ok(()))) => return Ok(()),
+            Ok(Ok(Err(failure))) => (Some(failure), Ok(())),
+            Ok(Err(_interrupt)) => (None, Err(Exit::Killed)),
+            Err(payload) => {
+                let failure = Failure::from_panic(payload);
+                (Some(failure.clone()), Err(Exit::Failed(failure)))
+            }
+        };
+
+        let header = self.core.cell.header();
+        header.record_loss(Loss::FailedHook(hook.name()));
+        if let Some(failure) = failure {
+            tracing::error!(
+                actor = %header.path(), failure = format_args!("{failure:#}"),
+                "actor's `{}` hook failed", hook.name()
+            );
+        }
+
+        result
+    }
+
+    /// Runs the instance's destructor, which may block, as on a stalled disk.
+    fn drop_instance(&mut self) {
+        if !self.actor.has_instance() {
+            return;
+        }
+
+        let cell = &self.core.cell;
+        let header = cell.header();
+        self.core.current.recorder.set_name("stopped");
+
+        // The timer of a stop is still running, and looks for this state. That saves a second one.
+        if header.has_flag(flag::STOP) && !header.has_flag(flag::OVERDUE | flag::KILL) {
+            header.stats.set_state(ActorState::Stopping);
+            suppress_panic(|| self.actor.drop_instance());
+            header.stats.set_state(ActorState::Restarting);
+        } else {
+            start_grace_period(cell, StopStage::Halting, 0);
+            suppress_panic(|| self.actor.drop_instance());
+        }
+
+        cancel_grace_timer(&**cell);
+        header.clear_flags(flag::FORCE_HALT);
+    }
+}
