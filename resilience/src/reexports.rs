@@ -1,4 +1,18 @@
 //! The crates whose types appear in this API, in the versions that it uses.
+//!
+//! # Examples
+//!
+//! A [`Deadline`](crate::Deadline) takes the `Instant` of tokio:
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use greenroom_resilience::Deadline;
+//! use greenroom_resilience::reexports::tokio::time::Instant;
+//!
+//! let received_at = Instant::now();
+//! let deadline = Deadline::at(received_at + Duration::from_secs(2));
+//! ```
 
 #[cfg(feature = "tonic")]
 pub use ::bytes;

@@ -2,6 +2,21 @@
 //!
 //! The file format is described in `docs/resilience/registry.md` in the repository.
 //!
+//! # Examples
+//!
+//! ```
+//! use greenroom_resilience::Registry;
+//!
+//! let config = r#"
+//!     [instances.inventory]
+//!     retry = { max_attempts = 3 }
+//! "#;
+//!
+//! let changes = Registry::new().load_str("pipelines.toml", config)?;
+//! assert_eq!(changes.to_string(), "+ inventory");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! # Design
 //!
 //! Each policy has a serde struct that is applied to the policy's builder. The structs check key
