@@ -23,36 +23,11 @@
 //! curl localhost:8080/accounts/bob
 //! ```
 //!
-//! With `--headless`, the example runs its own clients and checks the balances:
-//!
-//! ```sh
-//! cargo run --release -p greenroom-examples --example http_service -- --headless --seconds 3
-//! ```
-//!
-//! Output (numbers vary):
-//!
-//! ```text
-//! 16 clients, 3 s: 461 deposits and 914 transfers committed, 7 refused
-//! total: balance 46100, deposited 46100
-//! /accounts/Bob!/deposits {"amount":1}: 400 account name must be 1 to 32 characters
-//! /accounts/bob/deposits {"amount":0}: 400 amount must be from 1 to 1000000000000
-//! /accounts/bob/deposits {"amount":-5}: 400 Failed to deserialize the JSON body into
-//! /accounts/bob/deposits not JSON: 400 Failed to parse the request body as JSON
-//! /accounts/bob/transfers {"to":"bob","amount":1}: 400 sender and recipient must differ
-//! 128 concurrent deposits to one account: 33 accepted, 95 rejected
-//! flooded account: balance 33, deposited 33
-//! total after restart: balance 46133, deposited 46133
-//! ```
-//!
 //! A copy needs `greenroom`, `tokio` with `macros` and `rt-multi-thread`, `clap` and `serde` with
-//! `derive`, `async-trait`, `axum`, `redb`, `serde_json` and `tracing-subscriber`. The demo
-//! (`demo.rs`, `client.rs`) also needs `futures`, `http-body-util`, and `hyper-util` with
-//! `client-legacy`, `http1` and `tokio`.
+//! `derive`, `async-trait`, `axum`, `redb`, `serde_json` and `tracing-subscriber`.
 
 mod account;
 mod bank;
-mod client;
-mod demo;
 mod file;
 mod routes;
 mod store;
@@ -69,15 +44,16 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
 use bank::{Accounts, AccountsConfig};
-use client::BoxError;
 use file::FileStore;
 use store::{MemoryStore, Store};
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// How long shutdown waits for in-flight requests.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An HTTP account service with one actor per account.
-#[derive(Parser, Clone)]
+#[derive(Parser)]
 struct Args {
     /// Address to listen on.
     #[arg(long, default_value = "127.0.0.1:8080")]
@@ -91,12 +67,6 @@ struct Args {
     /// Maximum number of queued requests per account.
     #[arg(long, default_value_t = 16, value_parser = parse_mailbox_capacity)]
     mailbox: usize,
-    /// Run the demo clients, check the balances and exit.
-    #[arg(long)]
-    headless: bool,
-    /// Duration of the demo's load phase, in seconds.
-    #[arg(long, default_value_t = 2)]
-    seconds: u64,
 }
 
 fn parse_mailbox_capacity(text: &str) -> Result<usize, String> {
@@ -111,13 +81,7 @@ fn parse_mailbox_capacity(text: &str) -> Result<usize, String> {
 #[tokio::main]
 async fn main() -> ExitCode {
     let args = Args::parse();
-    let result = if args.headless {
-        demo::run(args).await
-    } else {
-        serve(&args).await
-    };
-
-    match result {
+    match serve(&args).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("http_service: {error}");

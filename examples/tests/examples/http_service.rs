@@ -229,14 +229,11 @@ async fn sigterm_drains_in_flight_requests() {
     assert_eq!(sum, accepted, "every applied deposit was acknowledged");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_mailbox_returns_503_with_retry_after() {
-    let (_dir, file) = temp_data_file();
-    let service = Service::start(&file, &["--mailbox", "1"]);
-
-    let deposits = (0..100).map(|_| service.client.deposit("flood", 1));
+/// Sends `count` concurrent deposits of 1 to the account `flood`, and returns how many it accepted.
+/// Asserts that the others were refused, and had no effect.
+async fn flood(client: &Client, count: usize) -> u64 {
+    let deposits = (0..count).map(|_| client.deposit("flood", 1));
     let mut accepted = 0;
-    let mut rejected = 0;
     for response in join_all(deposits).await {
         let response = response.expect("a response");
         if response.status == StatusCode::OK {
@@ -244,73 +241,84 @@ async fn full_mailbox_returns_503_with_retry_after() {
         } else {
             assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
             assert_eq!(response.retry_after.as_deref(), Some("1"));
-            rejected += 1;
         }
     }
 
-    assert!(
-        accepted > 0 && rejected > 0,
-        "{accepted} accepted, {rejected} rejected"
-    );
-    assert_eq!(
-        service.client.balance("flood").await.expect("a balance"),
-        accepted
-    );
+    assert_eq!(client.balance("flood").await.expect("a balance"), accepted);
+    accepted
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_mailbox_returns_503_with_retry_after() {
+    let (_dir, file) = temp_data_file();
+    let service = Service::start(&file, &["--mailbox", "1"]);
+
+    let accepted = flood(&service.client, 100).await;
+    assert!((1..100).contains(&accepted), "{accepted} of 100 accepted");
+}
+
+/// The path and body of a request, and the status and part of the reason that it must get.
+const INVALID_REQUESTS: &[(&str, &str, u16, &str)] = &[
+    ("/accounts/Ann/deposits", r#"{"amount":1}"#, 400, "name"),
+    ("/accounts/a%2Fb/deposits", r#"{"amount":1}"#, 400, "name"),
+    ("/accounts/Bob!/deposits", r#"{"amount":1}"#, 400, "name"),
+    (
+        "/accounts/ann/deposits",
+        r#"{"amount":0}"#,
+        400,
+        "amount must be from 1 to",
+    ),
+    (
+        "/accounts/ann/deposits",
+        r#"{"amount":1.5}"#,
+        400,
+        "floating point",
+    ),
+    (
+        "/accounts/ann/deposits",
+        r#"{"amount":99999999999999999999}"#,
+        400,
+        "amount",
+    ),
+    (
+        "/accounts/ann/deposits",
+        r#"{"amount":1,"more":1}"#,
+        400,
+        "unknown field",
+    ),
+    ("/accounts/ann/deposits", "", 400, "EOF"),
+    ("/accounts/ann/deposits", "not JSON", 400, "JSON"),
+    ("/accounts/ann/deposits", r#"{"amount":-5}"#, 400, "-5"),
+    (
+        "/accounts/ann/transfers",
+        r#"{"to":"ann","amount":1}"#,
+        400,
+        "must differ",
+    ),
+    (
+        "/accounts/ann/transfers",
+        r#"{"to":"","amount":1}"#,
+        400,
+        "name",
+    ),
+    (
+        "/accounts/ann/transfers",
+        r#"{"to":"bob","amount":1}"#,
+        404,
+        "no such account",
+    ),
+];
 
 #[tokio::test]
 async fn invalid_requests_are_rejected_with_a_reason() {
     let (_dir, file) = temp_data_file();
     let service = Service::start(&file, &[]);
-    let long = format!("/accounts/{}/deposits", "x".repeat(33));
-    for (path, body, status, reason) in [
-        ("/accounts/Ann/deposits", r#"{"amount":1}"#, 400, "name"),
-        ("/accounts/a%2Fb/deposits", r#"{"amount":1}"#, 400, "name"),
-        (long.as_str(), r#"{"amount":1}"#, 400, "name"),
-        (
-            "/accounts/ann/deposits",
-            r#"{"amount":0}"#,
-            400,
-            "amount must be from 1 to",
-        ),
-        (
-            "/accounts/ann/deposits",
-            r#"{"amount":1.5}"#,
-            400,
-            "floating point",
-        ),
-        (
-            "/accounts/ann/deposits",
-            r#"{"amount":99999999999999999999}"#,
-            400,
-            "amount",
-        ),
-        (
-            "/accounts/ann/deposits",
-            r#"{"amount":1,"more":1}"#,
-            400,
-            "unknown field",
-        ),
-        ("/accounts/ann/deposits", "", 400, "EOF"),
-        (
-            "/accounts/ann/transfers",
-            r#"{"to":"ann","amount":1}"#,
-            400,
-            "must differ",
-        ),
-        (
-            "/accounts/ann/transfers",
-            r#"{"to":"","amount":1}"#,
-            400,
-            "name",
-        ),
-        (
-            "/accounts/ann/transfers",
-            r#"{"to":"bob","amount":1}"#,
-            404,
-            "no such account",
-        ),
-    ] {
+
+    let long_path = format!("/accounts/{}/deposits", "x".repeat(33));
+    let mut requests = INVALID_REQUESTS.to_vec();
+    requests.push((&long_path, r#"{"amount":1}"#, 400, "name"));
+
+    for (path, body, status, reason) in requests {
         let response = service.client.request(path, Some(body.to_owned())).await;
         let response = response.expect("a response");
         assert_eq!(
@@ -334,11 +342,54 @@ async fn invalid_requests_are_rejected_with_a_reason() {
     assert_eq!(response.status, StatusCode::CONFLICT);
 }
 
-#[test]
-fn headless_demo_passes_its_balance_checks() {
-    let demo = programs::example("http_service")
-        .args(["--headless", "--seconds", "1"])
-        .output();
-    let demo = demo.expect("run the example");
-    assert!(demo.status.success(), "{demo:?}");
+/// Repeats one deposit and two transfers, spread over all accounts. Returns the sum of the deposits
+/// that were accepted.
+async fn run_mixed_client(client: &Client, number: usize) -> u64 {
+    let accounts = accounts();
+    let mut deposited = 0;
+    for step in number..number + 45 {
+        let account = |offset: usize| &accounts[(step * 7 + offset) % accounts.len()];
+        let is_deposit = step.is_multiple_of(3);
+        let response = if is_deposit {
+            client.deposit(account(number), 100).await
+        } else {
+            client
+                .transfer(account(number), account(number + 1 + step % 5), 30)
+                .await
+        };
+
+        let response = response.expect("a response");
+        match response.status {
+            StatusCode::OK | StatusCode::ACCEPTED if is_deposit => deposited += 100,
+            StatusCode::OK | StatusCode::ACCEPTED => {}
+            // Insufficient funds, an unknown account or a full mailbox: the request had no effect.
+            StatusCode::CONFLICT | StatusCode::NOT_FOUND | StatusCode::SERVICE_UNAVAILABLE => {}
+            _ => panic!("unexpected response: {response:?}"),
+        }
+    }
+
+    deposited
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn balances_equal_deposits_after_load_overload_and_restart() {
+    let (_dir, file) = temp_data_file();
+    let mut service = Service::start(&file, &[]);
+    let client = service.client.clone();
+
+    let clients = (0..16).map(|number| run_mixed_client(&client, number));
+    let deposited: u64 = join_all(clients).await.into_iter().sum();
+    assert!(deposited > 0);
+    assert_eq!(client.total_balance(&accounts()).await.unwrap(), deposited);
+
+    // This is eight times the default capacity of a mailbox.
+    let flooded = flood(&client, 128).await;
+
+    service.process.signal("TERM");
+    service.wait_for_success().await;
+
+    let service = Service::start(&file, &[]);
+    let total = service.client.total_balance(&accounts()).await.unwrap();
+    assert_eq!(total, deposited);
+    assert_eq!(service.client.balance("flood").await.unwrap(), flooded);
 }

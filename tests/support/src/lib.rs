@@ -15,7 +15,6 @@ pub mod child;
 pub mod etcd;
 pub mod golden;
 #[cfg(feature = "http")]
-#[path = "../../../examples/actors/http_service/client.rs"]
 pub mod http;
 #[cfg(all(unix, feature = "kubernetes"))]
 pub mod kubernetes;

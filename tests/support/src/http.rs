@@ -1,4 +1,4 @@
-//! A client for the service's HTTP API.
+//! A client for the HTTP API of the `http_service` example.
 
 use std::net::SocketAddr;
 use std::time::Duration;
