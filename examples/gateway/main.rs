@@ -19,32 +19,14 @@
 //! | Actor stopped | 503 | `UNAVAILABLE` | `UNAVAILABLE` |
 //! | Actor failed | 500 | `INTERNAL` | `INTERNAL` |
 //!
-//! The first command serves on port 8080 and prints `curl` and `grpcurl` commands to try. The
-//! second runs clients for all three protocols (`check/`) and verifies the responses.
+//! The program serves on port 8080, and prints `curl` and `grpcurl` commands to try:
 //!
 //! ```sh
 //! cargo run -p greenroom-gateway --example gateway
-//! cargo run -p greenroom-gateway --example gateway -- --headless
 //! ```
 //!
-//! Output of the second command (times vary):
-//!
-//! ```text
-//! reserved 10 over Rest: all protocols read 90
-//! reserved 10 over Grpc: all protocols read 80
-//! reserved 10 over GraphQl: all protocols read 70
-//! quantity of 0: 400 | InvalidArgument | 200 BAD_USER_INPUT
-//! unknown item: 404 | NotFound | 200 NOT_FOUND
-//! out of stock: 409 | FailedPrecondition | 200 OUT_OF_STOCK
-//! malformed timeouts, large requests and costly queries are refused
-//! timeout of 3s: the handler had [2.999s, 2.928s, 2.999s]
-//! timeout of 3600s: the handler had [4.999s, 4.955s, 4.999s]
-//! deadline expired: 504 | DeadlineExceeded | 504 DEADLINE_EXCEEDED
-//! overload: 503 Retry-After: 1 | ResourceExhausted | 503 Retry-After: 1
-//! clients with a pipeline retry, and succeed once the overload ends
-//! actor stopped: 503 | Unavailable | 200 UNAVAILABLE
-//! gateway: all checks passed
-//! ```
+//! `tests/gateway/` checks the responses with clients for all three protocols. Its `retry.rs` shows
+//! clients that retry the requests that the server refuses.
 //!
 //! A copy needs `build.rs`, `proto/` and the dependencies in the `Cargo.toml` next to this file.
 
@@ -54,7 +36,6 @@
     reason = "this is a command-line program"
 )]
 
-mod check;
 mod graphql;
 mod grpc;
 mod inventory;
@@ -79,18 +60,11 @@ struct Args {
     /// Maximum number of concurrent requests, over all protocols.
     #[arg(long, value_name = "N", default_value_t = 64)]
     max_concurrent: usize,
-    /// Run clients against a private server, check the responses and exit.
-    #[arg(long, conflicts_with_all = ["listen", "max_concurrent"])]
-    headless: bool,
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    if args.headless {
-        return check::run().await;
-    }
-
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .init();

@@ -12,14 +12,15 @@ use tokio::sync::MutexGuard;
 use tokio::time::{sleep, timeout};
 use tokio::try_join;
 
-use super::client::{Call, Client, PROTOCOLS, Protocol, read_reply};
-use super::retry;
+use crate::client::{Call, Client, PROTOCOLS, Protocol, read_reply};
 use crate::grpc::proto::Stock;
 use crate::inventory::{Inventory, Scanner};
+use crate::retry;
 use crate::server::{self, MAX_BODY_BYTES, MAX_TIMEOUT, TIMEOUT_HEADER};
 
-/// Runs all checks against a new server.
-pub async fn run() -> Result<()> {
+/// The checks share a server, so the last read also shows that no refused request had an effect.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_protocols_pass_the_checks() -> Result<()> {
     // Two systems, so that the last check can stop the actors while the server runs.
     let frontend = System::new("frontend");
     let backend = System::new("backend");
@@ -53,7 +54,6 @@ pub async fn run() -> Result<()> {
         .await?;
 
     frontend.shutdown().await?;
-    println!("gateway: all checks passed");
     Ok(())
 }
 
@@ -80,8 +80,6 @@ impl Checks {
                     "{reader:?} read {stock:?}, not {expected}"
                 );
             }
-
-            println!("reserved 10 over {writer:?}: all protocols read {expected}");
         }
 
         Ok(())
@@ -170,13 +168,11 @@ impl Checks {
             "large message: {reply:?}"
         );
 
-        println!("malformed timeouts, large requests and costly queries are refused");
         Ok(())
     }
 
     async fn deadline_reaches_the_handler(&self) -> Result<()> {
         for sent in [Duration::from_secs(3), Duration::from_secs(3_600)] {
-            let mut seen = Vec::new();
             for protocol in PROTOCOLS {
                 let stock = self.succeeds(protocol, Call::Get("pear"), sent).await?;
                 let left = Duration::from_millis(stock.time_left_ms.into());
@@ -185,10 +181,7 @@ impl Checks {
                     left <= limit,
                     "{protocol:?}: the handler had {left:?} of {limit:?}"
                 );
-                seen.push(left);
             }
-
-            println!("timeout of {sent:?}: the handler had {seen:?}");
         }
 
         Ok(())
@@ -260,7 +253,6 @@ impl Checks {
             "a refused reservation took effect: {stocks:?}"
         );
 
-        println!("clients with a pipeline retry, and succeed once the overload ends");
         Ok(())
     }
 
@@ -308,7 +300,6 @@ impl Checks {
             );
         }
 
-        println!("{condition}: {}", codes.join(" | "));
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use reqwest_middleware::ClientBuilder;
 use serde_json::json;
 use tonic::transport::Endpoint;
 
-use super::client::{Call, Client, Protocol, graphql_query, read_reply};
+use crate::client::{Call, Client, Protocol, graphql_query, read_reply};
 use crate::grpc::proto::inventory_client::InventoryClient;
 use crate::grpc::proto::{ItemRequest, Stock};
 
