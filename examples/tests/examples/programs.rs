@@ -1,6 +1,8 @@
 //! Runs the examples, each of which checks its own results and reports them in its exit code.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
@@ -50,11 +52,6 @@ const RUNS: &[(&str, &str)] = &[
         "cascade",
         "check: the outage outlasts the overload only without policies",
     ),
-    (
-        "http_service --headless --seconds 1",
-        "total after restart: balance",
-    ),
-    ("gateway --headless", "gateway: all checks passed"),
     ("opentelemetry", "/user/payments  Pay      linked to Buy"),
     ("remote_chat --headless", "* bob has left"),
     (
@@ -97,7 +94,9 @@ const RUNS: &[(&str, &str)] = &[
     ("cluster --headless --seconds 5", "all invariants hold"),
     // It needs a server, so `tests/integrations/nats` runs it.
     ("nats_feed --help", "--nats <URL>"),
-    // It runs until it receives a signal.
+    // These run until they receive a signal, and have tests of their own.
+    ("http_service --help", "one actor per account"),
+    ("gateway --help", "REST, gRPC and GraphQL"),
     ("shop --help", "Serves carts and orders"),
     ("billing", "the subscription of bob is canceled"),
     (
@@ -171,7 +170,14 @@ async fn short_examples_pass() {
 
 #[tokio::test]
 async fn unknown_option_is_a_usage_error() {
-    for name in ["cascade", "http_service", "wordcount"] {
+    let mut examples = examples_in_manifests();
+    examples.retain(|_, source| fs::read_to_string(source).unwrap().contains("use clap::"));
+    assert!(
+        examples.contains_key("wordcount"),
+        "expected the examples that take options"
+    );
+
+    for name in examples.keys() {
         let output = run(&format!("{name} --unknown")).await;
         assert_eq!(output.status.code(), Some(2), "{name}");
     }
@@ -199,31 +205,37 @@ fn bank_two_phase_passes_on_postgres() {
     );
 }
 
-/// Returns the names of the `[[example]]` targets of this package.
-fn examples_in_manifest() -> BTreeSet<&'static str> {
-    include_str!("../../Cargo.toml")
-        .split("[[example]]")
-        .skip(1)
-        .map(|table| {
-            table
-                .lines()
-                .find_map(|line| line.strip_prefix("name = "))
-                .expect("an example has a name")
-                .trim_matches('"')
-        })
-        .collect()
+/// Returns the main source file of each `[[example]]` target, by name.
+fn examples_in_manifests() -> BTreeMap<String, PathBuf> {
+    let mut examples = BTreeMap::new();
+    for package in [".", "cluster", "gateway", "service"] {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(package);
+        let manifest = fs::read_to_string(dir.join("Cargo.toml")).expect("read the manifest");
+
+        for table in manifest.split("[[example]]").skip(1) {
+            let value = |prefix: &str| {
+                let quoted = table.lines().find_map(|line| line.strip_prefix(prefix));
+                quoted
+                    .expect("an example has a name and a path")
+                    .trim_matches('"')
+            };
+            examples.insert(value("name = ").to_owned(), dir.join(value("path = ")));
+        }
+    }
+
+    examples
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn every_example_passes_slow() {
-    let mut names = examples_in_manifest();
-    assert!(names.contains("counter"), "the manifest was misread");
+    let examples = examples_in_manifests();
+    for (command_line, _) in RUNS {
+        let name = name_of(command_line);
+        assert!(examples.contains_key(name), "no manifest lists {name}");
+    }
 
-    // `cluster`, `gateway` and `shop` are in packages of their own.
-    names.extend(RUNS.iter().map(|(command_line, _)| name_of(command_line)));
-
-    for name in names {
+    for name in examples.keys() {
         assert_passes(name).await;
     }
 }
